@@ -34,10 +34,6 @@ pub struct Outbox {
     unsent_bytes: usize,
     /// Whether the socket may still hold written bytes back.
     is_unflushed: bool,
-    /// The number of segments that are parts of files.
-    files: usize,
-    /// Whether the kernel holds back packets that are not full.
-    holds: bool,
     /// Total bytes queued and written. A reply is sent when `written_bytes` reaches the value that `put_bytes` had
     /// after queueing it.
     put_bytes: u64,
@@ -110,7 +106,6 @@ impl Outbox {
                 piece if piece.is_empty() => {}
                 piece => {
                     self.seal();
-                    self.files += usize::from(matches!(piece, Piece::File(_)));
                     self.segments.push_back(piece);
                 }
             }
@@ -135,10 +130,6 @@ impl Outbox {
     /// of bytes written in this call. The task is woken to write the rest.
     pub fn poll_write<S: Socket>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut total = 0;
-        if self.files > 1 && !self.holds {
-            self.holds = true;
-            stream.hold_packets(true);
-        }
         while self.unsent_bytes > 0 {
             self.seal();
             let written = match self.poll_write_once(stream, cx) {
@@ -163,9 +154,6 @@ impl Outbox {
             }
             self.is_unflushed = false;
         }
-        if std::mem::take(&mut self.holds) {
-            stream.hold_packets(false);
-        }
         // So that an idle connection holds no buffer.
         self.tail = BytesMut::new();
         Poll::Ready(Ok(total))
@@ -188,15 +176,9 @@ impl Outbox {
     /// Puts back a part of a file that was read but not written.
     fn put_back(&mut self, part: Bytes) {
         if self.segments.front().is_some_and(Piece::is_empty) {
-            self.drop_front();
+            self.segments.pop_front();
         }
         self.segments.push_front(part.into());
-    }
-
-    fn drop_front(&mut self) {
-        if let Some(Piece::File(_)) = self.segments.pop_front() {
-            self.files -= 1;
-        }
     }
 
     fn poll_write_memory<S: Socket>(&self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
@@ -223,7 +205,7 @@ impl Outbox {
                 break;
             }
             left -= segment.len();
-            self.drop_front();
+            self.segments.pop_front();
         }
         let mut now = None;
         while let Some(sent) = self.held.pop_front_if(|held| held.end <= self.written_bytes) {

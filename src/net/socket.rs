@@ -33,9 +33,6 @@ pub trait Socket: AsyncWrite + Unpin {
         Poll::Ready(Err(io::ErrorKind::Unsupported.into()))
     }
 
-    /// Whether the kernel holds back packets that are not full. Otherwise each part of a file ends with a small packet.
-    fn hold_packets(&mut self, _: bool) {}
-
     /// Tells the client that the connection ends on purpose, if the protocol can say that.
     fn say_end(&mut self) {}
 
@@ -75,11 +72,6 @@ impl Socket for TcpStream {
             Err(error) if error.kind() == io::ErrorKind::InvalidInput => Err(io::ErrorKind::Unsupported.into()),
             sent => sent,
         })
-    }
-
-    fn hold_packets(&mut self, hold: bool) {
-        // If this fails, packets are sent as they are.
-        let _ = rustix::net::sockopt::set_tcp_cork(&*self, hold);
     }
 
     fn is_closed(&self) -> bool {
