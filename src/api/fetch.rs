@@ -9,7 +9,6 @@ pub use followers::FollowerSessions;
 
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::FetchRequest;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,13 +17,14 @@ use self::rights::Rights;
 use super::access::{Access, Resource};
 use super::context::{CloseReason, Outcome, Reply, RequestContext};
 use super::error_code::{ErrorCode, NONE};
-use super::fetch_session::{Answered, FetchContext, FetchPartition, PartitionName, SessionError, SessionRequest};
+use super::fetch_session::{Answered, FetchContext, FetchPartition, SessionError, SessionRequest};
 use super::quotas::Used;
 use super::request_metrics::CountedAs;
-use super::{Broker, advertised, table};
+use super::{Broker, advertised};
 use crate::cluster::image::{MetadataImage, Topic};
 use crate::cluster::record::BrokerState;
 use crate::log::read::Records;
+use crate::protocol::fetch_request::{self, FetchRequest};
 use crate::protocol::fetch_response::{self, FetchReply, NodeEndpoint, PartitionReply, TopicReply};
 use crate::replica::Partition;
 use crate::replica::partition::ReplicaError;
@@ -130,13 +130,10 @@ impl Read {
 
 /// The table's handler. The reply holds slices of the store's files, so it does not use the common encoder.
 pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut) -> Outcome {
-    let request: FetchRequest = table::decode(&context, body)?;
-    let follower = match (request.replica_id.0, request.replica_state.replica_id.0) {
-        // From version 15 on (KIP-903). Negative ids are consumers and tools.
-        (-1, id) => (id, request.replica_state.replica_epoch),
-        (id, _) => (id, -1),
-    };
-    let follower = Some(follower).filter(|(id, _)| *id >= 0);
+    let request =
+        fetch_request::decode(context.api_version, &body).map_err(|error| CloseReason::Malformed(error.to_string()))?;
+    drop(body);
+    let follower = (request.replica_id >= 0).then_some((request.replica_id, request.replica_epoch));
     let access = Access::of(&broker, &context);
     // Who only says that it is a follower may read nothing.
     let poses = follower.is_some() && !access.allows(Operation::ClusterAction, Resource::Cluster);
@@ -162,16 +159,15 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
     };
     if let Some((replica, _)) = follower.filter(|_| !poses) {
         drop(image);
-        return followers::handle(&broker, &context, &request, &params, replica).await;
+        return followers::handle(&broker, &context, request, &params, replica).await;
     }
     let session = SessionRequest {
         session_id: request.session_id,
         epoch: request.session_epoch,
         uses_topic_ids: context.api_version >= TOPIC_ID_VERSION,
     };
-    let (wanted, forgotten) = names(&request);
     let exists = |wanted: &FetchPartition| find_in(&image, wanted, session.uses_topic_ids).is_ok();
-    let fetch = match broker.fetch_sessions.begin(session, wanted, &forgotten, exists) {
+    let fetch = match broker.fetch_sessions.begin(session, request.partitions, &request.forgotten, exists) {
         Ok(fetch) => Arc::new(fetch),
         Err(error) => {
             return reply(
@@ -227,8 +223,9 @@ fn refused_whole(context: &RequestContext, request: &FetchRequest) -> FetchReply
     let error_code = ResponseError::UnknownServerError.code();
     let mut topics = Vec::new();
     if context.api_version < TOPIC_ID_VERSION {
-        for topic in &request.topics {
-            let wanted = topic.partitions.iter().map(|partition| PartitionReply {
+        let mut wanted = request.partitions.iter();
+        for (topic, topic_id, count) in &request.topics {
+            let partitions = wanted.by_ref().take(*count).map(|partition| PartitionReply {
                 partition_index: partition.partition,
                 error_code,
                 high_watermark: -1,
@@ -240,38 +237,10 @@ fn refused_whole(context: &RequestContext, request: &FetchRequest) -> FetchReply
                 preferred_read_replica: -1,
                 records: Vec::new(),
             });
-            let partitions = wanted.collect();
-            topics.push(TopicReply { topic: Arc::from(topic.topic.as_str()), topic_id: topic.topic_id, partitions });
+            topics.push(TopicReply { topic: Arc::clone(topic), topic_id: *topic_id, partitions: partitions.collect() });
         }
     }
     FetchReply { error_code, topics, session_id: request.session_id, ..FetchReply::default() }
-}
-
-fn names(request: &FetchRequest) -> (Vec<FetchPartition>, Vec<PartitionName>) {
-    let mut wanted = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
-    for topic in &request.topics {
-        let name: Arc<str> = Arc::from(topic.topic.as_str());
-        wanted.extend(topic.partitions.iter().map(|partition| FetchPartition {
-            topic_id: topic.topic_id,
-            topic: Arc::clone(&name),
-            partition: partition.partition,
-            fetch_offset: partition.fetch_offset,
-            max_bytes: partition.partition_max_bytes,
-            current_leader_epoch: partition.current_leader_epoch,
-            last_fetched_epoch: partition.last_fetched_epoch,
-            log_start_offset: partition.log_start_offset,
-        }));
-    }
-    let mut forgotten = Vec::new();
-    for topic in &request.forgotten_topics_data {
-        let name: Arc<str> = Arc::from(topic.topic.as_str());
-        forgotten.extend(topic.partitions.iter().map(|partition| PartitionName {
-            topic_id: topic.topic_id,
-            topic: Arc::clone(&name),
-            partition: *partition,
-        }));
-    }
-    (wanted, forgotten)
 }
 
 /// Finds the partitions. A missing one gets its error, but the others still wait, as in Kafka.

@@ -5,10 +5,11 @@
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
+
+pub use crate::protocol::fetch_request::{FetchPartition, PartitionName};
 
 /// No session.
 pub const INVALID_SESSION_ID: i32 = 0;
@@ -17,39 +18,9 @@ pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a request that closes its session and does not want another one.
 pub const FINAL_EPOCH: i32 = -1;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FetchPartition {
-    /// Zero below v13.
-    pub topic_id: Uuid,
-    /// Empty from v13 on.
-    pub topic: Arc<str>,
-    pub partition: i32,
-    pub fetch_offset: i64,
-    pub max_bytes: i32,
-    /// -1 if the client did not send it.
-    pub current_leader_epoch: i32,
-    /// -1 if the client did not send it.
-    pub last_fetched_epoch: i32,
-    /// Where the follower's log starts. -1 from a consumer.
-    pub log_start_offset: i64,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct PartitionName {
-    pub topic_id: Uuid,
-    pub topic: Arc<str>,
-    pub partition: i32,
-}
-
-impl FetchPartition {
-    pub fn name(&self) -> PartitionName {
-        PartitionName { topic_id: self.topic_id, topic: Arc::clone(&self.topic), partition: self.partition }
-    }
-
-    /// The memory that it takes in a session, roughly.
-    fn kept_bytes(&self) -> usize {
-        size_of::<Entry>() + 2 * size_of::<PartitionName>() + self.topic.len()
-    }
+/// The memory that a partition takes in a session, roughly.
+fn kept_bytes(wanted: &FetchPartition) -> usize {
+    size_of::<Entry>() + 2 * size_of::<PartitionName>() + wanted.topic.len()
 }
 
 /// What the client knows about a partition. A response contains the partition only if this changes or there are
@@ -214,7 +185,7 @@ impl FetchSessions {
                 return Ok(FetchContext { partitions, kind: Kind::Sessionless });
             }
             let unknown = partitions.iter().filter(|wanted| !exists(wanted));
-            let unknown_bytes: usize = unknown.map(FetchPartition::kept_bytes).sum();
+            let unknown_bytes: usize = unknown.map(kept_bytes).sum();
             let kind = match unknown_bytes {
                 0..=MAX_UNKNOWN_BYTES => Kind::Full { uses_topic_ids, unknown_bytes },
                 _ => Kind::Sessionless,
@@ -321,7 +292,7 @@ impl Session {
                 Some(entry) => entry.wanted = wanted.clone(),
                 None => {
                     if !exists(wanted) {
-                        self.unknown_bytes += wanted.kept_bytes();
+                        self.unknown_bytes += kept_bytes(wanted);
                     }
                     self.places.insert(wanted.name(), self.entries.len());
                     self.entries.push(Entry { wanted: wanted.clone(), sent: NOTHING_SENT });

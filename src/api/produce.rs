@@ -4,12 +4,6 @@
 use bytes::BytesMut;
 use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::produce_response::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
-    TopicProduceResponse,
-};
-use kafka_protocol::messages::{BrokerId, TopicName};
-use kafka_protocol::protocol::StrBytes;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,12 +12,11 @@ use uuid::Uuid;
 
 use super::access::{Access, Resource};
 use super::activity::Wait;
-use super::context::{CloseReason, Outcome, RequestContext};
-use super::error_code::ErrorCode;
+use super::context::{CloseReason, Outcome, Reply, RequestContext};
+use super::error_code::{ErrorCode, NONE};
 use super::produce_in_transaction::Confirmed;
 use super::quotas::Used;
-use super::reply::{Refusals, reply};
-use super::{Broker, advertised, produce_in_transaction};
+use super::{Broker, advertised, fetch, produce_in_transaction};
 use crate::config::RecordValidation;
 use crate::log::Appended;
 use crate::log::append::BatchInfo;
@@ -31,6 +24,7 @@ use crate::log::producers::AppendOrigin;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::batch_validation::{self, BatchRules, ValidBatch};
 use crate::protocol::produce_request::{self, ProduceRequest, TopicData};
+use crate::protocol::produce_response::{self, PartitionReply, ProduceReply, TopicReply};
 use crate::protocol::record_batch::{BatchHeader, BatchView, TimestampType};
 use crate::replica::Partition;
 use crate::replica::partition::{Acks, ReplicaError};
@@ -41,10 +35,6 @@ use crate::types::budget::{Budget, Reservation};
 use crate::types::limits::USUAL_COMPRESSION_RATIO;
 use crate::types::{TopicIdPartition, topic_name};
 
-/// First version that returns `record_errors` (KIP-467).
-const RECORD_ERRORS_VERSION: i16 = 8;
-/// First version that returns the current leader (KIP-951).
-const CURRENT_LEADER_VERSION: i16 = 10;
 /// First version that names topics by id (KIP-516).
 const TOPIC_ID_VERSION: i16 = 13;
 /// The only client id that may write to internal topics, as in Kafka.
@@ -115,7 +105,7 @@ pub async fn handle(broker: Arc<Broker>, mut context: RequestContext, body: Byte
     context.memory = None;
     context.first_stage.end();
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let response = answer(&broker, &context, topics, timeout).await;
+    let mut response = answer(&broker, &context, topics, timeout).await;
     let throttle_time_ms = broker.quotas.record(Used::Produced, &context, request_bytes as f64);
     if raw_acks == 0 {
         context.connection.mute(throttle_time_ms);
@@ -124,7 +114,10 @@ pub async fn handle(broker: Arc<Broker>, mut context: RequestContext, body: Byte
             Some(error) => Err(CloseReason::UnacknowledgedProduceFailed(error.to_string())),
         };
     }
-    reply(&broker, &context, Refusals::Reported, &response.with_throttle_time_ms(throttle_time_ms))
+    response.throttle_time_ms = broker.quotas.throttle(&context, throttle_time_ms);
+    let bytes = produce_response::encode(context.api_version, context.correlation_id, &response);
+    let errors = response.partitions().map(|partition| partition.error_code).collect();
+    Ok(Some(Reply::new(vec![bytes.freeze().into()], errors)))
 }
 
 /// After each step of `stage`, writes all batches that it has queued together.
@@ -387,41 +380,35 @@ async fn answer(
     context: &RequestContext,
     topics: Vec<TopicStage>,
     timeout: Duration,
-) -> ProduceResponse {
+) -> ProduceReply {
     let deadline = tokio::time::Instant::now() + timeout;
-    let mut response = ProduceResponse::default();
-    let mut leaders: Vec<i32> = Vec::new();
+    let mut response = ProduceReply { topics: Vec::with_capacity(topics.len()), ..ProduceReply::default() };
     for topic in topics {
-        let mut answered = TopicProduceResponse::default();
-        if context.api_version >= TOPIC_ID_VERSION {
-            answered.topic_id = topic.id;
-        } else {
-            answered.name = TopicName(StrBytes::from_string(topic.name.to_string()));
-        }
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
         for (index, stage) in topic.partitions {
-            let partition = match stage {
-                Stage::Failed(failure) => {
-                    leaders.extend(failure.leader.map(|(leader, _)| leader));
-                    failed(index, failure, context.api_version)
-                }
+            partitions.push(match stage {
+                Stage::Failed(failure) => failed(index, failure),
                 Stage::Appended { appended, log_append_time_ms, partition, wait } => {
-                    let acknowledged = acknowledge(context, &partition, wait, deadline).await.inspect_err(|error| {
+                    let error = acknowledge(context, &partition, wait, deadline).await.err().inspect(|error| {
                         context.refused(*error, &format!("{}-{index}", topic.name), error);
                     });
-                    // A broker that is about to stop gives up the partition while clients wait. They go on at once if they know where.
-                    let leader = acknowledged.err().and_then(|error| leader_elsewhere(error, &partition));
-                    leaders.extend(leader.map(|(leader, _)| leader));
-                    let answered = acked(index, &appended, log_append_time_ms, &partition, acknowledged);
-                    with_leader(answered, leader, context.api_version)
+                    PartitionReply {
+                        index,
+                        error_code: error.map_or(NONE, |error| error.code()),
+                        base_offset: appended.base_offset,
+                        log_append_time_ms,
+                        log_start_offset: partition.log().start_offset(),
+                        // A broker that is about to stop gives up the partition while clients wait. They go on at once if they know where.
+                        current_leader: error.and_then(|error| leader_elsewhere(error, &partition)),
+                        ..PartitionReply::default()
+                    }
                 }
-            };
-            answered.partition_responses.push(partition);
+            });
         }
-        response.responses.push(answered);
+        response.topics.push(TopicReply { topic: topic.name, topic_id: topic.id, partitions });
     }
-    if context.api_version >= CURRENT_LEADER_VERSION && !leaders.is_empty() {
-        response.node_endpoints = node_endpoints(broker, context, &leaders);
-    }
+    let leaders: Vec<_> = response.partitions().filter_map(|one| Some(one.current_leader?.0)).collect();
+    response.node_endpoints = fetch::endpoints(broker, context, &leaders);
     response
 }
 
@@ -446,64 +433,17 @@ async fn acknowledge(
     done.map_or(Err(ResponseError::RequestTimedOut), |done| done.map_err(|error| error.error()))
 }
 
-fn acked(
-    index: i32,
-    appended: &Appended,
-    log_append_time_ms: i64,
-    partition: &Partition,
-    acknowledged: Result<(), ResponseError>,
-) -> PartitionProduceResponse {
-    PartitionProduceResponse::default()
-        .with_index(index)
-        .with_error_code(acknowledged.map_or_else(|error| error.code(), |()| 0))
-        .with_base_offset(appended.base_offset)
-        .with_log_append_time_ms(log_append_time_ms)
-        .with_log_start_offset(partition.log().start_offset())
-}
-
-fn failed(index: i32, failure: Failure, version: i16) -> PartitionProduceResponse {
-    let mut response = PartitionProduceResponse::default()
-        .with_index(index)
-        .with_error_code(failure.error.code())
-        .with_base_offset(-1)
-        .with_log_append_time_ms(-1)
-        .with_log_start_offset(failure.log_start_offset);
-    if version >= RECORD_ERRORS_VERSION {
-        response.error_message = failure.message.map(StrBytes::from_string);
-        response.record_errors = failure
-            .record_errors
-            .into_iter()
-            .map(|(batch_index, message)| {
-                BatchIndexAndErrorMessage::default()
-                    .with_batch_index(batch_index)
-                    .with_batch_index_error_message(Some(StrBytes::from_string(message)))
-            })
-            .collect();
+fn failed(index: i32, failure: Failure) -> PartitionReply {
+    PartitionReply {
+        index,
+        error_code: failure.error.code(),
+        base_offset: -1,
+        log_append_time_ms: -1,
+        log_start_offset: failure.log_start_offset,
+        record_errors: failure.record_errors,
+        error_message: failure.message,
+        current_leader: failure.leader,
     }
-    with_leader(response, failure.leader, version)
-}
-
-fn with_leader(
-    response: PartitionProduceResponse,
-    leader: Option<(i32, i32)>,
-    version: i16,
-) -> PartitionProduceResponse {
-    let Some((id, epoch)) = leader.filter(|_| version >= CURRENT_LEADER_VERSION) else { return response };
-    response.with_current_leader(LeaderIdAndEpoch::default().with_leader_id(BrokerId(id)).with_leader_epoch(epoch))
-}
-
-fn node_endpoints(broker: &Arc<Broker>, context: &RequestContext, leaders: &[i32]) -> Vec<NodeEndpoint> {
-    let mut endpoints: Vec<NodeEndpoint> = Vec::new();
-    for node in advertised::nodes(broker, context).into_iter().filter(|node| leaders.contains(&node.id)) {
-        endpoints.push(
-            NodeEndpoint::default()
-                .with_node_id(BrokerId(node.id))
-                .with_host(StrBytes::from_string(node.host.to_string()))
-                .with_port(node.port)
-                .with_rack(node.rack.as_ref().map(|rack| StrBytes::from_string(rack.to_string()))),
-        );
-    }
-    endpoints
 }
 
 fn batch_failure(error: &BatchError, log_start_offset: i64) -> Failure {
@@ -540,7 +480,6 @@ fn leader_elsewhere(error: ResponseError, partition: &Partition) -> Option<(i32,
     (error == ResponseError::NotLeaderOrFollower).then_some((leadership.leader, leadership.leader_epoch))
 }
 
-fn first_error(response: &ProduceResponse) -> Option<ResponseError> {
-    let partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-    partitions.map(|p| p.error_code).find(|code| *code != 0).and_then(ResponseError::try_from_code)
+fn first_error(response: &ProduceReply) -> Option<ResponseError> {
+    response.partitions().find_map(|partition| ResponseError::try_from_code(partition.error_code))
 }

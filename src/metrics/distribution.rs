@@ -57,7 +57,7 @@ impl Default for Distribution {
 impl HistogramFn for Distribution {
     fn record(&self, value: f64) {
         // Casting a float saturates, and turns NaN into 0.
-        let thousandths = ((value * SCALE).round() as u64).min((1 << MAX_VALUE_POWER) - 1);
+        let thousandths = ((value * SCALE + 0.5) as u64).min((1 << MAX_VALUE_POWER) - 1);
         self.sum_thousandths.fetch_add(thousandths, Ordering::Relaxed);
         if let Some(current) = &self.current {
             let _ = current.increment(thousandths);

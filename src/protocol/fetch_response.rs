@@ -102,7 +102,7 @@ pub fn encode(version: i16, correlation_id: i32, reply: &FetchReply) -> Result<V
         }
     }
     if flexible {
-        put_node_endpoints(&mut out, version, &reply.node_endpoints);
+        put_endpoints(&mut out, if version >= NODE_ENDPOINTS_VERSION { &reply.node_endpoints } else { &[] });
     }
     pieces.push(out.freeze().into());
     Ok(pieces)
@@ -174,17 +174,23 @@ fn put_partition_tags(out: &mut BytesMut, partition: &PartitionReply) {
         out.put_i64(end_offset);
         out.put_u8(0);
     }
-    if let Some((leader_id, leader_epoch)) = partition.current_leader {
-        varint::put_unsigned(out, CURRENT_LEADER_TAG);
-        varint::put_unsigned(out, 9);
-        out.put_i32(leader_id);
-        out.put_i32(leader_epoch);
-        out.put_u8(0);
+    if let Some(leader) = partition.current_leader {
+        put_leader(out, CURRENT_LEADER_TAG, leader);
     }
 }
 
-fn put_node_endpoints(out: &mut BytesMut, version: i16, endpoints: &[NodeEndpoint]) {
-    if version < NODE_ENDPOINTS_VERSION || endpoints.is_empty() {
+/// A tagged field with a leader's id and epoch.
+pub(super) fn put_leader(out: &mut BytesMut, tag: u32, (leader_id, leader_epoch): (i32, i32)) {
+    varint::put_unsigned(out, tag);
+    varint::put_unsigned(out, 9);
+    out.put_i32(leader_id);
+    out.put_i32(leader_epoch);
+    out.put_u8(0);
+}
+
+/// The tagged fields of a response whose only one has the addresses of leaders.
+pub(super) fn put_endpoints(out: &mut BytesMut, endpoints: &[NodeEndpoint]) {
+    if endpoints.is_empty() {
         out.put_u8(0);
         return;
     }

@@ -1,6 +1,6 @@
 //! Request and response headers.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
 use std::sync::Arc;
 
 use super::schema::{self, ApiKey};
@@ -24,14 +24,18 @@ fn has_tagged_fields(api_key: i16, api_version: i16) -> bool {
 /// Removes the header from the front of a frame and leaves the body. Unknown APIs and versions are no error here: the caller answers them.
 pub fn parse_request(frame: &mut BytesMut) -> Result<RequestHeader, WireError> {
     // The client id is a plain string in every header version.
-    let mut reader = Reader::new(&mut *frame, false);
+    let mut rest = &frame[..];
+    let mut reader = Reader::new(&mut rest, false);
     let api_key = reader.i16("api key")?;
     let api_version = reader.i16("api version")?;
     let correlation_id = reader.i32("correlation id")?;
-    let client_id = reader.nullable_string_lossy("client id")?.map_or_else(|| Arc::from(""), Arc::from);
+    let length = reader.string_length("client id")?.unwrap_or(0);
+    // Java replaces invalid UTF-8, too.
+    let client_id = Arc::from(String::from_utf8_lossy(reader.take(length, "client id")?));
     if has_tagged_fields(api_key, api_version) {
-        Reader::new(frame, true).skip_tagged_fields("header")?;
+        Reader::new(&mut rest, true).skip_tagged_fields("header")?;
     }
+    frame.advance(frame.len() - rest.len());
     Ok(RequestHeader { api_key, api_version, correlation_id, client_id })
 }
 

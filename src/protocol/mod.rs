@@ -23,6 +23,7 @@ pub mod common_fields;
 pub mod compression;
 pub mod end_marker;
 pub mod error_name;
+pub mod fetch_request;
 pub mod fetch_response;
 pub mod guard;
 pub mod header;
@@ -31,6 +32,7 @@ pub mod metadata_response;
 pub mod newer;
 pub mod otlp;
 pub mod produce_request;
+pub mod produce_response;
 pub mod record_batch;
 #[cfg(test)]
 mod record_batch_tests;

@@ -182,12 +182,6 @@ impl<S: Source> Reader<S> {
         std::str::from_utf8(text.as_ref()).map(|text| Some(text.to_owned())).map_err(|_| WireError::NotUtf8 { what })
     }
 
-    /// Like [`Self::nullable_string`], but replaces invalid UTF-8, as Java does.
-    pub fn nullable_string_lossy(&mut self, what: &'static str) -> Result<Option<String>, WireError> {
-        let Some(length) = self.string_length(what)? else { return Ok(None) };
-        Ok(Some(String::from_utf8_lossy(self.rest.cut(length).as_ref()).into_owned()))
-    }
-
     /// Does not copy the bytes.
     pub fn nullable_bytes(&mut self, what: &'static str) -> Result<Option<S::Piece>, WireError> {
         Ok(self.bytes_length(what)?.map(|length| self.rest.cut(length)))

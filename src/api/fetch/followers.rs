@@ -2,19 +2,19 @@
 //! changed, and a fetch looks only at those.
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::FetchRequest;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use tokio::time::{Instant, timeout_at};
 
-use super::{Job, Params, Read, Readable, find, names, partition_reply, reply};
+use super::{Job, Params, Read, Readable, find, partition_reply, reply};
 use crate::api::Broker;
 use crate::api::context::{Outcome, Reply, RequestContext};
 use crate::api::error_code::NONE;
 use crate::api::fetch_session::{FINAL_EPOCH, FetchContext, FetchPartition, INITIAL_EPOCH, INVALID_SESSION_ID};
 use crate::log::read::{ReadRange, Records};
+use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::fetch_response::{FetchReply, TopicReply};
 use crate::protocol::record_batch::empty_batch;
 use crate::replica::Partition;
@@ -98,12 +98,11 @@ impl Session {
     fn update(
         &mut self,
         broker: &Arc<Broker>,
-        request: &FetchRequest,
+        request: FetchRequest,
         by_id: bool,
     ) -> Vec<(FetchPartition, ResponseError)> {
         let image = broker.cluster.image();
-        let (wanted, forgotten) = names(request);
-        for name in forgotten {
+        for name in request.forgotten {
             let topic_id = if by_id { Some(name.topic_id) } else { image.topic_id(&name.topic) };
             let id = topic_id.map(|topic_id| TopicIdPartition { topic_id, partition: name.partition });
             if let Some(place) = id.and_then(|id| self.places.remove(&id))
@@ -113,7 +112,7 @@ impl Session {
             }
         }
         let mut missing = Vec::new();
-        for wanted in wanted {
+        for wanted in request.partitions {
             let partition = match find(broker, &image, &wanted, by_id) {
                 Ok(partition) => partition,
                 Err(error) => {
@@ -161,11 +160,11 @@ impl Session {
 pub(super) async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    request: &FetchRequest,
+    request: FetchRequest,
     params: &Params,
     replica: BrokerId,
 ) -> Outcome {
-    let mut session = match broker.follower_sessions.of(replica, request).await {
+    let mut session = match broker.follower_sessions.of(replica, &request).await {
         Ok(session) => session,
         Err(error) => {
             return reply(context, FetchReply { error_code: error.code(), ..FetchReply::default() }, true);
