@@ -156,7 +156,7 @@ fn empty_spool(from: &Path) -> io::Result<()> {
     }
     let disk = Folder::new(&records, true)?;
     match lock(from) {
-        Ok(_killed) => replay::replay(&disk).map_err(io::Error::other),
+        Ok(_killed) => replay::replay(&disk, from, |_| {}).map_err(io::Error::other),
         Err(OpenError::InUse { .. }) => replay::wait_until_drained(&disk, SPOOL_WAIT),
         Err(error) => Err(io::Error::other(error)),
     }

@@ -4,6 +4,7 @@
 //! <log.dir>/LOCK              held while a process uses the folder
 //!           store.properties  format version and the store's own id
 //!           clean-stop        exists after a clean stop
+//!           has-spool         exists while records/spool should
 //!           index/            RocksDB
 //!           records/N.rec     record files: the log of all writes
 //!           records/N.moved   records that were moved out of mostly dead files, or compacted
@@ -90,7 +91,7 @@ impl DiskStore {
         let refused = |error| OpenError::Store { path: path.clone(), error };
         let reserves = options.fit(disk.space().map_err(failed)?);
         let store_id = read_or_make_properties(&path)?;
-        replay(&*disk).map_err(refused)?;
+        replay(&*disk, &path, options.on_failure).map_err(refused)?;
         let (index, is_made_again) = open_index(&options, store_id, &*disk).map_err(refused)?;
         let opened_clean = take_clean_stop(&path).map_err(failed)? && !is_made_again;
         let index = Arc::new(index);

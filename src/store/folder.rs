@@ -1,4 +1,4 @@
-//! The small files of a log directory: the lock, the store's properties, and the mark of a clean stop.
+//! The small files of a log directory: the lock, the store's properties, and the marks that tell the next start what has happened.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -20,6 +20,8 @@ const FIRST_VERSION: u32 = 1;
 const SPOOL_VERSION: u32 = 2;
 pub(super) const PROPERTIES: &str = "store.properties";
 const CLEAN_STOP: &str = "clean-stop";
+/// Exists while the folder has a spool.
+const SPOOL_MARK: &str = "has-spool";
 /// Says why the next start must make the index again.
 const DAMAGED_INDEX: &str = "index.damaged";
 
@@ -137,9 +139,19 @@ pub fn has_records(path: &Path) -> bool {
     files.any(|entry| is_written(&entry.path()))
 }
 
-/// Called before the folder gets a spool.
-pub(super) fn keep_out_programs_without_spool(path: &Path, store_id: Uuid) -> io::Result<()> {
+/// Called before a new spool gets records. Keeps older programs out, and lets the next start notice if the spool is lost.
+pub(super) fn mark_spool(path: &Path, store_id: Uuid) -> io::Result<()> {
+    File::create(path.join(SPOOL_MARK))?;
     make_properties(path, store_id, SPOOL_VERSION)
+}
+
+pub(super) fn has_spool_mark(path: &Path) -> bool {
+    path.join(SPOOL_MARK).exists()
+}
+
+/// Called before a spool is removed.
+pub(super) fn unmark_spool(path: &Path) -> io::Result<()> {
+    take_mark(path, SPOOL_MARK).map(drop)
 }
 
 fn make_properties(path: &Path, store_id: Uuid, version: u32) -> io::Result<()> {
@@ -153,7 +165,11 @@ fn make_properties(path: &Path, store_id: Uuid, version: u32) -> io::Result<()> 
 
 /// Removes the mark of a clean stop. Returns whether it was there. The removal is durable.
 pub(super) fn take_clean_stop(path: &Path) -> io::Result<bool> {
-    match std::fs::remove_file(path.join(CLEAN_STOP)) {
+    take_mark(path, CLEAN_STOP)
+}
+
+fn take_mark(path: &Path, name: &str) -> io::Result<bool> {
+    match std::fs::remove_file(path.join(name)) {
         Ok(()) => sync_folder(path).map(|()| true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),

@@ -54,7 +54,7 @@ pub struct StoreOptions {
     pub cut_damage: bool,
     /// Threads for reads from disk.
     pub read_threads: usize,
-    /// Called with the log directory when a write to it has failed, before anybody hears of that. Must not wait for the disk.
+    /// Called with the log directory when a write to it has failed or its spool is lost, before anybody hears of that. Must not wait for the disk.
     pub on_failure: fn(&Path),
     pub metrics: StoreMetrics,
 }

@@ -26,7 +26,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-use super::folder::keep_out_programs_without_spool;
+use super::folder::{mark_spool, unmark_spool};
 use super::io::{BLOCK_BYTES, Disk, DiskFile, WriteMode};
 use super::maker::aligned;
 use super::options::StoreOptions;
@@ -217,17 +217,23 @@ struct Home {
 
 impl Home {
     fn make(&self) -> Option<Arc<dyn DiskFile>> {
-        // The last removal may have failed.
-        let _ = self.disk.remove(NAME);
-        let made = keep_out_programs_without_spool(&self.path, self.store_id).and_then(|()| self.disk.create(NAME, 0));
-        made.inspect_err(|error| tracing::debug!(%error, "cannot make the spool; writes go through the page cache"))
+        let make = || {
+            // The last removal may have failed.
+            unmark_spool(&self.path)?;
+            let _ = self.disk.remove(NAME);
+            let file = self.disk.create(NAME, 0)?;
+            self.disk.sync_names()?;
+            mark_spool(&self.path, self.store_id).map(|()| file)
+        };
+        make()
+            .inspect_err(|error| tracing::debug!(%error, "cannot make the spool; writes go through the page cache"))
             .ok()
     }
 
     /// The spool has nothing that the record files lack. So it does no harm if it stays, or comes back after a crash.
     fn remove(&self, file: Arc<dyn DiskFile>) {
         drop(file);
-        let _ = self.disk.remove(NAME);
+        let _ = unmark_spool(&self.path).and_then(|()| self.disk.remove(NAME));
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::{DRAIN_WAIT, MOST_SLOTS, NAME, SLOT_BYTES, place_in};
 use crate::store::StoreError;
+use crate::store::folder::{has_spool_mark, unmark_spool};
 use crate::store::io::{BLOCK_BYTES, Disk, DiskFile, Through, WriteMode};
 use crate::store::maker::aligned;
 use crate::store::record_file::{FILE_HEADER_BYTES, FileHeader, GroupHeader, file_name, padded};
@@ -84,8 +85,10 @@ fn each_slot(disk: &dyn Disk, mut each: impl FnMut(Slot) -> io::Result<()>) -> i
     Ok(true)
 }
 
-/// Writes what the spool has to the record files, and removes it. The caller has locked the log directory. It can be repeated after a crash.
-pub(in crate::store) fn replay(disk: &dyn Disk) -> Result<(), StoreError> {
+/// Writes what the spool has to the record files, and removes it. The caller has locked the log directory `path`. It can be repeated after a crash.
+///
+/// Calls `on_loss` if there should be a spool and is none.
+pub(in crate::store) fn replay(disk: &dyn Disk, path: &Path, on_loss: fn(&Path)) -> Result<(), StoreError> {
     let complete = |slot: Slot| {
         // After a failed sync, the page cache may have what the device lacks.
         slot.file.sync()?;
@@ -96,9 +99,16 @@ pub(in crate::store) fn replay(disk: &dyn Disk) -> Result<(), StoreError> {
         }
         slot.file.sync()
     };
-    let replayed = each_slot(disk, complete).and_then(|is_there| match is_there {
-        true => disk.remove(NAME).and_then(|()| disk.sync_names()),
-        false => Ok(()),
+    let replayed = each_slot(disk, complete).and_then(|is_there| {
+        if !is_there && has_spool_mark(path) {
+            tracing::error!(
+                path = %path.join("records").join(NAME).display(),
+                "this file was removed after the broker was killed, so the newest records of this log directory may be lost; partitions with other replicas copy them from there"
+            );
+            on_loss(path);
+        }
+        unmark_spool(path)?;
+        if is_there { disk.remove(NAME).and_then(|()| disk.sync_names()) } else { Ok(()) }
     });
     replayed.map_err(|error| StoreError::Io { file: NAME.into(), what: error.to_string() })
 }

@@ -11,10 +11,13 @@ use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::{Durability, Health, LocalId, ReadRequest, RecordStore, Write, backup};
 
 const BATCH_BYTES: usize = 10_000;
+/// Exists when the store has said that it may lack records.
+const LOSS: &str = "loss";
 
 /// Nothing is synced in the background, and readers find nothing in memory.
 fn open(path: &Path) -> DiskStore {
     let options = StoreOptions {
+        on_failure: |path| fs::write(path.join(LOSS), "").expect("a file"),
         spool_from_bytes_per_s: 0,
         sync_step_bytes: u64::MAX,
         flush_bytes: u64::MAX,
@@ -44,6 +47,7 @@ fn assert_whole(store: &DiskStore, local_id: LocalId, end_offset: i64) {
     let wanted: Vec<u8> = (0..end_offset).flat_map(|offset| content(local_id, offset, BATCH_BYTES)).collect();
     assert!(found == wanted, "{} of {} bytes", found.len(), wanted.len());
     assert_eq!(store.health(), Health::Writable);
+    assert!(!store.path().join(LOSS).exists());
 }
 
 /// A store that spools.
@@ -107,13 +111,14 @@ fn a_torn_group_ends_the_replay() {
 
 /// Its groups have the same sequence numbers as those that were written after the start without it.
 #[test]
-fn a_spool_that_comes_back_later_changes_nothing() {
+fn a_lost_spool_is_noticed_and_changes_nothing_if_it_comes_back_later() {
     let folder = tempfile::tempdir().expect("a folder");
     let (local_id, end_offset) = killed(folder.path());
     let (spool, away) = (folder.path().join("records").join(NAME), folder.path().join("away"));
     fs::rename(&spool, &away).expect("rename");
     let store = open(folder.path());
     assert_eq!(end_of(&store, local_id), end_offset - 10);
+    fs::remove_file(folder.path().join(LOSS)).expect("the store has noticed the loss");
     append(&store, local_id);
     drop(store);
     fs::rename(&away, &spool).expect("rename");
@@ -149,6 +154,7 @@ fn a_backup_has_what_was_in_the_spool() {
     let (local_id, end_offset) = killed(&killed_path);
     backup::back_up(&killed_path, &first, &[], &[]).expect("a backup");
     assert_whole(&open(&first), local_id, end_offset);
+    assert_whole(&open(&killed_path), local_id, end_offset);
 
     let (store, local_id) = spooling(&path);
     let backlog = store.backlog();
