@@ -13,8 +13,8 @@ use crate::log::append::BatchInfo;
 use crate::log::epochs::EpochEntry;
 use crate::log::transactions;
 use crate::protocol::batch_error::BatchError;
-use crate::protocol::record_batch::{BatchHeader, Batches};
-use crate::store::{Append, Durability, StateRow, StoreError, Write};
+use crate::protocol::record_batch::{ATTRIBUTES_AT, BatchHeader, Batches};
+use crate::store::{Append, CheckedEnd, Durability, StateRow, StoreError, Write};
 use crate::types::LeaderEpoch;
 
 /// The result of a queued write.
@@ -24,6 +24,18 @@ type Pending = oneshot::Receiver<Result<(), StoreError>>;
 pub(super) struct Part {
     pub(super) bytes: Range<usize>,
     pub(super) headers: SmallVec<[(usize, BatchHeader); 1]>,
+}
+
+impl Part {
+    /// What follows from the batches' own checksums. Short batches are cheaper to read again.
+    fn checked_end(&self, records: &[u8]) -> Option<CheckedEnd> {
+        let batches = self.headers.iter().filter_map(|(position, header)| {
+            let batch = records.get(*position..*position + header.size_bytes())?;
+            Some((batch, CheckedEnd { length_bytes: batch.len() - ATTRIBUTES_AT, crc: header.crc }))
+        });
+        let are_long = self.bytes.len() >= self.headers.len() * CheckedEnd::SHORTEST_BYTES;
+        are_long.then(|| CheckedEnd::of_all(batches)).filter(|all| all.length_bytes == self.bytes.len())
+    }
 }
 
 impl PartitionLog {
@@ -123,7 +135,7 @@ impl PartitionLog {
             state: rows,
             may_leave_gap: true,
             may_use_reserve: false,
-            checked_end: None,
+            checked_end: part.checked_end(records),
         };
         let (from_offset, next_offset) = (state.next_offset, append.last_offset + 1);
         let unsynced = state.unsynced_records + (next_offset - from_offset);
