@@ -49,8 +49,10 @@ const PATIENCE: Duration = Duration::from_millis(250);
 const SHORT_BYTES: usize = 64 * 1024;
 /// The spool takes more in the same time.
 const SHORT_SPOOLED_BYTES: usize = 1024 * 1024;
-/// If that took longer, the disk or the page cache is busy. Then other threads do not write for so many times as long.
+/// If the file took longer for that, the disk or the page cache is busy. Then other threads do not write for so many times as long.
 const LONGEST_SHORT_WRITE: Duration = Duration::from_millis(1);
+/// The same for the whole step. Now and then it passes many rows to the index, which takes a millisecond.
+const LONGEST_SHORT_STEP: Duration = Duration::from_millis(5);
 const SLOW_PAUSE: u32 = 20;
 
 /// The record file that the writer writes to.
@@ -131,6 +133,8 @@ pub(super) struct Writer {
     wants_sync: bool,
     /// Until then, only the writer's thread writes.
     slow_until: Instant,
+    /// The time for the last group that was not left to another thread.
+    last_write_took: Duration,
 }
 
 /// What the helper thread makes durable.
@@ -220,6 +224,7 @@ impl Writer {
             taken: Taken::default(),
             wants_sync: false,
             slow_until: Instant::now(),
+            last_write_took: Duration::ZERO,
         }
     }
 
@@ -265,7 +270,7 @@ impl Writer {
         let done = self.write(&mut taken);
         self.end_step(done, taken);
         let took = begun.elapsed();
-        if took > LONGEST_SHORT_WRITE {
+        if self.last_write_took > LONGEST_SHORT_WRITE || took > LONGEST_SHORT_STEP {
             self.slow_until = Instant::now() + SLOW_PAUSE * took;
         }
         if self.plans() != plans {
@@ -475,6 +480,7 @@ impl Writer {
             self.group.done = done;
             return Err(failed("writing", file_id, &error));
         }
+        self.last_write_took = now.elapsed();
         self.in_flight.push(Group { content: Some(content), done });
         if sync && mode != WriteMode::Durable {
             self.sync_written()?;
