@@ -7,11 +7,14 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::values::PartitionValue;
 use super::{LocalId, ReadRequest, Run, RunInfo};
+
+/// A reader at the end of a partition rarely wants more runs than these.
+const NEWEST_RUNS: usize = 4;
 
 /// A run in memory.
 #[derive(Clone)]
@@ -20,6 +23,8 @@ pub(super) struct TailRun {
     pub batches: Bytes,
     /// The size of the memory that `batches` is a slice of.
     pub pinned_bytes: usize,
+    /// From [`TailBudget::charge`].
+    pub place: u64,
 }
 
 pub(super) struct Slot {
@@ -82,16 +87,25 @@ impl Slot {
         debug_assert!(last.is_none_or(|run| run.info.last_offset < log_end_offset), "a truncated run is in memory");
     }
 
-    /// `None` if some of the wanted runs may be only on disk.
-    fn read(&self, request: &ReadRequest) -> Option<Vec<Run>> {
+    /// The number of runs that end before this offset. Most readers want the last few of thousands, so the search begins there.
+    fn runs_before(&self, offset: i64) -> usize {
+        let is_before = |run: &TailRun| run.info.last_offset < offset;
+        match self.tail.iter().rev().take(NEWEST_RUNS).position(is_before) {
+            Some(wanted) => self.tail.len() - wanted,
+            None => self.tail.partition_point(is_before),
+        }
+    }
+
+    /// The wanted runs, and the place of the first. `None` if some of them may be only on disk.
+    fn read(&self, request: &ReadRequest) -> Option<(Vec<Run>, u64)> {
         let from_offset = request.from_offset.max(self.value.log_start_offset);
         if from_offset >= self.value.log_end_offset.min(request.end_offset) {
-            return Some(Vec::new());
+            return Some((Vec::new(), u64::MAX));
         }
-        if self.tail.front()?.info.base_offset > from_offset {
+        let first = self.runs_before(from_offset);
+        if first == 0 && self.tail.front()?.info.base_offset > from_offset {
             return None;
         }
-        let first = self.tail.partition_point(|run| run.info.last_offset < from_offset);
         let mut bytes = 0;
         let mut runs = Vec::new();
         for run in self.tail.range(first..) {
@@ -101,7 +115,7 @@ impl Slot {
             bytes = bytes.saturating_add(run.batches.len());
             runs.push(Run { info: run.info, pieces: vec![run.batches.clone()], pinned_bytes: run.pinned_bytes });
         }
-        Some(runs)
+        Some((runs, self.tail.get(first).map_or(u64::MAX, |run| run.place)))
     }
 }
 
@@ -109,7 +123,9 @@ impl Slot {
 #[derive(Default)]
 pub(super) struct Table {
     slots: RwLock<HashMap<LocalId, Arc<Mutex<Slot>>>>,
-    /// Whether a reader has got less than there is, since the writer last asked.
+    /// Who wants a run with a lower place may soon want one that is not in memory any more.
+    behind_below: AtomicU64,
+    /// Whether a reader was so far behind, since the writer last asked.
     reader_is_behind: AtomicBool,
 }
 
@@ -147,12 +163,11 @@ impl Table {
     /// The wanted runs if all of them are in memory. `None` also for an unknown partition.
     pub(super) fn read(&self, request: &ReadRequest) -> Option<Vec<Run>> {
         let slots = self.slots.read();
-        let slot = slots.get(&request.local_id)?.lock();
-        let (runs, end_offset) = (slot.read(request), request.end_offset.min(slot.value.log_end_offset));
-        if runs.as_ref().is_none_or(|runs| runs.last().is_some_and(|run| run.info.last_offset + 1 < end_offset)) {
+        let found = slots.get(&request.local_id)?.lock().read(request);
+        if found.as_ref().is_none_or(|(_, place)| *place < self.behind_below.load(Ordering::Relaxed)) {
             self.reader_is_behind.store(true, Ordering::Relaxed);
         }
-        runs
+        found.map(|(runs, _)| runs)
     }
 }
 
@@ -165,6 +180,8 @@ pub(super) struct TailBudget {
     /// Older runs may take only so much.
     resting_bytes: usize,
     used_bytes: usize,
+    /// Of all runs so far.
+    charged_bytes: u64,
     /// The oldest first. A run that was truncated counts until it is removed here.
     order: VecDeque<InMemory>,
     /// When a reader was last behind.
@@ -180,13 +197,22 @@ struct InMemory {
 
 impl TailBudget {
     pub(super) fn new(budget_bytes: usize, resting_bytes: usize) -> Self {
-        TailBudget { budget_bytes, resting_bytes, used_bytes: 0, order: VecDeque::new(), wanted: None }
+        TailBudget {
+            budget_bytes,
+            resting_bytes,
+            used_bytes: 0,
+            charged_bytes: 0,
+            order: VecDeque::new(),
+            wanted: None,
+        }
     }
 
-    /// Counts a run that was added to its slot.
-    pub(super) fn charge(&mut self, local_id: LocalId, base_offset: i64, bytes: usize, now: Instant) {
+    /// Counts a run that was added to its slot. Returns its **place**: the size of all runs so far.
+    pub(super) fn charge(&mut self, local_id: LocalId, base_offset: i64, bytes: usize, now: Instant) -> u64 {
         self.used_bytes += bytes;
+        self.charged_bytes += bytes as u64;
         self.order.push_back(InMemory { local_id, base_offset, bytes, since: now });
+        self.charged_bytes
     }
 
     /// When there are runs to remove although nobody writes.
@@ -202,6 +228,7 @@ impl TailBudget {
 
     /// Removes the oldest runs until the others fit.
     pub(super) fn shrink(&mut self, table: &Table, now: Instant) {
+        table.behind_below.store(self.charged_bytes.saturating_sub(self.resting_bytes as u64 / 2), Ordering::Relaxed);
         if table.reader_is_behind.swap(false, Ordering::Relaxed) {
             self.wanted = Some(now);
         }
@@ -223,7 +250,9 @@ mod tests {
     fn only_new_runs_that_a_reader_waits_for_may_take_all_memory() {
         let (table, began) = (Table::default(), Instant::now());
         let mut budget = TailBudget::new(100, 20);
-        (0..15).for_each(|number| budget.charge(LocalId(1), number, 10, began));
+        for number in 0..15 {
+            budget.charge(LocalId(1), number, 10, began);
+        }
         table.reader_is_behind.store(true, Ordering::Relaxed);
         budget.shrink(&table, began);
         assert_eq!(budget.used_bytes, 100);
@@ -233,5 +262,26 @@ mod tests {
         budget.charge(LocalId(1), 15, 10, began + FRESH);
         budget.shrink(&table, began + FRESH);
         assert_eq!(budget.used_bytes, 20, "no reader is behind any more");
+    }
+
+    #[test]
+    fn readers_find_their_run_and_only_those_far_back_count_as_behind() {
+        let (table, local_id, now) = (Table::default(), LocalId(1), Instant::now());
+        let id = crate::types::TopicIdPartition { topic_id: uuid::Uuid::nil(), partition: 0 };
+        table.insert(local_id, PartitionValue { log_end_offset: 24, ..PartitionValue::new(id) });
+        let mut budget = TailBudget::new(1000, 100);
+        for base_offset in (0..24).step_by(2) {
+            let info = RunInfo { base_offset, last_offset: base_offset + 1, max_timestamp_ms: 0, length_bytes: 1 };
+            let place = budget.charge(local_id, base_offset, 10, now);
+            let run = TailRun { info, batches: Bytes::from_static(b"r"), pinned_bytes: 1, place };
+            table.slot(local_id).expect("a slot").lock().push_tail(run);
+        }
+        budget.shrink(&table, now);
+        for from_offset in 0..24 {
+            let request = ReadRequest { local_id, from_offset, end_offset: 24, max_bytes: 1, most_bytes: usize::MAX };
+            let first = table.read(&request).map(|runs| runs[0].info.base_offset);
+            assert_eq!(first, (from_offset >= 4).then_some(from_offset / 2 * 2));
+            assert_eq!(table.reader_is_behind.swap(false, Ordering::Relaxed), from_offset < 12, "at {from_offset}");
+        }
     }
 }

@@ -548,8 +548,8 @@ impl Writer {
             let pinned_bytes = if share { laid_out.pinned_bytes } else { batches.len() };
             let pinned = info.length_bytes as usize;
             let pinned = if share { pinned + pinned / 4 } else { pinned + size_of::<TailRun>() };
-            slot.push_tail(TailRun { info, batches, pinned_bytes });
-            tail.charge(entry.local_id, info.base_offset, pinned, now);
+            let place = tail.charge(entry.local_id, info.base_offset, pinned, now);
+            slot.push_tail(TailRun { info, batches, pinned_bytes, place });
         });
         // Readers find the newest runs only in memory while the index keeps them back.
         if self.checkpoint.is_none() {
