@@ -20,6 +20,8 @@ pub(super) struct Room {
     pub bytes: BytesMut,
     /// How much memory stays in use while somebody has a part of the group.
     pub pinned_bytes: usize,
+    /// Whether only a device is expected to read the group soon.
+    pub is_for_device: bool,
 }
 
 impl Room {
@@ -27,7 +29,7 @@ impl Room {
     pub(super) fn alone(bytes: usize) -> Self {
         let mut memory = BytesMut::with_capacity(bytes + BLOCK_BYTES);
         align(&mut memory);
-        Room { bytes: memory, pinned_bytes: bytes }
+        Room { bytes: memory, pinned_bytes: bytes, is_for_device: false }
     }
 }
 
@@ -46,7 +48,7 @@ impl GroupMemory {
         let newest = self.chunks.pop_back_if(|(rest, _)| rest.capacity() >= bytes);
         let mut room = newest.map_or_else(|| self.empty_chunk(), |(rest, _)| rest);
         self.chunks.push_back((room.split_off(bytes), now));
-        Room { bytes: room, pinned_bytes: CHUNK_BYTES }
+        Room { bytes: room, pinned_bytes: CHUNK_BYTES, is_for_device: false }
     }
 
     fn empty_chunk(&mut self) -> BytesMut {

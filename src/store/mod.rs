@@ -20,6 +20,7 @@ mod desk;
 pub mod disk;
 pub mod dump;
 pub(crate) mod ends;
+mod far_copy;
 mod folder;
 pub(crate) mod group_memory;
 #[doc(hidden)]

@@ -8,6 +8,7 @@ use smallvec::{SmallVec, smallvec};
 use uuid::Uuid;
 
 use super::checksum::RunPiece;
+use super::far_copy;
 use super::group_memory::Room;
 use super::record_file::{
     ENTRY_HEADER_BYTES, EntryHeader, EntryKind, GROUP_HEADER_BYTES, GroupHeader, PADDING, Seed, encode_row, padded,
@@ -301,7 +302,7 @@ pub(super) struct GroupPlace {
 pub(super) fn lay_out(entries: &mut [Entry], place: GroupPlace, room_for: impl FnOnce(usize) -> Room) -> LaidOut {
     let length = group_bytes(entries) as usize;
     let directory_bytes: usize = entries.iter().map(Entry::directory_bytes).sum();
-    let Room { bytes: mut out, pinned_bytes } = room_for(length);
+    let Room { bytes: mut out, pinned_bytes, is_for_device } = room_for(length);
     let directory_start = GROUP_HEADER_BYTES;
     let runs_start = directory_start + directory_bytes;
     let place_of = |start: usize| place.position + start as u64;
@@ -314,7 +315,10 @@ pub(super) fn lay_out(entries: &mut [Entry], place: GroupPlace, room_for: impl F
             *run_crc = place.seed.start(place_of(start));
             // The memory of the requests is free for the next ones while it is still in the processor's cache.
             for piece in pieces.drain(..) {
-                out.extend_from_slice(&piece.bytes);
+                match is_for_device {
+                    true => far_copy::extend(&mut out, &piece.bytes),
+                    false => out.extend_from_slice(&piece.bytes),
+                }
                 *run_crc = piece.checksum_after(*run_crc);
             }
         }

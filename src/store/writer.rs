@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use super::apply::{Applier, DeadFile};
 use super::burst::Burst;
 use super::folder::mark_clean_stop;
-use super::group_memory::GroupMemory;
+use super::group_memory::{self, GroupMemory};
 use super::in_flight::{Content, Group, InFlight, write_to};
 use super::io::{DiskFile, WriteMode};
 use super::maker::Maker;
@@ -457,7 +457,9 @@ impl Writer {
             synced_through: self.synced_below.saturating_sub(1),
             previous_crc: self.group_crc,
         };
-        let laid_out = lay_out(&mut entries, place, |bytes| self.memory.take(bytes, now));
+        let is_for_device = matches!(way, Way::InFlight(_));
+        let room_for = |bytes| group_memory::Room { is_for_device, ..self.memory.take(bytes, now) };
+        let laid_out = lay_out(&mut entries, place, room_for);
         let file = current.file.clone();
         current.position += bytes;
         self.sequence += 1;
