@@ -79,7 +79,7 @@ impl StoreOptions {
             dead_file_wait: Duration::from_secs(1),
             large_group_bytes: 256 * 1024,
             spool_bytes: 128 * 1024 * 1024,
-            spool_from_bytes_per_s: 4 * 1024 * 1024,
+            spool_from_bytes_per_s: 1024 * 1024,
             spare_waste_bytes: None,
             joined_run_bytes: RUN_TARGET_BYTES,
             cut_damage: false,
