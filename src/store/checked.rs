@@ -4,7 +4,7 @@
 //! It remembers a bounded number, and only for a while: the page cache drops old pages, and the device may return something else later.
 
 use ahash::HashMap;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use super::io::DiskFile;
 use super::values::RunValue;
+use crate::types::limits::RUN_TARGET_BYTES;
 
 /// How long a result counts. After a longer time the page cache may have dropped the run. Then `sendfile` would read it from the device and block a network
 /// thread.
@@ -31,8 +32,7 @@ pub(super) struct CheckedFile {
     since: Instant,
     /// One slot for each [`SHORTEST_BYTES`] of the file: the correct run that begins there; see [`mark_of`].
     slots: Box<[AtomicU64]>,
-    /// Locked while a thread loads a part of the file into the page cache. Others that want the same part wait for it.
-    pub(super) loaded: Mutex<Loaded>,
+    pub(super) loaded: Loaded,
     length_bytes: u64,
     /// How many of its bytes readers have wanted.
     wanted_bytes: AtomicU64,
@@ -44,45 +44,76 @@ pub(super) struct CheckedFile {
 #[derive(Default)]
 pub(super) struct Loaded {
     /// Parts that do not touch, the newest last, at most [`MOST_PARTS`].
-    parts: Vec<Range<u64>>,
-    /// Used only for loading: the system reads ahead if one read of a handle follows the other.
-    file: Option<Arc<dyn DiskFile>>,
+    parts: Mutex<Vec<Range<u64>>>,
+    /// Used only for loading: the system reads ahead if one read of a handle follows the other. Locked meanwhile, so others that lack the same part wait for it.
+    file: Mutex<Option<Arc<dyn DiskFile>>>,
+}
+
+/// What the device has done for a load.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Effort {
+    pub read_bytes: u64,
+    pub took: Duration,
 }
 
 impl Loaded {
+    /// Where the rest begins that is missing of a part.
+    fn missing_from(&self, part: &Range<u64>) -> u64 {
+        self.parts.lock().iter().find(|known| known.contains(&part.start)).map_or(part.start, |known| known.end)
+    }
+
+    pub(super) fn has(&self, part: &Range<u64>) -> bool {
+        self.missing_from(part) >= part.end
+    }
+
     /// Loads what is missing of a part. Blocks.
     pub(super) fn load(
-        &mut self,
-        mut part: Range<u64>,
+        &self,
+        part: Range<u64>,
         open: impl FnOnce() -> io::Result<Arc<dyn DiskFile>>,
-    ) -> io::Result<()> {
-        let from = self.parts.iter().find(|known| known.contains(&part.start)).map_or(part.start, |known| known.end);
+    ) -> io::Result<Effort> {
+        let mut kept = self.file.lock();
+        let (from, begun) = (self.missing_from(&part), Instant::now());
         if from >= part.end {
-            return Ok(());
+            return Ok(Effort::default());
         }
-        let file = match self.file.take() {
+        let file = match kept.take() {
             Some(file) => file,
-            None => open()?,
+            None => open().inspect(|file| file.will_go_on())?,
         };
-        file.load(from, part.end - from)?;
-        self.file = Some(file);
-        self.parts.retain(|known| {
+        let effort = Effort { read_bytes: file.load(from, part.end - from)?, took: begun.elapsed() };
+        *kept = Some(file);
+        self.add(from..part.end);
+        MutexGuard::unlock_fair(kept);
+        Ok(effort)
+    }
+
+    fn add(&self, mut part: Range<u64>) {
+        let mut parts = self.parts.lock();
+        parts.retain(|known| {
             let apart = known.end < part.start || part.end < known.start;
             if !apart {
                 part = part.start.min(known.start)..part.end.max(known.end);
             }
             apart
         });
-        if self.parts.len() >= MOST_PARTS {
-            self.parts.remove(0);
+        if parts.len() >= MOST_PARTS {
+            parts.remove(0);
         }
-        self.parts.push(part);
-        Ok(())
+        parts.push(part);
+    }
+
+    fn forget(&self, gone: &Range<u64>) {
+        let around =
+            |known: &Range<u64>| [known.start..known.end.min(gone.start), known.start.max(gone.end)..known.end];
+        let mut parts = self.parts.lock();
+        let left: Vec<_> = parts.iter().flat_map(around).filter(|part| !part.is_empty()).collect();
+        *parts = left.iter().skip(left.len().saturating_sub(MOST_PARTS)).cloned().collect();
     }
 
     /// Closes the file. No reader is expected to continue soon.
-    pub(super) fn close(&mut self) {
-        self.file = None;
+    pub(super) fn close(&self) {
+        *self.file.lock() = None;
     }
 }
 
@@ -102,7 +133,7 @@ impl CheckedFile {
         Self {
             since: Instant::now(),
             slots: (0..slots).map(|_| AtomicU64::new(0)).collect(),
-            loaded: Mutex::default(),
+            loaded: Loaded::default(),
             length_bytes,
             wanted_bytes: AtomicU64::new(0),
             neighbours_follow,
@@ -133,6 +164,15 @@ impl CheckedFile {
     pub(super) fn is_whole(&self, run: &RunValue) -> bool {
         let slot = self.slot(run.position, run.length_bytes as usize);
         slot.is_some_and(|slot| slot.load(Ordering::Relaxed) == mark_of(run.crc, run.last_offset))
+    }
+
+    /// Forgets everything about a part that leaves the page cache, and about the runs that may reach into it.
+    pub(super) fn forget(&self, part: &Range<u64>) {
+        let slot_of = |position: u64| usize::try_from(position / SHORTEST_BYTES as u64).unwrap_or(usize::MAX);
+        let slots =
+            self.slots.iter().take(slot_of(part.end)).skip(slot_of(part.start.saturating_sub(RUN_TARGET_BYTES as u64)));
+        slots.for_each(|slot| slot.store(0, Ordering::Relaxed));
+        self.loaded.forget(part);
     }
 
     fn counts(&self) -> bool {
@@ -208,6 +248,10 @@ mod tests {
         // Beyond the length that the file had at first.
         file.note(1 << 30, SHORTEST_BYTES, 5, 9);
         assert!(!file.is_whole(&run(1 << 30, LONG, 9, 5)));
+        // The page cache drops the end of the run.
+        file.forget(&(16_384..32_768));
+        assert!(!file.is_whole(&run(4096, LONG, 9, 5)));
+        file.note(4096, SHORTEST_BYTES, 5, 9);
         drop(file);
         if let Some(file) = checked.files.write().get_mut(&1).and_then(Arc::get_mut) {
             file.since = file.since.checked_sub(COUNTS_FOR).expect("a clock that has run for a while");
@@ -225,10 +269,10 @@ mod tests {
         let folder = tempfile::tempdir().expect("a folder");
         std::fs::write(folder.path().join("1.rec"), vec![7; 1 << 20]).expect("a file");
         let disk = Folder::new(folder.path(), true).expect("a disk");
-        let mut loaded = Loaded::default();
-        let mut load = |part: Range<u64>| {
+        let loaded = Loaded::default();
+        let load = |part: Range<u64>| {
             loaded.load(part, || disk.open_for_read("1.rec", Through::Cache)).expect("a part");
-            let mut parts: Vec<_> = loaded.parts.iter().map(|part| (part.start, part.end)).collect();
+            let mut parts: Vec<_> = loaded.parts.lock().iter().map(|part| (part.start, part.end)).collect();
             parts.sort_unstable();
             parts
         };
@@ -238,6 +282,9 @@ mod tests {
         assert_eq!(load(150..250), [(100, 250), (300, 400)]);
         assert_eq!(load(50..120), [(50, 250), (300, 400)]);
         assert_eq!(load(250..300), [(50, 400)]);
+        assert_eq!(load(60..390), [(50, 400)]);
+        loaded.forget(&(100..200));
+        assert!(loaded.has(&(50..100)) && loaded.has(&(200..400)) && !loaded.has(&(90..110)));
         assert_eq!(load(60..390), [(50, 400)]);
         // Reading behind the end of the file is no error.
         assert_eq!(load(1 << 20..1 << 21), [(50, 400), (1 << 20, 1 << 21)]);

@@ -24,6 +24,7 @@ use std::time::Instant;
 
 use super::apply::{Applier, DeadFile};
 use super::desk::Desk;
+use super::drop_behind::DropBehind;
 use super::folder::{damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
 use super::io::{Disk, Folder, sync_folder};
 use super::io_pool::IoPool;
@@ -110,8 +111,8 @@ impl DiskStore {
         let next_local_id = applier.next_local_id();
         let backlog = Arc::<Backlog>::default();
         let spool = Spool::new(disk.clone(), store_id, backlog.clone(), &options);
-        let reader =
-            Reader::new(disk.clone(), index.clone(), table.clone(), backlog, Trust::new(recovered.next_file_id));
+        let (trust, drop_behind) = (Trust::new(recovered.next_file_id), DropBehind::new(options.fast_read_bytes_per_s));
+        let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, trust, drop_behind);
         applier.seeds().for_each(|seed| reader.note_file(seed));
         reader.note_written(recovered.end.file_id, recovered.end.position);
         let shared = Shared::new(options, reserves, index, table, reader, next_local_id, recovered.damage.as_ref());

@@ -36,9 +36,6 @@ const MEMTABLE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
 /// RocksDB takes memtable memory in steps of this size. They are small so that an idle store needs almost no memory.
 const ARENA_BLOCK_BYTES: usize = 64 * 1024;
 
-/// A key and its value, as RocksDB's iterators give them.
-type RawRow = (Box<[u8]>, Box<[u8]>);
-
 /// What identifies a state row within its partition.
 pub(super) type KindAndKey = (StateKind, Box<[u8]>);
 
@@ -364,15 +361,15 @@ impl Index {
         let end = RunKey { local_id, base_offset: offset.saturating_add(1) }.encode();
         read.set_iterate_range(partition_prefix(local_id).to_vec()..end.to_vec());
         match self.db.iterator_cf_opt(families.runs, read, IteratorMode::End).next() {
-            Some(entry) => self.run_row(entry).map(Some),
+            Some(Ok((key, value))) => self.run_row(&key, &value).map(Some),
+            Some(Err(error)) => Err(self.failed(error)),
             None => Ok(None),
         }
     }
 
-    fn run_row(&self, entry: Result<RawRow, rocksdb::Error>) -> Result<(i64, RunValue), StoreError> {
-        let (key, value) = entry.map_err(|error| self.failed(error))?;
-        let key = RunKey::decode(&key).map_err(|error| self.malformed(error))?;
-        let run = RunValue::decode(key.base_offset, &value).map_err(|error| self.malformed(error))?;
+    fn run_row(&self, key: &[u8], value: &[u8]) -> Result<(i64, RunValue), StoreError> {
+        let key = RunKey::decode(key).map_err(|error| self.malformed(error))?;
+        let run = RunValue::decode(key.base_offset, value).map_err(|error| self.malformed(error))?;
         Ok((key.base_offset, run))
     }
 
@@ -386,8 +383,19 @@ impl Index {
         let mut read = ReadOptions::default();
         let end = partition_prefix(LocalId(local_id.0.saturating_add(1)));
         read.set_iterate_range(RunKey { local_id, base_offset: from }.encode().to_vec()..end.to_vec());
-        let rows = self.db.iterator_cf_opt(families.runs, read, IteratorMode::Start);
-        Ok(rows.map(|entry| self.run_row(entry)))
+        // The other kind of iterator copies each key and value.
+        let mut rows = self.db.raw_iterator_cf_opt(families.runs, read);
+        rows.seek_to_first();
+        let mut has_ended = false;
+        Ok(std::iter::from_fn(move || match rows.item() {
+            Some((key, value)) => {
+                let row = self.run_row(key, value);
+                rows.next();
+                Some(row)
+            }
+            None if std::mem::replace(&mut has_ended, true) => None,
+            None => rows.status().err().map(|error| Err(self.failed(error))),
+        }))
     }
 
     /// Up to `limit` state rows of one kind, in key order, from this key on.

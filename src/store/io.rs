@@ -93,11 +93,15 @@ pub trait DiskFile: Send + Sync {
     fn drop_cache(&self);
     /// Asks the system to start reading a part into the page cache. The system may ignore it.
     fn will_need(&self, position: u64, length_bytes: u64);
-    /// Reads a part into the page cache. If parts follow each other, the system also reads ahead. Blocks.
-    fn load(&self, position: u64, length_bytes: u64) -> io::Result<()> {
+    /// Reads a part into the page cache. If parts follow each other, the system also reads ahead. Blocks. Returns how much the device has to read for this, if the system tells.
+    fn load(&self, position: u64, length_bytes: u64) -> io::Result<u64> {
         self.will_need(position, length_bytes);
-        Ok(())
+        Ok(0)
     }
+    /// Tells the system that the parts for [`Self::load`] will follow each other. Then it reads further ahead.
+    fn will_go_on(&self) {}
+    /// Removes a part from the page cache, as far as nobody uses it.
+    fn unload(&self, _position: u64, _length_bytes: u64) {}
     /// The file as a source for `sendfile`; `None` if the system cannot do that.
     fn into_source(self: Arc<Self>) -> Option<Arc<dyn SendSource>>;
 }
@@ -415,11 +419,11 @@ impl DiskFile for FolderFile {
 
     /// Sends the part to `/dev/null`. This copies nothing, unlike a read. And the system can use large pages, unlike with `fadvise`: it needs a seventh of the
     /// processor time.
-    fn load(&self, mut position: u64, length_bytes: u64) -> io::Result<()> {
-        let end = position.saturating_add(length_bytes);
+    fn load(&self, mut position: u64, length_bytes: u64) -> io::Result<u64> {
+        let (end, read_before) = (position.saturating_add(length_bytes), read_for_this_thread_bytes());
         let Some(nowhere) = &self.nowhere else {
             self.will_need(position, length_bytes);
-            return Ok(());
+            return Ok(0);
         };
         while position < end {
             let length = usize::try_from(end - position).unwrap_or(usize::MAX).min(LOAD_STEP_BYTES);
@@ -432,12 +436,34 @@ impl DiskFile for FolderFile {
                 }
             }
         }
-        Ok(())
+        Ok(read_for_this_thread_bytes().saturating_sub(read_before))
+    }
+
+    fn will_go_on(&self) {
+        let _ = rustix::fs::fadvise(&self.file, 0, None, Advice::Sequential);
+    }
+
+    fn unload(&self, position: u64, length_bytes: u64) {
+        if let Some(length) = NonZeroU64::new(length_bytes) {
+            let _ = rustix::fs::fadvise(&self.file, position, Some(length), Advice::DontNeed);
+        }
     }
 
     fn into_source(self: Arc<Self>) -> Option<Arc<dyn SendSource>> {
         Some(self)
     }
+}
+
+/// How much devices have read for this thread since its start. 0 if the system does not count that.
+#[allow(unsafe_code, reason = "there is no safe call for it")]
+fn read_for_this_thread_bytes() -> u64 {
+    let mut usage = std::mem::MaybeUninit::<libc::rusage>::zeroed();
+    // SAFETY: the call writes only into `usage`. That consists of numbers, so it is valid even if the call fails.
+    let usage = unsafe {
+        libc::getrusage(libc::RUSAGE_THREAD, usage.as_mut_ptr());
+        usage.assume_init()
+    };
+    u64::try_from(usage.ru_inblock).unwrap_or(0) * 512
 }
 
 #[cfg(test)]

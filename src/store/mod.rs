@@ -18,6 +18,7 @@ mod checked;
 mod checksum;
 mod desk;
 pub mod disk;
+mod drop_behind;
 pub mod dump;
 pub(crate) mod ends;
 mod far_copy;

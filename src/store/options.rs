@@ -52,6 +52,8 @@ pub struct StoreOptions {
     pub joined_run_bytes: usize,
     /// Whether to delete everything that follows damaged writes, so that the store can be written again. If not, a damaged store opens read-only.
     pub cut_damage: bool,
+    /// A device that reads so fast can do it again for a second consumer, and needs no help from the page cache. A slower one is needed for writes.
+    pub fast_read_bytes_per_s: u64,
     /// Threads for reads from disk.
     pub read_threads: usize,
     /// Called with the log directory when a write to it has failed or its spool is lost, before anybody hears of that. Must not wait for the disk.
@@ -83,6 +85,7 @@ impl StoreOptions {
             spare_waste_bytes: None,
             joined_run_bytes: RUN_TARGET_BYTES,
             cut_damage: false,
+            fast_read_bytes_per_s: 400_000_000,
             read_threads: 4,
             on_failure: |_| {},
             metrics: StoreMetrics::default(),

@@ -5,7 +5,7 @@
 
 use ahash::HashMap;
 use bytes::{Bytes, BytesMut};
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use std::cmp;
 use std::io;
 use std::ops::Range;
@@ -14,9 +14,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::checked::{Checked, CheckedFile, SHORTEST_BYTES};
+use super::drop_behind::DropBehind;
 use super::index::Index;
 use super::io::{Disk, DiskFile, Through};
-use super::read_ahead::{MOST_AHEAD_BYTES, ReadAhead, is_dense, span};
+use super::read_ahead::{ReadAhead, is_dense, span};
 use super::record_file::{FIRST_MOVED_FILE, Seed, file_name};
 use super::spool::Backlog;
 use super::table::Table;
@@ -31,7 +32,9 @@ const OPEN_FILES: usize = 256;
 const SENT_FROM_FILE_BYTES: usize = SHORTEST_BYTES;
 
 /// Reading ahead happens in steps of this size. Between steps, other readers of the same file get their turn.
-const AHEAD_STEP_BYTES: u64 = 512 * 1024;
+const AHEAD_STEP_BYTES: u64 = 2 * 1024 * 1024;
+/// The most that is loaded ahead of one reader.
+const MOST_LOADED_AHEAD_BYTES: u64 = 16 * 1024 * 1024;
 
 /// A reader of one of the last record files follows the writer.
 const NEW_FILES: u64 = 32;
@@ -54,6 +57,7 @@ pub(super) struct Reader {
     open: Mutex<HashMap<(u64, Through), Arc<dyn DiskFile>>>,
     ahead: ReadAhead,
     checked: Checked,
+    pub(super) drop_behind: DropBehind,
     pub(super) trust: Trust,
     is_loading_ahead: AtomicBool,
     /// The id of the file that is being written, and how far it is written. Earlier files are complete.
@@ -69,6 +73,7 @@ impl Reader {
         table: Arc<Table>,
         backlog: Arc<Backlog>,
         trust: Trust,
+        drop_behind: DropBehind,
     ) -> Self {
         Reader {
             disk,
@@ -79,6 +84,7 @@ impl Reader {
             open: Mutex::default(),
             ahead: ReadAhead::default(),
             checked: Checked::default(),
+            drop_behind,
             trust,
             is_loading_ahead: AtomicBool::new(false),
             written: Mutex::default(),
@@ -110,9 +116,9 @@ impl Reader {
         *self.written.lock() = (file_id, position);
     }
 
-    /// Whether a reader follows the writer, but is so far behind that it needs the files.
-    pub(super) fn is_followed(&self) -> bool {
-        self.followed.lock().is_some_and(|last| last.elapsed() < FOLLOWED_FOR)
+    /// Whether a reader follows the writer, but is so far behind that it needs the files, and the device is too slow for that.
+    pub(super) fn needs_page_cache(&self) -> bool {
+        self.drop_behind.device_is_slow() && self.followed.lock().is_some_and(|last| last.elapsed() < FOLLOWED_FOR)
     }
 
     fn note_follower(&self, rows: &[Row]) {
@@ -173,9 +179,13 @@ impl Reader {
     ) -> Result<impl Iterator<Item = Result<Row, StoreError>> + '_, StoreError> {
         let value = self.value(local_id)?;
         let from_offset = from_offset.max(value.log_start_offset);
-        let first = self.index.run_before(local_id, from_offset)?.filter(|(_, run)| run.last_offset >= from_offset);
-        let from_offset = first.map_or(from_offset, |(base_offset, _)| base_offset);
-        let rows = self.index.runs_from(local_id, from_offset)?;
+        let mut rows = self.index.runs_from(local_id, from_offset)?.peekable();
+        // Most readers go on where a run begins.
+        if !matches!(rows.peek(), Some(Ok((base_offset, _))) if *base_offset == from_offset) {
+            let first = self.index.run_before(local_id, from_offset)?.filter(|(_, run)| run.last_offset >= from_offset);
+            rows =
+                self.index.runs_from(local_id, first.map_or(from_offset, |(base_offset, _)| base_offset))?.peekable();
+        }
         // A new run may be in the index shortly before its group counts as applied.
         Ok(rows
             .take_while(move |row| row.as_ref().map_or(true, |(base_offset, _)| *base_offset < value.log_end_offset)))
@@ -258,27 +268,53 @@ impl Reader {
     ) -> Result<(Parts, Option<Ahead>), StoreError> {
         let mut parts = Parts::default();
         let mut ahead = None;
-        'files: for rows in rows.chunk_by(|(_, one), (_, next)| one.file_id == next.file_id) {
-            let Some((_, first)) = rows.first() else { break };
-            let mut at = self.at(first.file_id);
-            let loaded = self.load_rows(at.checked.as_deref(), rows, filled);
-            // The connection's thread sends from the file, and must not wait for the disk.
-            at.is_trusted =
-                may_trust && self.trust.has_file(first.file_id) && (loaded.is_some() || self.load_long_runs(rows));
-            ahead = loaded
-                .filter(|_| filled)
-                .map(|Range { start, end }| (first.file_id, end..end + (end - start).min(MOST_AHEAD_BYTES)));
-            for (base_offset, run) in rows {
-                match self.take_run(&at, *base_offset, run, select, &mut parts) {
-                    Ok(true) => {}
-                    Ok(false) => break 'files,
-                    Err(error) if parts.is_empty() => return Err(error),
-                    // The earlier runs are good. The reader gets the error when it asks for this run.
-                    Err(_) => break 'files,
-                }
+        for rows in rows.chunk_by(|(_, one), (_, next)| one.file_id == next.file_id) {
+            let Some(file_id) = rows.first().map(|(_, run)| run.file_id) else { break };
+            let places: Vec<Range<u64>> = rows.iter().map(|(_, run)| run.position..end_of(run)).collect();
+            let Some(span) = span(&places) else { break };
+            let checked = self.checked_file(file_id);
+            let wanted_bytes = places.iter().map(|place| place.end - place.start).sum();
+            let neighbours_follow = checked.as_ref().is_some_and(|checked| checked.want(wanted_bytes));
+            let is_loaded = is_dense(&places, neighbours_follow) && self.load(file_id, span.clone());
+            if !is_loaded {
+                self.will_read(rows, filled);
+            }
+            let ahead_bytes = (span.end - span.start).min(MOST_LOADED_AHEAD_BYTES);
+            ahead = (is_loaded && filled).then_some((file_id, span.end..span.end + ahead_bytes));
+            // If the file cannot be opened, the first read of a run reports the error.
+            let source = self.file(file_id, Through::Cache).ok().and_then(DiskFile::into_source);
+            let at = At {
+                source: source.map(|source| self.drop_behind.hold(file_id, &span, source)),
+                checked,
+                // The connection's thread sends from the file, and must not wait for the disk.
+                is_trusted: may_trust && self.trust.has_file(file_id) && (is_loaded || self.load_long_runs(rows)),
+            };
+            let taken = self.take_runs(&at, rows, select, &mut parts)?;
+            self.drop_behind.note_sent(file_id, places.get(..taken).unwrap_or_default());
+            if taken < rows.len() {
+                break;
             }
         }
         Ok((parts, ahead))
+    }
+
+    /// Adds what is wanted of these runs. Returns the number of those after which more was wanted.
+    fn take_runs(
+        &self,
+        at: &At,
+        rows: &[Row],
+        select: &mut dyn Select,
+        parts: &mut Parts,
+    ) -> Result<usize, StoreError> {
+        for (taken, (base_offset, run)) in rows.iter().enumerate() {
+            match self.take_run(at, *base_offset, run, select, parts) {
+                Ok(true) => {}
+                Err(error) if parts.is_empty() => return Err(error),
+                // After an error, the earlier runs are good. The reader gets the error when it asks for this run.
+                Ok(false) | Err(_) => return Ok(taken),
+            }
+        }
+        Ok(rows.len())
     }
 
     /// Adds the wanted part of the next run. Returns false when nothing after it is wanted.
@@ -325,25 +361,12 @@ impl Reader {
         Ok(!cut.full)
     }
 
-    /// The file as a source for `sendfile`, and which of its runs are checked. If it cannot be opened, the first read of a run reports the error.
-    fn at(&self, file_id: u64) -> At {
-        let file = self.file(file_id, Through::Cache).ok();
-        let checked = file.as_ref().and_then(|file| Some(self.checked.file(file_id, file.len().ok()?)));
-        At { source: file.and_then(DiskFile::into_source), checked, is_trusted: false }
+    fn length_of(&self, file_id: u64) -> Option<u64> {
+        self.file(file_id, Through::Cache).and_then(|file| file.len()).ok()
     }
 
-    /// Loads the part of a file that a read needs into the page cache. Returns that part, or `None` if it has only told the system what it will read.
-    fn load_rows(&self, checked: Option<&CheckedFile>, rows: &[Row], filled: bool) -> Option<Range<u64>> {
-        let (_, first) = rows.first()?;
-        let parts: Vec<Range<u64>> = rows.iter().map(|(_, run)| run.position..end_of(run)).collect();
-        let Range { start, end } = span(&parts)?;
-        let wanted_bytes = parts.iter().map(|part| part.end - part.start).sum();
-        let neighbours_follow = checked.is_some_and(|checked| checked.want(wanted_bytes));
-        if !is_dense(&parts, neighbours_follow) || !self.load(first.file_id, start..end) {
-            self.will_read(rows, filled);
-            return None;
-        }
-        Some(start..end)
+    fn checked_file(&self, file_id: u64) -> Option<Arc<CheckedFile>> {
+        self.checked.known(file_id).or_else(|| Some(self.checked.file(file_id, self.length_of(file_id)?)))
     }
 
     /// Loads the long runs among these, which lie far apart in one file. Returns false if that is impossible.
@@ -360,32 +383,57 @@ impl Reader {
         if self.written_to(file_id) != u64::MAX {
             return false;
         }
-        let Ok(length) = self.file(file_id, Through::Cache).and_then(|file| file.len()) else { return false };
-        let checked = self.checked.file(file_id, length);
-        let mut loaded = checked.loaded.lock();
-        let open = || self.disk.open_for_read(&file_name(file_id), Through::Cache);
-        let is_loaded = loaded.load(part.start..part.end.min(length), open).is_ok();
-        if part.end >= length {
-            loaded.close();
+        let Some(checked) = self.checked_file(file_id) else { return false };
+        if checked.loaded.has(&part) {
+            return true;
         }
-        MutexGuard::unlock_fair(loaded);
-        is_loaded
+        let Some(length) = self.length_of(file_id) else { return false };
+        let part = part.start..part.end.min(length);
+        let open = || self.disk.open_for_read(&file_name(file_id), Through::Cache);
+        let Ok(effort) = checked.loaded.load(part.clone(), open) else { return false };
+        if part.end == length {
+            checked.loaded.close();
+        }
+        self.drop_behind.note_load(file_id, part, length, effort);
+        true
     }
 
-    /// Loads what a reader will want next into the page cache. Does nothing if another thread is doing this already. Blocks.
+    /// What no reader waits for: removes from the page cache what was sent, and loads what a reader will want next. Does nothing if another thread is doing this already. Blocks.
     pub(super) fn load_ahead(&self, (file_id, part): Ahead) {
         if self.is_loading_ahead.swap(true, Ordering::Acquire) {
             return;
         }
+        while let Some((file_id, part)) = self.drop_behind.take_due() {
+            self.unload(file_id, &part);
+        }
+        self.load_in_steps(file_id, part.clone());
+        // Record files follow each other in the order of time.
+        if let Some(length) = self.length_of(file_id).filter(|length| part.end > *length && file_id < FIRST_MOVED_FILE)
+        {
+            self.load_in_steps(file_id + 1, 0..part.end - length);
+        }
+        self.is_loading_ahead.store(false, Ordering::Release);
+    }
+
+    fn load_in_steps(&self, file_id: u64, part: Range<u64>) {
         let mut from = part.start;
-        while from < part.end {
+        // A file without a salt is dead, and must not be opened again.
+        while from < part.end && self.salt(file_id).is_some() {
             let to = (from + AHEAD_STEP_BYTES).min(part.end);
             if !self.load(file_id, from..to) {
                 break;
             }
             from = to;
         }
-        self.is_loading_ahead.store(false, Ordering::Release);
+    }
+
+    fn unload(&self, file_id: u64, part: &Range<u64>) {
+        if let Some(checked) = self.checked.known(file_id) {
+            checked.forget(part);
+        }
+        if let Some(file) = self.salt(file_id).and_then(|_| self.file(file_id, Through::Cache).ok()) {
+            file.unload(part.start, part.end - part.start);
+        }
     }
 
     /// Tells the operating system what will be read. This is only a hint, so errors do not matter here.

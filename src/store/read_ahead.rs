@@ -13,7 +13,7 @@ const DENSE_SHARE: u64 = 8;
 /// The same if the readers have wanted most of the last files.
 const DENSE_SHARE_AMONG_NEIGHBOURS: u64 = 64;
 /// The most that is read ahead of one reader.
-pub(super) const MOST_AHEAD_BYTES: u64 = 4 * 1024 * 1024;
+const MOST_AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 /// Reading ahead happens in steps of at least this size.
 const LEAST_AHEAD_BYTES: u64 = 512 * 1024;
 /// Parts of a sparse read are joined if the gap between them is at most this long.

@@ -259,7 +259,7 @@ impl Writer {
             return false;
         }
         let mut taken = std::mem::take(&mut self.taken);
-        let is_spooling = self.spool.is_in_use(self.shared.spool_bytes()) && !self.shared.reader.is_followed();
+        let is_spooling = self.spool.is_in_use(self.shared.spool_bytes()) && !self.shared.reader.needs_page_cache();
         let most_bytes = if is_spooling { SHORT_SPOOLED_BYTES } else { SHORT_BYTES };
         let are_short = self.shared.take_short(&mut taken, most_bytes, room_bytes);
         if taken.items.is_empty() {
@@ -353,7 +353,7 @@ impl Writer {
     fn patience(&self) -> Option<Duration> {
         let full_for = self.in_flight.full_for()?;
         match self.burst.can_absorb() {
-            true if self.shared.reader.is_followed() => None,
+            true if self.shared.reader.needs_page_cache() => None,
             true => PATIENCE.checked_sub(full_for).filter(|left| !left.is_zero()),
             false => Some(PATIENCE),
         }
@@ -413,8 +413,8 @@ impl Writer {
         if self.in_flight.is_empty() {
             self.spool.device_keeps_up();
         }
-        // Readers that follow find the records in the page cache. From the disk, they would be slower than the producers.
-        if !self.shared.reader.is_followed()
+        // Readers that follow find the records in the page cache. From a slow device, they would never catch up.
+        if !self.shared.reader.needs_page_cache()
             && let Some(place) = self.current.as_ref().map(|current| (current.seed.file_id, current.position))
             && let Some(room) = self.spool.room_for(place, bytes, self.shared.spool_bytes())
         {
@@ -427,7 +427,7 @@ impl Writer {
             self.in_flight.look_for(patience);
             self.complete(false)?;
         }
-        let device_is_free = self.in_flight.has_room() && !self.shared.reader.is_followed();
+        let device_is_free = self.in_flight.has_room() && !self.shared.reader.needs_page_cache();
         match self.burst.mode(bytes, Instant::now(), device_is_free) {
             WriteMode::Cached => Ok(Way::AtOnce(WriteMode::Cached)),
             mode => self.in_flight_when_free(mode),
