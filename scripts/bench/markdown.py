@@ -8,9 +8,13 @@ from . import contenders, figures, goals
 def table(results: dict[str, Any]) -> str:
     versions, machine = results["versions"], results["machine"]
     rounds = f"{results['rounds']} rounds of {results['seconds']:g} s"
+    ottla = versions.get("ottla", "Ottla")
+    # A program that was built from a repository names its commit.
+    if "(" not in ottla:
+        ottla += f" ({versions.get('commit of the sources', 'unknown')})"
     lines = [
         f"{results['date'][:10]}, {machine['cores']} cores ({machine['CPU']}), {machine['memory']}, {machine['kernel']}, {machine['file system of the data'].split()[0]}; "
-        f"{versions.get('ottla', 'Ottla')} ({versions.get('commit of the sources', 'unknown')}), Apache Kafka {versions.get('kafka', '(not measured)')}; `scripts/bench.sh --{results['mode']}`, {rounds}"
+        f"{ottla}, Apache Kafka {versions.get('kafka', '(not measured)')}; `{results['command']}`, {rounds}"
         + (", interrupted." if results["interrupted"] else "."),
         "",
         "| in short | Kafka | Ottla | ratio | floor |",
