@@ -100,6 +100,11 @@ impl Reader {
         self.salts.read().get(&file_id).copied()
     }
 
+    /// A dead file must not be opened again: it would keep its space on the disk.
+    fn is_alive(&self, file_id: u64) -> bool {
+        self.salt(file_id).is_some()
+    }
+
     /// Forgets a dead file. Reads that have it open can finish.
     pub(super) fn forget_file(&self, file_id: u64) {
         self.salts.write().remove(&file_id);
@@ -408,8 +413,8 @@ impl Reader {
         }
         self.load_in_steps(file_id, part.clone());
         // Record files follow each other in the order of time.
-        if let Some(length) = self.length_of(file_id).filter(|length| part.end > *length && file_id < FIRST_MOVED_FILE)
-        {
+        let length = (self.is_alive(file_id) && file_id < FIRST_MOVED_FILE).then(|| self.length_of(file_id)).flatten();
+        if let Some(length) = length.filter(|length| part.end > *length) {
             self.load_in_steps(file_id + 1, 0..part.end - length);
         }
         self.is_loading_ahead.store(false, Ordering::Release);
@@ -417,8 +422,7 @@ impl Reader {
 
     fn load_in_steps(&self, file_id: u64, part: Range<u64>) {
         let mut from = part.start;
-        // A file without a salt is dead, and must not be opened again.
-        while from < part.end && self.salt(file_id).is_some() {
+        while from < part.end && self.is_alive(file_id) {
             let to = (from + AHEAD_STEP_BYTES).min(part.end);
             if !self.load(file_id, from..to) {
                 break;
@@ -431,7 +435,9 @@ impl Reader {
         if let Some(checked) = self.checked.known(file_id) {
             checked.forget(part);
         }
-        if let Some(file) = self.salt(file_id).and_then(|_| self.file(file_id, Through::Cache).ok()) {
+        if self.is_alive(file_id)
+            && let Ok(file) = self.file(file_id, Through::Cache)
+        {
             file.unload(part.start, part.end - part.start);
         }
     }
