@@ -8,6 +8,7 @@
 //!
 //! - **A new version of a request or response.** Nothing to do if the version has no new fields: [`codec`] converts it. For each new field that Ottla
 //!   uses, add a constant in [`newer`]. It reads the field from the struct's `unknown_tagged_fields`, or adds it there.
+//!   Produce, Fetch and Metadata are so frequent that they have code of their own, for example [`fetch_request`]. Add their new fields there.
 //! - **A new API.** Add two structs in [`messages`]. Then it works like the APIs of `kafka-protocol`.
 //! - **A record of a coordinator's topic.** Define a struct, and use [`schema::read`] and [`schema::write()`] with a definition from [`schema::records`].
 //!
