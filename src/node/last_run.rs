@@ -169,20 +169,23 @@ pub fn suspect(directory: &Path) {
 
 fn forget_registrations(directory: &Path, waits: bool) {
     // Without this file, its volume is not mounted.
-    if directory.join(meta_properties::FILE).is_file() {
-        note(directory, LAST_REGISTRATION, &[], waits);
+    if directory.join(meta_properties::FILE).is_file() && !note(directory, LAST_REGISTRATION, &[], waits) {
+        // This works on a full disk, too. Without the file, the directory counts as one that lacks records.
+        let _ = fs::remove_file(directory.join(LAST_RUN));
     }
 }
 
-fn note(directory: &Path, name: &str, registrations: &[Uuid], waits: bool) {
+/// Returns whether the file was written.
+fn note(directory: &Path, name: &str, registrations: &[Uuid], waits: bool) -> bool {
     let write = |file: &mut File| {
         writeln!(file, "{}", file.metadata()?.ino())?;
         registrations.iter().try_for_each(|id| writeln!(file, "{id}"))
     };
-    replace(directory, name, write, waits);
+    replace(directory, name, write, waits)
 }
 
-fn replace(directory: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>, waits: bool) {
+/// Returns whether the file was written.
+fn replace(directory: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>, waits: bool) -> bool {
     let replaced = || {
         let (path, beside) = (directory.join(name), directory.join(format!("{name}.tmp")));
         let mut file = File::create(&beside)?;
@@ -193,9 +196,11 @@ fn replace(directory: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Re
         fs::rename(beside, path)?;
         if waits { File::open(directory)?.sync_all() } else { Ok(()) }
     };
-    if let Err(error) = replaced() {
+    let result = replaced();
+    if let Err(error) = &result {
         tracing::warn!(%error, directory = %directory.display(), file = name, "cannot note how this broker runs; after the next start it copies what the other replicas have");
     }
+    result.is_ok()
 }
 
 #[cfg(test)]
@@ -269,5 +274,18 @@ mod tests {
         assert_eq!(whole_since(folder.path()), [ANY_REGISTRATION]);
         run(folder.path(), FIRST);
         assert_eq!(whole_since(folder.path()), [FIRST]);
+    }
+
+    #[test]
+    fn a_loss_is_remembered_even_if_no_file_can_be_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let (directory, incarnation) = (folder.path(), Uuid::from_u128(7));
+        fs::write(directory.join(meta_properties::FILE), "").unwrap();
+        registered(directory, incarnation, false);
+        assert_eq!(whole_since(directory), [incarnation]);
+        // Then the new file cannot be created, as on a full disk.
+        fs::create_dir(directory.join(format!("{LAST_REGISTRATION}.tmp"))).unwrap();
+        suspect(directory);
+        assert!(whole_since(directory).is_empty());
     }
 }
