@@ -1,5 +1,5 @@
 //! Who writes. Usually it is the store's thread `store-writer`. But to wake a thread costs more than a short write. So the thread that has queued one writes it
-//! itself if nobody else is writing. If another such **guest** is, that one takes the write along.
+//! itself if nobody else is writing. Such a thread is a **guest**. It also writes what other threads queue in the meantime.
 
 use parking_lot::{Mutex, MutexGuard};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -58,7 +58,7 @@ impl Desk {
                 return;
             }
         }
-        // In this order: whoever calls later finds no guest.
+        // Reset the count first. Otherwise a caller could leave its write to a guest that has gone.
         self.calls.swap(0, Ordering::AcqRel);
         self.shared.wake_writer();
     }

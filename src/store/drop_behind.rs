@@ -31,7 +31,7 @@ struct Stretch {
     file_id: u64,
     bytes: Range<u64>,
     sent_bytes: u64,
-    /// Answers that are not sent yet have a clone.
+    /// Each unsent answer that needs this stretch holds a clone.
     users: Arc<()>,
 }
 

@@ -403,7 +403,7 @@ impl Reader {
         true
     }
 
-    /// What no reader waits for: removes from the page cache what was sent, and loads what a reader will want next. Does nothing if another thread is doing this already. Blocks.
+    /// Runs after a read is answered. Drops sent records from the page cache, and loads the next ones. Does nothing if another thread is doing this already. Blocks.
     pub(super) fn load_ahead(&self, (file_id, part): Ahead) {
         if self.is_loading_ahead.swap(true, Ordering::Acquire) {
             return;

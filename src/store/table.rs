@@ -123,7 +123,7 @@ impl Slot {
 #[derive(Default)]
 pub(super) struct Table {
     slots: RwLock<HashMap<LocalId, Arc<Mutex<Slot>>>>,
-    /// Who wants a run with a lower place may soon want one that is not in memory any more.
+    /// A reader counts as behind if it wants a run with a lower place. Such runs will soon leave the memory.
     behind_below: AtomicU64,
     /// Whether a reader was so far behind, since the writer last asked.
     reader_is_behind: AtomicBool,
@@ -180,7 +180,7 @@ pub(super) struct TailBudget {
     /// Older runs may take only so much.
     resting_bytes: usize,
     used_bytes: usize,
-    /// Of all runs so far.
+    /// The size of all runs so far, including those that were removed.
     charged_bytes: u64,
     /// The oldest first. A run that was truncated counts until it is removed here.
     order: VecDeque<InMemory>,
