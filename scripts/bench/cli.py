@@ -56,6 +56,7 @@ def parser():
     p.add_argument("--rounds", type=int, help="runs of each workload on each broker (2)")
     p.add_argument("--seconds", type=float, help="measured seconds per run (8; with --full 12)")
     p.add_argument("--warmup", type=float, default=WARMUP_S, help="the shortest warm-up of each broker in seconds (90); it continues until the broker's CPU use is steady")
+    p.add_argument("--repeat-minutes", type=float, default=0, metavar="N", help="spend up to N more minutes to repeat runs that a hypervisor has disturbed (0)")
     p.add_argument("--brokers", default="kafka,ottla", help="kafka, ottla or both (kafka,ottla)")
     p.add_argument("--data", metavar="FOLDER", help="where the brokers' data goes (beside the results); choose a disk, not memory")
     p.add_argument("--json", metavar="FILE", help="the file for the results (bench-results/DATE/results.json)")
@@ -129,7 +130,7 @@ def measure(args, arguments):
     data_root.mkdir(parents=True, exist_ok=True)
     data = pathlib.Path(tempfile.mkdtemp(prefix="bench-data-", dir=data_root.resolve()))
     program = shlex.split(args.generator) if args.generator else [contenders.oracle.Ottla.binary(None), "bench"]
-    settings = runner.Settings(kinds, rounds, seconds, warmup, thorough, program, data)
+    settings = runner.Settings(kinds, rounds, seconds, warmup, thorough, program, data, 60 * args.repeat_minutes)
     try:
         results = take(settings, chosen, args.mode, arguments)
     finally:

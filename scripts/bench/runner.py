@@ -13,11 +13,14 @@ import time
 
 from . import contenders, figures, generator, kafka_tools, proc, warm
 from .generator import LoadError
+from .workloads import Workload
 
 # If the generator uses more of a core than this, it may be the limit for a figure.
 BUSY_GENERATOR = 0.95
 # A run counts as disturbed if other programs use more cores than this, or if a hypervisor takes more.
 BUSY_OTHERS, BUSY_STOLEN = 0.5, 0.05
+# A run is made again if a hypervisor took more cores than this during one of its loads.
+SPOILED_STOLEN = 0.1
 # Seconds of a run in addition to its loads, to delete topics and to write data to the disk.
 OVERHEAD_S = 2.0
 # A broker that ends during a measurement is started again, but at most this often in total.
@@ -34,7 +37,7 @@ FAILURES = (LoadError, contenders.oracle.BrokerError, OSError)
 @dataclasses.dataclass
 class Settings:
     """The settings of a measurement. `kinds` are the brokers in the order of a round. `warmup` is the shortest warm-up in seconds. `thorough` adds points that
-    are only needed for plots."""
+    are only needed for plots. `repeat_s` is the time for runs that are made again."""
 
     kinds: tuple
     rounds: int
@@ -43,6 +46,7 @@ class Settings:
     thorough: bool
     generator: list
     data: pathlib.Path
+    repeat_s: float = 0
 
 
 class Progress:
@@ -211,7 +215,7 @@ class Runner:
     def __init__(self, settings, chosen, make=contenders.make, stream=None):
         self.settings, self.chosen, self.make = settings, chosen, make
         self.progress = Progress(plan_s(chosen, settings.kinds, settings.rounds, settings.seconds, settings.warmup, settings.thorough), stream)
-        self.workloads, self.interrupted = [], False
+        self.workloads, self.interrupted, self.repeat_s = [], False, settings.repeat_s
         # By kind of broker: the running one, the number of starts, and the facts for the report.
         self.running, self.starts, self.brokers = {}, {}, {}
 
@@ -274,21 +278,32 @@ class Runner:
         for number in range(1, self.settings.rounds + 1):
             for kind in self.settings.kinds:
                 self.progress.say(f"{title} ({workload.title}; {contenders.GUARANTEES[workload.guarantee]['title']}), {kind}, round {number} of {self.settings.rounds}, {self.progress.left()}")
-                run = {"broker": kind, "round": number, "figures": {}, "steps": [], "warnings": [], "failed": None}
-                began = time.monotonic()
-                try:
-                    self.one(workload, kind, run)
-                    kept["runs"].append(run)
-                except FAILURES as e:
-                    run["failed"] = str(e)
-                    kept["runs"].append(run)
-                run["seconds"] = round(time.monotonic() - began, 2)
+                run = self.calmest(workload, kind, number)
+                kept["runs"].append(run)
                 self.progress.planned_done += planned_s(workload, self.settings.seconds, self.settings.thorough)
                 self.progress.say("    " + (f"FAILED: {run['failed']}" if run["failed"] else told(workload, run["figures"])))
                 for warning in run["warnings"]:
                     self.progress.say(f"    note: {warning}")
 
-    def one(self, workload, kind, run):
+    def calmest(self, workload: Workload, kind: str, number: int) -> dict:
+        """Makes a run, and up to two more while a hypervisor disturbs them. Returns the one that it disturbed least, whatever its figures, or one that failed."""
+        runs = [self.attempt(workload, kind, number, 1)]
+        while len(runs) < 3 and not runs[-1]["failed"] and stolen_cores(runs[-1]) > SPOILED_STOLEN and self.repeat_s > 0:
+            self.progress.say(f"    a hypervisor took {stolen_cores(runs[-1]):.2f} cores, so this run is made again")
+            runs.append(self.attempt(workload, kind, number, len(runs) + 1))
+            self.repeat_s -= runs[-1]["seconds"]
+        return {**(runs[-1] if runs[-1]["failed"] else min(runs, key=stolen_cores)), "attempts": len(runs)}
+
+    def attempt(self, workload: Workload, kind: str, number: int, attempt: int) -> dict:
+        run = {"broker": kind, "round": number, "figures": {}, "steps": [], "warnings": [], "failed": None}
+        began = time.monotonic()
+        try:
+            self.one(workload, kind, f"{workload.name}-{number}" + (f"-{attempt}" if attempt > 1 else ""), run)
+        except FAILURES as e:
+            run["failed"] = str(e)
+        return {**run, "seconds": round(time.monotonic() - began, 2)}
+
+    def one(self, workload: Workload, kind: str, name: str, run: dict) -> None:
         """Runs the workload on a warm broker. Stores the results in `run`, also if it fails in the middle."""
         rates = {name: self.sustained(name) for name in workload.needs}
         broker = self.broker(kind)
@@ -296,7 +311,7 @@ class Runner:
         os.sync()
         run["load average"] = os.getloadavg()[0]
         proc.reset_peak(broker.pid)
-        ctx = Run(self.settings, broker, kind, f"{workload.name}-{run['round']}", workload.guarantee, rates)
+        ctx = Run(self.settings, broker, kind, name, workload.guarantee, rates)
         try:
             run["figures"] = {key: value for key, value in workload.run(ctx).items() if value is not None}
             if gone := broker.dead():
@@ -315,6 +330,10 @@ class Runner:
         if without:
             raise LoadError(f"{name} has no figure for {without[0]}, which is needed for the rate of this workload")
         return rates
+
+
+def stolen_cores(run: dict) -> float:
+    return max((step["machine"]["stolen_cores"] for step in run["steps"] if step["machine"]), default=0.0)
 
 
 def planned_s(workload, seconds, thorough):

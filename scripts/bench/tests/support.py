@@ -59,8 +59,8 @@ class SleepingBroker:
         return {"node.id": "1"}
 
 
-def settings(folder, rounds=2, kinds=contenders.ORDER, thorough=True, warmup=0):
-    return runner.Settings(kinds, rounds, 0.2, warmup, thorough, FAKE_GENERATOR, pathlib.Path(folder))
+def settings(folder, rounds=2, kinds=contenders.ORDER, thorough=True, warmup=0, repeat_s: float = 0):
+    return runner.Settings(kinds, rounds, 0.2, warmup, thorough, FAKE_GENERATOR, pathlib.Path(folder), repeat_s)
 
 
 @contextlib.contextmanager

@@ -60,6 +60,22 @@ class Rounds(unittest.TestCase):
         self.assertTrue(all(run["failed"] is None for w in taken.workloads for run in w["runs"]))
 
 
+class Disturbed(unittest.TestCase):
+    def kept(self, stolen: list[float], repeat_s: float) -> list[tuple[float, int]]:
+        """What a hypervisor took from the run that counts, and the number of attempts, for two rounds."""
+        seen = [{"others_cores": 0.0, "stolen_cores": cores} for cores in stolen]
+        with mock.patch("bench.proc.Watch.seen", side_effect=seen), mock.patch("bench.warm.warm_up", return_value={"steady": True, "seconds": 0}):
+            taken, _ = support.run(["produce-6"], kinds=("ottla",), repeat_s=repeat_s)
+        return [(runner.stolen_cores(run), run["attempts"]) for run in taken.workloads[0]["runs"]]
+
+    def test_runs_are_made_again_and_the_calmest_counts(self) -> None:
+        self.assertEqual(self.kept([0.5, 0.2, 0.3, 0.4, 0.05], 600), [(0.2, 3), (0.05, 2)])
+
+    def test_runs_count_when_there_is_no_time_for_more(self) -> None:
+        self.assertEqual(self.kept([0.5, 0.3], 0), [(0.5, 1), (0.3, 1)])
+        self.assertEqual(self.kept([0.5, 0.3, 0.4], 0.001), [(0.3, 2), (0.4, 1)])
+
+
 class Failures(unittest.TestCase):
     def test_are_noted_with_their_reason_and_the_rest_goes_on(self):
         for fault, reason in (("exit", "the topic is gone"), ("garbage", "no JSON"), ("missing", "cpu_user_s"), ("empty", "nothing was measured")):
