@@ -28,6 +28,9 @@ const QUICK_INTERVAL_MS: i32 = 1_000;
 /// The members of all groups together send this many quick heartbeats per second at most, so that thousands of idle members cost little.
 const QUICK_PER_SECOND: i64 = 200;
 
+/// When there are more members than that, their heartbeats are timed to arrive together, this often. To wake up costs the broker more than a heartbeat.
+const TICK_MS: i64 = 50;
+
 #[derive(Debug)]
 pub struct Environment {
     config: ArcSwap<GroupConfig>,
@@ -64,9 +67,17 @@ impl Environment {
 
     /// When a member of a group with so many `members` sends its next heartbeat. `interval_ms` is what the group says.
     pub fn next_heartbeat_ms(&self, interval_ms: i32, members: usize, now_ms: i64) -> i32 {
-        if interval_ms != HEARTBEAT_INTERVAL_MS || !QUICK_GROUPS.contains(&members) {
-            return interval_ms;
+        if interval_ms != HEARTBEAT_INTERVAL_MS || members < *QUICK_GROUPS.start() {
+            interval_ms
+        } else if QUICK_GROUPS.contains(&members) && self.take_quick_heartbeat(now_ms) {
+            QUICK_INTERVAL_MS
+        } else {
+            interval_ms - (now_ms + i64::from(interval_ms)).rem_euclid(TICK_MS) as i32
         }
+    }
+
+    /// Returns false if all quick heartbeats of the next second are given away.
+    fn take_quick_heartbeat(&self, now_ms: i64) -> bool {
         let (now_us, step_us) = (now_ms * 1_000, 1_000_000 / QUICK_PER_SECOND);
         let take = |until_us: i64| {
             let ahead_us = until_us - now_us;
@@ -74,10 +85,7 @@ impl Environment {
             let ahead_us = if ahead_us > 1_000_000 + step_us { 0 } else { ahead_us.max(0) };
             (ahead_us <= 1_000_000).then_some(now_us + ahead_us + step_us)
         };
-        match self.quick_until_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take) {
-            Ok(_) => QUICK_INTERVAL_MS,
-            Err(_) => interval_ms,
-        }
+        self.quick_until_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     /// Call it for each image, in order.
@@ -130,5 +138,19 @@ mod tests {
         let quick = (0..10_000).filter(|now_ms| next(5_000, 10, *now_ms) == 1_000).count();
         assert!((2_000..=2_201).contains(&quick), "{quick} in ten seconds");
         assert_eq!(next(5_000, 10, -3_600_000), 1_000, "the clock was set back by an hour");
+    }
+
+    #[test]
+    fn thousands_of_members_ask_together_and_never_later_than_configured() {
+        for members in [10, 10_000] {
+            let environment = Environment::new(GroupConfig::default());
+            let next = |now_ms| (now_ms, i64::from(environment.next_heartbeat_ms(5_000, members, now_ms)));
+            let slow: Vec<_> = (0..5_000).map(next).filter(|(_, next_ms)| *next_ms > 1_000).collect();
+            assert!(slow.iter().all(|(_, next_ms)| (4_951..=5_000).contains(next_ms)));
+            let moments: std::collections::BTreeSet<_> =
+                slow.iter().map(|(now_ms, next_ms)| now_ms + next_ms).collect();
+            assert!(slow.len() > 3_000 && moments.len() <= 100, "{} at {} moments", slow.len(), moments.len());
+            assert_eq!(environment.next_heartbeat_ms(7_000, members, 17), 7_000);
+        }
     }
 }
