@@ -24,6 +24,7 @@ use crate::config::client_metrics::{ALL_METRICS, ClientProperties, DEFAULT_INTER
 use crate::metrics::{Scrape, table};
 use crate::protocol::compression::Compression;
 use crate::types::budget::Budget;
+use crate::types::crc::crc32c;
 use crate::types::id::uuid_text;
 use pushed::Pushed;
 
@@ -79,7 +80,7 @@ impl Wanted {
         let (high, low) = client_instance_id.as_u64_pair();
         let mixed = high ^ low;
         // Java's `Uuid.hashCode`.
-        (crc32c::crc32c(text.as_bytes()) ^ (mixed >> 32) as u32 ^ mixed as u32).cast_signed()
+        (crc32c(text.as_bytes()) ^ (mixed >> 32) as u32 ^ mixed as u32).cast_signed()
     }
 }
 

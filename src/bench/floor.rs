@@ -12,6 +12,7 @@ use super::process::{Usage, of_this_thread};
 use super::report::{Flow, Report};
 use crate::store::group_memory::huge_pages;
 use crate::store::io::{BLOCK_BYTES, Disk, DiskFile, Folder, Through, WriteMode};
+use crate::types::crc::crc32c;
 
 /// Each has a thread and a file in the server.
 const CONNECTIONS: usize = 4;
@@ -133,7 +134,7 @@ impl Floor {
         blocks.resize(length.next_multiple_of(BLOCK_BYTES), 0);
         let (mut short, mut count, mut file_bytes) = ([0; SHORT_BYTES], 0, 0);
         while stream.read_exact(&mut blocks[..length]).is_ok() {
-            std::hint::black_box(crc32c::crc32c(&blocks[..length]));
+            std::hint::black_box(crc32c(&blocks[..length]));
             let position = count * blocks.len() as u64;
             if position + blocks.len() as u64 > file_bytes {
                 file_bytes += STEP_BYTES;

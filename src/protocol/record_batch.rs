@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::batch_error::BatchError;
 use super::compression::Compression;
+use crate::types::crc::crc32c;
 use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 
 /// The size of base offset and length, which `length` itself does not count.
@@ -277,7 +278,7 @@ impl<'a> BatchView<'a> {
     }
 
     pub fn computed_crc(&self) -> u32 {
-        crc32c::crc32c(self.bytes.get(ATTRIBUTES_AT..).unwrap_or(&[]))
+        crc32c(self.bytes.get(ATTRIBUTES_AT..).unwrap_or(&[]))
     }
 
     /// Errors: [`BatchError::Checksum`].
@@ -364,7 +365,7 @@ pub fn empty_batch(base_offset: i64, last_offset: i64, leader_epoch: i32) -> Byt
         base_sequence: NO_SEQUENCE,
         record_count: 0,
     };
-    let crc = crc32c::crc32c(header.to_bytes().get(ATTRIBUTES_AT..).unwrap_or(&[]));
+    let crc = crc32c(header.to_bytes().get(ATTRIBUTES_AT..).unwrap_or(&[]));
     Bytes::copy_from_slice(&BatchHeader { crc, ..header }.to_bytes())
 }
 
@@ -408,7 +409,7 @@ impl<'a> BatchMut<'a> {
     }
 
     fn recompute_crc(&mut self) {
-        self.header.crc = crc32c::crc32c(self.bytes.get(ATTRIBUTES_AT..).unwrap_or(&[]));
+        self.header.crc = crc32c(self.bytes.get(ATTRIBUTES_AT..).unwrap_or(&[]));
         self.store();
     }
 

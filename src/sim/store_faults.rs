@@ -17,6 +17,7 @@ use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::io::BLOCK_BYTES;
 use crate::store::*;
 use crate::types::TopicIdPartition;
+use crate::types::crc::crc32c;
 
 fn options(path: &Path, random: &mut Random) -> StoreOptions {
     StoreOptions {
@@ -591,7 +592,7 @@ fn a_replacement_is_atomic() {
         let runs = written.runs(id);
         let replaced: Vec<RunInfo> = runs.iter().map(|run| run.info).filter(|info| info.base_offset > 0).collect();
         let new = batch(id, 3, 4, 100, &mut written.life.random);
-        let mut expected = vec![old[0], (3, 4, crc32c::crc32c(&new))];
+        let mut expected = vec![old[0], (3, 4, crc32c(&new))];
         if let Some(joined) = runs.first().filter(|run| run.info.last_offset > 0) {
             panic!("runs were joined: {:?}", joined.info);
         }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::Random;
 use crate::store::disk::DiskStore;
 use crate::store::*;
+use crate::types::crc::crc32c;
 
 /// The test's own format of a batch. A batch contains its partition, offsets and length, so that a run can be split again.
 pub(super) const BATCH_HEADER_BYTES: usize = 28;
@@ -49,7 +50,7 @@ pub(super) fn batches_of(local_id: LocalId, run: &Run, start: i64) -> Vec<(i64, 
         assert_eq!(number(0) as u64, local_id.0, "a batch of another partition");
         let (batch, after) = rest.split_at(BATCH_HEADER_BYTES + length);
         if last >= start && base <= run.info.last_offset {
-            found.push((base, last, crc32c::crc32c(batch)));
+            found.push((base, last, crc32c(batch)));
         }
         rest = after;
     }
@@ -82,7 +83,7 @@ pub(super) fn apply(model: &mut Model, write: &Write) {
         }
         Write::Append(append) => {
             let Some(partition) = model.get_mut(&append.local_id) else { return };
-            let crc = crc32c::crc32c(&append.batches);
+            let crc = crc32c(&append.batches);
             partition.batches.push((append.base_offset, append.last_offset, crc));
             partition.end = append.last_offset + 1;
             partition.put_rows(&append.state);

@@ -1,11 +1,12 @@
 //! Continues a CRC-32C over bytes whose own CRC-32C is known, without reading them again.
 //!
-//! A CRC is the remainder of a polynomial. To append n bytes multiplies the remainder so far by x^(8n), and adds that of the new bytes. `crc32c_combine` of the
+//! A CRC is the remainder of a polynomial. To append n bytes multiplies the remainder so far by x^(8n), and adds that of the new bytes. `checksum_combine` of the
 //! library computes the same, but makes its tables anew in each call.
 
 use bytes::Bytes;
 
 use super::CheckedEnd;
+use crate::types::crc::{crc32c, crc32c_append};
 
 /// Castagnoli's polynomial. The highest bit stands for x^0.
 const POLYNOMIAL: u32 = 0x82F6_3B78;
@@ -66,11 +67,11 @@ impl CheckedEnd {
 
 fn checksum_after(before: u32, bytes: &[u8], checked_end: Option<CheckedEnd>) -> u32 {
     let checked_end = checked_end.filter(|end| (CheckedEnd::SHORTEST_BYTES..=bytes.len()).contains(&end.length_bytes));
-    let Some(CheckedEnd { length_bytes, crc }) = checked_end else { return crc32c::crc32c_append(before, bytes) };
+    let Some(CheckedEnd { length_bytes, crc }) = checked_end else { return crc32c_append(before, bytes) };
     let (start, end) = bytes.split_at(bytes.len() - length_bytes);
-    debug_assert_eq!(crc32c::crc32c(end), crc, "the batch has changed since it was checked");
+    debug_assert_eq!(crc32c(end), crc, "the batch has changed since it was checked");
     let factors = POWERS.iter().enumerate().filter(|(bit, _)| (length_bytes >> bit) & 1 == 1);
-    factors.fold(crc32c::crc32c_append(before, start), |product, (_, power)| multiply(*power, product)) ^ crc
+    factors.fold(crc32c_append(before, start), |product, (_, power)| multiply(*power, product)) ^ crc
 }
 
 #[cfg(test)]
@@ -85,8 +86,8 @@ mod tests {
         {
             for (start_bytes, before) in [(0, 0), (21, 0), (21, 0xDEAD_BEEF), (1, u32::MAX)] {
                 let bytes = all.slice(..start_bytes + length_bytes);
-                let checked_end = Some(CheckedEnd { length_bytes, crc: crc32c::crc32c(&bytes[start_bytes..]) });
-                let read = crc32c::crc32c_append(before, &bytes);
+                let checked_end = Some(CheckedEnd { length_bytes, crc: crc32c(&bytes[start_bytes..]) });
+                let read = crc32c_append(before, &bytes);
                 assert_eq!(RunPiece { bytes, checked_end }.checksum_after(before), read, "{length_bytes} bytes");
             }
         }
@@ -96,8 +97,8 @@ mod tests {
     fn the_checksums_of_several_batches_give_that_of_all() {
         let all: Vec<u8> = (0..100_000_u32).map(|at| (at.wrapping_mul(0x9E37_79B9) >> 24) as u8).collect();
         let batches = [&all[..30_000], &all[30_000..30_100], &all[30_100..]];
-        let checked = |batch: &[u8]| CheckedEnd { length_bytes: batch.len() - 21, crc: crc32c::crc32c(&batch[21..]) };
+        let checked = |batch: &[u8]| CheckedEnd { length_bytes: batch.len() - 21, crc: crc32c(&batch[21..]) };
         let joined = CheckedEnd::of_all(batches.into_iter().map(|batch| (batch, checked(batch))));
-        assert_eq!(joined, CheckedEnd { length_bytes: all.len(), crc: crc32c::crc32c(&all) });
+        assert_eq!(joined, CheckedEnd { length_bytes: all.len(), crc: crc32c(&all) });
     }
 }

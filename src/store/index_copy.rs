@@ -26,6 +26,7 @@ use uuid::Uuid;
 
 use super::folder::note_damaged_index;
 use super::io::sync_folder;
+use crate::types::crc::{crc32c, crc32c_append};
 
 const SUFFIX: &str = ".index";
 /// The name of a copy that is not complete yet ends with this.
@@ -223,7 +224,7 @@ impl Current {
         self.buffer.extend_from_slice(&u32::try_from(payload.len()).map_err(io::Error::other)?.to_le_bytes());
         self.buffer.extend_from_slice(&self.bytes.to_le_bytes());
         self.buffer.extend_from_slice(payload);
-        let crc = crc32c::crc32c(self.buffer.get(at + 8..).unwrap_or_default());
+        let crc = crc32c(self.buffer.get(at + 8..).unwrap_or_default());
         if let Some(place) = self.buffer.get_mut(at + 4..at + 8) {
             place.copy_from_slice(&crc.to_le_bytes());
         }
@@ -540,7 +541,7 @@ impl Pieces {
         let Some(kind) = kind.filter(|_| is_here && end <= self.length) else { return Ok(None) };
         let mut payload = vec![0; payload_bytes as usize];
         self.file.read_exact(&mut payload)?;
-        if crc32c::crc32c_append(crc32c::crc32c(&header[8..]), &payload) != crc {
+        if crc32c_append(crc32c(&header[8..]), &payload) != crc {
             return Ok(None);
         }
         self.position = end;

@@ -18,6 +18,7 @@ use super::io::BLOCK_BYTES;
 use super::keys::state_kind;
 use super::{LocalId, StateRow};
 use crate::types::LeaderEpoch;
+use crate::types::crc::{crc32c, crc32c_append};
 use bytes::Bytes;
 
 pub(super) const FILE_HEADER_BYTES: usize = BLOCK_BYTES;
@@ -52,11 +53,11 @@ impl Seed {
         file_id.copy_from_slice(&self.file_id.to_le_bytes());
         salt.copy_from_slice(&self.salt.to_le_bytes());
         at.copy_from_slice(&position.to_le_bytes());
-        crc32c::crc32c(&place)
+        crc32c(&place)
     }
 
     pub(super) fn checksum(self, position: u64, bytes: &[u8]) -> u32 {
-        crc32c::crc32c_append(self.start(position), bytes)
+        crc32c_append(self.start(position), bytes)
     }
 }
 
@@ -103,7 +104,7 @@ impl FileHeader {
         out.extend_from_slice(&self.seed.file_id.to_le_bytes());
         out.extend_from_slice(&self.seed.salt.to_le_bytes());
         out.resize(FILE_HEADER_BYTES - 4, PADDING);
-        let crc = crc32c::crc32c(&out);
+        let crc = crc32c(&out);
         out.extend_from_slice(&crc.to_le_bytes());
         out
     }
@@ -116,7 +117,7 @@ impl FileHeader {
         }
         let version = fields.u32();
         let (body, crc) = block.split_at(FILE_HEADER_BYTES - 4);
-        if crc32c::crc32c(body).to_le_bytes() != crc {
+        if crc32c(body).to_le_bytes() != crc {
             return Err("the file header's checksum is wrong".into());
         }
         if version != Some(FILE_VERSION) {

@@ -1,6 +1,7 @@
 //! Small types and limits that all rooms share. No IO, no imports from other rooms.
 
 pub mod budget;
+pub mod crc;
 pub mod id;
 pub mod lease;
 pub mod limits;

@@ -3,6 +3,7 @@
 //! The disk may have kept some pages of that write, and not others. RocksDB opens a log whose last record is too short, but refuses one whose last record has a hole:
 //! the hole could also be damage to older records, which were synced. Here is the difference: after the write that was on its way, no other one begins.
 
+use crate::types::crc::crc32c;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -96,7 +97,7 @@ fn piece(log: &[u8], at: usize) -> Option<(u8, usize)> {
         return None;
     }
     // The checksum is of the type and the data. RocksDB turns it and adds a number.
-    let sum = crc32c::crc32c(log.get(at + HEADER - 1..end)?);
+    let sum = crc32c(log.get(at + HEADER - 1..end)?);
     (stored == sum.rotate_right(15).wrapping_add(0xa282_ead8)).then_some((header[6], end))
 }
 
