@@ -103,6 +103,7 @@ impl Base {
     }
 
     /// Parses the record in `body`, which does not contain the record's size. It must use every byte.
+    #[inline(always)]
     fn record<'a>(&self, index: i32, body: &'a [u8]) -> Result<Record<'a>, BatchError> {
         let broken = |what| BatchError::Record { index, what };
         let mut cursor = Cursor(body.get(1..).ok_or_else(|| broken("it has no attributes"))?);
@@ -170,6 +171,8 @@ impl<'a> RecordReader<'a> {
         clippy::should_implement_trait,
         reason = "the record borrows the reader's buffer, which Iterator cannot say"
     )]
+    // So that a caller pays only for the fields that it uses.
+    #[inline(always)]
     pub fn next(&mut self) -> Option<Result<Record<'_>, BatchError>> {
         if self.next >= self.count {
             return None;
@@ -179,11 +182,14 @@ impl<'a> RecordReader<'a> {
         let last = self.next == self.count;
         let next = &mut self.next;
         let count = self.count;
-        let result = match &mut self.source {
+        let body = match &mut self.source {
             Source::Plain(bytes) => plain_body(bytes, index, last),
             Source::Packed(unpacker) => packed_body(unpacker, index, last),
-        }
-        .and_then(|body| self.base.record(index, body));
+        };
+        let result = match body {
+            Ok(body) => self.base.record(index, body),
+            Err(error) => Err(error),
+        };
         if result.is_err() {
             *next = count;
         }
@@ -191,6 +197,7 @@ impl<'a> RecordReader<'a> {
     }
 }
 
+#[inline(always)]
 fn plain_body<'a>(bytes: &mut &'a [u8], index: i32, last: bool) -> Result<&'a [u8], BatchError> {
     let broken = |what| Err(BatchError::Record { index, what });
     let Some((size, length)) = varint::read_i32(bytes) else { return broken("its size is cut short") };
