@@ -1,4 +1,4 @@
-//! A disk that needs long for a sync, because others keep it busy.
+//! A disk that needs long for a sync or a write, because others keep it busy.
 
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::Random;
 use super::disk::{Faults, SimDisk};
-use super::store_model::{batch, request};
+use super::store_model::{batch, batches_of, request};
 use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::*;
 use crate::types::TopicIdPartition;
@@ -22,6 +22,10 @@ struct Busy {
 
 impl Busy {
     fn new() -> Self {
+        Self::with(|options| options)
+    }
+
+    fn with(change: impl FnOnce(StoreOptions) -> StoreOptions) -> Self {
         let (folder, disk) = (tempfile::tempdir().expect("a folder"), SimDisk::default());
         let options = StoreOptions {
             record_file_bytes: 4 << 20,
@@ -33,7 +37,7 @@ impl Busy {
             ..StoreOptions::new(&folder.path().join("log"))
         };
         let for_store = disk.clone();
-        let store = DiskStore::open_with(options, || Ok(Arc::new(for_store))).expect("a new store");
+        let store = DiskStore::open_with(change(options), || Ok(Arc::new(for_store))).expect("a new store");
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         Self { _folder: folder, disk, store, random: Random::new(1), runtime }
     }
@@ -58,8 +62,13 @@ impl Busy {
     }
 
     fn append(&mut self, local_id: LocalId, offset: i64) {
-        let batches = batch(local_id, offset, offset, 4000, &mut self.random);
-        self.write(Write::Append(Append {
+        let write = self.append_of(local_id, offset, 4000);
+        self.write(write);
+    }
+
+    fn append_of(&mut self, local_id: LocalId, offset: i64, length_bytes: usize) -> Write {
+        let batches = batch(local_id, offset, offset, length_bytes, &mut self.random);
+        Write::Append(Append {
             local_id,
             base_offset: offset,
             last_offset: offset,
@@ -70,7 +79,7 @@ impl Busy {
             may_leave_gap: true,
             may_use_reserve: false,
             checked_end: None,
-        }));
+        })
     }
 
     /// From now on, a sync does not end, and a checkpoint waits for it.
@@ -139,4 +148,39 @@ fn a_truncation_waits_for_the_index() {
     assert!(truncated.recv_timeout(Duration::from_millis(200)).is_err());
     busy.rest();
     truncated.recv_timeout(Duration::from_secs(60)).expect("the sync ends").expect("truncated");
+}
+
+/// The threads of clients lay large writes out. They must not wait for the device, and nobody may hear of a write before the device has it.
+#[test]
+fn large_writes_wait_for_the_device_together_and_without_their_clients() {
+    const WRITES: i64 = 100;
+    for durability in [Durability::Written, Durability::Synced] {
+        let mut busy = Busy::with(|options| StoreOptions {
+            record_file_bytes: 16 << 20,
+            flush_bytes: u64::MAX,
+            large_group_bytes: 32 * 1024,
+            ..options
+        });
+        let local_id = busy.create();
+        crate::store::conformance::write(&busy.store, Write::Barrier).expect("synced");
+        busy.disk.set_faults(Faults { holds_direct_writes: true, ..Faults::default() });
+        let (before, (sender, receiver)) = (busy.disk.direct_writes(), std::sync::mpsc::channel());
+        let mut queue = |offset| {
+            let (write, sender) = (busy.append_of(local_id, offset, 70_000), sender.clone());
+            let done = Box::new(move |result| drop(sender.send((offset, result))));
+            busy.store.queue(write, durability, done).expect("accepted");
+            busy.store.write_queued();
+        };
+        (0..WRITES).for_each(&mut queue);
+        assert!(receiver.try_recv().is_err(), "a write counts before the device has it");
+        busy.rest();
+        for offset in 0..WRITES {
+            assert_eq!(receiver.recv_timeout(Duration::from_secs(60)), Ok((offset, Ok(()))));
+        }
+        let writes = busy.disk.direct_writes() - before;
+        assert!(writes <= 20, "{writes} direct writes");
+        let runs = busy.runtime.block_on(busy.store.read(request(local_id, 0, usize::MAX))).expect("read");
+        let found = runs.iter().flat_map(|run| batches_of(local_id, run, 0)).map(|(base_offset, ..)| base_offset);
+        assert!(found.eq(0..WRITES));
+    }
 }

@@ -42,6 +42,8 @@ pub struct Faults {
     pub panic_in_write: Option<u64>,
     /// Each sync takes this long, or until this value is changed.
     pub sync_takes: Duration,
+    /// No direct write ends until this value is changed.
+    pub holds_direct_writes: bool,
 }
 
 #[derive(Default)]
@@ -88,6 +90,11 @@ impl SimDisk {
     /// After this, every call fails until [`Self::power_on`].
     pub fn power_off(&self) {
         self.0.lock().crashed = true;
+    }
+
+    /// How many direct writes have begun.
+    pub fn direct_writes(&self) -> u64 {
+        self.0.lock().direct_writes
     }
 
     /// How many direct writes ended before one that had begun earlier.
@@ -329,7 +336,39 @@ struct SimFile {
     number: u64,
 }
 
+fn assert_aligned(bytes: &[u8], position: u64) {
+    assert_eq!((position as usize % BLOCK_BYTES, bytes.len() % BLOCK_BYTES), (0, 0), "an unaligned write");
+    assert_eq!(bytes.as_ptr() as usize % BLOCK_BYTES, 0, "an unaligned buffer");
+}
+
 impl SimFile {
+    fn write(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()> {
+        if mode != WriteMode::Cached {
+            self.wait_for_device(bytes, position)?;
+        }
+        let mut state = self.disk.0.lock();
+        let last = state.last_call()?;
+        let no_space = due(&mut state.faults.fail_write);
+        assert!(!due(&mut state.faults.panic_in_write), "on purpose");
+        let inode = state.inode(self.number)?;
+        if no_space {
+            let half = bytes.len() / 2 / BLOCK_BYTES * BLOCK_BYTES;
+            inode.write(&bytes[..half], position);
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        inode.write(bytes, position);
+        if last {
+            return Err(gone());
+        }
+        if mode == WriteMode::Durable {
+            let first = position / BLOCK_BYTES as u64;
+            inode.sync_pages(first..first + (bytes.len() / BLOCK_BYTES) as u64);
+            // A durable write also stores the length that is needed to read it.
+            inode.stable_length = inode.stable_length.max(position + bytes.len() as u64);
+        }
+        Ok(())
+    }
+
     /// Lets others write and sync meanwhile. If the machine crashes before the end, some blocks are written.
     fn wait_for_device(&self, bytes: &[u8], position: u64) -> io::Result<()> {
         let mut state = self.disk.0.lock();
@@ -342,6 +381,9 @@ impl SimFile {
         drop(state);
         let mut random = Random::new(number);
         std::thread::sleep(Duration::from_micros(random.below(4) * 300));
+        while self.disk.0.lock().faults.holds_direct_writes {
+            std::thread::sleep(Duration::from_millis(1));
+        }
         let mut state = self.disk.0.lock();
         state.in_flight.remove(&number);
         state.overtakes += u64::from(state.in_flight.first().is_some_and(|first| *first < number));
@@ -381,32 +423,14 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()> {
-        assert_eq!((position as usize % BLOCK_BYTES, bytes.len() % BLOCK_BYTES), (0, 0), "an unaligned write");
-        assert_eq!(bytes.as_ptr() as usize % BLOCK_BYTES, 0, "an unaligned buffer");
-        if mode != WriteMode::Cached {
-            self.wait_for_device(bytes, position)?;
-        }
-        let mut state = self.disk.0.lock();
-        let last = state.last_call()?;
-        let no_space = due(&mut state.faults.fail_write);
-        assert!(!due(&mut state.faults.panic_in_write), "on purpose");
-        let inode = state.inode(self.number)?;
-        if no_space {
-            let half = bytes.len() / 2 / BLOCK_BYTES * BLOCK_BYTES;
-            inode.write(&bytes[..half], position);
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        inode.write(bytes, position);
-        if last {
-            return Err(gone());
-        }
-        if mode == WriteMode::Durable {
-            let first = position / BLOCK_BYTES as u64;
-            inode.sync_pages(first..first + (bytes.len() / BLOCK_BYTES) as u64);
-            // A durable write also stores the length that is needed to read it.
-            inode.stable_length = inode.stable_length.max(position + bytes.len() as u64);
-        }
-        Ok(())
+        assert_aligned(bytes, position);
+        self.write(bytes, position, mode)
+    }
+
+    /// One write, so that a crash may leave any blocks of any part.
+    fn write_parts_at(&self, parts: &[Bytes], position: u64, mode: WriteMode) -> io::Result<()> {
+        parts.iter().for_each(|part| assert_aligned(part, position));
+        self.write(&parts.concat(), position, mode)
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -2,22 +2,31 @@
 //!
 //! Direct writes have threads of their own, because a device is two to three times as fast with several at a time. They may end in any order. But a group counts
 //! as written only when all groups before it are. So a crash always leaves a beginning of the log, and nobody was told more than that.
+//!
+//! Groups that have to wait for a thread are written together.
 
-use parking_lot::{Condvar, Mutex};
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::io;
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::StoreError;
-use super::io::{DiskFile, WriteMode};
+use super::io::{BLOCK_BYTES, DiskFile, WriteMode};
 use super::io_pool::IoPool;
 use super::queue::{Shared, Waiter};
-use super::write_group::{Entry, GroupPlace, LaidOut};
+use super::write_group::{Entry, GROUP_TARGET_BYTES, GroupPlace, LaidOut};
 
 /// More direct writes at a time do not make a device faster, and the next small write has to wait for all of them.
 const MOST_WRITES: usize = 4;
+/// While direct writes run, the next one waits until it is so many times as large as the smallest. It cannot be acknowledged earlier anyway, and larger writes cost
+/// less.
+pub(super) const GATHERED: usize = 4;
+/// No more groups are laid out while so many times the smallest direct write wait for the device.
+const MOST_UNWRITTEN: usize = 64;
 
 /// Writes that are completed together.
 pub(super) struct Group {
@@ -33,16 +42,16 @@ pub(super) struct Content {
     pub mode: WriteMode,
 }
 
-/// Writes the bytes of a group. Blocks.
+/// Writes the bytes of groups that follow each other. Blocks.
 pub(super) fn write_to(
     file: &dyn DiskFile,
-    bytes: &[u8],
+    groups: &[Bytes],
     position: u64,
     mode: WriteMode,
     shared: &Shared,
 ) -> io::Result<()> {
     let sync_begun = (mode == WriteMode::Durable).then(Instant::now);
-    file.write_at(bytes, position, mode)?;
+    file.write_parts_at(groups, position, mode)?;
     if let Some(begun) = sync_begun {
         shared.options.metrics.sync_ms.record(begun.elapsed().as_secs_f64() * 1000.0);
     }
@@ -55,28 +64,100 @@ enum Progress {
     Failed(StoreError),
 }
 
-/// The results of direct writes that the writer has not seen yet, by sequence number.
+/// Groups that follow each other in one file, and that one call writes.
+struct Series {
+    file: Arc<dyn DiskFile>,
+    /// Of the first group.
+    place: GroupPlace,
+    mode: WriteMode,
+    groups: Vec<Bytes>,
+    bytes: usize,
+}
+
+impl Series {
+    fn can_take(&self, next: &Content) -> bool {
+        (self.place.seed.file_id, self.place.position + self.bytes as u64, self.mode)
+            == (next.place.seed.file_id, next.place.position, next.mode)
+            && self.bytes + next.laid_out.bytes.len() <= GROUP_TARGET_BYTES
+    }
+
+    fn write(&self, shared: &Shared) -> Result<(), StoreError> {
+        let write = || write_to(&*self.file, &self.groups, self.place.position, self.mode, shared);
+        let result = catch_unwind(AssertUnwindSafe(write));
+        let result = result.unwrap_or_else(|_| Err(io::Error::other("the thread that writes has panicked")));
+        result.map_err(|error| super::writer::failed("writing", self.place.seed.file_id, &error))
+    }
+}
+
 #[derive(Default)]
-struct Ended {
-    results: Mutex<Vec<(u64, io::Result<()>)>>,
-    changed: Condvar,
+struct LineState {
+    waiting: VecDeque<Series>,
+    /// The threads that write, or are about to. There is one as long as something waits.
+    threads: usize,
+    /// How many of them have not taken their first series yet.
+    starting: usize,
+    /// The results that the writer has not seen yet, by sequence numbers.
+    ended: Vec<(Range<u64>, Result<(), StoreError>)>,
+}
+
+impl LineState {
+    /// Whether a write should begin beside so many others.
+    fn is_due(&self, others: usize, shared: &Shared) -> bool {
+        let enough_bytes = GATHERED * shared.options.large_group_bytes;
+        self.waiting.front().is_some_and(|first| others == 0 || first.bytes >= enough_bytes || self.waiting.len() > 1)
+    }
+}
+
+/// What the writer shares with the threads for direct writes.
+#[derive(Default)]
+struct Line {
+    state: Mutex<LineState>,
+    has_ended: Condvar,
+}
+
+impl Line {
+    /// The work of one of the threads.
+    fn serve(&self, shared: &Shared) {
+        let mut state = self.state.lock();
+        state.starting -= 1;
+        while state.is_due(state.threads - 1, shared)
+            && let Some(series) = state.waiting.pop_front()
+        {
+            let sequences = series.place.sequence..series.place.sequence + series.groups.len() as u64;
+            let result = MutexGuard::unlocked(&mut state, move || series.write(shared));
+            state.ended.push((sequences, result));
+            MutexGuard::unlocked(&mut state, || {
+                self.has_ended.notify_all();
+                shared.call_writer();
+            });
+        }
+        state.threads -= 1;
+    }
 }
 
 /// The groups in flight, the oldest first. Only the writer uses it.
 pub(super) struct InFlight {
     groups: VecDeque<(Progress, Group)>,
-    /// The number of direct writes that have not ended.
-    writing: usize,
-    /// Since when no other direct write can begin.
+    /// The size of the groups whose direct writes have not ended.
+    writing_bytes: usize,
+    most_bytes: usize,
+    /// Since when there is no room, and no direct write has ended.
     full_since: Option<Instant>,
-    ended: Arc<Ended>,
+    line: Arc<Line>,
     pool: IoPool,
 }
 
 impl InFlight {
-    pub(super) fn new() -> Self {
-        let pool = IoPool::new("store-direct", MOST_WRITES);
-        InFlight { groups: VecDeque::new(), writing: 0, full_since: None, ended: Arc::default(), pool }
+    /// Groups of at least `large_bytes` are worth a direct write.
+    pub(super) fn new(large_bytes: usize) -> Self {
+        InFlight {
+            groups: VecDeque::new(),
+            writing_bytes: 0,
+            most_bytes: MOST_UNWRITTEN * large_bytes.max(BLOCK_BYTES),
+            full_since: None,
+            line: Arc::default(),
+            pool: IoPool::new("store-direct", MOST_WRITES),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -91,12 +172,17 @@ impl InFlight {
             .all(|content| content.mode == WriteMode::Durable)
     }
 
-    /// Whether another direct write can begin now.
-    pub(super) fn has_room(&self) -> bool {
-        self.writing < MOST_WRITES
+    /// Whether a direct write will end, or has ended unseen. Each calls the writer's thread then.
+    pub(super) fn is_writing(&self) -> bool {
+        self.writing_bytes > 0
     }
 
-    /// For how long it was so that no other direct write could begin.
+    /// Whether another group can be left to the device now.
+    pub(super) fn has_room(&self) -> bool {
+        self.writing_bytes < self.most_bytes
+    }
+
+    /// For how long there has been no room, and no direct write has ended.
     pub(super) fn full_for(&self) -> Option<Duration> {
         self.full_since.map(|since| since.elapsed())
     }
@@ -113,62 +199,62 @@ impl InFlight {
 
     /// Begins a direct write, which may be a durable one.
     pub(super) fn write(&mut self, content: Content, done: Vec<Waiter>, file: Arc<dyn DiskFile>, shared: &Arc<Shared>) {
-        let GroupPlace { sequence, position, seed, .. } = content.place;
-        let (bytes, ended, shared) = (content.laid_out.bytes.clone(), Arc::clone(&self.ended), Arc::clone(shared));
-        let (for_job, mode) = (Arc::clone(&file), content.mode);
-        let job = move || {
-            let write = || write_to(&*for_job, &bytes, position, mode, &shared);
-            let result = catch_unwind(AssertUnwindSafe(write));
-            let result = result.unwrap_or_else(|_| Err(io::Error::other("the thread that writes has panicked")));
-            ended.results.lock().push((sequence, result));
-            ended.changed.notify_all();
-            shared.call_writer();
-        };
-        let progress = match self.pool.start(Box::new(job)) {
-            Ok(()) => {
-                self.writing += 1;
-                self.full_since = (self.writing == MOST_WRITES).then(Instant::now);
-                Progress::Writing
+        let bytes = content.laid_out.bytes.clone();
+        self.writing_bytes += bytes.len();
+        self.full_since = (!self.has_room()).then(Instant::now);
+        let mut state = self.line.state.lock();
+        match state.waiting.back_mut().filter(|last| last.can_take(&content)) {
+            Some(last) => {
+                last.bytes += bytes.len();
+                last.groups.push(bytes);
             }
-            // The system gives no more threads. Then this one writes.
-            Err(_) => match file.write_at(&content.laid_out.bytes, position, mode) {
-                Ok(()) => Progress::Written,
-                Err(error) => Progress::Failed(super::writer::failed("writing", seed.file_id, &error)),
-            },
-        };
-        self.groups.push_back((progress, Group { content: Some(content), done }));
+            None => {
+                let Content { place, mode, .. } = content;
+                state.waiting.push_back(Series { file, place, mode, bytes: bytes.len(), groups: vec![bytes] });
+            }
+        }
+        self.groups.push_back((Progress::Writing, Group { content: Some(content), done }));
+        if state.threads == MOST_WRITES || state.starting >= state.waiting.len() || !state.is_due(state.threads, shared)
+        {
+            return;
+        }
+        state.threads += 1;
+        state.starting += 1;
+        drop(state);
+        let (line, for_job) = (Arc::clone(&self.line), Arc::clone(shared));
+        if self.pool.start(Box::new(move || line.serve(&for_job))).is_err() {
+            // The system gives no threads. Then this one writes.
+            self.line.serve(shared);
+        }
     }
 
     /// Takes note of direct writes that have ended. With `wait`, blocks until there is one, unless none is running.
     pub(super) fn look(&mut self, wait: bool) {
-        if self.writing == 0 {
+        if !self.is_writing() {
             return;
         }
-        let mut results = self.ended.results.lock();
-        while wait && results.is_empty() {
-            self.ended.changed.wait(&mut results);
+        let mut state = self.line.state.lock();
+        while wait && state.ended.is_empty() {
+            self.line.has_ended.wait(&mut state);
         }
-        for (sequence, result) in results.drain(..) {
-            self.writing -= 1;
-            self.full_since = None;
-            let is_it = |group: &Group| group.content.as_ref().is_some_and(|it| it.place.sequence == sequence);
-            if let Some((progress, group)) = self.groups.iter_mut().find(|(_, group)| is_it(group)) {
-                let file_id = group.content.as_ref().map_or(0, |content| content.place.seed.file_id);
-                *progress = match result {
-                    Ok(()) => Progress::Written,
-                    Err(error) => Progress::Failed(super::writer::failed("writing", file_id, &error)),
-                };
+        for (sequences, result) in state.ended.drain(..) {
+            for (progress, group) in &mut self.groups {
+                if let Some(content) = group.content.as_ref().filter(|it| sequences.contains(&it.place.sequence)) {
+                    self.writing_bytes -= content.laid_out.bytes.len();
+                    *progress = result.clone().map_or_else(Progress::Failed, |()| Progress::Written);
+                }
             }
+            self.full_since = (self.writing_bytes >= self.most_bytes).then(Instant::now);
         }
     }
 
     /// Waits up to `wait` until a direct write has ended.
     pub(super) fn look_for(&mut self, wait: Duration) {
-        let mut results = self.ended.results.lock();
-        if results.is_empty() {
-            self.ended.changed.wait_for(&mut results, wait);
+        let mut state = self.line.state.lock();
+        if state.ended.is_empty() {
+            self.line.has_ended.wait_for(&mut state, wait);
         }
-        drop(results);
+        drop(state);
         self.look(false);
     }
 
@@ -193,7 +279,7 @@ impl InFlight {
 
     /// Waits for all writes, whatever their result, and returns who waits for the groups.
     pub(super) fn give_up(&mut self) -> Vec<Waiter> {
-        while self.writing > 0 {
+        while self.is_writing() {
             self.look(true);
         }
         self.groups.drain(..).flat_map(|(_, group)| group.done).collect()
@@ -206,9 +292,11 @@ impl InFlight {
             contents.map(|content| content.place.sequence).eq(first..next),
             "the groups after {first} are in order"
         );
-        let writing = self.groups.iter().filter(|(progress, _)| matches!(progress, Progress::Writing)).count();
-        debug_assert_eq!(writing, self.writing);
-        debug_assert!(self.writing <= MOST_WRITES);
+        let writing = self.groups.iter().filter(|(progress, _)| matches!(progress, Progress::Writing));
+        let sizes = writing.filter_map(|(_, group)| group.content.as_ref()).map(|content| content.laid_out.bytes.len());
+        debug_assert_eq!(sizes.sum::<usize>(), self.writing_bytes);
+        let state = self.line.state.lock();
+        debug_assert!(state.threads <= MOST_WRITES && (state.threads > 0 || state.waiting.is_empty()));
     }
 }
 

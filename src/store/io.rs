@@ -75,10 +75,10 @@ pub trait DiskFile: Send + Sync {
     fn read_at(&self, position: u64, length: usize) -> io::Result<Bytes>;
     /// Writes all of `bytes`. Their address, length and position must be multiples of [`BLOCK_BYTES`].
     fn write_at(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()>;
-    /// Writes parts that follow each other, as [`WriteMode::Direct`] does.
-    fn write_parts_at(&self, parts: &[Bytes], mut position: u64) -> io::Result<()> {
+    /// Like [`Self::write_at`], for parts that follow each other.
+    fn write_parts_at(&self, parts: &[Bytes], mut position: u64, mode: WriteMode) -> io::Result<()> {
         for part in parts {
-            self.write_at(part, position, WriteMode::Direct)?;
+            self.write_at(part, position, mode)?;
             position += part.len() as u64;
         }
         Ok(())
@@ -297,6 +297,45 @@ impl FolderFile {
             OpenOptions::new().write(true).custom_flags(OFlags::DIRECT.bits() as i32).open(same).ok()
         })
     }
+
+    fn through_cache(&self) -> &File {
+        self.cached.as_ref().unwrap_or(&self.file)
+    }
+
+    fn write_slices(&self, file: &File, mut rest: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
+        while let Some(first) = rest.first() {
+            let written = match self.optional.call(|| rustix::io::pwritev(file, rest, position))? {
+                Some(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Some(written) => written,
+                None => file.write_all_at(first, position).map(|()| first.len())?,
+            };
+            position += written as u64;
+            IoSlice::advance_slices(&mut rest, written);
+        }
+        Ok(())
+    }
+
+    fn write_durably(&self, mut rest: &mut [IoSlice<'_>], mut position: u64) -> io::Result<()> {
+        let Some(own) = self.for_durable_write() else {
+            return self.write_slices(&self.file, rest, position).and_then(|()| self.sync());
+        };
+        while !rest.is_empty() {
+            let flags = rustix::io::ReadWriteFlags::DSYNC;
+            match self.optional.call(|| rustix::io::pwritev2(&own, rest, position, flags))? {
+                Some(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Some(written) => {
+                    position += written as u64;
+                    IoSlice::advance_slices(&mut rest, written);
+                }
+                None => {
+                    self.write_slices(self.through_cache(), rest, position).and_then(|()| self.sync())?;
+                    break;
+                }
+            }
+        }
+        self.for_durable_writes.lock().push(own);
+        Ok(())
+    }
 }
 
 impl SendSource for FolderFile {
@@ -338,42 +377,23 @@ impl DiskFile for FolderFile {
     }
 
     fn write_at(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()> {
-        let cached = self.cached.as_ref().unwrap_or(&self.file);
         match mode {
-            WriteMode::Cached => return cached.write_all_at(bytes, position),
-            WriteMode::Direct => return self.file.write_all_at(bytes, position),
-            WriteMode::Durable => {}
+            WriteMode::Cached => self.through_cache().write_all_at(bytes, position),
+            WriteMode::Direct => self.file.write_all_at(bytes, position),
+            WriteMode::Durable => self.write_durably(&mut [IoSlice::new(bytes)], position),
         }
-        let Some(own) = self.for_durable_write() else {
-            return self.file.write_all_at(bytes, position).and_then(|()| self.sync());
-        };
-        let mut written = 0;
-        while let Some(rest) = bytes.get(written..).filter(|rest| !rest.is_empty()) {
-            let (slices, at) = ([IoSlice::new(rest)], position + written as u64);
-            let flags = rustix::io::ReadWriteFlags::DSYNC;
-            written += match self.optional.call(|| rustix::io::pwritev2(&own, &slices, at, flags))? {
-                Some(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Some(wrote) => wrote,
-                None => cached.write_all_at(rest, at).and_then(|()| self.sync()).map(|()| rest.len())?,
-            };
-        }
-        self.for_durable_writes.lock().push(own);
-        Ok(())
     }
 
-    fn write_parts_at(&self, parts: &[Bytes], mut position: u64) -> io::Result<()> {
-        let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
-        let mut rest = slices.as_mut_slice();
-        while let Some(first) = rest.first() {
-            let written = match self.optional.call(|| rustix::io::pwritev(&self.file, rest, position))? {
-                Some(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Some(written) => written,
-                None => self.file.write_all_at(first, position).map(|()| first.len())?,
-            };
-            position += written as u64;
-            IoSlice::advance_slices(&mut rest, written);
+    fn write_parts_at(&self, parts: &[Bytes], position: u64, mode: WriteMode) -> io::Result<()> {
+        if let [only] = parts {
+            return self.write_at(only, position, mode);
         }
-        Ok(())
+        let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
+        match mode {
+            WriteMode::Cached => self.write_slices(self.through_cache(), &mut slices, position),
+            WriteMode::Direct => self.write_slices(&self.file, &mut slices, position),
+            WriteMode::Durable => self.write_durably(&mut slices, position),
+        }
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -471,7 +491,27 @@ mod tests {
     use super::*;
     use crate::store::conformance::{append_of, block_on, create, write};
     use crate::store::disk::{DiskStore, StoreOptions};
+    use crate::store::group_memory::Room;
     use crate::store::{Health, ReadRequest, RecordStore as _, Write};
+
+    #[test]
+    fn parts_arrive_in_order_in_every_mode() {
+        for refused_with in [None, Some(Errno::NOSYS)] {
+            let folder = tempfile::tempdir().expect("a folder");
+            let disk = Folder::with(folder.path(), true, Optional { refused_with }).expect("a folder");
+            for mode in [WriteMode::Cached, WriteMode::Direct, WriteMode::Durable] {
+                let part = |blocks: u8| {
+                    let mut bytes = Room::alone(usize::from(blocks) * BLOCK_BYTES).bytes;
+                    bytes.resize(usize::from(blocks) * BLOCK_BYTES, blocks);
+                    bytes.freeze()
+                };
+                let (parts, position) = ([2, 1, 3].map(part), BLOCK_BYTES as u64);
+                let file = disk.create(&format!("{mode:?}"), 1 << 20).expect("a file");
+                file.write_parts_at(&parts, position, mode).expect("written");
+                assert!(file.read_at(position, 6 * BLOCK_BYTES).expect("read") == parts.concat(), "{mode:?}");
+            }
+        }
+    }
 
     /// Containers and file systems refuse different calls with different errors.
     #[test]

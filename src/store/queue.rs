@@ -12,6 +12,7 @@ use tokio::sync::oneshot;
 
 use super::ends::Ends;
 use super::index::Index;
+use super::io::BLOCK_BYTES;
 use super::move_jobs::Moves;
 use super::options::{Reserves, StoreOptions};
 use super::read::Reader;
@@ -273,17 +274,25 @@ impl Shared {
         taken.is_closing = queue.is_closed;
     }
 
-    /// Takes the writes in the queue if they are short and fit into `room_bytes`, and if all of them only add records that need no sync.
-    pub(super) fn take_short(&self, taken: &mut Taken, most_bytes: usize, room_bytes: usize) -> bool {
+    /// Takes the writes in the queue if all of them only add records, fit into `room_bytes`, and are short. `is_short` gets their size and highest durability. It runs
+    /// while the queue is locked.
+    pub(super) fn take_short(
+        &self,
+        taken: &mut Taken,
+        room_bytes: usize,
+        is_short: impl FnOnce(usize, Durability) -> bool,
+    ) -> bool {
         let mut queue = self.queue.lock();
+        if queue.items.is_empty() {
+            return true;
+        }
         let rows_bytes: usize = queue.items.iter().map(|item| MOST_ROWS_BYTES * item.writes.len()).sum();
-        let is_short = |item: &Item| {
-            item.durability == Durability::Written && item.writes.iter().all(|one| matches!(one, Write::Append(_)))
-        };
-        if queue.bytes > most_bytes
-            || queue.bytes + rows_bytes > room_bytes
+        let only_adds = |item: &Item| item.writes.iter().all(|one| matches!(one, Write::Append(_)));
+        let is_synced = queue.items.iter().any(|item| item.durability == Durability::Synced);
+        if queue.bytes + 2 * rows_bytes + BLOCK_BYTES > room_bytes
             || queue.is_closed
-            || !queue.items.iter().all(is_short)
+            || !is_short(queue.bytes, if is_synced { Durability::Synced } else { Durability::Written })
+            || !queue.items.iter().all(only_adds)
         {
             return false;
         }

@@ -157,7 +157,7 @@ impl Backlog {
         {
             let (file, file_id, position) = (first.file.clone(), first.file_id, first.position);
             let parts = state.next_write(left);
-            let write = || catch_unwind(AssertUnwindSafe(|| file.write_parts_at(&parts, position)));
+            let write = || catch_unwind(AssertUnwindSafe(|| file.write_parts_at(&parts, position, WriteMode::Direct)));
             match MutexGuard::unlocked(&mut state, write) {
                 Ok(Ok(())) => {
                     state.groups.drain(..parts.len());

@@ -7,6 +7,7 @@
 
 mod checkpoint;
 mod files;
+mod guest;
 mod space;
 mod sync;
 
@@ -18,7 +19,7 @@ use super::apply::{Applier, DeadFile};
 use super::burst::Burst;
 use super::folder::mark_clean_stop;
 use super::group_memory::{self, GroupMemory};
-use super::in_flight::{Content, Group, InFlight, write_to};
+use super::in_flight::{Content, GATHERED, Group, InFlight, write_to};
 use super::io::{DiskFile, WriteMode};
 use super::maker::Maker;
 use super::queue::{Item, Moved, Shared, Taken, Waiter};
@@ -37,23 +38,9 @@ const MOST_UNSYNCED: usize = 8;
 /// The shortest wait, for work that is due but must wait for a running flush.
 const SHORTEST_WAIT: Duration = Duration::from_millis(10);
 
-/// While direct writes are in flight, the next group waits until it is so many times as large as the smallest direct write. It cannot be acknowledged earlier
-/// anyway, and larger writes cost less.
-const GATHERED: usize = 4;
-
 /// A device that takes longer than this for a direct write is too slow for the clients. Then the page cache takes a part of the burst, although that costs ten times
 /// the processor time.
 const PATIENCE: Duration = Duration::from_millis(250);
-
-/// Other threads write at most so much themselves.
-const SHORT_BYTES: usize = 64 * 1024;
-/// The spool takes more in the same time.
-const SHORT_SPOOLED_BYTES: usize = 1024 * 1024;
-/// If the file took longer for that, the disk or the page cache is busy. Then other threads do not write for so many times as long.
-const LONGEST_SHORT_WRITE: Duration = Duration::from_millis(1);
-/// The same for the whole step. Now and then it passes many rows to the index, which takes a millisecond.
-const LONGEST_SHORT_STEP: Duration = Duration::from_millis(5);
-const SLOW_PAUSE: u32 = 20;
 
 /// The record file that the writer writes to.
 pub(super) struct Current {
@@ -131,7 +118,7 @@ pub(super) struct Writer {
     taken: Taken,
     /// Whether somebody wants everything to be synced in the background.
     wants_sync: bool,
-    /// Until then, only the writer's thread writes.
+    /// Until then, guests only lay groups out.
     slow_until: Instant,
     /// The time for the last group that was not left to another thread.
     last_write_took: Duration,
@@ -201,7 +188,7 @@ impl Writer {
             unsynced: Vec::new(),
             sequence: end.sequence,
             group_crc: end.group_crc,
-            in_flight: InFlight::new(),
+            in_flight: InFlight::new(large_group_bytes),
             synced_below: end.sequence,
             unsynced_bytes: 0,
             syncing: None,
@@ -249,45 +236,8 @@ impl Writer {
         is_last
     }
 
-    /// Writes what is in the queue, if that takes no longer than to wake the writer's thread. Otherwise returns false, and leaves it there.
-    pub(super) fn write_short(&mut self) -> bool {
-        // A new record file takes long.
-        let room_bytes =
-            self.current.as_ref().map_or(0, |current| (current.size_bytes - current.position) as usize / 2);
-        let is_idle = self.in_flight.is_empty() && self.checkpoint.is_none() && self.moved.is_empty();
-        if !is_idle || room_bytes == 0 || self.slow_until > Instant::now() {
-            return false;
-        }
-        let mut taken = std::mem::take(&mut self.taken);
-        let is_spooling = self.spool.is_in_use(self.shared.spool_bytes()) && !self.shared.reader.needs_page_cache();
-        let most_bytes = if is_spooling { SHORT_SPOOLED_BYTES } else { SHORT_BYTES };
-        let are_short = self.shared.take_short(&mut taken, most_bytes, room_bytes);
-        if taken.items.is_empty() {
-            self.taken = taken;
-            return are_short;
-        }
-        let (plans, begun) = (self.plans(), Instant::now());
-        let done = self.write(&mut taken);
-        self.end_step(done, taken);
-        let took = begun.elapsed();
-        if self.last_write_took > LONGEST_SHORT_WRITE || took > LONGEST_SHORT_STEP {
-            self.slow_until = Instant::now() + SLOW_PAUSE * took;
-        }
-        if self.plans() != plans {
-            self.shared.call_writer();
-        }
-        true
-    }
-
-    /// What the writer's thread has set its timer by.
-    fn plans(&self) -> [Option<Instant>; 3] {
-        [self.dirty_since, self.next_sync(), self.next_flush()]
-    }
-
     fn write(&mut self, taken: &mut Taken) -> Result<(), StoreError> {
-        for item in taken.items.drain(..) {
-            self.take_in(item);
-        }
+        taken.items.drain(..).for_each(|item| self.take_in(item));
         self.commit()
     }
 
@@ -372,11 +322,17 @@ impl Writer {
         self.group.done.push(item.done);
     }
 
-    /// Writes the current group, or begins to.
+    /// Writes the current group, or begins to. Completes what is written.
     fn commit(&mut self) -> Result<(), StoreError> {
         if self.builder.is_empty() && self.group.done.is_empty() {
             return Ok(());
         }
+        self.close_group()?;
+        self.complete(false)
+    }
+
+    /// Writes the current group, or begins to.
+    fn close_group(&mut self) -> Result<(), StoreError> {
         if let Some(reason) = self.shared.read_only() {
             return Err(StoreError::ReadOnly { reason });
         }
@@ -394,7 +350,7 @@ impl Writer {
             let done = std::mem::take(&mut self.group).done;
             self.in_flight.push(Group { content: None, done });
         }
-        self.complete(false)
+        Ok(())
     }
 
     /// Decides how the next group is written, and waits until that can begin.
@@ -478,7 +434,10 @@ impl Writer {
             }
             Way::AtOnce(_) => false,
         };
-        if !is_spooled && let Err(error) = write_to(&*file, &content.laid_out.bytes, position, mode, &self.shared) {
+        if !is_spooled
+            && let Err(error) =
+                write_to(&*file, std::slice::from_ref(&content.laid_out.bytes), position, mode, &self.shared)
+        {
             self.group.done = done;
             return Err(failed("writing", file_id, &error));
         }
