@@ -4,6 +4,7 @@ Each value is measured several times. The script prints the median and the worst
 """
 
 import argparse
+import functools
 import importlib
 import os
 import pathlib
@@ -26,6 +27,7 @@ PARTITIONS = 2000
 BATCH_BYTES = 1_000_000
 GOALS = {
     "ready from an empty folder": ("ms", 100),
+    "the same with controller.quorum.voters": ("ms", 100),
     "ready after kill -9": ("ms", 200),
     "idle memory": ("MiB", 32),
     "stop": ("ms", 500),
@@ -237,6 +239,20 @@ def measure_start_and_stop(kind, rounds, idle_s, into):
                 broker.stop()
 
 
+def measure_start_as_voter(rounds: int, into: dict[str, list[float]]) -> None:
+    """With bootstrap servers, an empty Ottla first waits for nodes that know it. With a list of voters it need not."""
+    for _ in range(rounds):
+        with tempfile.TemporaryDirectory(prefix="measure-") as folder:
+            broker = brokers.Ottla(folder=folder)
+            broker.settings["controller.quorum.voters"] = "1@" + broker.settings.pop("controller.quorum.bootstrap.servers")
+            process = launch(broker)
+            try:
+                took_s = wait_until(functools.partial(answers, broker.port), process)
+                into["the same with controller.quorum.voters"].append(took_s * 1000)
+            finally:
+                broker.stop()
+
+
 def measure_tool(broker, rounds, into):
     """Time and peak memory of `kafka-topics --list` with Ottla's tool. Kafka's needs about a second."""
     if broker.name != "ottla":
@@ -314,6 +330,8 @@ def main():
     for kind in ["ottla", "kafka"] if args.kafka else ["ottla"]:
         figures = {name: [] for name in [*GOALS, "stop when full"]}
         measure_start_and_stop(kind, args.rounds, args.idle_s, figures)
+        if kind == "ottla":
+            measure_start_as_voter(args.rounds, figures)
         measure_topics_and_recovery(kind, args.rounds, args.gib, figures)
         columns[kind] = figures
     print(f"{'':42}{'goal':>10}" + "".join(f"{kind:>26}" for kind in columns))
