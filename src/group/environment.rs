@@ -28,7 +28,7 @@ const QUICK_INTERVAL_MS: i32 = 1_000;
 /// The members of all groups together send this many quick heartbeats per second at most, so that thousands of idle members cost little.
 const QUICK_PER_SECOND: i64 = 200;
 
-/// When there are more members than that, their heartbeats are timed to arrive together, this often. To wake up costs the broker more than a heartbeat.
+/// Members that get no quick heartbeat are told to ask again at a multiple of this time. Their heartbeats then arrive together, and the broker wakes up less often.
 const TICK_MS: i64 = 50;
 
 #[derive(Debug)]

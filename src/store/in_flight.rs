@@ -25,7 +25,7 @@ const MOST_WRITES: usize = 4;
 /// While direct writes run, the next one waits until it is so many times as large as the smallest. It cannot be acknowledged earlier anyway, and larger writes cost
 /// less.
 pub(super) const GATHERED: usize = 4;
-/// No more groups are laid out while so many times the smallest direct write wait for the device.
+/// The limit for bytes that wait for the device, as a multiple of the smallest direct write: 16 MiB by default.
 const MOST_UNWRITTEN: usize = 64;
 
 /// Writes that are completed together.
@@ -101,7 +101,7 @@ struct LineState {
 }
 
 impl LineState {
-    /// Whether a write should begin beside so many others.
+    /// Whether the first waiting series should be written now, while `others` threads are busy.
     fn is_due(&self, others: usize, shared: &Shared) -> bool {
         let enough_bytes = GATHERED * shared.options.large_group_bytes;
         self.waiting.front().is_some_and(|first| others == 0 || first.bytes >= enough_bytes || self.waiting.len() > 1)
@@ -172,7 +172,7 @@ impl InFlight {
             .all(|content| content.mode == WriteMode::Durable)
     }
 
-    /// Whether a direct write will end, or has ended unseen. Each calls the writer's thread then.
+    /// Whether the result of a direct write is still to be collected. The end of each one calls the writer's thread.
     pub(super) fn is_writing(&self) -> bool {
         self.writing_bytes > 0
     }

@@ -407,7 +407,7 @@ pub trait RecordStore: Send + Sync + 'static {
         self.submit(write, durability, done)
     }
 
-    /// Writes what is queued on this thread, if that is quick and no other thread is at it, and calls `done`. So the caller must hold no lock that `done` needs.
+    /// Writes what is queued, or begins to. A short write may end on this thread, which then calls `done`. So the caller must hold no lock that `done` needs.
     fn write_queued(&self) {}
 
     /// Like [`Self::submit`], for many writes that are accepted together. `done` is called once for all of them. Used to create topics with thousands of

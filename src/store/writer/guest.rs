@@ -33,7 +33,7 @@ impl Writer {
         let plans = self.plans();
         taken.items.drain(..).for_each(|item| self.take_in(item));
         let done = self.close_group();
-        // Earlier groups may have to wait for a checkpoint. The end of a direct write calls the writer's thread, which completes them.
+        // Leave the completion to the writer's thread, which the end of the direct write calls. An earlier group could make it wait for a checkpoint.
         if self.in_flight.is_writing() {
             self.end_step(done, taken);
             return true;
