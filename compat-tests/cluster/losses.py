@@ -6,7 +6,7 @@ import shutil
 import subprocess
 import time
 
-from confluent_kafka import TopicPartition
+from confluent_kafka import Producer, TopicPartition
 from doubt import commit
 from load import consumer, read_all
 from nodes import OTTLA, Cluster, Node, tool, until
@@ -229,6 +229,35 @@ def test_a_broker_that_is_put_back_from_a_backup_does_not_lead_with_it() -> None
         cluster.restart(other)
         until_in_sync(cluster, 2, "records")
         assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
+
+
+def test_a_broker_without_its_spool_does_not_lead() -> None:
+    """Its newest records were only there, and somebody has removed the file after a kill."""
+    with Cluster(voters=1, outside=2) as cluster:
+        quorum, other, robbed = cluster.nodes.values()
+        create(quorum, "records", "3:2", "--config", "min.insync.replicas=2")
+        spool = log_dirs(robbed)[0] / "records" / "spool"
+        producer = Producer({"bootstrap.servers": robbed.bootstrap, "acks": "all", "linger.ms": 0, "log_level": 0})
+        errors: list[object] = []
+
+        def append() -> bool:
+            producer.produce("records", f"long-{len(errors)}-{'x' * 100_000}", on_delivery=lambda error, _: errors.append(error))
+            assert producer.flush(20) == 0 and errors[-1] is None, errors[-1]
+            return spool.exists() and spool.stat().st_size > 0
+
+        until("the spool is in use", append, pause_s=0)
+        append()
+        robbed.kill()
+        until("it is fenced", lambda: in_sync(quorum, "records") == [1])
+        other.stop()
+        spool.unlink()
+        cluster.restart(robbed)
+        assert "was removed after the broker was killed" in robbed.log, robbed.log[-2000:]
+        assert "Leader: none" in tool("topics", "--describe", "--topic", "records", node=quorum)
+        cluster.restart(other)
+        until_in_sync(cluster, 2, "records")
+        other.stop()
+        assert read(robbed, "records", "long") == len(errors)
 
 
 def damage(node: Node, text: bytes) -> None:
