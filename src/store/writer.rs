@@ -28,6 +28,7 @@ use super::spool::{Room, Spool, Spooled};
 use super::table::{TailBudget, TailRun};
 use super::write_group::{Change, Entry, GroupBuilder, GroupPlace, LaidOut, group_bytes, lay_out};
 use super::{Durability, RunInfo, StoreError};
+use guest::Pace;
 use space::URGENT_WAIT;
 
 /// After this many bytes of index changes the index is flushed. A memtable can hold far more.
@@ -118,10 +119,7 @@ pub(super) struct Writer {
     taken: Taken,
     /// Whether somebody wants everything to be synced in the background.
     wants_sync: bool,
-    /// Until then, guests only lay groups out.
-    slow_until: Instant,
-    /// The time for the last group that was not left to another thread.
-    last_write_took: Duration,
+    pace: Pace,
 }
 
 /// What the helper thread makes durable.
@@ -210,8 +208,7 @@ impl Writer {
             group: Pending::default(),
             taken: Taken::default(),
             wants_sync: false,
-            slow_until: Instant::now(),
-            last_write_took: Duration::ZERO,
+            pace: Pace::new(Instant::now()),
         }
     }
 
@@ -441,7 +438,7 @@ impl Writer {
             self.group.done = done;
             return Err(failed("writing", file_id, &error));
         }
-        self.last_write_took = now.elapsed();
+        self.pace.note_write(now.elapsed());
         self.in_flight.push(Group { content: Some(content), done });
         if sync && mode != WriteMode::Durable {
             self.sync_written()?;

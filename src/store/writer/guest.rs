@@ -11,11 +11,41 @@ const CACHED_BYTES: usize = 64 * 1024;
 const SPOOLED_BYTES: usize = 1024 * 1024;
 /// A guest lays out at most so much for a direct write. It is faster at that than another thread, because its processor's cache has the requests.
 const LAID_OUT_BYTES: usize = 2 * 1024 * 1024;
-/// If the file took longer for a write, the disk or the page cache is busy. Then guests do not write for [`SLOW_PAUSE`] times as long.
+/// If the file took longer for two writes in a row, the disk or the page cache is busy. One such write says little: the system may have run another thread meanwhile.
 const LONGEST_WRITE: Duration = Duration::from_millis(1);
-/// The same for the whole step. Now and then it passes many rows to the index, which takes a millisecond.
+/// One whole step that takes longer is enough. Now and then a step passes many rows to the index, which takes a millisecond.
 const LONGEST_STEP: Duration = Duration::from_millis(5);
+/// Then guests do not write for so many times as long as the step took.
 const SLOW_PAUSE: u32 = 20;
+
+/// Whether writes have been quick enough for guests.
+pub(super) struct Pace {
+    slow_writes_in_a_row: u8,
+    /// Until then, guests only lay groups out for the device.
+    slow_until: Instant,
+}
+
+impl Pace {
+    pub(super) fn new(now: Instant) -> Self {
+        Pace { slow_writes_in_a_row: 0, slow_until: now }
+    }
+
+    /// For each group that is not left to another thread, whoever writes it.
+    pub(super) fn note_write(&mut self, took: Duration) {
+        self.slow_writes_in_a_row = if took > LONGEST_WRITE { self.slow_writes_in_a_row.saturating_add(1) } else { 0 };
+    }
+
+    fn note_step(&mut self, begun: Instant, now: Instant) {
+        let took = now.saturating_duration_since(begun);
+        if self.slow_writes_in_a_row >= 2 || took > LONGEST_STEP {
+            self.slow_until = now + SLOW_PAUSE * took;
+        }
+    }
+
+    fn is_quick(&self, now: Instant) -> bool {
+        self.slow_until <= now
+    }
+}
 
 impl Writer {
     /// Writes what is in the queue, or begins to, if that is quick. Otherwise returns false, and leaves it there.
@@ -40,10 +70,7 @@ impl Writer {
         }
         let done = done.and_then(|()| self.complete(false));
         self.end_step(done, taken);
-        let took = begun.elapsed();
-        if self.last_write_took > LONGEST_WRITE || took > LONGEST_STEP {
-            self.slow_until = Instant::now() + SLOW_PAUSE * took;
-        }
+        self.pace.note_step(begun, Instant::now());
         if self.plans() != plans {
             self.shared.call_writer();
         }
@@ -54,7 +81,7 @@ impl Writer {
     fn can_write(&self, bytes: usize, durability: Durability, now: Instant) -> bool {
         let is_idle = self.in_flight.is_empty() && self.checkpoint.is_none() && self.moved.is_empty();
         let fits = || bytes <= CACHED_BYTES || (bytes <= SPOOLED_BYTES && self.is_spooling());
-        durability == Durability::Written && is_idle && self.slow_until <= now && fits()
+        durability == Durability::Written && is_idle && self.pace.is_quick(now) && fits()
     }
 
     /// Whether so many bytes of records make a direct write, which can begin at once.
@@ -64,7 +91,10 @@ impl Writer {
         let is_direct = || match durability {
             Durability::Synced => self.shared.options.sync && self.needs_no_sync(),
             Durability::Written => {
-                !self.is_spooling() && !self.burst.absorbs() && !self.shared.reader.needs_page_cache()
+                // A spool that is too full for short writes could still take this one.
+                !self.spool.may_take(self.shared.spool_bytes())
+                    && !self.burst.absorbs()
+                    && !self.shared.reader.needs_page_cache()
             }
         };
         (least_bytes..=LAID_OUT_BYTES).contains(&bytes) && self.in_flight.has_room() && is_direct()
@@ -77,5 +107,29 @@ impl Writer {
     /// What the writer's thread has set its timer by.
     fn plans(&self) -> [Option<Instant>; 3] {
         [self.dirty_since, self.next_sync(), self.next_flush()]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether guests go on after steps that are single writes of so many milliseconds.
+    fn goes_on_after(writes_ms: &[u64]) -> bool {
+        let mut now = Instant::now();
+        let mut pace = Pace::new(now);
+        for took in writes_ms.iter().copied().map(Duration::from_millis) {
+            pace.note_write(took);
+            pace.note_step(now, now + took);
+            now += took;
+        }
+        assert!(pace.is_quick(now + Duration::from_secs(1)), "each pause ends");
+        pace.is_quick(now)
+    }
+
+    #[test]
+    fn guests_pause_for_a_slow_disk_but_not_for_one_interruption() {
+        assert!(goes_on_after(&[0, 3]) && goes_on_after(&[3, 0, 3]));
+        assert!(!goes_on_after(&[2, 2]) && !goes_on_after(&[0, 20]) && !goes_on_after(&[20, 0]));
     }
 }
