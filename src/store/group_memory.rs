@@ -1,15 +1,15 @@
-//! Memory for write groups. Large groups lie one after the other in chunks of huge pages, and a chunk is used again after its last reader.
+//! Memory for write groups. All but short groups lie one after the other in chunks of huge pages, and a chunk is used again after its last reader.
 //!
 //! Fresh pages from the system cost more than the copy into them. And a device gets a direct write as a list of pieces: one for each page.
 
-use bytes::{Buf, BytesMut};
+use bytes::BytesMut;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use super::io::BLOCK_BYTES;
 
-/// The allocator handles shorter groups well.
-const SHORTEST_BYTES: usize = 128 * 1024;
+/// Shorter groups are mostly padding, and readers get copies of their runs.
+const SHORTEST_BYTES: usize = 16 * 1024;
 const CHUNK_BYTES: usize = 16 * 1024 * 1024;
 const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// A chunk that has got no group for so long goes back to the system, after its last reader.
@@ -88,8 +88,7 @@ pub(crate) fn huge_pages(bytes: usize) -> BytesMut {
 /// Lets empty memory begin at the next block.
 fn align(memory: &mut BytesMut) {
     let skipped = memory.as_ptr().align_offset(BLOCK_BYTES).min(BLOCK_BYTES);
-    memory.resize(skipped, 0);
-    memory.advance(skipped);
+    *memory = memory.split_off(skipped);
 }
 
 #[cfg(test)]
