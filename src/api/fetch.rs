@@ -159,14 +159,17 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
     };
     if let Some((replica, _)) = follower.filter(|_| !poses) {
         drop(image);
-        return followers::handle(&broker, &context, request, &params, replica).await;
+        // In a box, so that the fetches of consumers need no space for it.
+        return Box::pin(followers::handle(&broker, &context, request, &params, replica)).await;
     }
     let session = SessionRequest {
         session_id: request.session_id,
         epoch: request.session_epoch,
         uses_topic_ids: context.api_version >= TOPIC_ID_VERSION,
     };
-    let exists = |wanted: &FetchPartition| find_in(&image, wanted, session.uses_topic_ids).is_ok();
+    let exists = |wanted: &FetchPartition| {
+        topic_of(&image, wanted, session.uses_topic_ids).is_ok_and(|topic| topic.partition(wanted.partition).is_some())
+    };
     let fetch = match broker.fetch_sessions.begin(session, request.partitions, &request.forgotten, exists) {
         Ok(fetch) => Arc::new(fetch),
         Err(error) => {
@@ -253,33 +256,43 @@ fn resolve(
     rights: &Rights<'_>,
 ) -> (Vec<Read>, Vec<Readable>) {
     let mut readable = Vec::with_capacity(fetch.partitions.len());
-    let reads = fetch
-        .partitions
-        .iter()
-        .enumerate()
-        .map(|(place, wanted)| {
-            match rights.check(image, wanted, by_id).and_then(|()| find(broker, image, wanted, by_id)) {
+    let mut reads = Vec::with_capacity(fetch.partitions.len());
+    // A waiting consumer pays this for each record, so the topic and its rights are looked up once for all its partitions in a row.
+    for in_a_row in fetch.partitions.chunk_by(|one, next| one.topic_id == next.topic_id && one.topic == next.topic) {
+        let Some(first) = in_a_row.first() else { continue };
+        let topic = rights.check(image, first, by_id).and_then(|()| topic_of(image, first, by_id));
+        for wanted in in_a_row {
+            match topic.and_then(|topic| hosted(broker, topic, wanted)) {
                 Ok(partition) => {
-                    readable.push(Readable { place, partition });
-                    Read::default()
+                    readable.push(Readable { place: reads.len(), partition });
+                    reads.push(Read::default());
                 }
-                Err(error) => {
-                    let subject = match by_id {
-                        true => format!("topic {}, partition {}", wanted.topic_id, wanted.partition),
-                        false => format!("{}-{}", wanted.topic, wanted.partition),
-                    };
-                    context.refused(error, &subject, &error);
-                    let is_elsewhere = error == ResponseError::NotLeaderOrFollower;
-                    let topic = find_in(image, wanted, by_id).ok().filter(|_| is_elsewhere);
-                    let id = topic.map(|topic| TopicIdPartition { topic_id: topic.id, partition: wanted.partition });
-                    let current_leader = id.map(|id| advertised::leader(image, &id));
-                    // Kafka finds out later that another broker has the partition.
-                    Read { unresolved: !is_elsewhere, current_leader, ..Read::failed(error) }
-                }
+                Err(error) => reads.push(not_found(context, image, wanted, by_id, error)),
             }
-        })
-        .collect();
+        }
+    }
     (reads, readable)
+}
+
+#[cold]
+fn not_found(
+    context: &RequestContext,
+    image: &MetadataImage,
+    wanted: &FetchPartition,
+    by_id: bool,
+    error: ResponseError,
+) -> Read {
+    let subject = match by_id {
+        true => format!("topic {}, partition {}", wanted.topic_id, wanted.partition),
+        false => format!("{}-{}", wanted.topic, wanted.partition),
+    };
+    context.refused(error, &subject, &error);
+    let is_elsewhere = error == ResponseError::NotLeaderOrFollower;
+    let topic = topic_of(image, wanted, by_id).ok().filter(|_| is_elsewhere);
+    let id = topic.map(|topic| TopicIdPartition { topic_id: topic.id, partition: wanted.partition });
+    let current_leader = id.map(|id| advertised::leader(image, &id));
+    // Kafka finds out later that another broker has the partition.
+    Read { unresolved: !is_elsewhere, current_leader, ..Read::failed(error) }
 }
 
 fn find(
@@ -288,23 +301,20 @@ fn find(
     wanted: &FetchPartition,
     by_id: bool,
 ) -> Result<Arc<Partition>, ResponseError> {
-    let topic = find_in(image, wanted, by_id)?;
-    broker.replicas.hosted(topic.id, wanted.partition).map_err(|error| error.error())
+    hosted(broker, topic_of(image, wanted, by_id)?, wanted)
 }
 
-/// Returns the partition's topic if the metadata has both.
-fn find_in<'a>(
-    image: &'a MetadataImage,
-    wanted: &FetchPartition,
-    by_id: bool,
-) -> Result<&'a Arc<Topic>, ResponseError> {
-    let topic = if by_id {
-        image.topic_by_id(&wanted.topic_id).ok_or(ResponseError::UnknownTopicId)?
-    } else {
-        image.topic(&wanted.topic).ok_or(ResponseError::UnknownTopicOrPartition)?
-    };
+fn topic_of<'a>(image: &'a MetadataImage, wanted: &FetchPartition, by_id: bool) -> Result<&'a Topic, ResponseError> {
+    match by_id {
+        true => image.topic_by_id(&wanted.topic_id).ok_or(ResponseError::UnknownTopicId),
+        false => image.topic(&wanted.topic).ok_or(ResponseError::UnknownTopicOrPartition),
+    }
+    .map(Arc::as_ref)
+}
+
+fn hosted(broker: &Broker, topic: &Topic, wanted: &FetchPartition) -> Result<Arc<Partition>, ResponseError> {
     topic.partition(wanted.partition).ok_or(ResponseError::UnknownTopicOrPartition)?;
-    Ok(topic)
+    broker.replicas.hosted(topic.id, wanted.partition).map_err(|error| error.error())
 }
 
 fn answer(
