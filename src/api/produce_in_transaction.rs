@@ -65,8 +65,14 @@ impl Confirmed {
 
 /// Asks the coordinator about all partitions of the request whose transaction is not open yet.
 pub async fn confirm(broker: &Broker, api_version: i16, request: &ProduceRequest) -> Confirmed {
-    let Some(id) = request.transactional_id.as_deref() else { return Confirmed::default() };
-    let id: Arc<str> = Arc::from(id);
+    match request.transactional_id.as_deref() {
+        // In a box, so that other requests need no space for it.
+        Some(id) => Box::pin(ask(broker, api_version, request, Arc::from(id))).await,
+        None => Confirmed::default(),
+    }
+}
+
+async fn ask(broker: &Broker, api_version: i16, request: &ProduceRequest, id: Arc<str>) -> Confirmed {
     let (mut guards, mut partitions) = begun(broker, request);
     for _ in 0..MOST_QUESTIONS {
         let Some(producer) = guards.first().map(|one| one.producer) else { break };

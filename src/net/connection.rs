@@ -5,6 +5,7 @@
 //! is still running, too many requests are in flight, or the client has left too many replies unread. An error here
 //! ends only this connection.
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -126,7 +127,7 @@ where
         let turn = tokio::select! {
             biased;
             ended = std::future::poll_fn(|cx| driver.poll(cx)) => Some(ended),
-            changed = phase.changed() => if changed.is_err() { Some(Ended::Draining) } else { None },
+            changed = seldom(phase.changed()) => changed.and_then(Result::err).map(|_| Ended::Draining),
         };
         if let Some(ended) = turn {
             break ended;
@@ -140,6 +141,11 @@ where
     driver.stream.say_end();
     driver.orphan(&ended);
     ended
+}
+
+/// Polls `future` only when it has woken the task itself, and not for each request of the connection.
+async fn seldom<T>(future: impl Future<Output = T>) -> Option<T> {
+    FuturesUnordered::from_iter([future]).next().await
 }
 
 type BoxOutcome = Pin<Box<dyn Future<Output = Outcome> + Send>>;
@@ -445,17 +451,16 @@ impl<S: AsyncRead + Socket> Driver<S> {
 
     /// The next deadline of this connection.
     fn deadline(&self) -> Instant {
-        let never = self.last_moved + NEVER;
+        let never = || self.last_moved + NEVER;
         if let Some((_, by)) = &self.ending {
             // Requests from before the end may take their time.
-            return if self.slots.is_empty() || self.is_mute() { *by } else { never };
+            return if self.slots.is_empty() || self.is_mute() { *by } else { never() };
         }
         let busy = !self.slots.is_empty() && self.outbox.is_empty();
-        let idle = self.shared.max_idle.filter(|_| !busy).map_or(never, |max_idle| self.last_moved + max_idle);
-        let unread = self.unread_deadline().unwrap_or(never).min(self.unpin_at.unwrap_or(never));
-        let mute = self.muted_until.unwrap_or(never);
-        let login = self.login_by.unwrap_or(never);
-        self.frames.body_deadline().unwrap_or(never).min(idle).min(unread).min(mute).min(login)
+        let idle = self.shared.max_idle.filter(|_| !busy).map(|max_idle| self.last_moved + max_idle);
+        let all =
+            [idle, self.frames.body_deadline(), self.unread_deadline(), self.unpin_at, self.muted_until, self.login_by];
+        all.into_iter().flatten().min().unwrap_or_else(never)
     }
 
     fn unsent_now(&self) -> Unsent {

@@ -99,6 +99,8 @@ impl Outbox {
     pub fn put(&mut self, reply: Reply, request: Option<Arc<Reservation>>) -> Result<(), TooLong> {
         let length = reply.len();
         let prefix = i32::try_from(length).map_err(|_| TooLong(length))?;
+        let copied = reply.pieces.iter().map(Piece::memory_bytes).filter(|bytes| *bytes <= COPY_BYTES);
+        self.tail.reserve(4 + copied.sum::<usize>());
         self.tail.put_i32(prefix);
         for piece in reply.pieces {
             match piece {

@@ -143,11 +143,15 @@ impl Budget {
     /// Reserves up to `wanted` bytes, but at most a quarter of the free ones, and at least `least`. So long-lived
     /// reservations become smaller when memory is short, and something is left for the next request.
     pub async fn reserve_share(&self, wanted: usize, least: usize) -> Reservation {
-        let share = (self.available_bytes() / 4).min(wanted).max(least);
-        match self.try_reserve(share) {
+        match self.try_reserve_share(wanted, least) {
             Some(reservation) => reservation,
             None => self.reserve(least).await,
         }
+    }
+
+    /// Like [`Self::reserve_share`], if that need not wait.
+    pub fn try_reserve_share(&self, wanted: usize, least: usize) -> Option<Reservation> {
+        self.try_reserve((self.available_bytes() / 4).min(wanted).max(least))
     }
 }
 

@@ -119,9 +119,7 @@ impl Job<'_> {
                     }
                 }
                 drop(memory.take());
-                let waits = self.context.connection.activity.waits(Wait::ReadMemory);
-                let whole = self.budget.reserve(needed).await;
-                drop(waits);
+                let whole = self.wait_for_memory(needed).await;
                 let reading = begin_one(&one.partition, wanted, self.params, 0, needed);
                 read = self.finish_one(&one.partition, wanted, reading).await;
                 memory = Some(whole);
@@ -229,8 +227,15 @@ impl Job<'_> {
         if wanted_bytes == 0 {
             return None;
         }
+        match self.budget.try_reserve_share(wanted_bytes.min(self.params.max_bytes), RUN_TARGET_BYTES) {
+            Some(share) => Some(share),
+            None => Some(self.wait_for_memory(RUN_TARGET_BYTES).await),
+        }
+    }
+
+    async fn wait_for_memory(&self, bytes: usize) -> Reservation {
         let _waits = self.context.connection.activity.waits(Wait::ReadMemory);
-        Some(self.budget.reserve_share(wanted_bytes.min(self.params.max_bytes), RUN_TARGET_BYTES).await)
+        self.budget.reserve(bytes).await
     }
 }
 
