@@ -19,11 +19,11 @@ use crate::types::limits::RUN_TARGET_BYTES;
 /// thread.
 const COUNTS_FOR: Duration = Duration::from_secs(60);
 /// Shorter runs are not remembered. So each slot of this many bytes has at most one run that begins in it.
-pub(super) const SHORTEST_BYTES: usize = 16 * 1024;
+pub(super) const SHORTEST_BYTES: usize = 8 * 1024;
 /// Limit for files. Files of the smallest size (16 MiB) then take all of the slots below.
 const MOST_FILES: usize = 512;
-/// Slots of all files together. They take 4 MiB and cover 8 GiB of records.
-const MOST_SLOTS: usize = 512 * 1024;
+/// Slots of all files together. They take 8 MiB and cover 8 GiB of records.
+const MOST_SLOTS: usize = 1024 * 1024;
 /// Parts of one file that are remembered as loaded. Readers usually share a few. Beyond this number the oldest is forgotten and loaded again.
 const MOST_PARTS: usize = 64;
 
@@ -249,7 +249,7 @@ mod tests {
         file.note(1 << 30, SHORTEST_BYTES, 5, 9);
         assert!(!file.is_whole(&run(1 << 30, LONG, 9, 5)));
         // The page cache drops the end of the run.
-        file.forget(&(16_384..32_768));
+        file.forget(&(LONG.into()..32_768));
         assert!(!file.is_whole(&run(4096, LONG, 9, 5)));
         file.note(4096, SHORTEST_BYTES, 5, 9);
         drop(file);

@@ -73,6 +73,10 @@ pub trait DiskFile: Send + Sync {
     fn len(&self) -> io::Result<u64>;
     /// Returns `length` bytes from `position` on, or fewer at the end of the file.
     fn read_at(&self, position: u64, length: usize) -> io::Result<Bytes>;
+    /// Fills `room` with the bytes from `position` on. Only for files that are read [`Through::Cache`].
+    fn read_into(&self, position: u64, room: &mut [u8]) -> io::Result<()> {
+        io::Read::read_exact(&mut &*self.read_at(position, room.len())?, room)
+    }
     /// Writes all of `bytes`. Their address, length and position must be multiples of [`BLOCK_BYTES`].
     fn write_at(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()>;
     /// Like [`Self::write_at`], for parts that follow each other.
@@ -374,6 +378,10 @@ impl DiskFile for FolderFile {
         let found = filled.saturating_sub(before).min(length);
         buffer.narrow(before, before + found);
         Ok(Bytes::from_owner(buffer))
+    }
+
+    fn read_into(&self, position: u64, room: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(room, position)
     }
 
     fn write_at(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()> {

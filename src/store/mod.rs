@@ -37,6 +37,7 @@ mod move_jobs;
 mod mover;
 pub mod offline;
 mod options;
+mod parts;
 mod queue;
 pub mod quorum;
 mod read;

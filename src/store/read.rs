@@ -4,7 +4,7 @@
 //! Nothing here changes the store. A run that cannot be read is an error, never an empty answer.
 
 use ahash::HashMap;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use std::cmp;
 use std::io;
@@ -17,6 +17,7 @@ use super::checked::{Checked, CheckedFile, SHORTEST_BYTES};
 use super::drop_behind::DropBehind;
 use super::index::Index;
 use super::io::{Disk, DiskFile, Through};
+use super::parts::Parts;
 use super::read_ahead::{ReadAhead, is_dense, span};
 use super::record_file::{FIRST_MOVED_FILE, Seed, file_name};
 use super::spool::Backlog;
@@ -28,7 +29,8 @@ use crate::types::piece::{FileSlice, Piece, SendSource};
 
 /// This many record files stay open for reading.
 const OPEN_FILES: usize = 256;
-/// Parts of at least this length are sent from their file. Shorter ones are copied.
+/// Parts of at least this length are sent from their file. Shorter ones are copied, because a packet for each would cost more. The full batches of Kafka's
+/// producer are a little shorter than 16 KiB.
 const SENT_FROM_FILE_BYTES: usize = SHORTEST_BYTES;
 
 /// Reading ahead happens in steps of this size. Between steps, other readers of the same file get their turn.
@@ -271,7 +273,8 @@ impl Reader {
         select: &mut dyn Select,
         may_trust: bool,
     ) -> Result<(Parts, Option<Ahead>), StoreError> {
-        let mut parts = Parts::default();
+        let short = rows.iter().map(|(_, run)| run).filter(|run| !is_long(run));
+        let mut parts = Parts::with_room(short.map(|run| run.length_bytes as usize).sum());
         let mut ahead = None;
         for rows in rows.chunk_by(|(_, one), (_, next)| one.file_id == next.file_id) {
             let Some(file_id) = rows.first().map(|(_, run)| run.file_id) else { break };
@@ -287,8 +290,11 @@ impl Reader {
             let ahead_bytes = (span.end - span.start).min(MOST_LOADED_AHEAD_BYTES);
             ahead = (is_loaded && filled).then_some((file_id, span.end..span.end + ahead_bytes));
             // If the file cannot be opened, the first read of a run reports the error.
-            let source = self.file(file_id, Through::Cache).ok().and_then(DiskFile::into_source);
+            let file = self.file(file_id, Through::Cache).ok();
+            let source = file.clone().and_then(DiskFile::into_source);
             let at = At {
+                file: file.zip(self.salt(file_id).map(|salt| Seed { file_id, salt })),
+                written_to: self.written_to(file_id),
                 source: source.map(|source| self.drop_behind.hold(file_id, &span, source)),
                 checked,
                 // The connection's thread sends from the file, and must not wait for the disk.
@@ -347,11 +353,21 @@ impl Reader {
                 Take::Part => {}
             }
         }
+        let mut cut = |batches: &[u8]| select.cut(&info, batches).map_err(|what| self.damaged(base_offset, run, &what));
+        if !is_long(run)
+            && let Some(batches) = at.read_into(run, parts.room(run.length_bytes as usize))
+        {
+            let cut = cut(batches)?;
+            if let Some(wanted) = cut.range {
+                parts.end_offset = run.last_offset.saturating_add(1);
+                parts.keep(wanted);
+            }
+            return Ok(!cut.full);
+        }
         let (batches, lies_in_cache) = self.read_run(base_offset, run)?;
-        let cut = select.cut(&info, &batches).map_err(|what| self.damaged(base_offset, run, &what))?;
+        let cut = cut(&batches)?;
         if let Some(wanted) = cut.range {
             parts.end_offset = run.last_offset.saturating_add(1);
-            // Short parts are copied together, because one system call for each would cost more.
             let is_long = lies_in_cache && wanted.len() >= SENT_FROM_FILE_BYTES;
             match at.source.as_ref().filter(|_| is_long) {
                 Some(source) => {
@@ -360,7 +376,7 @@ impl Reader {
                     }
                     parts.push(FileSlice::new(source.clone(), run.position + wanted.start as u64, wanted.len()));
                 }
-                None => parts.copied.extend_from_slice(batches.get(wanted).unwrap_or_default()),
+                None => parts.copy(batches.get(wanted).unwrap_or_default()),
             }
         }
         Ok(!cut.full)
@@ -617,10 +633,22 @@ impl Reader {
 
 /// The file that a read is at.
 struct At {
+    file: Option<(Arc<dyn DiskFile>, Seed)>,
+    /// What follows may be only in the spool.
+    written_to: u64,
     source: Option<Arc<dyn SendSource>>,
     checked: Option<Arc<CheckedFile>>,
     /// Whether its long runs may be sent unchecked.
     is_trusted: bool,
+}
+
+impl At {
+    /// Reads a run from the page cache. `None` if anything is wrong or unusual. Then [`Reader::read_run`] finds out more.
+    fn read_into<'a>(&self, run: &RunValue, room: &'a mut [u8]) -> Option<&'a [u8]> {
+        let (file, seed) = self.file.as_ref().filter(|_| end_of(run) <= self.written_to)?;
+        file.read_into(run.position, room).ok()?;
+        (seed.checksum(run.position, room) == run.crc).then_some(room)
+    }
 }
 
 fn is_long(run: &RunValue) -> bool {
@@ -629,37 +657,4 @@ fn is_long(run: &RunValue) -> bool {
 
 fn end_of(run: &RunValue) -> u64 {
     run.position + u64::from(run.length_bytes)
-}
-
-/// The parts that a read returns, in order.
-#[derive(Default)]
-struct Parts {
-    pieces: Vec<Piece>,
-    /// Short parts that follow the last piece, copied together.
-    copied: BytesMut,
-    has_unchecked: bool,
-    /// The end of the last run of which something is wanted.
-    end_offset: i64,
-}
-
-impl Parts {
-    fn push(&mut self, slice: FileSlice) {
-        self.seal();
-        self.pieces.push(Piece::File(slice));
-    }
-
-    fn is_empty(&self) -> bool {
-        self.pieces.is_empty() && self.copied.is_empty()
-    }
-
-    fn seal(&mut self) {
-        if !self.copied.is_empty() {
-            self.pieces.push(self.copied.split().freeze().into());
-        }
-    }
-
-    fn finish(mut self) -> Vec<Piece> {
-        self.seal();
-        self.pieces
-    }
 }
