@@ -220,6 +220,34 @@ READS = (
 )
 
 
+# Loads whose batches are shorter than those of `run_reads`. Kafka keeps a partition's batches together in its files, and Ottla in the order of their arrival.
+SHORT_BATCHES: dict[str, dict[str, Any]] = {
+    "16 KiB": {**PRODUCER_PRESETS, "rate": 60_000},
+    "1 KiB": {**PRODUCER_PRESETS, "batch_bytes": KIB + 200, "linger_ms": 0, "rate": 10_000},
+}
+
+
+def run_short_reads(ctx: Any) -> dict[str, float]:
+    """Like `run_reads`."""
+    topics = {size: f"old-{number}" for number, size in enumerate(SHORT_BATCHES)}
+    for size, topic in topics.items():
+        at_rate(ctx, f"fill, {size}", consumers=0, topic=topic, seconds=2 * ctx.seconds, warmup_seconds=0, **SHORT_BATCHES[size])
+    at_rate(ctx, "fill for the warm-up", 100_000, 0, topic="other", seconds=1, warmup_seconds=0)
+    ctx.forget_caches()
+    ctx.read("warm-up", topic="other", consumers=1, repeat=5)
+    found: dict[str, float] = {}
+    for size, topic in topics.items():
+        found.update(figures.of_read(ctx.read(size, topic=topic, consumers=1), f"{size} "))
+    return found
+
+
+SHORT_READS = tuple(
+    figure
+    for size in SHORT_BATCHES
+    for figure in (Figure(f"{size} throughput", f"batches of {size}", "MB/s", "more"), Figure(f"{size} cpu", f"batches of {size}: broker CPU", "CPU-s/GB", "less"))
+)
+
+
 def run_connections(ctx):
     ctx.bench("connections", "warm-up", count=1000, seconds=0.1)
     idle = ctx.broker_memory()
@@ -375,6 +403,7 @@ ALL = [
     peak("peak-synced", "1 KiB records, 6 partitions, 1 consumer at the tail, full speed", "synced", False),
     latency("latency-synced", "end to end at fixed rates", "synced", "peak-synced", (), False),
     peak("fanout-full", "5 consumers at the tail, full speed", "written", False, consumers=5),
+    Workload("reads-short", "reads of short batches from disk with a cold cache", "written", run_short_reads, SHORT_READS, steps=3, extra_s=4),
     Workload("partitions-1000", "1,000 partitions, 1 consumer, full speed", "written", run_partitions, PARTITIONS),
     commits("commits", "offset commits, 16 connections", "written"),
     commits("commits-synced", "offset commits, 16 connections", "synced"),
