@@ -1,4 +1,4 @@
-//! Memory for write groups. All but short groups lie one after the other in chunks of huge pages, and a chunk is used again after its last reader.
+//! Memory for write groups. Large groups lie one after the other in chunks of huge pages, and a chunk is used again after its last reader.
 //!
 //! Fresh pages from the system cost more than the copy into them. And a device gets a direct write as a list of pieces: one for each page.
 
@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use super::io::BLOCK_BYTES;
 
-/// Shorter groups are mostly padding, and readers get copies of their runs.
-const SHORTEST_BYTES: usize = 16 * 1024;
+/// The allocator handles shorter groups well. And their producers may be so slow that each chunk goes back to the system before it is free again.
+const SHORTEST_BYTES: usize = 128 * 1024;
 const CHUNK_BYTES: usize = 16 * 1024 * 1024;
 const HUGE_PAGE_BYTES: usize = 2 * 1024 * 1024;
 /// A chunk that has got no group for so long goes back to the system, after its last reader.
