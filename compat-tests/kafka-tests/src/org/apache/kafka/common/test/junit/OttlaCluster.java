@@ -236,7 +236,17 @@ class OttlaCluster implements ClusterInstance {
     public void shutdownBroker(int id) {
         Process process = processes.get(id);
         process.destroy();
-        process.onExit().join();
+        waitFor(process);
+    }
+
+    /** Not with `onExit`: on a machine with few cores it starts a thread, which Kafka's tests may report as a leak. */
+    private static void waitFor(Process process) {
+        try {
+            process.waitFor();
+        } catch (InterruptedException interrupted) {
+            Thread.currentThread().interrupt();
+            throw new IllegalStateException(interrupted);
+        }
     }
 
     @Override
@@ -264,7 +274,7 @@ class OttlaCluster implements ClusterInstance {
             admin.close(Duration.ofSeconds(1));
         }
         processes.values().forEach(Process::destroyForcibly);
-        processes.values().forEach(process -> process.onExit().join());
+        processes.values().forEach(process -> waitFor(process));
         if (!deletesFiles) {
             System.err.println("the files of the failed test are in " + folder);
             return;
