@@ -127,7 +127,7 @@ where
         let turn = tokio::select! {
             biased;
             ended = std::future::poll_fn(|cx| driver.poll(cx)) => Some(ended),
-            changed = seldom(phase.changed()) => changed.and_then(Result::err).map(|_| Ended::Draining),
+            changed = poll_when_woken(phase.changed()) => changed.and_then(Result::err).map(|_| Ended::Draining),
         };
         if let Some(ended) = turn {
             break ended;
@@ -144,7 +144,7 @@ where
 }
 
 /// Polls `future` only when it has woken the task itself, and not for each request of the connection.
-async fn seldom<T>(future: impl Future<Output = T>) -> Option<T> {
+async fn poll_when_woken<T>(future: impl Future<Output = T>) -> Option<T> {
     FuturesUnordered::from_iter([future]).next().await
 }
 

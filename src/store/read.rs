@@ -634,7 +634,7 @@ impl Reader {
 /// The file that a read is at.
 struct At {
     file: Option<(Arc<dyn DiskFile>, Seed)>,
-    /// What follows may be only in the spool.
+    /// Runs after this position may be only in the spool.
     written_to: u64,
     source: Option<Arc<dyn SendSource>>,
     checked: Option<Arc<CheckedFile>>,
@@ -643,7 +643,7 @@ struct At {
 }
 
 impl At {
-    /// Reads a run from the page cache. `None` if anything is wrong or unusual. Then [`Reader::read_run`] finds out more.
+    /// Reads a run from the page cache. `None` if it is not in its file yet, cannot be read, or has a wrong checksum. [`Reader::read_run`] handles these cases.
     fn read_into<'a>(&self, run: &RunValue, room: &'a mut [u8]) -> Option<&'a [u8]> {
         let (file, seed) = self.file.as_ref().filter(|_| end_of(run) <= self.written_to)?;
         file.read_into(run.position, room).ok()?;

@@ -28,7 +28,7 @@ use super::spool::{Room, Spool, Spooled};
 use super::table::{TailBudget, TailRun};
 use super::write_group::{Change, Entry, GroupBuilder, GroupPlace, LaidOut, group_bytes, lay_out};
 use super::{Durability, RunInfo, StoreError};
-use guest::Pace;
+use guest::WriteTimes;
 use space::URGENT_WAIT;
 
 /// After this many bytes of index changes the index is flushed. A memtable can hold far more.
@@ -119,7 +119,7 @@ pub(super) struct Writer {
     taken: Taken,
     /// Whether somebody wants everything to be synced in the background.
     wants_sync: bool,
-    pace: Pace,
+    write_times: WriteTimes,
 }
 
 /// What the helper thread makes durable.
@@ -208,7 +208,7 @@ impl Writer {
             group: Pending::default(),
             taken: Taken::default(),
             wants_sync: false,
-            pace: Pace::new(Instant::now()),
+            write_times: WriteTimes::new(Instant::now()),
         }
     }
 
@@ -438,7 +438,7 @@ impl Writer {
             self.group.done = done;
             return Err(failed("writing", file_id, &error));
         }
-        self.pace.note_write(now.elapsed());
+        self.write_times.note_write(now.elapsed());
         self.in_flight.push(Group { content: Some(content), done });
         if sync && mode != WriteMode::Durable {
             self.sync_written()?;

@@ -13,21 +13,21 @@ const SPOOLED_BYTES: usize = 1024 * 1024;
 const LAID_OUT_BYTES: usize = 2 * 1024 * 1024;
 /// If the file took longer for two writes in a row, the disk or the page cache is busy. One such write says little: the system may have run another thread meanwhile.
 const LONGEST_WRITE: Duration = Duration::from_millis(1);
-/// One whole step that takes longer is enough. Now and then a step passes many rows to the index, which takes a millisecond.
+/// A single step that takes longer than this starts a pause, too. Now and then a step passes many rows to the index, which takes a millisecond.
 const LONGEST_STEP: Duration = Duration::from_millis(5);
-/// Then guests do not write for so many times as long as the step took.
+/// In a pause, guests do not write. It lasts this many times as long as the slow step.
 const SLOW_PAUSE: u32 = 20;
 
 /// Whether writes have been quick enough for guests.
-pub(super) struct Pace {
+pub(super) struct WriteTimes {
     slow_writes_in_a_row: u8,
     /// Until then, guests only lay groups out for the device.
     slow_until: Instant,
 }
 
-impl Pace {
+impl WriteTimes {
     pub(super) fn new(now: Instant) -> Self {
-        Pace { slow_writes_in_a_row: 0, slow_until: now }
+        WriteTimes { slow_writes_in_a_row: 0, slow_until: now }
     }
 
     /// For each group that is not left to another thread, whoever writes it.
@@ -70,7 +70,7 @@ impl Writer {
         }
         let done = done.and_then(|()| self.complete(false));
         self.end_step(done, taken);
-        self.pace.note_step(begun, Instant::now());
+        self.write_times.note_step(begun, Instant::now());
         if self.plans() != plans {
             self.shared.call_writer();
         }
@@ -81,7 +81,7 @@ impl Writer {
     fn can_write(&self, bytes: usize, durability: Durability, now: Instant) -> bool {
         let is_idle = self.in_flight.is_empty() && self.checkpoint.is_none() && self.moved.is_empty();
         let fits = || bytes <= CACHED_BYTES || (bytes <= SPOOLED_BYTES && self.is_spooling());
-        durability == Durability::Written && is_idle && self.pace.is_quick(now) && fits()
+        durability == Durability::Written && is_idle && self.write_times.is_quick(now) && fits()
     }
 
     /// Whether so many bytes of records make a direct write, which can begin at once.
@@ -117,14 +117,14 @@ mod tests {
     /// Whether guests go on after steps that are single writes of so many milliseconds.
     fn goes_on_after(writes_ms: &[u64]) -> bool {
         let mut now = Instant::now();
-        let mut pace = Pace::new(now);
+        let mut write_times = WriteTimes::new(now);
         for took in writes_ms.iter().copied().map(Duration::from_millis) {
-            pace.note_write(took);
-            pace.note_step(now, now + took);
+            write_times.note_write(took);
+            write_times.note_step(now, now + took);
             now += took;
         }
-        assert!(pace.is_quick(now + Duration::from_secs(1)), "each pause ends");
-        pace.is_quick(now)
+        assert!(write_times.is_quick(now + Duration::from_secs(1)), "each pause ends");
+        write_times.is_quick(now)
     }
 
     #[test]
