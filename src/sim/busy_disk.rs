@@ -184,3 +184,25 @@ fn large_writes_wait_for_the_device_together_and_without_their_clients() {
         assert!(found.eq(0..WRITES));
     }
 }
+
+/// A client's thread has other clients. After a slow write it leaves the next ones to the writer's thread.
+#[test]
+fn a_slow_write_does_not_hold_up_a_clients_thread_twice() {
+    let mut busy = Busy::with(|options| StoreOptions { flush_bytes: u64::MAX, ..options });
+    let local_id = busy.create();
+    // The pause lasts twenty times as long.
+    busy.disk.set_faults(Faults { cached_write_takes: Duration::from_millis(250), ..Faults::default() });
+    let mut is_written_here = |offset| {
+        let (write, (sender, receiver)) = (busy.append_of(local_id, offset, 100), std::sync::mpsc::channel());
+        let done = Box::new(move |result| drop(sender.send((result, std::thread::current().id()))));
+        busy.store.queue(write, Durability::Written, done).expect("accepted");
+        busy.store.write_queued();
+        let (result, thread) = receiver.recv_timeout(Duration::from_secs(60)).expect("the write ends");
+        result.expect("written");
+        // The writer's thread needs a moment to leave the desk.
+        std::thread::sleep(Duration::from_millis(50));
+        thread == std::thread::current().id()
+    };
+    let first = (0..40).find(|offset| is_written_here(*offset)).expect("this thread makes a short write itself");
+    assert!(!is_written_here(first + 1));
+}

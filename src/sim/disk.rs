@@ -42,6 +42,8 @@ pub struct Faults {
     pub panic_in_write: Option<u64>,
     /// Each sync takes this long, or until this value is changed.
     pub sync_takes: Duration,
+    /// Each write into the page cache takes this long.
+    pub cached_write_takes: Duration,
     /// No direct write ends until this value is changed.
     pub holds_direct_writes: bool,
 }
@@ -343,7 +345,10 @@ fn assert_aligned(bytes: &[u8], position: u64) {
 
 impl SimFile {
     fn write(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()> {
-        if mode != WriteMode::Cached {
+        if mode == WriteMode::Cached {
+            let takes = self.disk.0.lock().faults.cached_write_takes;
+            std::thread::sleep(takes);
+        } else {
             self.wait_for_device(bytes, position)?;
         }
         let mut state = self.disk.0.lock();
