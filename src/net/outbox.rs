@@ -162,7 +162,7 @@ impl Outbox {
     }
 
     fn poll_write_once<S: Socket>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if let Some(Piece::File(slice)) = self.segments.front_mut() {
+        if let Some(Piece::File(slice)) = self.segments.front_mut().filter(|first| first.at_hand().is_none()) {
             return match ready!(stream.poll_send_file(cx, slice)) {
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                     let part = slice.take_front(READ_BYTES)?;
@@ -187,7 +187,7 @@ impl Outbox {
         let mut slices = [IoSlice::new(&[]); MAX_SLICES];
         let mut count = 0;
         for (slice, segment) in slices.iter_mut().zip(&self.segments) {
-            let Piece::Memory(bytes) = segment else { break };
+            let Some(bytes) = segment.at_hand() else { break };
             *slice = IoSlice::new(bytes);
             count += 1;
         }
@@ -245,6 +245,23 @@ mod tests {
         }
     }
 
+    /// A file that is in memory, and must not be read.
+    struct AtHand(Vec<u8>);
+
+    impl SendSource for AtHand {
+        fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+            None
+        }
+
+        fn in_memory(&self, position: u64, length: usize) -> Option<&[u8]> {
+            self.0.get(position as usize..)?.get(..length)
+        }
+
+        fn read_at(&self, _: u64, _: usize) -> io::Result<Bytes> {
+            Err(io::Error::other("a needless read"))
+        }
+    }
+
     /// Half a megabyte without repetition, as a file and in memory.
     fn file_of_bytes(sendable: bool) -> (Arc<dyn SendSource>, Vec<u8>) {
         let mut file = tempfile::tempfile().unwrap();
@@ -256,12 +273,13 @@ mod tests {
     /// Sends parts of files between bytes from memory, to a slow reader.
     async fn parts_arrive<S: Socket, R: tokio::io::AsyncRead + Unpin>(mut near: S, mut far: R, sendable: bool) {
         let (source, bytes) = file_of_bytes(sendable);
+        let sources = [source, Arc::new(AtHand(bytes.clone()))];
         let budget = Budget::new(1000);
         let (mut outbox, mut expected) = (Outbox::default(), Vec::new());
         for number in 0..20_usize {
             let (from, length) = (number * 7000, number * 20_011);
             let memory = Bytes::from(vec![number as u8; 1 + number * 300]);
-            let slice = FileSlice::new(Arc::clone(&source), from as u64, length);
+            let slice = FileSlice::new(Arc::clone(&sources[number / 2 % 2]), from as u64, length);
             let reply = Reply::new(vec![memory.clone().into(), Piece::File(slice)], Default::default());
             expected.extend_from_slice(&(reply.len() as i32).to_be_bytes());
             expected.extend_from_slice(&memory);

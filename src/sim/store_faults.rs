@@ -37,6 +37,9 @@ fn options(path: &Path, random: &mut Random) -> StoreOptions {
         // The smallest spool is full after one group that does not follow the others.
         spool_bytes: [0, 8 << 20, 24 << 20][random.below(3) as usize],
         spool_from_bytes_per_s: 0,
+        scan_chunk_bytes: [1, 4][random.below(2) as usize] * BLOCK_BYTES,
+        scan_bytes: [0, 256 * 1024, 8 << 20][random.below(3) as usize],
+        fast_read_bytes_per_s: 0,
         read_threads: 1,
         ..StoreOptions::new(path)
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::Random;
 use crate::store::disk::DiskStore;
+use crate::store::test_consumer::consume_all;
 use crate::store::*;
 use crate::types::crc::crc32c;
 
@@ -133,6 +134,25 @@ pub(super) fn request(local_id: LocalId, from_offset: i64, max_bytes: usize) -> 
     ReadRequest { local_id, from_offset, end_offset: i64::MAX, max_bytes, most_bytes: usize::MAX }
 }
 
+/// Two things take a moment: dead runs count until the writer has removed their rows, and a read may end early where a run is being moved.
+fn all_runs(
+    store: &DiskStore,
+    local_id: LocalId,
+    read: impl Fn() -> Result<Vec<Run>, StoreError>,
+) -> Result<Vec<Run>, StoreError> {
+    let until = Instant::now() + Duration::from_secs(10);
+    loop {
+        let runs = read()?;
+        let size: u64 = runs.iter().map(|run| run.info.length_bytes).sum();
+        let counted = store.size_bytes(local_id);
+        if size == counted {
+            return Ok(runs);
+        }
+        assert!(Instant::now() < until, "{local_id:?} has {size} bytes, but counts {counted}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
+
 /// Reads a store into a model. Reads from disk, not from memory.
 pub(super) fn observe(store: &DiskStore, runtime: &tokio::runtime::Runtime) -> Result<Model, StoreError> {
     let mut model = Model::new();
@@ -144,19 +164,12 @@ pub(super) fn observe(store: &DiskStore, runtime: &tokio::runtime::Runtime) -> R
             rows.extend(found.into_iter().map(|(key, value)| ((kind as u8, key.to_vec()), value.to_vec())));
         }
         let request = request(local_id, 0, usize::MAX);
-        // Two things take a moment: dead runs count until the writer has removed their rows, and a read may end early where a run is being moved.
-        let until = Instant::now() + Duration::from_secs(10);
-        let runs = loop {
-            let runs = runtime.block_on(store.read(request))?;
-            let size: u64 = runs.iter().map(|run| run.info.length_bytes).sum();
-            let counted = store.size_bytes(local_id);
-            if size == counted {
-                break runs;
-            }
-            assert!(Instant::now() < until, "{local_id:?} has {size} bytes, but counts {counted}");
-            std::thread::sleep(Duration::from_millis(1));
+        let batches_in = |runs: Vec<Run>| -> Vec<_> {
+            runs.iter().flat_map(|run| batches_of(local_id, run, row.log_start_offset)).collect()
         };
-        let batches = runs.iter().flat_map(|run| batches_of(local_id, run, row.log_start_offset)).collect();
+        let batches = batches_in(all_runs(store, local_id, || runtime.block_on(store.read(request)))?);
+        let consumed = batches_in(all_runs(store, local_id, || consume_all(store, request))?);
+        assert!(consumed == batches, "a consumer gets other batches of {local_id:?}");
         let (start, end) = (row.log_start_offset, row.log_end_offset);
         model.insert(local_id, ModelPartition { partition: row.id.partition, start, end, batches, rows });
     }

@@ -96,12 +96,14 @@ pub(crate) fn read(store: &dyn RecordStore, local_id: LocalId, from_offset: i64)
     )
 }
 
-/// Reads from memory and from disk, and compares the two.
+/// Reads from disk, from memory and as a consumer, and compares them.
 pub(crate) fn read_range(store: &dyn RecordStore, request: ReadRequest) -> Vec<Run> {
     let stored = block_on(store.read(request)).expect("read");
-    if let Some(cached) = store.read_cached(&request) {
+    let end_offset = stored.last().map_or(request.end_offset, |run| run.info.base_offset + 1);
+    let consumed = test_consumer::consume_all(store, ReadRequest { end_offset, ..request }).expect("read");
+    for other in store.read_cached(&request).into_iter().chain([consumed]) {
         let flat = |runs: &[Run]| runs.iter().map(|run| (run.info, run.pieces.concat())).collect::<Vec<_>>();
-        assert!(flat(&cached) == flat(&stored), "cached {:?}, stored {:?}", offsets(&cached), offsets(&stored));
+        assert!(flat(&other) == flat(&stored), "found {:?}, stored {:?}", offsets(&other), offsets(&stored));
     }
     stored
 }

@@ -24,7 +24,6 @@ use std::time::Instant;
 
 use super::apply::{Applier, DeadFile};
 use super::desk::Desk;
-use super::drop_behind::DropBehind;
 use super::folder::{damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
 use super::io::{Disk, Folder, sync_folder};
 use super::io_pool::IoPool;
@@ -111,8 +110,8 @@ impl DiskStore {
         let next_local_id = applier.next_local_id();
         let backlog = Arc::<Backlog>::default();
         let spool = Spool::new(disk.clone(), store_id, backlog.clone(), &options);
-        let (trust, drop_behind) = (Trust::new(recovered.next_file_id), DropBehind::new(options.fast_read_bytes_per_s));
-        let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, trust, drop_behind);
+        let trust = Trust::new(recovered.next_file_id);
+        let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, trust, &options);
         applier.seeds().for_each(|seed| reader.note_file(seed));
         reader.note_written(recovered.end.file_id, recovered.end.position);
         let shared = Shared::new(options, reserves, index, table, reader, next_local_id, recovered.damage.as_ref());
@@ -127,7 +126,11 @@ impl DiskStore {
         );
         let for_space = Arc::downgrade(&shared);
         let on_space = Box::new(move |space: Space| match for_space.upgrade() {
-            Some(shared) => shared.note_space(space),
+            Some(shared) => {
+                // This runs every second anyway. A timer of its own would wake an idle broker more often.
+                shared.reader.scans.release(Instant::now());
+                shared.note_space(space)
+            }
             None => false,
         });
         let maker =
@@ -398,7 +401,9 @@ mod tests {
     use crate::store::folder::PROPERTIES;
     use std::time::Duration;
 
-    /// Restarts alternate between a clean stop and a drop.
+    const SCAN_BYTES: usize = 1024 * 1024;
+
+    /// Restarts alternate between a clean stop, after which there are no scans, and a drop.
     struct OnDisk {
         folder: tempfile::TempDir,
         store: Option<Arc<DiskStore>>,
@@ -411,6 +416,8 @@ mod tests {
             free_space_floor_bytes: Some(0),
             ballast_bytes: Some(0),
             cache_bytes: 100_000,
+            scan_chunk_bytes: 16 * 1024,
+            scan_bytes: SCAN_BYTES,
             // The tests expect the runs as they wrote them.
             joined_run_bytes: 0,
             ..StoreOptions::new(path)
@@ -439,7 +446,8 @@ mod tests {
             }
             assert_eq!(Arc::strong_count(&store), 1, "a test still holds the store");
             drop(store);
-            let store = DiskStore::open(small(self.folder.path())).expect("open");
+            let scan_bytes = if clean { 0 } else { SCAN_BYTES };
+            let store = DiskStore::open(StoreOptions { scan_bytes, ..small(self.folder.path()) }).expect("open");
             self.store = Some(Arc::new(store));
         }
     }
@@ -517,7 +525,9 @@ mod tests {
             let parts = block_on(store.read_parts(request, Box::new(All))).expect("read");
             let parts: Vec<Bytes> = parts.into_iter().map(|part| part.into_memory().expect("a part")).collect();
             let whole: Vec<Bytes> = runs.iter().flat_map(|run| run.pieces.iter().cloned()).collect();
-            assert!(parts.concat() == whole.concat(), "parts of partition {which} at {from}");
+            // A scan may end earlier.
+            let is_beginning = whole.concat().starts_with(&parts.concat()) && parts.is_empty() == whole.is_empty();
+            assert!(is_beginning, "parts of partition {which} at {from}");
             for run in runs {
                 let offsets = run.info.base_offset..=run.info.last_offset;
                 assert_eq!(*offsets.start(), next);

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::checked::Effort;
 use crate::types::piece::SendSource;
@@ -25,6 +25,8 @@ const KEPT_STRETCHES: usize = 8;
 const MOST_STRETCHES: usize = 256;
 /// The device's speed is judged from so many bytes on. Beyond four times as many, older reads count less.
 const MEASURED_BYTES: u64 = 32 * 1024 * 1024;
+/// After this time, the device is judged anew. It may only have been busy.
+const JUDGED_FOR: Duration = Duration::from_secs(60);
 
 /// A part of a file that was loaded from the device.
 struct Stretch {
@@ -53,6 +55,8 @@ struct State {
     stretches: VecDeque<Stretch>,
     /// What the device has read lately, and how long that took.
     measured: (u64, Duration),
+    /// When that was last enough to judge it.
+    judged: Option<Instant>,
 }
 
 pub(super) struct DropBehind {
@@ -76,18 +80,32 @@ impl DropBehind {
         self.is_slow.load(Ordering::Relaxed)
     }
 
-    /// Notes that a part of a file of `length_bytes` was loaded.
-    pub(super) fn note_load(&self, file_id: u64, part: Range<u64>, length_bytes: u64, effort: Effort) {
-        let Effort { read_bytes, took } = effort;
-        if read_bytes == 0 {
-            return;
-        }
+    /// Like [`Self::device_is_slow`], but false if it is time to measure again.
+    pub(super) fn was_slow_lately(&self, now: Instant) -> bool {
+        self.device_is_slow() && self.state.lock().judged.is_some_and(|judged| now < judged + JUDGED_FOR)
+    }
+
+    /// Notes how long the device has needed for a read.
+    pub(super) fn note_speed(&self, Effort { read_bytes, took }: Effort, now: Instant) {
         let mut state = self.state.lock();
+        if state.judged.take_if(|judged| *judged + JUDGED_FOR <= now).is_some() {
+            state.measured = (0, Duration::ZERO);
+        }
         let (bytes, took) = (state.measured.0 + read_bytes, state.measured.1 + took);
         state.measured = if bytes > 4 * MEASURED_BYTES { (bytes / 2, took / 2) } else { (bytes, took) };
         if bytes >= MEASURED_BYTES {
+            state.judged = Some(now);
             self.is_slow.store((bytes as f64) < self.fast_bytes_per_s * took.as_secs_f64(), Ordering::Relaxed);
         }
+    }
+
+    /// Notes that a part of a file of `length_bytes` was loaded.
+    pub(super) fn note_load(&self, file_id: u64, part: Range<u64>, length_bytes: u64, effort: Effort) {
+        if effort.read_bytes == 0 {
+            return;
+        }
+        self.note_speed(effort, Instant::now());
+        let mut state = self.state.lock();
         for number in part.start / STRETCH_BYTES..part.end.div_ceil(STRETCH_BYTES) {
             let bytes = number * STRETCH_BYTES..((number + 1) * STRETCH_BYTES).min(length_bytes);
             if bytes.is_empty() || state.stretches.iter().rev().any(|known| known.shared_with(file_id, &bytes) > 0) {

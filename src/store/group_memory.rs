@@ -85,6 +85,15 @@ pub(crate) fn huge_pages(bytes: usize) -> BytesMut {
     memory
 }
 
+/// Like [`huge_pages`], but the first byte is in a huge page, too. That takes more addresses, which are never used.
+pub(super) fn only_huge_pages(bytes: usize) -> BytesMut {
+    if bytes < HUGE_PAGE_BYTES {
+        return Room::alone(bytes).bytes;
+    }
+    let mut memory = huge_pages(bytes + HUGE_PAGE_BYTES);
+    memory.split_off(memory.as_ptr().align_offset(HUGE_PAGE_BYTES).min(HUGE_PAGE_BYTES))
+}
+
 /// Lets empty memory begin at the next block.
 fn align(memory: &mut BytesMut) {
     let skipped = memory.as_ptr().align_offset(BLOCK_BYTES).min(BLOCK_BYTES);

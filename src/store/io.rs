@@ -10,10 +10,12 @@ use std::num::NonZeroU64;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::ptr::null_mut;
 use std::sync::Arc;
 
 use rustix::fs::{Advice, FallocateFlags, OFlags};
 use rustix::io::Errno;
+use rustix::mm::{self, MapFlags, ProtFlags};
 
 use super::Space;
 use super::buffers::Buffers;
@@ -73,7 +75,7 @@ pub trait DiskFile: Send + Sync {
     fn len(&self) -> io::Result<u64>;
     /// Returns `length` bytes from `position` on, or fewer at the end of the file.
     fn read_at(&self, position: u64, length: usize) -> io::Result<Bytes>;
-    /// Fills `room` with the bytes from `position` on. Only for files that are read [`Through::Cache`].
+    /// Fills `room` with the bytes from `position` on. [`Through::Device`], its address, length and position must be multiples of [`BLOCK_BYTES`].
     fn read_into(&self, position: u64, room: &mut [u8]) -> io::Result<()> {
         io::Read::read_exact(&mut &*self.read_at(position, room.len())?, room)
     }
@@ -101,6 +103,10 @@ pub trait DiskFile: Send + Sync {
     fn load(&self, position: u64, length_bytes: u64) -> io::Result<u64> {
         self.will_need(position, length_bytes);
         Ok(0)
+    }
+    /// Whether most of a part is in the page cache. `position` is a multiple of the system's page size. False if the system does not tell.
+    fn is_cached(&self, _position: u64, _length: usize) -> bool {
+        false
     }
     /// Tells the system that the parts for [`Self::load`] will follow each other. Then it reads further ahead.
     fn will_go_on(&self) {}
@@ -465,6 +471,22 @@ impl DiskFile for FolderFile {
             }
         }
         Ok(read_for_this_thread_bytes().saturating_sub(read_before))
+    }
+
+    #[allow(
+        unsafe_code,
+        reason = "there is no safe call for it, and a read that must not wait would begin to load the part"
+    )]
+    fn is_cached(&self, position: u64, length: usize) -> bool {
+        let mut pages = vec![0_u8; length.div_ceil(rustix::param::page_size())];
+        // SAFETY: the mapping is new, nothing can read it, and it ends here. `pages` has a byte for each of its pages.
+        unsafe {
+            let mapped = mm::mmap(null_mut(), length, ProtFlags::empty(), MapFlags::SHARED, &self.file, position);
+            let Ok(address) = mapped else { return false };
+            libc::mincore(address, length, pages.as_mut_ptr());
+            let _ = mm::munmap(address, length);
+        }
+        pages.iter().filter(|page| *page & 1 == 1).count() > pages.len() / 2
     }
 
     fn will_go_on(&self) {

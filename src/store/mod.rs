@@ -46,6 +46,7 @@ mod rebuild;
 mod record_file;
 mod recovery;
 mod relocation;
+mod scan;
 mod spool;
 mod table;
 pub mod telemetry;
@@ -62,6 +63,8 @@ pub(crate) mod conformance;
 mod rebuild_tests;
 #[cfg(test)]
 mod space_tests;
+#[cfg(test)]
+pub(crate) mod test_consumer;
 
 use bytes::Bytes;
 use std::future::Future;
@@ -421,7 +424,7 @@ pub trait RecordStore: Send + Sync + 'static {
     /// Reads the wanted runs on the store's own threads, and compares their checksums.
     fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>>;
 
-    /// Returns the parts that `select` wants. Long parts may stay in their file until they are sent. Checksums are compared as in [`Self::read`], but for each
+    /// Returns the parts that `select` wants. They may end before `max_bytes`. Long parts may stay in their file until they are sent. Checksums are compared as in [`Self::read`], but for each
     /// run at most once a minute, and maybe not at all if [`Select::checks_batches`].
     fn read_parts(&self, request: ReadRequest, select: Box<dyn Select>) -> BoxFuture<Result<Vec<Piece>, StoreError>>;
 

@@ -13,7 +13,7 @@ pub struct StoreOptions {
     pub path: PathBuf,
     /// Whether [`Durability::Synced`] really syncs. If not, a power failure can lose acknowledged writes.
     pub sync: bool,
-    /// Whether record files are written with direct IO, if the file system supports it.
+    /// Whether record files are written and scanned with direct IO, if the file system supports it.
     pub direct_io: bool,
     /// Memory for the newest runs.
     pub cache_bytes: usize,
@@ -54,6 +54,10 @@ pub struct StoreOptions {
     pub cut_damage: bool,
     /// A device that reads so fast can do it again for a second consumer, and needs no help from the page cache. A slower one is needed for writes.
     pub fast_read_bytes_per_s: u64,
+    /// The most memory for scans of old records.
+    pub scan_bytes: usize,
+    /// A scan reads so much of a file at once. Whole blocks.
+    pub scan_chunk_bytes: usize,
     /// Threads for reads from disk.
     pub read_threads: usize,
     /// Called with the log directory when a write to it has failed or its spool is lost, before anybody hears of that. Must not wait for the disk.
@@ -86,6 +90,8 @@ impl StoreOptions {
             joined_run_bytes: RUN_TARGET_BYTES,
             cut_damage: false,
             fast_read_bytes_per_s: 400_000_000,
+            scan_bytes: 128 * 1024 * 1024,
+            scan_chunk_bytes: 2 * 1024 * 1024,
             read_threads: 4,
             on_failure: |_| {},
             metrics: StoreMetrics::default(),

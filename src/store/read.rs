@@ -1,7 +1,9 @@
-//! Reads from disk, through the page cache. Each run is compared with its checksum, unless its consumer does that ([`super::trust`]). The records of consumers are then sent from the file and not kept in
-//! memory.
+//! Reads from disk. Each run is compared with its checksum, unless its consumer does that ([`super::trust`]). The records of consumers come from the memory for scans
+//! ([`scanning`]), or are sent from the page cache.
 //!
 //! Nothing here changes the store. A run that cannot be read is an error, never an empty answer.
+
+mod scanning;
 
 use ahash::HashMap;
 use bytes::Bytes;
@@ -13,13 +15,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use self::scanning::Scanned;
 use super::checked::{Checked, CheckedFile, SHORTEST_BYTES};
 use super::drop_behind::DropBehind;
 use super::index::Index;
 use super::io::{Disk, DiskFile, Through};
+use super::options::StoreOptions;
 use super::parts::Parts;
 use super::read_ahead::{ReadAhead, is_dense, span};
 use super::record_file::{FIRST_MOVED_FILE, Seed, file_name};
+use super::scan::Scans;
 use super::spool::Backlog;
 use super::table::Table;
 use super::trust::Trust;
@@ -38,12 +43,20 @@ const AHEAD_STEP_BYTES: u64 = 2 * 1024 * 1024;
 /// The most that is loaded ahead of one reader.
 const MOST_LOADED_AHEAD_BYTES: u64 = 16 * 1024 * 1024;
 
+/// A scan fetches the run that comes so many runs later into the processor's cache.
+const PREFETCH_DISTANCE: usize = 2;
+
 /// A reader of one of the last record files follows the writer.
 const NEW_FILES: u64 = 32;
 const FOLLOWED_FOR: Duration = Duration::from_secs(1);
 
 /// A part of a file that a reader will want next.
-pub(super) type Ahead = (u64, Range<u64>);
+pub(super) struct Ahead {
+    file_id: u64,
+    part: Range<u64>,
+    /// The reader's partition, if it scans.
+    scans: Option<LocalId>,
+}
 
 /// A run's base offset and its index row.
 pub(super) type Row = (i64, RunValue);
@@ -60,6 +73,7 @@ pub(super) struct Reader {
     ahead: ReadAhead,
     checked: Checked,
     pub(super) drop_behind: DropBehind,
+    pub(super) scans: Scans,
     pub(super) trust: Trust,
     is_loading_ahead: AtomicBool,
     /// The id of the file that is being written, and how far it is written. Earlier files are complete.
@@ -75,8 +89,9 @@ impl Reader {
         table: Arc<Table>,
         backlog: Arc<Backlog>,
         trust: Trust,
-        drop_behind: DropBehind,
+        options: &StoreOptions,
     ) -> Self {
+        let scan_bytes = if disk.has_direct_io() { options.scan_bytes } else { 0 };
         Reader {
             disk,
             index,
@@ -86,7 +101,8 @@ impl Reader {
             open: Mutex::default(),
             ahead: ReadAhead::default(),
             checked: Checked::default(),
-            drop_behind,
+            drop_behind: DropBehind::new(options.fast_read_bytes_per_s),
+            scans: Scans::new(options.scan_chunk_bytes, scan_bytes),
             trust,
             is_loading_ahead: AtomicBool::new(false),
             written: Mutex::default(),
@@ -202,12 +218,13 @@ impl Reader {
     fn with_rows<T>(
         &self,
         request: &ReadRequest,
+        may_scan: bool,
         mut read: impl FnMut(&[Row], bool) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let mut has_waited = false;
         loop {
             let may_lack_rows = !has_waited && self.index.holds(request.local_id);
-            let (rows, filled) = self.wanted_rows(request)?;
+            let (rows, filled) = self.wanted_rows(request, may_scan)?;
             if rows.is_empty() && may_lack_rows {
                 // Callers would take an empty answer for a gap that compaction has left.
                 self.index.wait_for(request.local_id);
@@ -227,7 +244,7 @@ impl Reader {
 
     /// See [`super::RecordStore::read`]. Blocks.
     pub(super) fn read(&self, request: &ReadRequest) -> Result<Vec<Run>, StoreError> {
-        self.with_rows(request, |rows, filled| self.read_rows(rows, filled))
+        self.with_rows(request, false, |rows, filled| self.read_rows(rows, filled))
     }
 
     fn read_rows(&self, rows: &[Row], filled: bool) -> Result<Vec<Run>, StoreError> {
@@ -254,11 +271,11 @@ impl Reader {
         request: &ReadRequest,
         select: &mut dyn Select,
     ) -> Result<(Vec<Piece>, Option<Ahead>), StoreError> {
-        self.with_rows(request, |rows, filled| {
+        self.with_rows(request, true, |rows, filled| {
             self.note_follower(rows);
             let offsets = request.from_offset..rows.last().map_or(0, |(_, run)| run.last_offset.saturating_add(1));
             let may_trust = select.checks_batches() && self.trust.allows(request.local_id, &offsets);
-            let (parts, ahead) = self.parts_of_rows(rows, filled, select, may_trust)?;
+            let (parts, ahead) = self.parts_of_rows(request.local_id, rows, filled, select, may_trust)?;
             if parts.has_unchecked {
                 self.trust.note_unchecked(request.local_id, request.from_offset..parts.end_offset);
             }
@@ -268,6 +285,7 @@ impl Reader {
 
     fn parts_of_rows(
         &self,
+        local_id: LocalId,
         rows: &[Row],
         filled: bool,
         select: &mut dyn Select,
@@ -278,35 +296,51 @@ impl Reader {
         let mut ahead = None;
         for rows in rows.chunk_by(|(_, one), (_, next)| one.file_id == next.file_id) {
             let Some(file_id) = rows.first().map(|(_, run)| run.file_id) else { break };
-            let places: Vec<Range<u64>> = rows.iter().map(|(_, run)| run.position..end_of(run)).collect();
+            let places: Vec<Range<u64>> = rows.iter().map(|(_, run)| place_of(run)).collect();
             let Some(span) = span(&places) else { break };
             let checked = self.checked_file(file_id);
             let wanted_bytes = places.iter().map(|place| place.end - place.start).sum();
             let neighbours_follow = checked.as_ref().is_some_and(|checked| checked.want(wanted_bytes));
-            let is_loaded = is_dense(&places, neighbours_follow) && self.load(file_id, span.clone());
+            let scanned = self.scan(local_id, rows, may_trust);
+            let is_loaded =
+                scanned.is_some() || (is_dense(&places, neighbours_follow) && self.load(file_id, span.clone()));
             if !is_loaded {
                 self.will_read(rows, filled);
             }
-            let ahead_bytes = (span.end - span.start).min(MOST_LOADED_AHEAD_BYTES);
-            ahead = (is_loaded && filled).then_some((file_id, span.end..span.end + ahead_bytes));
-            // If the file cannot be opened, the first read of a run reports the error.
-            let file = self.file(file_id, Through::Cache).ok();
-            let source = file.clone().and_then(DiskFile::into_source);
-            let at = At {
-                file: file.zip(self.salt(file_id).map(|salt| Seed { file_id, salt })),
-                written_to: self.written_to(file_id),
-                source: source.map(|source| self.drop_behind.hold(file_id, &span, source)),
-                checked,
-                // The connection's thread sends from the file, and must not wait for the disk.
-                is_trusted: may_trust && self.trust.has_file(file_id) && (is_loaded || self.load_long_runs(rows)),
+            let part = span.end..span.end + (span.end - span.start).min(MOST_LOADED_AHEAD_BYTES);
+            let goes_on = filled && scanned.as_ref().map_or(is_loaded, |scanned| scanned.goes_on);
+            ahead = goes_on.then_some(Ahead { file_id, part, scans: scanned.as_ref().map(|_| local_id) });
+            let taken = match scanned {
+                Some(scanned) => {
+                    self.take_runs(&At { scanned: Some(scanned), ..At::default() }, rows, select, &mut parts)?
+                }
+                None => {
+                    // The connection's thread sends from the file, and must not wait for the disk.
+                    let is_trusted =
+                        may_trust && self.trust.has_file(file_id) && (is_loaded || self.load_long_runs(rows));
+                    let at = At { checked, is_trusted, ..self.in_page_cache(file_id, &span) };
+                    let taken = self.take_runs(&at, rows, select, &mut parts)?;
+                    self.drop_behind.note_sent(file_id, places.get(..taken).unwrap_or_default());
+                    taken
+                }
             };
-            let taken = self.take_runs(&at, rows, select, &mut parts)?;
-            self.drop_behind.note_sent(file_id, places.get(..taken).unwrap_or_default());
             if taken < rows.len() {
                 break;
             }
         }
         Ok((parts, ahead))
+    }
+
+    fn in_page_cache(&self, file_id: u64, part: &Range<u64>) -> At {
+        // If the file cannot be opened, the first read of a run reports the error.
+        let file = self.file(file_id, Through::Cache).ok();
+        let source = file.clone().and_then(DiskFile::into_source);
+        At {
+            file: file.zip(self.salt(file_id).map(|salt| Seed { file_id, salt })),
+            written_to: self.written_to(file_id),
+            source: source.map(|source| self.drop_behind.hold(file_id, part, source)),
+            ..At::default()
+        }
     }
 
     /// Adds what is wanted of these runs. Returns the number of those after which more was wanted.
@@ -318,6 +352,9 @@ impl Reader {
         parts: &mut Parts,
     ) -> Result<usize, StoreError> {
         for (taken, (base_offset, run)) in rows.iter().enumerate() {
+            if let Some((scanned, (_, later))) = at.scanned.as_ref().zip(rows.get(taken + PREFETCH_DISTANCE)) {
+                scanned.window.prefetch(place_of(later));
+            }
             match self.take_run(at, *base_offset, run, select, parts) {
                 Ok(true) => {}
                 Err(error) if parts.is_empty() => return Err(error),
@@ -337,6 +374,11 @@ impl Reader {
         select: &mut dyn Select,
         parts: &mut Parts,
     ) -> Result<bool, StoreError> {
+        if let Some(scanned) = &at.scanned
+            && let Some(taken) = self.take_scanned(scanned, base_offset, run, select, parts)
+        {
+            return taken;
+        }
         let info = run.info(base_offset);
         let is_checked = at.checked.as_ref().is_some_and(|checked| checked.is_whole(run));
         if let Some(source) = &at.source
@@ -420,18 +462,22 @@ impl Reader {
     }
 
     /// Runs after a read is answered. Drops sent records from the page cache, and loads the next ones. Does nothing if another thread is doing this already. Blocks.
-    pub(super) fn load_ahead(&self, (file_id, part): Ahead) {
+    pub(super) fn load_ahead(&self, Ahead { file_id, part, scans }: Ahead) {
         if self.is_loading_ahead.swap(true, Ordering::Acquire) {
             return;
         }
         while let Some((file_id, part)) = self.drop_behind.take_due() {
             self.unload(file_id, &part);
         }
-        self.load_in_steps(file_id, part.clone());
+        let load = |file_id, part| match scans {
+            Some(local_id) => self.scan_ahead(local_id, file_id, &part),
+            None => self.load_in_steps(file_id, part),
+        };
+        load(file_id, part.clone());
         // Record files follow each other in the order of time.
         let length = (self.is_alive(file_id) && file_id < FIRST_MOVED_FILE).then(|| self.length_of(file_id)).flatten();
         if let Some(length) = length.filter(|length| part.end > *length) {
-            self.load_in_steps(file_id + 1, 0..part.end - length);
+            load(file_id + 1, 0..part.end - length);
         }
         self.is_loading_ahead.store(false, Ordering::Release);
     }
@@ -461,7 +507,7 @@ impl Reader {
     /// Tells the operating system what will be read. This is only a hint, so errors do not matter here.
     fn will_read(&self, rows: &[Row], filled: bool) {
         let written_to = |file_id| self.written_to(file_id);
-        let wanted = rows.iter().map(|(_, run)| (run.file_id, run.position..end_of(run)));
+        let wanted = rows.iter().map(|(_, run)| (run.file_id, place_of(run)));
         let wanted: Vec<_> = wanted.filter(|(file_id, part)| part.end <= written_to(*file_id)).collect();
         for (file_id, part) in self.ahead.parts(&wanted, filled.then_some(&written_to)) {
             if let Ok(file) = self.file(file_id, Through::Cache) {
@@ -470,10 +516,10 @@ impl Reader {
         }
     }
 
-    /// The rows for a read, and whether the read reached its `max_bytes`.
-    fn wanted_rows(&self, request: &ReadRequest) -> Result<(Vec<Row>, bool), StoreError> {
+    /// The rows for a read, and whether a limit has ended it.
+    fn wanted_rows(&self, request: &ReadRequest, may_scan: bool) -> Result<(Vec<Row>, bool), StoreError> {
         let mut rows = Vec::new();
-        let mut bytes = 0;
+        let (mut bytes, mut stage) = (0, None);
         for row in self.rows_from(request.local_id, request.from_offset)? {
             let (base_offset, run) = row?;
             if base_offset >= request.end_offset || bytes >= request.max_bytes {
@@ -485,6 +531,9 @@ impl Reader {
                     return Err(StoreError::LongRun { length_bytes, most_bytes: request.most_bytes });
                 }
                 break;
+            }
+            if may_scan && self.ends_scan(&mut stage, &run) {
+                return Ok((rows, true));
             }
             bytes = bytes.saturating_add(length_bytes);
             rows.push((base_offset, run));
@@ -632,7 +681,9 @@ impl Reader {
 }
 
 /// The file that a read is at.
+#[derive(Default)]
 struct At {
+    scanned: Option<Scanned>,
     file: Option<(Arc<dyn DiskFile>, Seed)>,
     /// Runs after this position may be only in the spool.
     written_to: u64,
@@ -657,4 +708,8 @@ fn is_long(run: &RunValue) -> bool {
 
 fn end_of(run: &RunValue) -> u64 {
     run.position + u64::from(run.length_bytes)
+}
+
+fn place_of(run: &RunValue) -> Range<u64> {
+    run.position..end_of(run)
 }

@@ -9,7 +9,7 @@ use std::ops::Range;
 
 /// If a read wants at least an eighth of a range, the whole range is read, because the neighbours will want the rest soon. An eighth, so that it works for
 /// eight partitions that share a file evenly.
-const DENSE_SHARE: u64 = 8;
+pub(super) const DENSE_SHARE: u64 = 8;
 /// The same if the readers have wanted most of the last files.
 const DENSE_SHARE_AMONG_NEIGHBOURS: u64 = 64;
 /// The most that is read ahead of one reader.
@@ -17,7 +17,7 @@ const MOST_AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 /// Reading ahead happens in steps of at least this size.
 const LEAST_AHEAD_BYTES: u64 = 512 * 1024;
 /// Parts of a sparse read are joined if the gap between them is at most this long.
-const JOINED_GAP_BYTES: u64 = 64 * 1024;
+pub(super) const JOINED_GAP_BYTES: u64 = 64 * 1024;
 /// How many readers' positions are remembered.
 const WAYS: usize = 32;
 

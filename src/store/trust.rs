@@ -71,26 +71,10 @@ mod tests {
     use crate::store::conformance::{append_of, block_on, content, create, write};
     use crate::store::disk::{DiskStore, StoreOptions};
     use crate::store::record_file::file_name;
+    use crate::store::test_consumer::consume;
     use crate::store::*;
 
     const RUN_BYTES: usize = 100_000;
-
-    /// Wants all runs. The flag says whether it compares checksums.
-    struct Consumer(bool);
-
-    impl Select for Consumer {
-        fn checks_batches(&self) -> bool {
-            self.0
-        }
-
-        fn take_whole(&mut self, _: &RunInfo) -> Take {
-            Take::Whole
-        }
-
-        fn cut(&mut self, _: &RunInfo, batches: &[u8]) -> Result<Cut, String> {
-            Ok(Cut { range: Some(0..batches.len()), full: false })
-        }
-    }
 
     fn open(path: &Path) -> DiskStore {
         let options = StoreOptions::new(path);
@@ -112,8 +96,7 @@ mod tests {
     fn read(store: &DiskStore, local_id: LocalId, offset: i64, checks: bool) -> Result<Bytes, StoreError> {
         let (from_offset, end_offset) = (offset, offset + 1);
         let request = ReadRequest { local_id, from_offset, end_offset, max_bytes: 1, most_bytes: usize::MAX };
-        let mut parts = block_on(store.read_parts(request, Box::new(Consumer(checks))))?;
-        Ok(parts.remove(0).into_memory().expect("the bytes"))
+        Ok(consume(store, request, checks)?.bytes())
     }
 
     fn is_noticed(read: Result<Bytes, StoreError>) -> bool {

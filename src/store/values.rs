@@ -187,6 +187,7 @@ impl<'a> Reader<'a> {
         self.take(N)?.try_into().map_err(|_| self.error())
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<u64, Malformed> {
         let mut number = 0_u64;
         for shift in (0..64).step_by(7) {

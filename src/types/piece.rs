@@ -1,4 +1,4 @@
-//! Bytes of an answer: in memory, or in a file from which the kernel sends them directly.
+//! Bytes of an answer: in memory, or in a file from which they are sent without a read.
 
 use bytes::{Bytes, BytesMut};
 use std::fmt;
@@ -11,12 +11,16 @@ pub trait SendSource: Send + Sync {
     /// For `sendfile`, if the file supports it.
     fn descriptor(&self) -> Option<BorrowedFd<'_>>;
 
+    /// These bytes, if the source has them in memory of its own.
+    fn in_memory(&self, _position: u64, _length: usize) -> Option<&[u8]> {
+        None
+    }
+
     /// Reads up to `length` bytes at `position`; fewer at the end of the file. Blocks.
-    ///
     fn read_at(&self, position: u64, length: usize) -> io::Result<Bytes>;
 }
 
-/// A part of a file. It keeps the file open, but uses no memory.
+/// A part of a file. It keeps its source, but uses no memory of its own.
 #[derive(Clone)]
 pub struct FileSlice {
     source: Arc<dyn SendSource>,
@@ -89,6 +93,14 @@ impl Piece {
 
     pub fn is_empty(&self) -> bool {
         self.len() == 0
+    }
+
+    /// The bytes, if they can be had without a read.
+    pub fn at_hand(&self) -> Option<&[u8]> {
+        match self {
+            Self::Memory(bytes) => Some(bytes),
+            Self::File(slice) => slice.source.in_memory(slice.position, slice.length),
+        }
     }
 
     pub fn memory_bytes(&self) -> usize {

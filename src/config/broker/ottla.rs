@@ -19,7 +19,7 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
     "ottla.recovery.wait.ms", Long, Is("120000"), AtLeast(0.0), Low, ReadOnly, Works:
         "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run. Controllers read this.";
     "ottla.store.direct.io", Boolean, Is("true"), Any, Low, ReadOnly, Works:
-        "Whether record files are written with direct IO, without the page cache, if the file system supports it.";
+        "Whether record files are written and read with direct IO, without the page cache, if the file system supports it.";
     "ottla.store.index.memory.bytes", Long, Is("16777216"), AtLeast(1_048_576.0), Medium, ReadOnly, Works:
         "Memory for the index: write buffers, and a cache of blocks that were read.";
     "ottla.store.read.memory.bytes", Long, Is("67108864"), AtLeast(1_048_576.0), Medium, ReadOnly, Works:

@@ -1,9 +1,10 @@
 use super::*;
-use crate::store::conformance::{append_of, block_on, content, create, write};
+use crate::store::conformance::{append_of, content, create, write};
 use crate::store::disk::{DiskStore, StoreOptions};
 use crate::store::io::{Disk, Folder, Through};
 use crate::store::record_file::file_name;
-use crate::store::{Cut, ReadRequest, RecordStore, RunInfo, Select, Take, Write};
+use crate::store::test_consumer::consume;
+use crate::store::{ReadRequest, Write};
 
 const LENGTH_BYTES: u64 = 20 * STRETCH_BYTES + 1000;
 
@@ -85,24 +86,22 @@ fn nothing_goes_that_was_in_the_page_cache_or_came_from_a_slow_device() {
 }
 
 #[test]
+fn a_slow_device_is_judged_anew_after_a_while() {
+    let drop_behind = loaded(1e6);
+    let later = Instant::now() + JUDGED_FOR;
+    assert!(drop_behind.was_slow_lately(later - JUDGED_FOR) && !drop_behind.was_slow_lately(later));
+    for is_slow in [true, false] {
+        drop_behind.note_speed(Effort { read_bytes: MEASURED_BYTES / 2, took: Duration::from_millis(1) }, later);
+        assert_eq!(drop_behind.device_is_slow(), is_slow);
+    }
+}
+
+#[test]
 fn the_memory_is_bounded() {
     let drop_behind = DropBehind::new(400_000_000);
     let effort = Effort { read_bytes: 1, took: Duration::ZERO };
     (0..100).for_each(|file_id| drop_behind.note_load(file_id, 0..LENGTH_BYTES, LENGTH_BYTES, effort));
     assert_eq!(drop_behind.state.lock().stretches.len(), MOST_STRETCHES);
-}
-
-/// Wants all runs.
-struct All;
-
-impl Select for All {
-    fn take_whole(&mut self, _: &RunInfo) -> Take {
-        Take::Whole
-    }
-
-    fn cut(&mut self, _: &RunInfo, batches: &[u8]) -> Result<Cut, String> {
-        Ok(Cut { range: Some(0..batches.len()), full: false })
-    }
 }
 
 #[test]
@@ -111,8 +110,12 @@ fn a_store_reads_again_from_the_device_what_it_has_dropped() {
     const RUNS: i64 = 200;
     for (fast_read_bytes_per_s, drops) in [(0, true), (u64::MAX, false)] {
         let folder = tempfile::tempdir().expect("a folder");
-        let options =
-            StoreOptions { fast_read_bytes_per_s, free_space_floor_bytes: Some(0), ..StoreOptions::new(folder.path()) };
+        let options = StoreOptions {
+            fast_read_bytes_per_s,
+            scan_bytes: 0,
+            free_space_floor_bytes: Some(0),
+            ..StoreOptions::new(folder.path())
+        };
         let store = DiskStore::open(options).expect("open");
         let local_id = create(&store, 0);
         (0..RUNS).for_each(|offset| {
@@ -123,11 +126,8 @@ fn a_store_reads_again_from_the_device_what_it_has_dropped() {
             for from_offset in 0..RUNS {
                 let request =
                     ReadRequest { local_id, from_offset, end_offset: RUNS, max_bytes: 1, most_bytes: usize::MAX };
-                let part = block_on(store.read_parts(request, Box::new(All))).expect("read").remove(0);
-                assert!(
-                    part.into_memory().expect("the bytes") == content(local_id, from_offset, RUN_BYTES),
-                    "pass {pass}"
-                );
+                let answer = consume(&store, request, false).expect("read");
+                assert!(answer.bytes() == content(local_id, from_offset, RUN_BYTES), "pass {pass}");
             }
         }
         let file = store.disk().open_for_read(&file_name(early.file_id), Through::Cache).expect("a file");

@@ -1,0 +1,142 @@
+//! Reads for consumers that take their runs from the memory for scans ([`crate::store::scan`]).
+
+use std::io;
+use std::ops::Range;
+use std::time::Instant;
+
+use super::{Reader, Row, end_of, is_long, place_of};
+use crate::store::checked::Effort;
+use crate::store::io::{BLOCK_BYTES, Through};
+use crate::store::parts::Parts;
+use crate::store::record_file::Seed;
+use crate::store::scan::{Scan, Shape, Window};
+use crate::store::values::RunValue;
+use crate::store::{LocalId, Select, StoreError, Take};
+
+/// The part of a file that a scan is at.
+pub(super) struct Scanned {
+    pub window: Window,
+    /// Whether the next reads are expected to be scans, too.
+    pub goes_on: bool,
+    seed: Seed,
+    /// Whether its long runs may be sent unchecked.
+    is_trusted: bool,
+}
+
+/// The runs that a read has found so far in its latest file.
+pub(super) struct Stage {
+    file_id: u64,
+    shape: Shape,
+    end: u64,
+}
+
+impl Reader {
+    /// Whether a read should end before its next run, because it is a scan that has reached the end of its stage. A megabyte of one partition among hundreds lies in more of
+    /// the file than fits into memory.
+    pub(super) fn ends_scan(&self, stage: &mut Option<Stage>, next: &RunValue) -> bool {
+        let Some(known) = stage else {
+            let end = self.scans.end_of_stage(next.position);
+            *stage = Some(Stage { file_id: next.file_id, shape: Shape::of(&place_of(next)), end });
+            return false;
+        };
+        let is_in_file = next.file_id == known.file_id;
+        if !is_in_file || end_of(next) > known.end {
+            if self.scans.suit(&known.shape, Instant::now()) {
+                return true;
+            }
+            known.end = u64::MAX;
+        }
+        if !is_in_file {
+            *stage = None;
+            return self.ends_scan(stage, next);
+        }
+        known.shape.add(&place_of(next));
+        false
+    }
+
+    /// Gets these runs of one file into the memory for scans. `None` if they must come through the page cache.
+    pub(super) fn scan(&self, local_id: LocalId, rows: &[Row], may_trust: bool) -> Option<Scanned> {
+        let ((_, first), others) = rows.split_first()?;
+        let (file_id, mut shape, now) = (first.file_id, Shape::of(&place_of(first)), Instant::now());
+        others.iter().for_each(|(_, run)| shape.add(&place_of(run)));
+        let goes_on = self.scans.suit(&shape, now);
+        if !goes_on && self.scans.is_empty() {
+            return None;
+        }
+        let seed = Seed { file_id, salt: self.salt(file_id)? };
+        let window = self.with_scan(local_id, file_id, |scan| self.scans.window(scan, &shape, goes_on, now))??;
+        Some(Scanned { window, goes_on, seed, is_trusted: may_trust && self.trust.has_file(file_id) })
+    }
+
+    pub(super) fn scan_ahead(&self, local_id: LocalId, file_id: u64, part: &Range<u64>) {
+        self.with_scan(local_id, file_id, |scan| self.scans.read_ahead(scan, part, Instant::now()));
+    }
+
+    fn with_scan<T>(&self, local_id: LocalId, file_id: u64, work: impl FnOnce(&Scan<'_>) -> T) -> Option<T> {
+        if !self.is_alive(file_id) {
+            return None;
+        }
+        // A file with moved runs may still be written. But its runs are always checked, and one that a chunk lacks is then read on its own.
+        let end = match self.written_to(file_id) {
+            u64::MAX => self.length_of(file_id).map(|length| length - length % BLOCK_BYTES as u64)?,
+            written_to => written_to - written_to % self.scans.chunk_bytes(),
+        };
+        let read = |position, room: &mut [u8]| self.read_chunk(file_id, position, room);
+        Some(work(&Scan { local_id, file_id, end, read: &read }))
+    }
+
+    fn read_chunk(&self, file_id: u64, position: u64, room: &mut [u8]) -> io::Result<()> {
+        let cached = self.file(file_id, Through::Cache)?;
+        // What a slow device has delivered should stay for the next consumer. But in the file that is being written, the system would read zeros ahead.
+        let should_stay = self.drop_behind.was_slow_lately(Instant::now()) && self.written_to(file_id) == u64::MAX;
+        if should_stay || cached.is_cached(position, room.len()) {
+            return cached.read_into(position, room);
+        }
+        let (file, begun) = (self.file(file_id, Through::Device)?, Instant::now());
+        file.read_into(position, room)?;
+        self.drop_behind.note_speed(Effort { read_bytes: room.len() as u64, took: begun.elapsed() }, begun);
+        Ok(())
+    }
+
+    /// Like [`Self::take_run`]. `None` if the run's checksum is wrong.
+    pub(super) fn take_scanned(
+        &self,
+        scanned: &Scanned,
+        base_offset: i64,
+        run: &RunValue,
+        select: &mut dyn Select,
+        parts: &mut Parts,
+    ) -> Option<Result<bool, StoreError>> {
+        let (info, window) = (run.info(base_offset), &scanned.window);
+        if scanned.is_trusted && is_long(run) {
+            match select.take_whole(&info) {
+                Take::Whole => {
+                    parts.has_unchecked = true;
+                    parts.end_offset = run.last_offset.saturating_add(1);
+                    window.slices(place_of(run)).for_each(|slice| parts.push(slice));
+                    return Some(Ok(true));
+                }
+                Take::Enough => return Some(Ok(false)),
+                Take::Part => {}
+            }
+        }
+        let batches = window.bytes(place_of(run))?;
+        if scanned.seed.checksum(run.position, &batches) != run.crc {
+            return None;
+        }
+        let cut = match select.cut(&info, &batches) {
+            Ok(cut) => cut,
+            Err(what) => return Some(Err(self.damaged(base_offset, run, &what))),
+        };
+        if let Some(wanted) = cut.range {
+            parts.end_offset = run.last_offset.saturating_add(1);
+            if is_long(run) {
+                let part = run.position + wanted.start as u64..run.position + wanted.end as u64;
+                window.slices(part).for_each(|slice| parts.push(slice));
+            } else {
+                parts.copy(batches.get(wanted).unwrap_or_default());
+            }
+        }
+        Some(Ok(!cut.full))
+    }
+}
