@@ -4,6 +4,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use kafka_protocol::messages::FetchRequest;
+use kafka_protocol::messages::fetch_response::PartitionData;
 
 use crate::broker::Process;
 use crate::client::{Client, FETCH, PLAIN, batch_at, decode, fetch_request};
@@ -148,6 +149,80 @@ fn records_deleted_while_they_are_sent_arrive_complete() {
     let records = decode(response.responses[0].partitions[0].records.clone().unwrap_or_default());
     assert!(records.len() > 1);
     assert!(records.iter().all(|record| record.value.as_ref().is_some_and(|value| value.iter().all(|b| *b == b'v'))));
+}
+
+/// A broker that has started again, so that all its records are on disk. The partitions of the topic `many` have taken turns.
+fn with_many_partitions(folder: &std::path::Path, partitions: i32, records: usize) -> Process {
+    let settings = [("ottla.sync.single.replica", "false")];
+    let broker = Process::start(folder, &settings);
+    let mut client = broker.client();
+    client.create_topic("many", partitions, &[]);
+    for _ in 0..records {
+        for partition in 0..partitions {
+            client.append("many", partition, batch_at(PLAIN, &[(1, Bytes::from(vec![partition as u8; 10_000]))]));
+        }
+    }
+    assert!(broker.terminate().0.success());
+    let broker = Process::start(folder, &settings);
+    let is_served = |partition| broker.client().list_offset("many", partition, -1).offset == records as i64;
+    eventually("all partitions are served", || (0..partitions).all(is_served).then_some(()));
+    broker
+}
+
+/// Fetches each partition from its offset, and moves the offsets on. Returns how many records each has got.
+fn fetch_many(client: &mut Client, offsets: &mut [i64], max_bytes: usize) -> Vec<usize> {
+    let wanted: Vec<_> = (0..).zip(&*offsets).map(|(partition, offset)| ("many", partition, *offset)).collect();
+    let mut request = fetch_request(&wanted, 0, 0);
+    request.max_bytes = max_bytes as i32;
+    request
+        .topics
+        .iter_mut()
+        .flat_map(|topic| &mut topic.partitions)
+        .for_each(|one| one.partition_max_bytes = MIB as i32);
+    let response = client.call(FETCH, &request);
+    let take = |(data, offset): (&PartitionData, &mut i64)| {
+        let records = decode(data.records.clone().unwrap_or_default());
+        for record in &records {
+            assert_eq!(record.offset, *offset);
+            assert!(record.value.as_deref() == Some(&[data.partition_index as u8; 10_000][..]));
+            *offset += 1;
+        }
+        records.len()
+    };
+    response.responses.iter().flat_map(|topic| &topic.partitions).zip(offsets).map(take).collect()
+}
+
+#[test]
+fn partitions_on_disk_take_only_as_much_of_a_fetchs_limit_as_they_return() {
+    let folder = tempfile::tempdir().unwrap();
+    let broker = with_many_partitions(folder.path(), 40, 3);
+    let mut client = broker.client();
+    assert_eq!(fetch_many(&mut client, &mut [0; 40], 4 * MIB), [3; 40]);
+    let got: usize = fetch_many(&mut client, &mut [0; 40], MIB + 100_000).iter().sum();
+    assert!((12..=114).contains(&got), "{got} records of 10,000 bytes");
+}
+
+#[test]
+fn a_reader_that_stops_in_a_scan_keeps_its_records_while_others_go_on() {
+    const RECORDS: usize = 250;
+    let folder = tempfile::tempdir().unwrap();
+    let broker = with_many_partitions(folder.path(), 20, RECORDS);
+    let mut silent = broker.client();
+    socket2::SockRef::from(&silent.stream).set_recv_buffer_size(64 << 10).unwrap();
+    let wanted: Vec<_> = (0..20).map(|partition| ("many", partition, 0)).collect();
+    let id = silent.send(FETCH, &fetch_request(&wanted, 0, 0)).unwrap();
+    silent.stream.peek(&mut [0]).expect("the answer begins");
+    let (mut client, mut offsets) = (broker.client(), [0; 20]);
+    while offsets != [RECORDS as i64; 20] {
+        assert!(fetch_many(&mut client, &mut offsets, 50 * MIB).iter().any(|records| *records > 0));
+    }
+    let response = silent.receive::<FetchRequest>(FETCH, id).unwrap();
+    let first = &response.responses[0].partitions[0];
+    let records = decode(first.records.clone().unwrap_or_default());
+    assert!(records.len() > 1 && records.iter().zip(0..).all(|(record, n)| record.offset == n));
+    // Decoding compares the checksums.
+    let all = response.responses.iter().flat_map(|topic| &topic.partitions);
+    assert!(all.map(|data| decode(data.records.clone().unwrap_or_default()).len()).sum::<usize>() > records.len());
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Reads the partitions of one fetch within its limits, and waits for more records.
 
 use kafka_protocol::ResponseError;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -86,38 +87,42 @@ impl Job<'_> {
         let mut answer_now = false;
         let mut memory = self.reserve(which).await;
         let have = memory.as_ref().map_or(0, Reservation::bytes);
-        // Start all reads before waiting for the first, so that the disk reads one while another one is checked.
-        let mut planned = 0;
-        let mut begun = Vec::new();
-        for one in which.iter().filter_map(|index| self.readable.get(*index)) {
-            let Some((wanted, slot)) = self.fetch.partitions.get(one.place).zip(reads.get_mut(one.place)) else {
-                continue;
-            };
-            match begin_one(&one.partition, wanted, self.params, planned, have) {
-                // Most partitions of a large fetch have nothing new.
-                Ok(Begun { read, reading: None }) => {
-                    self.count(&one.partition, &read);
-                    answer_now |= read.must_answer();
-                    *slot = read;
-                }
-                reading => {
-                    planned += reading.as_ref().map_or(0, Begun::planned_bytes);
-                    begun.push((one, wanted, reading));
+        let mut plan = Plan { limit_bytes: self.params.max_bytes.min(have), bytes: 0, is_full: false };
+        let (mut left, mut begun) = (which, VecDeque::new());
+        loop {
+            // Several reads begin before the first is awaited, so that the disk reads one while another one is checked.
+            while let Some((one, wanted)) = left.first().and_then(|index| self.partition(*index))
+                && (begun.is_empty() || plan.may_begin(wanted))
+            {
+                left.split_off_first();
+                let Some(slot) = reads.get_mut(one.place) else { continue };
+                match begin_one(&one.partition, wanted, self.params, plan.bytes, have) {
+                    // Most partitions of a large fetch have nothing new.
+                    Ok(Begun { read, reading: None }) => {
+                        self.count(&one.partition, &read);
+                        answer_now |= read.must_answer();
+                        *slot = read;
+                    }
+                    reading => {
+                        plan.begin(wanted, reading.as_ref().map_or(0, Begun::planned_bytes));
+                        begun.push_back((one, wanted, reading));
+                    }
                 }
             }
-        }
-        let mut begun = begun.into_iter();
-        while let Some((one, wanted, reading)) = begun.next() {
+            let Some((one, wanted, reading)) = begun.pop_front() else { break };
+            let planned_bytes = reading.as_ref().map_or(0, Begun::planned_bytes);
             let mut read = self.finish_one(&one.partition, wanted, reading).await;
+            plan.finish(planned_bytes, read.records.bytes);
             if let Read { needs_bytes: Some(needed), .. } = read {
                 // The first batch is returned whatever its size. While waiting for that memory, the fetch holds none.
-                for (one, wanted, reading) in begun.by_ref() {
+                while let Some((one, wanted, reading)) = begun.pop_front() {
                     let read = self.finish_one(&one.partition, wanted, reading).await;
                     answer_now |= read.must_answer();
                     if let Some(slot) = reads.get_mut(one.place) {
                         *slot = Read { records: Records::default(), needs_bytes: None, ..read };
                     }
                 }
+                plan = Plan { bytes: usize::MAX, is_full: true, ..plan };
                 drop(memory.take());
                 let whole = self.wait_for_memory(needed).await;
                 let reading = begin_one(&one.partition, wanted, self.params, 0, needed);
@@ -131,10 +136,16 @@ impl Job<'_> {
         }
         let bytes = total_bytes(self.fetch, reads);
         if let Some(memory) = &mut memory {
-            // Records that the kernel sends from files use no memory of this process.
+            // Parts of files are in the page cache, or in memory that the store limits by itself.
             memory.shrink_to(reads.iter().map(|read| read.records.memory_bytes()).sum());
         }
         (answer_now || bytes >= self.params.min_bytes, memory.filter(|_| bytes > 0))
+    }
+
+    /// The readable partition with this index, and what the fetch wants of it.
+    fn partition(&self, index: usize) -> Option<(&Readable, &FetchPartition)> {
+        let one = self.readable.get(index)?;
+        Some((one, self.fetch.partitions.get(one.place)?))
     }
 
     /// Waits for a read that has begun, and updates the metrics.
@@ -218,8 +229,7 @@ impl Job<'_> {
     /// nothing to read.
     async fn reserve(&self, which: &[usize]) -> Option<Reservation> {
         let mut wanted_bytes = 0_usize;
-        for one in which.iter().filter_map(|index| self.readable.get(*index)) {
-            let Some(wanted) = self.fetch.partitions.get(one.place) else { continue };
+        for (one, wanted) in which.iter().filter_map(|index| self.partition(*index)) {
             if wanted.fetch_offset < self.params.end_offset(&one.partition) {
                 wanted_bytes = wanted_bytes.saturating_add(usize::try_from(wanted.max_bytes).unwrap_or(0));
             }
@@ -236,6 +246,36 @@ impl Job<'_> {
     async fn wait_for_memory(&self, bytes: usize) -> Reservation {
         let _waits = self.context.connection.activity.waits(Wait::ReadMemory);
         self.budget.reserve(bytes).await
+    }
+}
+
+/// How much of a fetch's limit its reads take. A read from the disk counts with all that it may return, until it has ended.
+struct Plan {
+    limit_bytes: usize,
+    bytes: usize,
+    /// A read has got all that was left. To pass on what it leaves, every other partition would be read in vain.
+    is_full: bool,
+}
+
+impl Plan {
+    fn has_room_for(&self, wanted: &FetchPartition) -> bool {
+        self.bytes.saturating_add(usize::try_from(wanted.max_bytes).unwrap_or(0)) <= self.limit_bytes
+    }
+
+    /// If not, earlier reads should end first: they may leave some room.
+    fn may_begin(&self, wanted: &FetchPartition) -> bool {
+        self.is_full || self.has_room_for(wanted)
+    }
+
+    fn begin(&mut self, wanted: &FetchPartition, planned_bytes: usize) {
+        self.is_full |= !self.has_room_for(wanted);
+        self.bytes = self.bytes.saturating_add(planned_bytes);
+    }
+
+    fn finish(&mut self, planned_bytes: usize, read_bytes: usize) {
+        if !self.is_full {
+            self.bytes = self.bytes - planned_bytes + read_bytes;
+        }
     }
 }
 
