@@ -222,8 +222,9 @@ READS = (
 
 # Loads whose batches are shorter than those of `run_reads`. Kafka keeps a partition's batches together in its files, and Ottla in the order of their arrival.
 SHORT_BATCHES: dict[str, dict[str, Any]] = {
-    "16 KiB": {**PRODUCER_PRESETS, "rate": 60_000},
-    "1 KiB": {**PRODUCER_PRESETS, "batch_bytes": KIB + 200, "linger_ms": 0, "rate": 10_000},
+    "batches of 16 KiB": {**PRODUCER_PRESETS, "rate": 60_000},
+    "batches of 1 KiB": {**PRODUCER_PRESETS, "batch_bytes": KIB + 200, "linger_ms": 0, "rate": 10_000},
+    "100 partitions, keys": {**PRODUCER_PRESETS, "partitions": 100, "keys": True, "producers": 1, "rate": 50_000},
 }
 
 
@@ -244,7 +245,7 @@ def run_short_reads(ctx: Any) -> dict[str, float]:
 SHORT_READS = tuple(
     figure
     for size in SHORT_BATCHES
-    for figure in (Figure(f"{size} throughput", f"batches of {size}", "MB/s", "more"), Figure(f"{size} cpu", f"batches of {size}: broker CPU", "CPU-s/GB", "less"))
+    for figure in (Figure(f"{size} throughput", size, "MB/s", "more"), Figure(f"{size} cpu", f"{size}: broker CPU", "CPU-s/GB", "less"))
 )
 
 
@@ -388,7 +389,7 @@ ALL = [
     latency("latency", "end to end at fixed rates", "written", "peak", OWN_PARTS, True),
     Workload("fanout", "1 and 5 consumers at the tail, at 20% of the lower peak", "written", run_fanout, FANOUT, True, ("peak",), steps=2),
     Workload("reads", "reads from disk with a cold cache, alone and beside a live load", "written", run_reads, READS, True, ("peak",), steps=3, extra_s=14),
-    Workload("reads-short", "reads of short batches from disk with a cold cache", "written", run_short_reads, SHORT_READS, True, steps=2.5, extra_s=4),
+    Workload("reads-short", "reads of short batches from disk with a cold cache", "written", run_short_reads, SHORT_READS, True, steps=3.7, extra_s=5),
     produce("keyed-50", "50 keyed producers, 1 KiB records, batches of 4 KiB, 16 partitions", producers=50, short=True, **SMALL),
     Workload("connections", "5,000 idle connections", "written", run_connections, CONNECTIONS, True, steps=0.8, extra_s=3),
     Workload("group", "500 consumers join one group", "written", run_group, GROUP, True, steps=0, extra_s=12),
