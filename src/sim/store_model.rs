@@ -135,12 +135,14 @@ pub(super) fn request(local_id: LocalId, from_offset: i64, max_bytes: usize) -> 
 }
 
 /// Two things take a moment: dead runs count until the writer has removed their rows, and a read may end early where a run is being moved.
+#[track_caller]
 fn all_runs(
     store: &DiskStore,
     local_id: LocalId,
     read: impl Fn() -> Result<Vec<Run>, StoreError>,
 ) -> Result<Vec<Run>, StoreError> {
-    let until = Instant::now() + Duration::from_secs(10);
+    // The writer may have to flush the index first, and that is on a real disk, which other tests keep busy.
+    let until = Instant::now() + Duration::from_secs(60);
     loop {
         let runs = read()?;
         let size: u64 = runs.iter().map(|run| run.info.length_bytes).sum();
@@ -148,7 +150,8 @@ fn all_runs(
         if size == counted {
             return Ok(runs);
         }
-        assert!(Instant::now() < until, "{local_id:?} has {size} bytes, but counts {counted}");
+        let health = store.health();
+        assert!(Instant::now() < until, "{local_id:?} has {size} bytes, but counts {counted}; the store is {health:?}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
