@@ -2,7 +2,7 @@
 # Compares Ottla with Apache Kafka on this machine: the same load, the same guarantees, both warmed up. Prints a table, and writes JSON and an HTML page with
 # plots to bench-results/. Builds Ottla first, unless OTTLA_BIN names a program.
 #
-#   scripts/bench.sh               what the goals need, within 25 minutes
+#   scripts/bench.sh               what the goals need, within half an hour
 #   scripts/bench.sh --full        every workload, within an hour
 #   scripts/bench.sh --publish     puts the table into docs/benchmarks.md, too
 #   scripts/bench.sh --help        the other options

@@ -49,7 +49,7 @@ def parser():
         "The goals come first; a ratio above 1 is good for Ottla.", epilog="Exit code: 0: everything was measured, whether the goals are reached or not. 1: something failed. 2: wrong arguments. 130: interrupted.",
     )
     mode = p.add_mutually_exclusive_group()
-    mode.add_argument("--short", dest="mode", action="store_const", const="short", help="only the workloads for the goals, within 25 minutes (default)")
+    mode.add_argument("--short", dest="mode", action="store_const", const="short", help="only the workloads for the goals, within half an hour (default)")
     mode.add_argument("--full", dest="mode", action="store_const", const="full", help="every workload, longer, within an hour")
     p.add_argument("--only", nargs="+", default=[], metavar="NAME", help="only these workloads, and those that they need")
     p.add_argument("--list", action="store_true", help="print the workloads and their duration, without measuring")

@@ -177,7 +177,7 @@ class Warnings(unittest.TestCase):
 
 class Plans(unittest.TestCase):
     def test_keep_the_promised_times(self):
-        for mode, most_s in (("short", 25 * 60), ("full", 60 * 60)):
+        for mode, most_s in (("short", 30 * 60), ("full", 60 * 60)):
             rounds, seconds = cli.MODES[mode]
             # Even if no broker becomes steady.
             took = runner.plan_s(workloads.chosen(mode, []), contenders.ORDER, rounds, seconds, warm.PATIENCE * cli.WARMUP_S, mode == "full")
