@@ -284,7 +284,8 @@ impl State {
     fn note_read(&mut self, place: Place, local_id: LocalId, is_ahead: bool) {
         let gone = self.gone.iter().rposition(|(gone, _)| *gone == place).and_then(|at| self.gone.remove(at));
         // Nobody needs what is read ahead of a topic's end.
-        let is_miss = gone.is_some_and(|(_, served)| !served.has(local_id) && !(is_ahead && served.is_empty()));
+        let gone = gone.filter(|(_, served)| !(is_ahead && served.is_empty()));
+        let is_miss = gone.is_some_and(|(_, served)| !served.has(local_id));
         self.misses = if is_miss { self.misses + READS_PER_MISS } else { self.misses.saturating_sub(1) };
     }
 }
