@@ -285,7 +285,8 @@ class AdminTopicsTest {
 
     @Test
     void listsOffsetsOfEveryKind() {
-        String name = Kit.topic("offsets", 2);
+        // Retention would delete such old records.
+        String name = Kit.topic("offsets", 2, "retention.ms", "-1");
         long firstMs = 1_700_000_000_000L;
         Kit.fill(name, 0, 10, firstMs + 1000);
         Kit.fill(name, 0, 10, firstMs);
