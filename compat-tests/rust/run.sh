@@ -18,7 +18,7 @@ broker="${OTTLA_BOOTSTRAP:-127.0.0.1:9092}"
 export CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$HOME/.cache/ottla/rdkafka-target}"
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
-cargo test --release --locked --test course -- --test-threads=8 "$@" 2>&1 | tee "$log"
+cargo test --locked --test course -- --test-threads=8 "$@" 2>&1 | tee "$log"
 cargo_status=${PIPESTATUS[0]}
 
 read -r passed failed ignored < <(sed -nE 's/^test result: .* ([0-9]+) passed; ([0-9]+) failed; ([0-9]+) ignored.*/\1 \2 \3/p' "$log")

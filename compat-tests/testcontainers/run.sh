@@ -73,7 +73,7 @@ java_tests() {
 }
 # librdkafka takes minutes to compile, so its target folder is outside the clone, beside that of compat-tests/rust.
 rust_tests() {
-  (cd rust && CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$CACHE/rdkafka-target}" cargo test --release --locked --test modules -- --test-threads=2)
+  (cd rust && CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$CACHE/rdkafka-target}" cargo test --locked --test modules -- --test-threads=2)
 }
 
 BAD=0
