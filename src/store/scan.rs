@@ -1,4 +1,4 @@
-//! Memory for **scans**: reads that go through a file of short runs from front to back.
+//! Memory for **scans**: reads that go through a file from front to back, and find their runs in many small places.
 //!
 //! The device writes whole **chunks** of the file into this memory, which costs almost no processor time. All runs in a chunk can then be checked and sent without a system
 //! call for each. The memory is small, so this works only while the readers of a file's partitions stay close to each other. If they do not, scans pause, and the page cache
@@ -26,7 +26,7 @@ use super::read_ahead::DENSE_SHARE;
 
 /// The memory grows for long reads, and for each chunk that went too early. So many other reads of chunks make up for one of those.
 const READS_PER_MISS: usize = 16;
-/// A **stage** is a part of a file with this share of the limit. The partitions of a large topic go through their files stage by stage. A stage should fit into one answer.
+/// A **stage** is a part of a file with at most this share of the limit. The partitions of a large topic go through their files stage by stage. A stage should fit into one answer.
 const STAGE_SHARE: u64 = 10;
 /// So many chunks are remembered after they have gone.
 const MOST_GONE: usize = 1024;
@@ -160,9 +160,11 @@ impl Scans {
         fits && self.state.lock().lessons.allow(shape.pays(), now)
     }
 
-    /// Where a scan that begins at this position should end at the latest. All partitions of a file get the same ends, so they need the same chunks.
-    pub(super) fn end_of_stage(&self, position: u64) -> u64 {
-        let stage_bytes = (self.most_chunks as u64 / STAGE_SHARE).max(1) * self.chunk_bytes;
+    /// Where a scan that begins at this position should end at the latest. All partitions of a file get the same ends, so they need the same chunks. A file's stages are
+    /// equally long: some partitions would skip a short last one, and get ahead of the others.
+    pub(super) fn end_of_stage(&self, position: u64, file_bytes: u64) -> u64 {
+        let most_bytes = (self.most_chunks as u64 / STAGE_SHARE).max(1) * self.chunk_bytes;
+        let stage_bytes = file_bytes.div_ceil(file_bytes.div_ceil(most_bytes).max(1)).max(1);
         ((position + stage_bytes / 2) / stage_bytes + 1) * stage_bytes
     }
 

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use crate::store::read_ahead::{DENSE_SHARE, JOINED_GAP_BYTES};
 
-/// `sendfile` sends longer runs more cheaply, because it copies nothing.
+/// `sendfile` sends longer runs of a dense read more cheaply, because it copies nothing.
 const SHORT_RUN_BYTES: u64 = 32 * 1024;
 /// If a read wants less than this share of its span, it would not pay even if others wanted the rest.
 const THIN_SHARE: u64 = 256;
@@ -43,11 +43,11 @@ impl Shape {
     }
 
     pub(super) fn pays(&self) -> Pays {
-        if self.bytes >= self.runs * SHORT_RUN_BYTES {
-            return Pays::Never;
+        if self.bytes * DENSE_SHARE >= self.span_bytes() {
+            return if self.bytes < self.runs * SHORT_RUN_BYTES { Pays::Always } else { Pays::Never };
         }
         // With short gaps, the page cache would read the whole span, too.
-        if self.bytes * DENSE_SHARE >= self.span_bytes() || self.runs * JOINED_GAP_BYTES >= self.span_bytes() {
+        if self.runs * JOINED_GAP_BYTES >= self.span_bytes() {
             return Pays::Always;
         }
         if self.bytes * THIN_SHARE >= self.span_bytes() { Pays::WithNeighbours } else { Pays::Never }
@@ -68,10 +68,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn scans_are_for_short_runs_that_are_not_too_far_apart() {
+    fn scans_are_for_runs_that_are_short_or_apart_but_not_too_far() {
         let pays = |partitions, run_bytes| Shape::among(partitions, run_bytes, 0..16 << 20).pays();
         assert_eq!([pays(1, 16_000), pays(6, 16_000), pays(50, 1_000)], [Pays::Always; 3]);
-        assert_eq!([pays(16, 16_000), pays(200, 1_000)], [Pays::WithNeighbours; 2]);
+        assert_eq!([pays(16, 16_000), pays(200, 1_000), pays(100, 100_000)], [Pays::WithNeighbours; 3]);
         assert_eq!([pays(1, 100_000), pays(1_000, 1_000)], [Pays::Never; 2]);
     }
 }

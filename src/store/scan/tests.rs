@@ -150,6 +150,17 @@ fn clients_that_read_no_answers_cannot_take_more_than_the_limit() {
 }
 
 #[test]
+fn the_stages_of_a_file_are_equally_long() {
+    let scans = Subject::new().scans;
+    // A stage has at most three chunks.
+    let ends = |positions: [u64; 3], file_chunks| {
+        positions.map(|at| scans.end_of_stage(at * CHUNK_BYTES, file_chunks * CHUNK_BYTES) / CHUNK_BYTES)
+    };
+    assert_eq!(ends([0, 1, 2], 9), [3, 3, 6]);
+    assert_eq!(ends([0, 2, 3], 4), [2, 4, 6]);
+}
+
+#[test]
 fn only_reads_of_a_fitting_length_begin_a_scan() {
     let mut subject = Subject::new();
     let end = FILE_CHUNKS * CHUNK_BYTES - 100;
@@ -271,7 +282,7 @@ fn the_partitions_of_a_large_topic_end_their_reads_at_the_same_place() {
     };
     for local_id in &ids {
         let answer = consume(&store, request(*local_id), true).expect("read");
-        assert!((4..=6).contains(&answer.runs().len()), "a stage has 512 KiB");
+        assert!((4..=6).contains(&answer.runs().len()), "a stage has about 512 KiB");
         assert!(answer.pieces.iter().all(|piece| piece.at_hand().is_some()), "it was no scan");
     }
     assert_eq!(consume_all(&store, request(ids[0])).expect("read").len(), ROUNDS as usize);
