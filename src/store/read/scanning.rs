@@ -35,8 +35,8 @@ impl Reader {
     /// the file than fits into memory.
     pub(super) fn ends_scan(&self, stage: &mut Option<Stage>, next: &RunValue) -> bool {
         let Some(known) = stage else {
-            let end =
-                self.length_of(next.file_id).map_or(u64::MAX, |length| self.scans.end_of_stage(next.position, length));
+            let length = self.is_alive(next.file_id).then(|| self.length_of(next.file_id)).flatten();
+            let end = length.map_or(u64::MAX, |length| self.scans.end_of_stage(next.position, length));
             *stage = Some(Stage { file_id: next.file_id, shape: Shape::of(&place_of(next)), end });
             return false;
         };
