@@ -162,7 +162,7 @@ impl Outbox {
     }
 
     fn poll_write_once<S: Socket>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if let Some(Piece::File(slice)) = self.segments.front_mut().filter(|first| first.at_hand().is_none()) {
+        if let Some(Piece::File(slice)) = self.segments.front_mut().filter(|first| first.in_memory().is_none()) {
             return match ready!(stream.poll_send_file(cx, slice)) {
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => {
                     let part = slice.take_front(READ_BYTES)?;
@@ -187,7 +187,7 @@ impl Outbox {
         let mut slices = [IoSlice::new(&[]); MAX_SLICES];
         let mut count = 0;
         for (slice, segment) in slices.iter_mut().zip(&self.segments) {
-            let Some(bytes) = segment.at_hand() else { break };
+            let Some(bytes) = segment.in_memory() else { break };
             *slice = IoSlice::new(bytes);
             count += 1;
         }
@@ -246,9 +246,9 @@ mod tests {
     }
 
     /// A file that is in memory, and must not be read.
-    struct AtHand(Vec<u8>);
+    struct InMemory(Vec<u8>);
 
-    impl SendSource for AtHand {
+    impl SendSource for InMemory {
         fn descriptor(&self) -> Option<BorrowedFd<'_>> {
             None
         }
@@ -273,7 +273,7 @@ mod tests {
     /// Sends parts of files between bytes from memory, to a slow reader.
     async fn parts_arrive<S: Socket, R: tokio::io::AsyncRead + Unpin>(mut near: S, mut far: R, sendable: bool) {
         let (source, bytes) = file_of_bytes(sendable);
-        let sources = [source, Arc::new(AtHand(bytes.clone()))];
+        let sources = [source, Arc::new(InMemory(bytes.clone()))];
         let budget = Budget::new(1000);
         let (mut outbox, mut expected) = (Outbox::default(), Vec::new());
         for number in 0..20_usize {

@@ -55,7 +55,7 @@ struct State {
     stretches: VecDeque<Stretch>,
     /// What the device has read lately, and how long that took.
     measured: (u64, Duration),
-    /// When that was last enough to judge it.
+    /// When the device's speed was last judged.
     judged: Option<Instant>,
 }
 

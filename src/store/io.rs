@@ -75,7 +75,7 @@ pub trait DiskFile: Send + Sync {
     fn len(&self) -> io::Result<u64>;
     /// Returns `length` bytes from `position` on, or fewer at the end of the file.
     fn read_at(&self, position: u64, length: usize) -> io::Result<Bytes>;
-    /// Fills `room` with the bytes from `position` on. [`Through::Device`], its address, length and position must be multiples of [`BLOCK_BYTES`].
+    /// Fills `room` with the bytes from `position` on. With [`Through::Device`], the address, the length and the position must be multiples of [`BLOCK_BYTES`].
     fn read_into(&self, position: u64, room: &mut [u8]) -> io::Result<()> {
         io::Read::read_exact(&mut &*self.read_at(position, room.len())?, room)
     }

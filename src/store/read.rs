@@ -43,7 +43,7 @@ const AHEAD_STEP_BYTES: u64 = 2 * 1024 * 1024;
 /// The most that is loaded ahead of one reader.
 const MOST_LOADED_AHEAD_BYTES: u64 = 16 * 1024 * 1024;
 
-/// A scan fetches the run that comes so many runs later into the processor's cache.
+/// A scan loads runs into the processor's cache this many runs ahead.
 const PREFETCH_DISTANCE: usize = 2;
 
 /// A reader of one of the last record files follows the writer.
@@ -519,7 +519,7 @@ impl Reader {
     /// The rows for a read, and whether a limit has ended it.
     fn wanted_rows(&self, request: &ReadRequest, may_scan: bool) -> Result<(Vec<Row>, bool), StoreError> {
         let mut rows = Vec::new();
-        let (mut bytes, mut stage) = (0, None);
+        let (mut bytes, mut section) = (0, None);
         for row in self.rows_from(request.local_id, request.from_offset)? {
             let (base_offset, run) = row?;
             if base_offset >= request.end_offset || bytes >= request.max_bytes {
@@ -532,7 +532,7 @@ impl Reader {
                 }
                 break;
             }
-            if may_scan && self.ends_scan(&mut stage, &run) {
+            if may_scan && self.ends_scan(&mut section, &run) {
                 return Ok((rows, true));
             }
             bytes = bytes.saturating_add(length_bytes);

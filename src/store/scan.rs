@@ -26,8 +26,8 @@ use super::read_ahead::DENSE_SHARE;
 
 /// The memory grows for long reads, and for each chunk that went too early. So many other reads of chunks make up for one of those.
 const READS_PER_MISS: usize = 16;
-/// A **stage** is a part of a file with at most this share of the limit. The partitions of a large topic go through their files stage by stage. A stage should fit into one answer.
-const STAGE_SHARE: u64 = 10;
+/// A **section** is a part of a file with at most this share of the limit. The partitions of a large topic go through their files section by section. A section should fit into one answer.
+const SECTION_SHARE: u64 = 10;
 /// So many chunks are remembered after they have gone.
 const MOST_GONE: usize = 1024;
 /// Readers have no neighbours if they have wanted little of so many chunks.
@@ -160,12 +160,12 @@ impl Scans {
         fits && self.state.lock().lessons.allow(shape.pays(), now)
     }
 
-    /// Where a scan that begins at this position should end at the latest. All partitions of a file get the same ends, so they need the same chunks. A file's stages are
+    /// Where a scan that begins at this position should end at the latest. All partitions of a file get the same ends, so they need the same chunks. A file's sections are
     /// equally long: some partitions would skip a short last one, and get ahead of the others.
-    pub(super) fn end_of_stage(&self, position: u64, file_bytes: u64) -> u64 {
-        let most_bytes = (self.most_chunks as u64 / STAGE_SHARE).max(1) * self.chunk_bytes;
-        let stage_bytes = file_bytes.div_ceil(file_bytes.div_ceil(most_bytes).max(1)).max(1);
-        ((position + stage_bytes / 2) / stage_bytes + 1) * stage_bytes
+    pub(super) fn end_of_section(&self, position: u64, file_bytes: u64) -> u64 {
+        let most_bytes = (self.most_chunks as u64 / SECTION_SHARE).max(1) * self.chunk_bytes;
+        let section_bytes = file_bytes.div_ceil(file_bytes.div_ceil(most_bytes).max(1)).max(1);
+        ((position + section_bytes / 2) / section_bytes + 1) * section_bytes
     }
 
     /// The chunks with these runs. Reads them if `may_read`. `None` if the page cache must serve the runs. Blocks.

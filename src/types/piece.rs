@@ -95,8 +95,8 @@ impl Piece {
         self.len() == 0
     }
 
-    /// The bytes, if they can be had without a read.
-    pub fn at_hand(&self) -> Option<&[u8]> {
+    /// The bytes, if they are in memory.
+    pub fn in_memory(&self) -> Option<&[u8]> {
         match self {
             Self::Memory(bytes) => Some(bytes),
             Self::File(slice) => slice.source.in_memory(slice.position, slice.length),

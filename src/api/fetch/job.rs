@@ -253,7 +253,7 @@ impl Job<'_> {
 struct Plan {
     limit_bytes: usize,
     bytes: usize,
-    /// A read has got all that was left. To pass on what it leaves, every other partition would be read in vain.
+    /// A read has got all the room that was left. What it does not use stays unused: a small rest would start a useless read for each other partition.
     is_full: bool,
 }
 
@@ -262,7 +262,7 @@ impl Plan {
         self.bytes.saturating_add(usize::try_from(wanted.max_bytes).unwrap_or(0)) <= self.limit_bytes
     }
 
-    /// If not, earlier reads should end first: they may leave some room.
+    /// Whether this read may begin now. If not, it waits for earlier reads, which may leave some room.
     fn may_begin(&self, wanted: &FetchPartition) -> bool {
         self.is_full || self.has_room_for(wanted)
     }

@@ -1,4 +1,4 @@
-//! Reads for consumers that take their runs from the memory for scans ([`crate::store::scan`]).
+//! Serves the reads of consumers from the memory for scans ([`crate::store::scan`]).
 
 use std::io;
 use std::ops::Range;
@@ -24,20 +24,20 @@ pub(super) struct Scanned {
 }
 
 /// The runs that a read has found so far in its latest file.
-pub(super) struct Stage {
+pub(super) struct Section {
     file_id: u64,
     shape: Shape,
     end: u64,
 }
 
 impl Reader {
-    /// Whether a read should end before its next run, because it is a scan that has reached the end of its stage. A megabyte of one partition among hundreds lies in more of
+    /// Whether a read should end before its next run, because it is a scan that has reached the end of its section. A megabyte of one partition among hundreds lies in more of
     /// the file than fits into memory.
-    pub(super) fn ends_scan(&self, stage: &mut Option<Stage>, next: &RunValue) -> bool {
-        let Some(known) = stage else {
+    pub(super) fn ends_scan(&self, section: &mut Option<Section>, next: &RunValue) -> bool {
+        let Some(known) = section else {
             let length = self.is_alive(next.file_id).then(|| self.length_of(next.file_id)).flatten();
-            let end = length.map_or(u64::MAX, |length| self.scans.end_of_stage(next.position, length));
-            *stage = Some(Stage { file_id: next.file_id, shape: Shape::of(&place_of(next)), end });
+            let end = length.map_or(u64::MAX, |length| self.scans.end_of_section(next.position, length));
+            *section = Some(Section { file_id: next.file_id, shape: Shape::of(&place_of(next)), end });
             return false;
         };
         let is_in_file = next.file_id == known.file_id;
@@ -48,8 +48,8 @@ impl Reader {
             known.end = u64::MAX;
         }
         if !is_in_file {
-            *stage = None;
-            return self.ends_scan(stage, next);
+            *section = None;
+            return self.ends_scan(section, next);
         }
         known.shape.add(&place_of(next));
         false

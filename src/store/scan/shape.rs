@@ -6,7 +6,7 @@ use crate::store::read_ahead::{DENSE_SHARE, JOINED_GAP_BYTES};
 
 /// `sendfile` sends longer runs of a dense read more cheaply, because it copies nothing.
 const SHORT_RUN_BYTES: u64 = 32 * 1024;
-/// If a read wants less than this share of its span, it would not pay even if others wanted the rest.
+/// A read that wants less than this share of its span is never a scan.
 const THIN_SHARE: u64 = 256;
 
 /// The runs that a read wants of one file.

@@ -134,7 +134,7 @@ fn an_unsent_answer_keeps_its_chunks_and_no_others() {
     subject.scans.release(subject.now);
     assert_eq!(subject.kept_chunks(), 3);
     assert!(
-        answer.iter().map(|piece| piece.at_hand().expect("in memory")).collect::<Vec<_>>().concat()
+        answer.iter().map(|piece| piece.in_memory().expect("in memory")).collect::<Vec<_>>().concat()
             == part.map(byte_at).collect::<Vec<_>>()
     );
     drop(answer);
@@ -150,11 +150,11 @@ fn clients_that_read_no_answers_cannot_take_more_than_the_limit() {
 }
 
 #[test]
-fn the_stages_of_a_file_are_equally_long() {
+fn the_sections_of_a_file_are_equally_long() {
     let scans = Subject::new().scans;
-    // A stage has at most three chunks.
+    // A section has at most three chunks.
     let ends = |positions: [u64; 3], file_chunks| {
-        positions.map(|at| scans.end_of_stage(at * CHUNK_BYTES, file_chunks * CHUNK_BYTES) / CHUNK_BYTES)
+        positions.map(|at| scans.end_of_section(at * CHUNK_BYTES, file_chunks * CHUNK_BYTES) / CHUNK_BYTES)
     };
     assert_eq!(ends([0, 1, 2], 9), [3, 3, 6]);
     assert_eq!(ends([0, 2, 3], 4), [2, 4, 6]);
@@ -178,13 +178,13 @@ fn only_reads_of_a_fitting_length_begin_a_scan() {
 #[test]
 fn a_reader_without_neighbours_is_left_to_the_page_cache_for_a_while() {
     let mut subject = Subject::new();
-    // Reads some of twenty partitions, stage by stage.
+    // Reads some of twenty partitions, section by section.
     let read = |subject: &Subject, partitions: u64| {
-        let read_stage = |from| {
+        let read_section = |from| {
             let shape = Shape::among(20, 8_000, chunks(from..from + 4));
             (0..partitions).all(|partition| subject.read_shape(partition, &shape).is_some())
         };
-        (0..100).step_by(4).all(read_stage)
+        (0..100).step_by(4).all(read_section)
     };
     assert!(!read(&subject, 1));
     assert!(subject.reads.get() <= 32, "{} reads", subject.reads.get());
@@ -240,7 +240,7 @@ fn scanned_share(store: &DiskStore, local_id: LocalId, checks_batches: bool) -> 
             assert!(run.pieces.concat() == run_at(local_id, offset), "offset {offset}");
             offset += 1;
         }
-        let is_scanned = |piece: &&Piece| piece.memory_bytes() == 0 && piece.at_hand().is_some();
+        let is_scanned = |piece: &&Piece| piece.memory_bytes() == 0 && piece.in_memory().is_some();
         scanned_bytes += answer.pieces.iter().filter(is_scanned).map(Piece::len).sum::<usize>();
         all_bytes += answer.pieces.iter().map(Piece::len).sum::<usize>();
     }
@@ -282,8 +282,8 @@ fn the_partitions_of_a_large_topic_end_their_reads_at_the_same_place() {
     };
     for local_id in &ids {
         let answer = consume(&store, request(*local_id), true).expect("read");
-        assert!((4..=6).contains(&answer.runs().len()), "a stage has about 512 KiB");
-        assert!(answer.pieces.iter().all(|piece| piece.at_hand().is_some()), "it was no scan");
+        assert!((4..=6).contains(&answer.runs().len()), "a section has about 512 KiB");
+        assert!(answer.pieces.iter().all(|piece| piece.in_memory().is_some()), "it was no scan");
     }
     assert_eq!(consume_all(&store, request(ids[0])).expect("read").len(), ROUNDS as usize);
 }
@@ -299,7 +299,7 @@ fn a_scan_ends_before_a_damaged_run() {
             std::fs::File::options().write(true).open(folder.path().join("records").join(file_name(run.file_id)));
         file.expect("a file").write_all_at(b"wrong", run.position + 500).expect("write");
         let answer = read(&store, local_id, 40, checks_batches).expect("the runs before it");
-        assert!(answer.pieces.iter().all(|piece| piece.at_hand().is_some()), "it was no scan");
+        assert!(answer.pieces.iter().all(|piece| piece.in_memory().is_some()), "it was no scan");
         assert!(
             answer.bytes() == (40..damaged as i64).map(|offset| run_at(local_id, offset)).collect::<Vec<_>>().concat()
         );

@@ -66,7 +66,7 @@ impl Window {
         Some(Cow::Owned(shares.collect::<Option<Vec<_>>>()?.concat()))
     }
 
-    /// Lets the processor fetch a part into its cache, while it works on the one before. It cannot guess where the next run of a partition lies.
+    /// Lets the processor fetch a part into its cache, while it works on an earlier run. It cannot guess where the next run of a partition lies.
     pub(in crate::store) fn prefetch(&self, part: Range<u64>) {
         self.in_one_chunk(&part).unwrap_or_default().chunks(LINE_BYTES).take(PREFETCHED_LINES).for_each(prefetch);
     }
