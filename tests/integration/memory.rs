@@ -198,8 +198,11 @@ fn partitions_on_disk_take_only_as_much_of_a_fetchs_limit_as_they_return() {
     let broker = with_many_partitions(folder.path(), 40, 3);
     let mut client = broker.client();
     assert_eq!(fetch_many(&mut client, &mut [0; 40], 4 * MIB), [3; 40]);
-    let got: usize = fetch_many(&mut client, &mut [0; 40], MIB + 100_000).iter().sum();
-    assert!((12..=114).contains(&got), "{got} records of 10,000 bytes");
+    // A record takes a little more than its 10,000 bytes.
+    for (max_bytes, fitting) in [(MIB + 100_000, 114), (MIB, 104), (100_000, 9)] {
+        let got: usize = fetch_many(&mut client, &mut [0; 40], max_bytes).iter().sum();
+        assert!((fitting - 3..=fitting).contains(&got), "{got} records in {max_bytes} bytes");
+    }
 }
 
 #[test]

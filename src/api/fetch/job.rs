@@ -87,12 +87,12 @@ impl Job<'_> {
         let mut answer_now = false;
         let mut memory = self.reserve(which).await;
         let have = memory.as_ref().map_or(0, Reservation::bytes);
-        let mut plan = Plan { limit_bytes: self.params.max_bytes.min(have), bytes: 0, is_full: false };
+        let mut plan = Plan { limit_bytes: self.params.max_bytes.min(have), bytes: 0, open_reads: 0 };
         let (mut left, mut begun) = (which, VecDeque::new());
         loop {
-            // Several reads begin before the first is awaited, so that the disk reads one while another one is checked.
+            // Many reads begin together, so that the disk reads one while another one is checked.
             while let Some((one, wanted)) = left.first().and_then(|index| self.partition(*index))
-                && (begun.is_empty() || plan.may_begin(wanted))
+                && plan.may_begin(wanted)
             {
                 left.split_off_first();
                 let Some(slot) = reads.get_mut(one.place) else { continue };
@@ -103,35 +103,38 @@ impl Job<'_> {
                         answer_now |= read.must_answer();
                         *slot = read;
                     }
-                    reading => {
-                        plan.begin(wanted, reading.as_ref().map_or(0, Begun::planned_bytes));
-                        begun.push_back((one, wanted, reading));
-                    }
+                    reading => begun.push_back((one, wanted, plan.begin(&reading), reading)),
                 }
             }
-            let Some((one, wanted, reading)) = begun.pop_front() else { break };
-            let planned_bytes = reading.as_ref().map_or(0, Begun::planned_bytes);
-            let mut read = self.finish_one(&one.partition, wanted, reading).await;
-            plan.finish(planned_bytes, read.records.bytes);
-            if let Read { needs_bytes: Some(needed), .. } = read {
-                // The first batch is returned whatever its size. While waiting for that memory, the fetch holds none.
-                while let Some((one, wanted, reading)) = begun.pop_front() {
-                    let read = self.finish_one(&one.partition, wanted, reading).await;
-                    answer_now |= read.must_answer();
-                    if let Some(slot) = reads.get_mut(one.place) {
-                        *slot = Read { records: Records::default(), needs_bytes: None, ..read };
-                    }
-                }
-                plan = Plan { bytes: usize::MAX, is_full: true, ..plan };
-                drop(memory.take());
-                let whole = self.wait_for_memory(needed).await;
-                let reading = begin_one(&one.partition, wanted, self.params, 0, needed);
-                read = self.finish_one(&one.partition, wanted, reading).await;
-                memory = Some(whole);
+            // They end in about the order in which they began. So this task is woken once, and not for each of them.
+            match begun.back_mut() {
+                Some((one, _, _, Ok(last))) => last.wait(&one.partition).await,
+                Some(_) => {}
+                None => break,
             }
-            answer_now |= read.must_answer();
-            if let Some(slot) = reads.get_mut(one.place) {
-                *slot = read;
+            while let Some((one, wanted, planned_bytes, reading)) = begun.pop_front() {
+                let mut read = self.finish_one(&one.partition, wanted, reading).await;
+                plan.finish(wanted, planned_bytes, &read.records);
+                if let Read { needs_bytes: Some(needed), .. } = read {
+                    // The first batch is returned whatever its size. While waiting for that memory, the fetch holds none.
+                    while let Some((one, wanted, _, reading)) = begun.pop_front() {
+                        let read = self.finish_one(&one.partition, wanted, reading).await;
+                        answer_now |= read.must_answer();
+                        if let Some(slot) = reads.get_mut(one.place) {
+                            *slot = Read { records: Records::default(), needs_bytes: None, ..read };
+                        }
+                    }
+                    plan = Plan { bytes: usize::MAX, open_reads: 0, ..plan };
+                    drop(memory.take());
+                    let whole = self.wait_for_memory(needed).await;
+                    let reading = begin_one(&one.partition, wanted, self.params, 0, needed);
+                    read = self.finish_one(&one.partition, wanted, reading).await;
+                    memory = Some(whole);
+                }
+                answer_now |= read.must_answer();
+                if let Some(slot) = reads.get_mut(one.place) {
+                    *slot = read;
+                }
             }
         }
         let bytes = total_bytes(self.fetch, reads);
@@ -228,16 +231,16 @@ impl Job<'_> {
     /// Reserves memory for as much as there is to read, or a part of it, but at least for one run. `None` if there is
     /// nothing to read.
     async fn reserve(&self, which: &[usize]) -> Option<Reservation> {
-        let mut wanted_bytes = 0_usize;
+        let mut bytes = 0_usize;
         for (one, wanted) in which.iter().filter_map(|index| self.partition(*index)) {
             if wanted.fetch_offset < self.params.end_offset(&one.partition) {
-                wanted_bytes = wanted_bytes.saturating_add(usize::try_from(wanted.max_bytes).unwrap_or(0));
+                bytes = bytes.saturating_add(wanted_bytes(wanted));
             }
         }
-        if wanted_bytes == 0 {
+        if bytes == 0 {
             return None;
         }
-        match self.budget.try_reserve_share(wanted_bytes.min(self.params.max_bytes), RUN_TARGET_BYTES) {
+        match self.budget.try_reserve_share(bytes.min(self.params.max_bytes), RUN_TARGET_BYTES) {
             Some(share) => Some(share),
             None => Some(self.wait_for_memory(RUN_TARGET_BYTES).await),
         }
@@ -253,30 +256,48 @@ impl Job<'_> {
 struct Plan {
     limit_bytes: usize,
     bytes: usize,
-    /// A read has got all the room that was left. What it does not use stays unused: a small rest would start a useless read for each other partition.
-    is_full: bool,
+    /// Reads from the disk that have not ended.
+    open_reads: usize,
 }
 
 impl Plan {
-    fn has_room_for(&self, wanted: &FetchPartition) -> bool {
-        self.bytes.saturating_add(usize::try_from(wanted.max_bytes).unwrap_or(0)) <= self.limit_bytes
-    }
-
-    /// Whether this read may begin now. If not, it waits for earlier reads, which may leave some room.
+    /// Whether this read may begin now. If not, it waits for the open reads, which may leave some room.
     fn may_begin(&self, wanted: &FetchPartition) -> bool {
-        self.is_full || self.has_room_for(wanted)
+        self.open_reads == 0 || self.bytes.saturating_add(wanted_bytes(wanted)) <= self.limit_bytes
     }
 
-    fn begin(&mut self, wanted: &FetchPartition, planned_bytes: usize) {
-        self.is_full |= !self.has_room_for(wanted);
-        self.bytes = self.bytes.saturating_add(planned_bytes);
-    }
-
-    fn finish(&mut self, planned_bytes: usize, read_bytes: usize) {
-        if !self.is_full {
-            self.bytes = self.bytes - planned_bytes + read_bytes;
+    /// Returns what a read from the disk counts with.
+    fn begin(&mut self, begun: &Result<Begun, ReplicaError>) -> Option<usize> {
+        match begun.as_ref().ok()?.reading.as_ref()? {
+            (_, Reading::Done(done)) => {
+                self.bytes = self.bytes.saturating_add(done.as_ref().map_or(0, |records| records.bytes));
+                None
+            }
+            (range, Reading::Begun { .. }) => {
+                // Not 0, or the next read would count as the first, too.
+                let planned_bytes = range.max_bytes.max(1);
+                self.bytes = self.bytes.saturating_add(planned_bytes);
+                self.open_reads += 1;
+                Some(planned_bytes)
+            }
         }
     }
+
+    fn finish(&mut self, wanted: &FetchPartition, planned_bytes: Option<usize>, records: &Records<Piece>) {
+        let Some(planned_bytes) = planned_bytes else { return };
+        self.open_reads -= 1;
+        self.bytes = self.bytes - planned_bytes + records.bytes;
+        // If the rest of the limit has ended a read, what is left would start a useless read for each other partition.
+        let got_the_rest = planned_bytes < wanted_bytes(wanted);
+        let found_no_room = records.bytes == 0 || (records.more && records.bytes > planned_bytes / 2);
+        if got_the_rest && found_no_room && self.bytes > 0 {
+            self.bytes = self.bytes.max(self.limit_bytes);
+        }
+    }
+}
+
+fn wanted_bytes(wanted: &FetchPartition) -> usize {
+    usize::try_from(wanted.max_bytes).unwrap_or(0)
 }
 
 /// Whether compaction has removed all records of a range.
@@ -325,7 +346,7 @@ fn grown_since(fetch: &FetchContext, readable: &[Readable], params: &Params, rea
 /// Kafka (`DelayedFetch.tryComplete`): although only whole batches are sent, waiting would not bring more.
 fn total_bytes(fetch: &FetchContext, reads: &[Read]) -> usize {
     let counted = |(wanted, read): (&FetchPartition, &Read)| match read.records.more {
-        true => read.records.bytes.max(usize::try_from(wanted.max_bytes).unwrap_or(0)),
+        true => read.records.bytes.max(wanted_bytes(wanted)),
         false => read.records.bytes,
     };
     fetch.partitions.iter().zip(reads).map(counted).fold(0, usize::saturating_add)
@@ -339,12 +360,10 @@ struct Begun {
 }
 
 impl Begun {
-    /// An upper bound for the bytes that this read returns.
-    fn planned_bytes(&self) -> usize {
-        match &self.reading {
-            Some((_, Reading::Done(done))) => done.as_ref().map_or(0, |records| records.bytes),
-            Some((range, Reading::Begun { .. })) => range.max_bytes,
-            None => 0,
+    /// Waits until the read has ended.
+    async fn wait(&mut self, partition: &Partition) {
+        if let Some((range, reading)) = self.reading.take_if(|(_, reading)| matches!(reading, Reading::Begun { .. })) {
+            self.reading = Some((range, Reading::Done(partition.log().finish_read(reading).await)));
         }
     }
 }
