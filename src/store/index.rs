@@ -35,6 +35,9 @@ pub(super) const STATE: &str = "state";
 const MEMTABLE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
 /// RocksDB takes memtable memory in steps of this size. They are small so that an idle store needs almost no memory.
 const ARENA_BLOCK_BYTES: usize = 64 * 1024;
+/// A flush is small, and has rows of all busy partitions. To merge it into a level writes that whole level again. So the first level is small, and levels grow slowly.
+const FIRST_LEVEL_BYTES: u64 = 16 * 1024 * 1024;
+const LEVEL_GROWTH: f64 = 4.0;
 
 /// What identifies a state row within its partition.
 pub(super) type KindAndKey = (StateKind, Box<[u8]>);
@@ -96,8 +99,11 @@ impl Index {
         let error = |what: rocksdb::Error| StoreError::Io { file: name.clone(), what: what.to_string() };
         let options = database_options().map_err(error)?;
         let cache = Cache::new_lru_cache(cache_bytes);
-        let families =
-            ["default", RUNS, STATE].map(|family| ColumnFamilyDescriptor::new(family, family_options(&cache)));
+        let families = [
+            ColumnFamilyDescriptor::new("default", family_options(Options::default(), &cache)),
+            ColumnFamilyDescriptor::new(RUNS, family_options(options_for_runs().map_err(error)?, &cache)),
+            ColumnFamilyDescriptor::new(STATE, family_options(Options::default(), &cache)),
+        ];
         let db = DB::open_cf_descriptors(&options, path, families).map_err(error)?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
@@ -509,17 +515,25 @@ fn database_options() -> Result<Options, rocksdb::Error> {
     options.get_options_from_string("avoid_flush_during_shutdown=true")
 }
 
-fn family_options(cache: &Cache) -> Options {
+/// A new run's row follows the last one of its partition. So RocksDB remembers that place for each partition, and need not search.
+fn options_for_runs() -> Result<Options, rocksdb::Error> {
+    let prefix_bytes = partition_prefix(LocalId(0)).len();
+    Options::default()
+        .get_options_from_string(format!("memtable_insert_with_hint_prefix_extractor=fixed:{prefix_bytes}"))
+}
+
+fn family_options(mut options: Options, cache: &Cache) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size(8 * 1024);
     table.set_format_version(5);
-    let mut options = Options::default();
     options.set_block_based_table_factory(&table);
     options.set_compression_type(rocksdb::DBCompressionType::None);
     options.set_write_buffer_size(MEMTABLE_LIMIT_BYTES);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
     options.set_max_write_buffer_number(6);
-    options.set_target_file_size_base(16 * 1024 * 1024);
+    options.set_max_bytes_for_level_base(FIRST_LEVEL_BYTES);
+    options.set_max_bytes_for_level_multiplier(LEVEL_GROWTH);
+    options.set_target_file_size_base(FIRST_LEVEL_BYTES);
     options
 }
