@@ -34,6 +34,7 @@ fn options(path: &Path, random: &mut Random) -> StoreOptions {
         spare_waste_bytes: [None, Some(0)][random.below(2) as usize],
         large_group_bytes: [1, 8192, 1 << 20][random.below(3) as usize],
         joined_run_bytes: [0, 4096, 1 << 20][random.below(3) as usize],
+        move_round_bytes: [5_000, 50_000, 1 << 20][random.below(3) as usize],
         // The smallest spool is full after one group that does not follow the others.
         spool_bytes: [0, 8 << 20, 24 << 20][random.below(3) as usize],
         spool_from_bytes_per_s: 0,

@@ -110,7 +110,7 @@ impl DiskStore {
         let next_local_id = applier.next_local_id();
         let backlog = Arc::<Backlog>::default();
         let spool = Spool::new(disk.clone(), store_id, backlog.clone(), &options);
-        let trust = Trust::new(recovered.next_file_id);
+        let trust = Trust::new(recovered.next_file_id, recovered.next_moved_file_id);
         let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, trust, &options);
         applier.seeds().for_each(|seed| reader.note_file(seed));
         reader.note_written(recovered.end.file_id, recovered.end.position);

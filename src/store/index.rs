@@ -360,6 +360,24 @@ impl Index {
         found.map(decode).transpose().map_err(|error| self.malformed(error))
     }
 
+    /// Like [`Self::run`] for each of these base offsets, which must rise. It is much faster if few other runs lie between them.
+    pub(super) fn runs_at(&self, local_id: LocalId, base_offsets: &[i64]) -> Result<Vec<Option<RunValue>>, StoreError> {
+        let [first, .., last] = base_offsets else {
+            return base_offsets.iter().map(|base_offset| self.run(local_id, *base_offset)).collect();
+        };
+        let end = RunKey { local_id, base_offset: last.saturating_add(1) }.encode();
+        let mut found = vec![None; base_offsets.len()];
+        let mut wanted = base_offsets.iter().zip(&mut found).peekable();
+        for row in self.runs_before_key(local_id, *first, &end)? {
+            let (base_offset, run) = row?;
+            while let Some((wanted_offset, slot)) = wanted.next_if(|(wanted_offset, _)| **wanted_offset <= base_offset)
+            {
+                *slot = (*wanted_offset == base_offset).then_some(run);
+            }
+        }
+        Ok(found)
+    }
+
     /// The run with the largest base offset at or below `offset`.
     pub(super) fn run_before(&self, local_id: LocalId, offset: i64) -> Result<Option<(i64, RunValue)>, StoreError> {
         let families = self.families_with(Rows::Runs)?;
@@ -385,9 +403,17 @@ impl Index {
         local_id: LocalId,
         from: i64,
     ) -> Result<impl Iterator<Item = Result<(i64, RunValue), StoreError>> + '_, StoreError> {
+        self.runs_before_key(local_id, from, &partition_prefix(LocalId(local_id.0.saturating_add(1))))
+    }
+
+    fn runs_before_key<'a>(
+        &'a self,
+        local_id: LocalId,
+        from: i64,
+        end: &[u8],
+    ) -> Result<impl Iterator<Item = Result<(i64, RunValue), StoreError>> + use<'a>, StoreError> {
         let families = self.families_with(Rows::Runs)?;
         let mut read = ReadOptions::default();
-        let end = partition_prefix(LocalId(local_id.0.saturating_add(1)));
         read.set_iterate_range(RunKey { local_id, base_offset: from }.encode().to_vec()..end.to_vec());
         // The other kind of iterator copies each key and value.
         let mut rows = self.db.raw_iterator_cf_opt(families.runs, read);

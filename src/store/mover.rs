@@ -3,6 +3,8 @@
 //! It writes to files of its own (`N.moved`) and makes them durable. Then it asks the writer to update the index ([`super::relocation`]). It changes nothing
 //! else, so a crash at any step only wastes a copy.
 
+mod source;
+
 use ahash::HashSet;
 use smallvec::smallvec;
 use std::io;
@@ -10,15 +12,15 @@ use std::sync::Arc;
 use std::time::Instant;
 use uuid::Uuid;
 
+use self::source::{LiveRun, Round, Source};
 use super::group_memory::Room;
-use super::io::{BLOCK_BYTES, Disk, Through, WriteMode};
+use super::io::{BLOCK_BYTES, Disk, WriteMode};
 use super::maker::{NewFile, make_file};
 use super::move_jobs::Job;
 use super::queue::{Moved, Shared};
-use super::record_file::{ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, Seed, file_id_of, file_name};
+use super::record_file::{ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, file_id_of, file_name};
 use super::relocation::{Relocation, Relocations};
 use super::values::RunValue;
-use super::walk::Walked;
 use super::write_group::{Change, Entry, GROUP_TARGET_BYTES, GroupPlace, group_bytes, lay_out};
 use super::{LocalId, Replacement, StoreError};
 
@@ -31,16 +33,6 @@ const JOINED_SPAN_MS: i64 = 10 * 60 * 1000;
 
 /// The smallest file for moved runs, so that many small jobs do not create many small files.
 const SMALLEST_OUTPUT_BYTES: u64 = 4 * 1024 * 1024;
-
-/// A live run to copy.
-struct LiveRun {
-    local_id: LocalId,
-    base_offset: i64,
-    row: RunValue,
-    /// The last offset when the run was written. A truncation may have lowered the offset in `row`. The bytes after it are dead, and no other run may be joined
-    /// behind them.
-    written_last_offset: i64,
-}
 
 /// The file for copied runs.
 struct Output {
@@ -59,6 +51,8 @@ struct Output {
 struct Copied {
     relocation: Relocation,
     entry: Entry,
+    /// Whether dead batches follow its last offset.
+    is_cut: bool,
 }
 
 pub(super) struct Mover {
@@ -99,7 +93,7 @@ impl Mover {
         while let Some(job) = self.shared.moves.next() {
             match job {
                 Job::Empty(file_ids) => {
-                    if let Err(error) = self.empty(&file_ids) {
+                    if let Err(error) = self.empty(file_ids) {
                         self.give_up(&error);
                     }
                 }
@@ -128,15 +122,29 @@ impl Mover {
     }
 
     /// Copies the live runs out of these files.
-    fn empty(&mut self, file_ids: &[u64]) -> Result<(), StoreError> {
-        let mut runs = Vec::new();
+    fn empty(&mut self, mut file_ids: Vec<u64>) -> Result<(), StoreError> {
+        // In the order of time, so that a round has runs that can be joined.
+        file_ids.sort_unstable();
+        let mut round = Round::default();
         for file_id in file_ids {
-            match self.live_runs(*file_id) {
-                Ok(found) => runs.extend(found),
+            match self.collect(file_id, &mut round) {
                 Err(error @ (StoreError::Damaged { .. } | StoreError::BrokenRun { .. })) => self.leave_alone(&error),
-                Err(error) => return Err(error),
+                collected => collected?,
             }
         }
+        self.move_runs(round.runs)
+    }
+
+    /// Adds the live runs of a file to the round. Moves them whenever it is full.
+    fn collect(&mut self, file_id: u64, round: &mut Round) -> Result<(), StoreError> {
+        let Some(mut source) = Source::open(&self.shared, file_id)? else { return Ok(()) };
+        while source.fill(&self.shared, round, self.shared.options.move_round_bytes)? {
+            self.move_runs(std::mem::take(round).runs)?;
+        }
+        Ok(())
+    }
+
+    fn move_runs(&mut self, mut runs: Vec<LiveRun>) -> Result<(), StoreError> {
         runs.sort_unstable_by_key(|run| (run.local_id, run.base_offset));
         let live_bytes: u64 = runs.iter().map(|run| u64::from(run.row.length_bytes)).sum();
         let largest = self.shared.options.record_file_bytes;
@@ -184,47 +192,13 @@ impl Mover {
         }
     }
 
-    /// The runs of a file that are in the index.
-    fn live_runs(&self, file_id: u64) -> Result<Vec<LiveRun>, StoreError> {
-        // Without a salt, the file is gone: all its runs were deleted meanwhile.
-        let Some(salt) = self.shared.reader.salt(file_id) else { return Ok(Vec::new()) };
-        let io = |what: String| StoreError::Io { file: file_name(file_id), what };
-        let seed = Seed { file_id, salt };
-        let file = self.shared.reader.file(file_id, Through::Cache).map_err(|error| io(error.to_string()))?;
-        let mut walked = Walked::new(file, seed)?;
-        let mut position = FILE_HEADER_BYTES as u64;
-        let mut runs = Vec::new();
-        while position < walked.length {
-            let Some(group) = walked.group_at(position)? else {
-                // A full file ends with zeros if it was not cut.
-                if !walked.holds_anything(position)? {
-                    break;
-                }
-                let what = "no group of writes begins there".into();
-                return Err(StoreError::Damaged { file: file_name(file_id), position, what });
-            };
-            for (entry, run_position) in group.entries.iter().zip(&group.positions) {
-                let Change::Append { base_offset, last_offset, .. } = &entry.change else { continue };
-                let local_id = entry.local_id;
-                let Some(value) = self.shared.table.value(local_id) else { continue };
-                let Some(row) = self.shared.index.run(local_id, *base_offset)? else { continue };
-                if row.file_id == file_id && row.position == *run_position && row.last_offset >= value.log_start_offset
-                {
-                    let (base_offset, written_last_offset) = (*base_offset, *last_offset);
-                    runs.push(LiveRun { local_id, base_offset, row, written_last_offset });
-                }
-            }
-            position = group.end;
-        }
-        Ok(runs)
-    }
-
     /// Reads runs that become one. Returns how many bytes they have.
     fn copy(&mut self, runs: &[LiveRun]) -> Result<u64, StoreError> {
         let (Some(first), Some(last)) = (runs.first(), runs.last()) else { return Ok(0) };
         let mut pieces = smallvec![];
         for run in runs {
-            pieces.push(self.shared.reader.read_run(run.base_offset, &run.row)?.0.into());
+            let read = || self.shared.reader.read_run(run.base_offset, &run.row).map(|(batches, _)| batches);
+            pieces.push(run.batches.clone().map_or_else(read, Ok)?.into());
         }
         let length_bytes: u64 = runs.iter().map(|run| u64::from(run.row.length_bytes)).sum();
         let max_timestamp_ms = runs.iter().map(|run| run.row.max_timestamp_ms).max().unwrap_or(-1);
@@ -250,21 +224,18 @@ impl Mover {
             changes_content: false,
             state: Vec::new(),
         };
-        self.push(relocation, entry);
+        self.copied_bytes += length_bytes;
+        self.copied.push(Copied { relocation, entry, is_cut: last.is_cut() });
         Ok(length_bytes)
-    }
-
-    fn push(&mut self, relocation: Relocation, entry: Entry) {
-        self.copied_bytes += entry.run_bytes() as u64;
-        self.copied.push(Copied { relocation, entry });
     }
 
     /// Replaces runs with new content, if they have not changed since they were read. Returns whether it did.
     fn replace(&mut self, replacement: Replacement) -> Result<bool, StoreError> {
         let Replacement { local_id, replaced, runs, state } = replacement;
+        let base_offsets: Vec<i64> = replaced.iter().map(|info| info.base_offset).collect();
         let mut old = Vec::with_capacity(replaced.len());
-        for info in &replaced {
-            match self.shared.index.run(local_id, info.base_offset)? {
+        for (info, row) in replaced.iter().zip(self.shared.index.runs_at(local_id, &base_offsets)?) {
+            match row {
                 Some(row) if row.info(info.base_offset) == *info => old.push((info.base_offset, row)),
                 _ => return Ok(false),
             }
@@ -304,12 +275,16 @@ impl Mover {
     /// Writes the copied runs as one group.
     fn write_copied(&mut self) -> Result<(), StoreError> {
         self.copied_bytes = 0;
+        let has_cut_run = self.copied.iter().any(|copied| copied.is_cut);
         let (mut relocations, entries): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.copied).into_iter().map(|copied| (copied.relocation, copied.entry)).unzip();
         if entries.is_empty() {
             return Ok(());
         }
         let rows = self.write_entries(entries)?;
+        if let Some((_, written)) = rows.first().filter(|_| has_cut_run) {
+            self.shared.reader.trust.end_with(written.file_id);
+        }
         for (relocation, (_, written)) in relocations.iter_mut().zip(rows) {
             for (_, row) in &mut relocation.new {
                 (row.file_id, row.position, row.crc) = (written.file_id, written.position, written.crc);
@@ -437,12 +412,10 @@ impl Mover {
             earliest_ms = earliest_ms.min(next.row.max_timestamp_ms);
             latest_ms = latest_ms.max(next.row.max_timestamp_ms);
             bytes += next.row.length_bytes as usize;
-            // Dead batches follow the last offset of a truncated run. So no run may be joined behind it.
-            let is_cut = last.row.last_offset != last.written_last_offset;
             if next.local_id != first.local_id
                 || bytes > self.shared.options.joined_run_bytes
                 || latest_ms.saturating_sub(earliest_ms) > JOINED_SPAN_MS
-                || is_cut
+                || last.is_cut()
                 || number + 1 == MOST_RELOCATED_RUNS
                 || !self.are_neighbours(last, next)?
             {

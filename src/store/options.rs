@@ -50,6 +50,8 @@ pub struct StoreOptions {
     pub spare_waste_bytes: Option<u64>,
     /// Moved runs of one partition are joined up to this length. Few long runs are faster to find and to read than many short ones.
     pub joined_run_bytes: usize,
+    /// The mover collects short runs in so much memory before it sorts and copies them.
+    pub move_round_bytes: usize,
     /// Whether to delete everything that follows damaged writes, so that the store can be written again. If not, a damaged store opens read-only.
     pub cut_damage: bool,
     /// A device that reads so fast can do it again for a second consumer, and needs no help from the page cache. A slower one is needed for writes.
@@ -88,6 +90,7 @@ impl StoreOptions {
             spool_from_bytes_per_s: 1024 * 1024,
             spare_waste_bytes: None,
             joined_run_bytes: RUN_TARGET_BYTES,
+            move_round_bytes: 32 * 1024 * 1024,
             cut_damage: false,
             fast_read_bytes_per_s: 400_000_000,
             scan_bytes: 128 * 1024 * 1024,

@@ -14,7 +14,7 @@ use super::{LocalId, StateRow, StoreError};
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Relocation {
     pub local_id: LocalId,
-    /// The rows when the runs were read. If one of them has changed since, nothing happens.
+    /// The rows when the runs were read, in order. If one of them has changed since, nothing happens.
     pub old: Vec<(i64, RunValue)>,
     /// The new rows, within the offsets of the old ones.
     pub new: Vec<(i64, RunValue)>,
@@ -56,11 +56,9 @@ impl Applier {
         for relocation in relocations {
             let local_id = relocation.local_id;
             let Some(slot) = self.table.slot(local_id) else { continue };
-            let mut is_current = true;
-            for (base_offset, run) in &relocation.old {
-                is_current &= index.run(local_id, *base_offset)?.as_ref() == Some(run);
-            }
-            if !is_current {
+            let base_offsets: Vec<i64> = relocation.old.iter().map(|(base_offset, _)| *base_offset).collect();
+            let current = index.runs_at(local_id, &base_offsets)?;
+            if !current.into_iter().eq(relocation.old.iter().map(|(_, run)| Some(*run))) {
                 continue;
             }
             let (mut old_bytes, mut new_bytes) = (0, 0);

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::conformance::{append_of, content, create, read, write, write_all};
 use super::disk::{DiskStore, StoreOptions};
+use super::record_file::file_name;
 use super::*;
 
 const MIB: u64 = 1024 * 1024;
@@ -27,7 +28,7 @@ fn bytes_on_disk(path: &Path) -> u64 {
     files.flatten().filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
 }
 
-fn wait_until(what: &str, mut is_so: impl FnMut() -> Result<(), String>) {
+pub(super) fn wait_until(what: &str, mut is_so: impl FnMut() -> Result<(), String>) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while let Err(now) = is_so() {
         assert!(Instant::now() < deadline, "{what}: {now}");
@@ -107,6 +108,29 @@ fn small_records_take_little_more_than_their_length() {
     assert!(runs.len() < 3_000, "{} runs are left of 6,000", runs.len());
     let whole = runs.iter().flat_map(|run| run.pieces.concat()).collect::<Vec<u8>>();
     assert!(whole == (0..6_000).flat_map(|offset| content(id, offset, 170)).collect::<Vec<u8>>());
+}
+
+/// The mover keeps short runs while it goes through a file. That must not give a damaged one a new, correct checksum.
+#[test]
+fn a_damaged_short_run_is_not_moved() {
+    use std::os::unix::fs::FileExt;
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = open(folder.path());
+    let (damaged, other) = (create(&store, 0), create(&store, 1));
+    write(&store, Write::Append(append_of(damaged, 0, 1, 170))).expect("append");
+    let first_run = |id| store.reader().live_runs(id).expect("runs").flatten().next().expect("a run").1;
+    let run = first_run(damaged);
+    let file = std::fs::File::options().write(true).open(folder.path().join("records").join(file_name(run.file_id)));
+    file.expect("a file").write_all_at(b"wrong", run.position + 100).expect("write");
+    for offset in 0..2_000 {
+        write(&store, Write::Append(append_of(other, offset, 1, 170))).expect("append");
+    }
+    wait_until("its neighbours are moved", || match first_run(other).file_id == run.file_id {
+        true => Err("they are still in their file".into()),
+        false => Ok(()),
+    });
+    assert_eq!(first_run(damaged), run);
+    assert_eq!(store.check(|_, _| {}).expect("check").len(), 1);
 }
 
 #[test]

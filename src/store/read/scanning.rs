@@ -8,7 +8,7 @@ use super::{Reader, Row, end_of, is_long, place_of};
 use crate::store::checked::Effort;
 use crate::store::io::{BLOCK_BYTES, Through};
 use crate::store::parts::Parts;
-use crate::store::record_file::Seed;
+use crate::store::record_file::{FIRST_MOVED_FILE, Seed};
 use crate::store::scan::{Scan, Shape, Window};
 use crate::store::values::RunValue;
 use crate::store::{LocalId, Select, StoreError, Take};
@@ -66,7 +66,9 @@ impl Reader {
         }
         let seed = Seed { file_id, salt: self.salt(file_id)? };
         let window = self.with_scan(local_id, file_id, |scan| self.scans.window(scan, &shape, goes_on, now))??;
-        Some(Scanned { window, goes_on, seed, is_trusted: may_trust && self.trust.has_file(file_id) })
+        // A file with moved runs may still be written. So its runs are always checked, and one that a chunk lacks is then read on its own.
+        let is_trusted = may_trust && file_id < FIRST_MOVED_FILE && self.trust.has_file(file_id);
+        Some(Scanned { window, goes_on, seed, is_trusted })
     }
 
     pub(super) fn scan_ahead(&self, local_id: LocalId, file_id: u64, part: &Range<u64>) {
@@ -77,7 +79,6 @@ impl Reader {
         if !self.is_alive(file_id) {
             return None;
         }
-        // A file with moved runs may still be written. But its runs are always checked, and one that a chunk lacks is then read on its own.
         let end = match self.written_to(file_id) {
             u64::MAX => self.length_of(file_id).map(|length| length - length % BLOCK_BYTES as u64)?,
             written_to => written_to - written_to % self.scans.chunk_bytes(),
