@@ -43,8 +43,8 @@ use moves::Moves;
 use stock::Missing;
 use strays::Stray;
 
-/// The cluster's format since which nobody can go back to a version that does not read a store's spool.
-const SPOOL_VERSION: u8 = 5;
+/// The cluster's format since which nobody can go back to a version that does not read the newest format of a store.
+const NEWEST_STORES_SINCE: u8 = 5;
 
 /// Finds a topic's configuration: the topic's own, the dynamic and static configuration of the broker, the defaults.
 pub type ResolveConfig = Arc<dyn Fn(&MetadataImage, &str) -> Arc<TopicConfig> + Send + Sync>;
@@ -190,8 +190,8 @@ impl ReplicaManager {
     /// Does not wait. The returned future ends when the new partitions are served and the old ones are deleted, or when the first attempt has failed. Dropping
     /// the future changes nothing. Must be called inside the runtime.
     pub fn apply(self: &Arc<Self>, image: &MetadataImage, delta: &Delta) -> impl Future<Output = ()> + Send + use<> {
-        if image.format_version() >= SPOOL_VERSION {
-            self.options.stores.iter().for_each(|store| store.allow_spool());
+        if image.format_version() >= NEWEST_STORES_SINCE {
+            self.options.stores.iter().for_each(|store| store.allow_newest_format());
         }
         let mut changes = Changes::default();
         for (topic_id, topic) in &delta.topics_deleted {

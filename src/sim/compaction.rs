@@ -157,6 +157,7 @@ impl History {
                 Arc::new(DiskStore::open_with(options, || Ok(Arc::new(disk))).expect("open"))
             }
         };
+        store.allow_newest_format();
         self.store = Some(store);
     }
 

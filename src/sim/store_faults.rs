@@ -96,7 +96,7 @@ impl Life {
     fn open(&mut self) -> Result<DiskStore, crate::store::disk::OpenError> {
         let options = options(&self.folder.path().join("log"), &mut self.random);
         let disk = self.disk.clone();
-        DiskStore::open_with(options, || Ok(Arc::new(disk))).inspect(DiskStore::allow_spool)
+        DiskStore::open_with(options, || Ok(Arc::new(disk))).inspect(DiskStore::allow_newest_format)
     }
 
     /// Takes away the index, or changes a byte in it. The store must make it again from its copy.

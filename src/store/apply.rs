@@ -208,7 +208,7 @@ impl Applier {
                         Change::SetLogStart(offset) => self.set_log_start(&mut batch, local_id, &mut value, *offset)?,
                         _ => {
                             if let Some((key, run)) = self.append(local_id, &mut value, change, (file_id, *position))? {
-                                families.put_run(&mut batch, key, &run);
+                                batch.put_run(key, run);
                             }
                         }
                     }
@@ -332,11 +332,10 @@ impl Applier {
             return Ok(());
         }
         let index = self.index.clone();
-        let families = index.families()?;
         for row in index.runs_from(local_id, end_offset)? {
             let (base_offset, run) = row?;
             value.size_bytes = value.size_bytes.saturating_sub(u64::from(run.length_bytes));
-            families.delete_run(batch, RunKey { local_id, base_offset });
+            batch.delete_run(RunKey { local_id, base_offset });
             self.run_dies(&run);
         }
         value.max_timestamp_so_far_ms = NO_TIMESTAMP;
@@ -347,11 +346,11 @@ impl Applier {
             if end_offset <= value.log_start_offset {
                 // Only its dead records are left.
                 value.size_bytes = value.size_bytes.saturating_sub(u64::from(run.length_bytes));
-                families.delete_run(batch, RunKey { local_id, base_offset });
+                batch.delete_run(RunKey { local_id, base_offset });
                 self.run_dies(&run);
             } else if run.last_offset >= end_offset {
                 run.last_offset = end_offset - 1;
-                families.put_run(batch, RunKey { local_id, base_offset }, &run);
+                batch.put_run(RunKey { local_id, base_offset }, run);
             }
         }
         value.log_end_offset = end_offset;
@@ -490,7 +489,6 @@ impl Applier {
         is_dead: impl Fn(&RunValue) -> bool,
     ) -> Result<Reaped, StoreError> {
         let index = self.index.clone();
-        let families = index.families()?;
         let mut reaped = Reaped { next: None, finished: true, bytes: 0 };
         for (count, row) in index.runs_from(local_id, from)?.enumerate() {
             let (base_offset, run) = row?;
@@ -500,7 +498,7 @@ impl Applier {
                 reaped.finished = !is_dead;
                 break;
             }
-            families.delete_run(batch, RunKey { local_id, base_offset });
+            batch.delete_run(RunKey { local_id, base_offset });
             reaped.bytes += u64::from(run.length_bytes);
             self.run_dies(&run);
         }

@@ -115,7 +115,7 @@ fn copy_from_device(disk: &Folder, name: &str, to: &Path, length: u64) -> io::Re
 }
 
 fn save_records(from: &Path, to: &Path) -> io::Result<u64> {
-    let store_id = read_or_make_properties(from).map_err(io::Error::other)?;
+    let store_id = read_or_make_properties(from).map_err(io::Error::other)?.store_id;
     empty_spool(from)?;
     let saved = to.join("records");
     fs::create_dir(&saved)?;

@@ -89,11 +89,19 @@ impl DiskStore {
         let path = options.path.clone();
         let failed = |error| OpenError::Io { path: path.clone(), error };
         let refused = |error| OpenError::Store { path: path.clone(), error };
+        if !disk.has_direct_io() {
+            // Draining would fill the page cache all the same.
+            options.spool_bytes = 0;
+        }
         let reserves = options.fit(disk.space().map_err(failed)?);
-        let store_id = read_or_make_properties(&path)?;
+        let properties = Arc::new(read_or_make_properties(&path)?);
+        let store_id = properties.store_id;
         replay(&*disk, &path, options.on_failure).map_err(refused)?;
         let (index, is_made_again) = open_index(&options, store_id, &*disk).map_err(refused)?;
         let opened_clean = take_clean_stop(&path).map_err(failed)? && !is_made_again;
+        if properties.has_newest_version() {
+            index.allow_packs();
+        }
         let index = Arc::new(index);
         let table = Arc::new(Table::default());
         let position = index.position().map_err(refused)?;
@@ -104,12 +112,13 @@ impl DiskStore {
         let mut applier = Applier::new(index.clone(), table.clone(), files, next_local_id).map_err(refused)?;
         let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, options.cut_damage);
         let recovered = recovery.run(position).map_err(refused)?;
+        index.end_recovery().map_err(refused)?;
         if index_is_lost && recovered.damage.is_none() {
             forget_damaged_index(&path).map_err(failed)?;
         }
         let next_local_id = applier.next_local_id();
         let backlog = Arc::<Backlog>::default();
-        let spool = Spool::new(disk.clone(), store_id, backlog.clone(), &options);
+        let spool = Spool::new(disk.clone(), properties.clone(), backlog.clone(), &options);
         let trust = Trust::new(recovered.next_file_id, recovered.next_moved_file_id);
         let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, trust, &options);
         applier.seeds().for_each(|seed| reader.note_file(seed));
@@ -129,6 +138,10 @@ impl DiskStore {
             Some(shared) => {
                 // This runs every second anyway. A timer of its own would wake an idle broker more often.
                 shared.reader.scans.release(Instant::now());
+                // After an error, there are no packs until the next attempt.
+                if shared.may_use_newest_format() && properties.raise_version().is_ok() {
+                    shared.index.allow_packs();
+                }
                 shared.note_space(space)
             }
             None => false,
@@ -321,11 +334,8 @@ impl RecordStore for DiskStore {
         self.shared.sync_soon();
     }
 
-    fn allow_spool(&self) {
-        // Without direct IO, draining would fill the page cache all the same.
-        if self.disk.has_direct_io() {
-            self.shared.allow_spool();
-        }
+    fn allow_newest_format(&self) {
+        self.shared.allow_newest_format();
     }
 
     fn queued_writes(&self) -> usize {
@@ -403,7 +413,7 @@ mod tests {
 
     const SCAN_BYTES: usize = 1024 * 1024;
 
-    /// Restarts alternate between a clean stop, after which there are no scans, and a drop.
+    /// Restarts alternate between a clean stop, after which there are no scans, and a drop. The index gets packs from the first restart on.
     struct OnDisk {
         folder: tempfile::TempDir,
         store: Option<Arc<DiskStore>>,
@@ -448,6 +458,7 @@ mod tests {
             drop(store);
             let scan_bytes = if clean { 0 } else { SCAN_BYTES };
             let store = DiskStore::open(StoreOptions { scan_bytes, ..small(self.folder.path()) }).expect("open");
+            store.shared.index.allow_packs();
             self.store = Some(Arc::new(store));
         }
     }

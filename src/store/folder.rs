@@ -1,5 +1,6 @@
 //! The small files of a log directory: the lock, the store's properties, and the marks that tell the next start what has happened.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -13,11 +14,11 @@ use super::record_file::{FILE_HEADER_BYTES, FileHeader, file_id_of};
 
 /// Version of the folder's layout. A folder with a newer one is refused. It rises with each change that older programs cannot read: a new kind of row, entry or key,
 /// or a new version of one. Then an older program says so, and does not stumble over the first new row.
-pub(super) const FORMAT_VERSION: u32 = SPOOL_VERSION;
+pub(super) const FORMAT_VERSION: u32 = SECOND_VERSION;
 /// A folder keeps this version, so that people can go back, until it needs a later one.
 const FIRST_VERSION: u32 = 1;
-/// The folder may have a spool. An older program would cut off the records that are only there.
-const SPOOL_VERSION: u32 = 2;
+/// The folder may have a spool, and its index packs. An older program would cut off the records that are only in the spool.
+const SECOND_VERSION: u32 = 2;
 pub(super) const PROPERTIES: &str = "store.properties";
 const CLEAN_STOP: &str = "clean-stop";
 /// Exists while the folder has a spool.
@@ -74,8 +75,33 @@ pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
     Ok(file)
 }
 
-/// Returns the store's id from its properties file. A new folder gets one.
-pub(super) fn read_or_make_properties(path: &Path) -> Result<Uuid, OpenError> {
+/// What the file `store.properties` says.
+pub(super) struct Properties {
+    path: PathBuf,
+    pub store_id: Uuid,
+    /// Locked while the file is written.
+    version: Mutex<u32>,
+}
+
+impl Properties {
+    pub(super) fn has_newest_version(&self) -> bool {
+        *self.version.lock() == FORMAT_VERSION
+    }
+
+    /// Keeps older programs out. Call this before you write something that they cannot read. Blocks.
+    pub(super) fn raise_version(&self) -> io::Result<()> {
+        let mut version = self.version.lock();
+        if *version < FORMAT_VERSION {
+            make_properties(&self.path, self.store_id, FORMAT_VERSION)?;
+            *version = FORMAT_VERSION;
+        }
+        Ok(())
+    }
+}
+
+/// A new folder gets a new id.
+pub(super) fn read_or_make_properties(path: &Path) -> Result<Properties, OpenError> {
+    let properties = |store_id, version| Properties { path: path.to_owned(), store_id, version: Mutex::new(version) };
     let failed = |error| OpenError::Io { path: path.to_owned(), error };
     let file_path = path.join(PROPERTIES);
     let text = match std::fs::read_to_string(&file_path) {
@@ -89,20 +115,20 @@ pub(super) fn read_or_make_properties(path: &Path) -> Result<Uuid, OpenError> {
                 None => Uuid::new_v4(),
             };
             make_properties(path, store_id, FIRST_VERSION).map_err(failed)?;
-            return Ok(store_id);
+            return Ok(properties(store_id, FIRST_VERSION));
         }
         Err(error) => return Err(failed(error)),
     };
     let malformed = |what: &str| OpenError::Malformed { path: file_path.clone(), what: what.to_owned() };
     let pairs: HashMap<&str, &str> = text.lines().filter_map(|line| line.split_once('=')).collect();
     let version = pairs.get("version").and_then(|version| version.trim().parse::<u32>().ok());
-    match version {
-        Some(FIRST_VERSION..=FORMAT_VERSION) => {}
+    let version = match version {
+        Some(known @ FIRST_VERSION..=FORMAT_VERSION) => known,
         Some(found) if found > FORMAT_VERSION => return Err(OpenError::NewerFormat { path: path.to_owned(), found }),
         _ => return Err(malformed("its version is unknown")),
-    }
+    };
     let store_id = pairs.get("store.id").and_then(|id| Uuid::parse_str(id.trim()).ok());
-    store_id.ok_or_else(|| malformed("no store.id"))
+    store_id.map(|store_id| properties(store_id, version)).ok_or_else(|| malformed("no store.id"))
 }
 
 /// The store's id, as its record files have it. `None` without record files, or if no header can be read.
@@ -140,9 +166,10 @@ pub fn has_records(path: &Path) -> bool {
 }
 
 /// Called before a new spool gets records. Keeps older programs out, and lets the next start notice if the spool is lost.
-pub(super) fn mark_spool(path: &Path, store_id: Uuid) -> io::Result<()> {
-    File::create(path.join(SPOOL_MARK))?;
-    make_properties(path, store_id, SPOOL_VERSION)
+pub(super) fn mark_spool(properties: &Properties) -> io::Result<()> {
+    properties.raise_version()?;
+    File::create(properties.path.join(SPOOL_MARK))?;
+    sync_folder(&properties.path)
 }
 
 pub(super) fn has_spool_mark(path: &Path) -> bool {

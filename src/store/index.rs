@@ -7,6 +7,7 @@
 //! flush, and [`Index::release`] adds them afterwards.
 
 mod fresh;
+mod runs;
 
 use ahash::HashMap;
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use rocksdb::{
 };
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use uuid::Uuid;
 
@@ -27,6 +28,7 @@ use super::keys::{MetaKey, MetaKind, RunKey, StateKey, partition_prefix, state_k
 use super::values::{FileValue, Malformed, PartitionValue, Position, RunValue, encode_deleted};
 use super::{LocalId, StateKind, StateRow, StoreError};
 use fresh::{Fresh, Rows};
+use runs::Edit;
 
 pub(super) const RUNS: &str = "runs";
 pub(super) const STATE: &str = "state";
@@ -38,6 +40,9 @@ const ARENA_BLOCK_BYTES: usize = 64 * 1024;
 /// A flush is small, and has rows of all busy partitions. To merge it into a level writes that whole level again. So the first level is small, and levels grow slowly.
 const FIRST_LEVEL_BYTES: u64 = 16 * 1024 * 1024;
 const LEVEL_GROWTH: f64 = 4.0;
+
+/// About what a run's change takes in a memtable, if it is not packed.
+const RUN_EDIT_BYTES: usize = 48;
 
 /// What identifies a state row within its partition.
 pub(super) type KindAndKey = (StateKind, Box<[u8]>);
@@ -56,6 +61,8 @@ pub(super) struct Index {
     held: Mutex<Option<Held>>,
     holds: AtomicU64,
     released: Condvar,
+    may_pack: AtomicBool,
+    is_recovered: AtomicBool,
 }
 
 /// Changes that wait for a flush of earlier ones.
@@ -63,7 +70,7 @@ pub(super) struct Index {
 struct Held {
     /// Differs from one [`Index::hold`] to the next.
     number: u64,
-    batches: Vec<WriteBatch>,
+    batches: Vec<Batch>,
     /// The partitions that they change, and from which offset on they change the runs of each; `i64::MAX` if they do not.
     partitions: HashMap<LocalId, i64>,
 }
@@ -72,16 +79,19 @@ struct Held {
 #[derive(Default)]
 pub(super) struct Batch {
     inner: WriteBatch,
-    value: Vec<u8>,
+    /// In their order. They become changes of packs only when RocksDB gets them, because that depends on all earlier changes.
+    runs: Vec<Edit>,
+    /// Whether all these runs follow the last one of their partition.
+    only_appends: bool,
 }
 
 impl Batch {
     pub(super) fn size_bytes(&self) -> usize {
-        self.inner.size_in_bytes()
+        self.inner.size_in_bytes() + self.runs.len() * RUN_EDIT_BYTES
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.inner.is_empty()
+        self.inner.is_empty() && self.runs.is_empty()
     }
 }
 
@@ -118,6 +128,8 @@ impl Index {
             held: Mutex::new(None),
             holds: AtomicU64::new(0),
             released: Condvar::new(),
+            may_pack: AtomicBool::new(false),
+            is_recovered: AtomicBool::new(false),
         })
     }
 
@@ -130,13 +142,29 @@ impl Index {
         Ok(all_read)
     }
 
+    /// From now on, a value may hold several runs. Older versions cannot read that.
+    pub(super) fn allow_packs(&self) {
+        self.may_pack.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn may_pack(&self) -> bool {
+        self.may_pack.load(Ordering::Relaxed)
+    }
+
+    /// Says that later appends are new ones.
+    pub(super) fn end_recovery(&self) -> Result<(), StoreError> {
+        self.families_with(Rows::Runs)?;
+        self.is_recovered.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
     pub(super) fn copy(&self) -> Option<&IndexCopy> {
         self.copy.get()
     }
 
     /// Applies changes from a copy.
     pub(super) fn apply_copied(&self, changes: &[u8]) -> Result<(), StoreError> {
-        self.write(WriteBatch::from_data(changes))
+        self.write(Batch { inner: WriteBatch::from_data(changes), ..Batch::default() })
     }
 
     /// How much all rows take on the disk.
@@ -182,7 +210,7 @@ impl Index {
     pub(super) fn add(&self, rows: impl FnOnce(&mut Fresh) -> Result<(), StoreError>) -> Result<(), StoreError> {
         let mut fresh = self.fresh.lock();
         rows(&mut fresh)?;
-        fresh.due().map_or(Ok(()), |rows| self.pass_on(&mut fresh, rows))
+        fresh.due(self.may_pack()).map_or(Ok(()), |rows| self.pass_on(&mut fresh, rows))
     }
 
     /// After an error the rows stay, so that the writer gets the error, too.
@@ -202,13 +230,19 @@ impl Index {
 
     fn write_or_hold(&self, batch: Batch) -> Result<(), StoreError> {
         if let Some(held) = &mut *self.held.lock() {
-            held.batches.push(batch.inner);
+            held.batches.push(batch);
             return Ok(());
         }
-        self.write(batch.inner)
+        self.write(batch)
     }
 
-    fn write(&self, batch: WriteBatch) -> Result<(), StoreError> {
+    fn write(&self, Batch { inner: mut batch, runs, only_appends }: Batch) -> Result<(), StoreError> {
+        // If RocksDB has flushed by itself, a recovery adds runs that are there already. A second pack with them would double them.
+        let may_be_there = self.may_pack() && !self.is_recovered.load(Ordering::Relaxed);
+        match only_appends && !may_be_there {
+            true => self.append_runs(runs, &mut batch)?,
+            false => self.edit_runs(runs, &mut batch)?,
+        }
         let copied = self.copy.get().and_then(|copy| Some((copy, copy.bytes_of(&batch)?)));
         self.db.write_opt(batch, &self.write_options).map_err(|error| self.failed(error))?;
         if let Some((copy, changes)) = copied {
@@ -351,85 +385,6 @@ impl Index {
         })
     }
 
-    /// The run that begins at `base_offset`.
-    pub(super) fn run(&self, local_id: LocalId, base_offset: i64) -> Result<Option<RunValue>, StoreError> {
-        let key = RunKey { local_id, base_offset }.encode();
-        let found =
-            self.db.get_pinned_cf(self.families_with(Rows::Runs)?.runs, key).map_err(|error| self.failed(error))?;
-        let decode = |bytes: rocksdb::DBPinnableSlice<'_>| RunValue::decode(base_offset, &bytes);
-        found.map(decode).transpose().map_err(|error| self.malformed(error))
-    }
-
-    /// Like [`Self::run`] for each of these base offsets, which must rise. It is much faster if few other runs lie between them.
-    pub(super) fn runs_at(&self, local_id: LocalId, base_offsets: &[i64]) -> Result<Vec<Option<RunValue>>, StoreError> {
-        let [first, .., last] = base_offsets else {
-            return base_offsets.iter().map(|base_offset| self.run(local_id, *base_offset)).collect();
-        };
-        let end = RunKey { local_id, base_offset: last.saturating_add(1) }.encode();
-        let mut found = vec![None; base_offsets.len()];
-        let mut wanted = base_offsets.iter().zip(&mut found).peekable();
-        for row in self.runs_before_key(local_id, *first, &end)? {
-            let (base_offset, run) = row?;
-            while let Some((wanted_offset, slot)) = wanted.next_if(|(wanted_offset, _)| **wanted_offset <= base_offset)
-            {
-                *slot = (*wanted_offset == base_offset).then_some(run);
-            }
-        }
-        Ok(found)
-    }
-
-    /// The run with the largest base offset at or below `offset`.
-    pub(super) fn run_before(&self, local_id: LocalId, offset: i64) -> Result<Option<(i64, RunValue)>, StoreError> {
-        let families = self.families_with(Rows::Runs)?;
-        let mut read = ReadOptions::default();
-        let end = RunKey { local_id, base_offset: offset.saturating_add(1) }.encode();
-        read.set_iterate_range(partition_prefix(local_id).to_vec()..end.to_vec());
-        match self.db.iterator_cf_opt(families.runs, read, IteratorMode::End).next() {
-            Some(Ok((key, value))) => self.run_row(&key, &value).map(Some),
-            Some(Err(error)) => Err(self.failed(error)),
-            None => Ok(None),
-        }
-    }
-
-    fn run_row(&self, key: &[u8], value: &[u8]) -> Result<(i64, RunValue), StoreError> {
-        let key = RunKey::decode(key).map_err(|error| self.malformed(error))?;
-        let run = RunValue::decode(key.base_offset, value).map_err(|error| self.malformed(error))?;
-        Ok((key.base_offset, run))
-    }
-
-    /// The runs with a base offset of at least `from`, in order.
-    pub(super) fn runs_from(
-        &self,
-        local_id: LocalId,
-        from: i64,
-    ) -> Result<impl Iterator<Item = Result<(i64, RunValue), StoreError>> + '_, StoreError> {
-        self.runs_before_key(local_id, from, &partition_prefix(LocalId(local_id.0.saturating_add(1))))
-    }
-
-    fn runs_before_key<'a>(
-        &'a self,
-        local_id: LocalId,
-        from: i64,
-        end: &[u8],
-    ) -> Result<impl Iterator<Item = Result<(i64, RunValue), StoreError>> + use<'a>, StoreError> {
-        let families = self.families_with(Rows::Runs)?;
-        let mut read = ReadOptions::default();
-        read.set_iterate_range(RunKey { local_id, base_offset: from }.encode().to_vec()..end.to_vec());
-        // The other kind of iterator copies each key and value.
-        let mut rows = self.db.raw_iterator_cf_opt(families.runs, read);
-        rows.seek_to_first();
-        let mut has_ended = false;
-        Ok(std::iter::from_fn(move || match rows.item() {
-            Some((key, value)) => {
-                let row = self.run_row(key, value);
-                rows.next();
-                Some(row)
-            }
-            None if std::mem::replace(&mut has_ended, true) => None,
-            None => rows.status().err().map(|error| Err(self.failed(error))),
-        }))
-    }
-
     /// Up to `limit` state rows of one kind, in key order, from this key on.
     pub(super) fn state(
         &self,
@@ -472,16 +427,6 @@ impl Index {
 }
 
 impl Families<'_> {
-    pub(super) fn put_run(&self, batch: &mut Batch, key: RunKey, value: &RunValue) {
-        batch.value.clear();
-        value.encode_to(key.base_offset, &mut batch.value);
-        batch.inner.put_cf(self.runs, key.encode(), &batch.value);
-    }
-
-    pub(super) fn delete_run(&self, batch: &mut Batch, key: RunKey) {
-        batch.inner.delete_cf(self.runs, key.encode());
-    }
-
     pub(super) fn put_state(&self, batch: &mut Batch, local_id: LocalId, row: &StateRow) {
         let key = StateKey::new(local_id, row.kind, &row.key);
         match &row.value {
@@ -496,6 +441,14 @@ impl Families<'_> {
 }
 
 impl Batch {
+    pub(super) fn put_run(&mut self, key: RunKey, value: RunValue) {
+        self.runs.push((key, Some(value)));
+    }
+
+    pub(super) fn delete_run(&mut self, key: RunKey) {
+        self.runs.push((key, None));
+    }
+
     pub(super) fn put_position(&mut self, position: &Position) {
         self.inner.put(MetaKey::Position.encode(), position.encode());
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! default  kind, number          the store's position, record files, partitions, deleted partitions whose runs are still listed
-//! runs     local id, base offset
+//! runs     local id, base offset of the last run in the value
 //! state    local id, kind, key
 //! ```
 

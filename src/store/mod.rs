@@ -502,8 +502,8 @@ pub trait RecordStore: Send + Sync + 'static {
     /// Has everything that is written so far synced in the background. Other writes do not wait for it.
     fn sync_soon(&self) {}
 
-    /// Lets the store keep new records in a spool, which older versions do not read. So call this only when nobody can go back to one.
-    fn allow_spool(&self) {}
+    /// Lets the store write what older versions do not read: a spool, and packs in the index. So call this only when nobody can go back to one.
+    fn allow_newest_format(&self) {}
 
     /// How many writes wait for the writer.
     fn queued_writes(&self) -> usize;

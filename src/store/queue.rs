@@ -106,7 +106,7 @@ pub(super) struct Shared {
     space_comes: AtomicBool,
     /// Whether somebody has tried to add records since the start.
     in_demand: AtomicBool,
-    may_spool: AtomicBool,
+    may_use_newest_format: AtomicBool,
     /// Files with damage. They stay as they are until a repair.
     damaged_files: Mutex<HashSet<u64>>,
 }
@@ -164,7 +164,7 @@ impl Shared {
             refuses: AtomicBool::new(false),
             space_comes: AtomicBool::new(false),
             in_demand: AtomicBool::new(false),
-            may_spool: AtomicBool::new(false),
+            may_use_newest_format: AtomicBool::new(false),
             damaged_files: Mutex::default(),
         }
     }
@@ -398,13 +398,17 @@ impl Shared {
         self.budget_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn allow_spool(&self) {
-        self.may_spool.store(true, Ordering::Relaxed);
+    pub(super) fn allow_newest_format(&self) {
+        self.may_use_newest_format.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn may_use_newest_format(&self) -> bool {
+        self.may_use_newest_format.load(Ordering::Relaxed)
     }
 
     /// How large the spool may be now. It takes no space that records need.
     pub(super) fn spool_bytes(&self) -> u64 {
-        match self.may_spool.load(Ordering::Relaxed) && !self.is_short_of_space() {
+        match self.may_use_newest_format() && !self.is_short_of_space() {
             true => self.options.spool_bytes.min(self.budget_bytes() / 128),
             false => 0,
         }

@@ -28,7 +28,7 @@ use super::scan::Scans;
 use super::spool::Backlog;
 use super::table::Table;
 use super::trust::Trust;
-use super::values::{PartitionValue, RunValue, UNKNOWN_TIMESTAMP};
+use super::values::{PartitionValue, Row, RunValue, UNKNOWN_TIMESTAMP};
 use super::{LocalId, ReadRequest, Retention, Run, RunInfo, Select, StoreError, Take};
 use crate::types::piece::{FileSlice, Piece, SendSource};
 
@@ -57,9 +57,6 @@ pub(super) struct Ahead {
     /// The reader's partition, if it scans.
     scans: Option<LocalId>,
 }
-
-/// A run's base offset and its index row.
-pub(super) type Row = (i64, RunValue);
 
 /// What the store needs for reads.
 pub(super) struct Reader {

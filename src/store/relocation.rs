@@ -63,12 +63,12 @@ impl Applier {
             }
             let (mut old_bytes, mut new_bytes) = (0, 0);
             for (base_offset, run) in &relocation.old {
-                families.delete_run(&mut batch, RunKey { local_id, base_offset: *base_offset });
+                batch.delete_run(RunKey { local_id, base_offset: *base_offset });
                 old_bytes += u64::from(run.length_bytes);
                 self.run_dies(run);
             }
             for (base_offset, run) in &relocation.new {
-                families.put_run(&mut batch, RunKey { local_id, base_offset: *base_offset }, run);
+                batch.put_run(RunKey { local_id, base_offset: *base_offset }, *run);
                 new_bytes += u64::from(run.length_bytes);
                 self.run_lives(run);
             }

@@ -24,9 +24,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
-use uuid::Uuid;
 
-use super::folder::{mark_spool, unmark_spool};
+use super::folder::{Properties, mark_spool, unmark_spool};
 use super::io::{BLOCK_BYTES, Disk, DiskFile, WriteMode};
 use super::maker::aligned;
 use super::options::StoreOptions;
@@ -216,7 +215,7 @@ impl Backlog {
 struct Home {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    store_id: Uuid,
+    properties: Arc<Properties>,
 }
 
 impl Home {
@@ -227,7 +226,7 @@ impl Home {
             let _ = self.disk.remove(NAME);
             let file = self.disk.create(NAME, 0)?;
             self.disk.sync_names()?;
-            mark_spool(&self.path, self.store_id).map(|()| file)
+            mark_spool(&self.properties).map(|()| file)
         };
         make()
             .inspect_err(|error| tracing::debug!(%error, "cannot make the spool; writes go through the page cache"))
@@ -284,9 +283,14 @@ pub(super) struct Spool {
 }
 
 impl Spool {
-    pub(super) fn new(disk: Arc<dyn Disk>, store_id: Uuid, backlog: Arc<Backlog>, options: &StoreOptions) -> Self {
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        properties: Arc<Properties>,
+        backlog: Arc<Backlog>,
+        options: &StoreOptions,
+    ) -> Self {
         Spool {
-            home: Home { disk, path: options.path.clone(), store_id },
+            home: Home { disk, path: options.path.clone(), properties },
             backlog,
             thread: None,
             least_bytes_per_s: options.spool_from_bytes_per_s,

@@ -1,5 +1,7 @@
 //! Values of the index: a version byte, then variable-length integers. Unknown bytes are an error, never a guess.
 
+pub(super) mod pack;
+
 use uuid::Uuid;
 
 use super::{LocalId, RunInfo};
@@ -124,6 +126,9 @@ pub(super) struct RunValue {
     pub max_timestamp_so_far_ms: i64,
 }
 
+/// A run's base offset and its index row.
+pub(super) type Row = (i64, RunValue);
+
 impl RunValue {
     pub(super) fn info(&self, base_offset: i64) -> RunInfo {
         RunInfo {
@@ -168,7 +173,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn timestamp(&mut self) -> Result<i64, Malformed> {
+    fn signed(&mut self) -> Result<i64, Malformed> {
         let zigzag = self.varint()?;
         Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
     }
@@ -213,9 +218,9 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Zigzag encoding, because a timestamp may be negative (-1 means none).
-fn put_timestamp(out: &mut Vec<u8>, timestamp_ms: i64) {
-    put_varint(out, (timestamp_ms << 1 ^ timestamp_ms >> 63) as u64);
+/// Zigzag encoding, for differences and timestamps (-1 means none).
+fn put_signed(out: &mut Vec<u8>, number: i64) {
+    put_varint(out, (number << 1 ^ number >> 63) as u64);
 }
 
 /// Stored offsets are never negative.
@@ -271,7 +276,7 @@ impl PartitionValue {
         put_offset(&mut out, self.log_end_offset);
         put_varint(&mut out, self.size_bytes);
         put_offset(&mut out, self.reaped_offset);
-        put_timestamp(&mut out, self.max_timestamp_so_far_ms);
+        put_signed(&mut out, self.max_timestamp_so_far_ms);
         out
     }
 
@@ -293,7 +298,7 @@ impl PartitionValue {
             log_end_offset,
             size_bytes,
             reaped_offset: reader.offset()?,
-            max_timestamp_so_far_ms: if version >= TIMED_VERSION { reader.timestamp()? } else { UNKNOWN_TIMESTAMP },
+            max_timestamp_so_far_ms: if version >= TIMED_VERSION { reader.signed()? } else { UNKNOWN_TIMESTAMP },
         };
         reader.finish(value)
     }
@@ -304,7 +309,7 @@ impl RunValue {
     pub(super) fn encode_to(&self, base_offset: i64, out: &mut Vec<u8>) {
         out.push(SIZED_VERSION);
         put_varint(out, self.last_offset.wrapping_sub(base_offset) as u64);
-        put_timestamp(out, self.max_timestamp_ms);
+        put_signed(out, self.max_timestamp_ms);
         put_varint(out, self.file_id);
         put_varint(out, self.position);
         put_varint(out, u64::from(self.length_bytes));
@@ -316,7 +321,7 @@ impl RunValue {
     pub(super) fn decode(base_offset: i64, bytes: &[u8]) -> Result<Self, Malformed> {
         let (mut reader, version) = Reader::versioned("malformed run row", bytes, SIZED_VERSION)?;
         let last_offset = base_offset.checked_add(reader.offset()?).ok_or_else(|| reader.error())?;
-        let (max_timestamp_ms, file_id, position) = (reader.timestamp()?, reader.varint()?, reader.varint()?);
+        let (max_timestamp_ms, file_id, position) = (reader.signed()?, reader.varint()?, reader.varint()?);
         let length_bytes = reader.varint()?.try_into().map_err(|_| reader.error())?;
         if version < SIZED_VERSION {
             reader.varint()?;

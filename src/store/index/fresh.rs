@@ -1,11 +1,12 @@
 //! The newest rows of appends, before RocksDB gets them.
 //!
-//! One write to RocksDB costs more than everything else that the store does for a short batch. Many rows at once cost little, and of a producer's state only the
-//! last row is needed. Whoever reads or changes the index passes the rows on first, so nobody sees the difference.
+//! One write to RocksDB costs more than everything else that the store does for a short batch. Many rows at once cost little, a partition's runs can share a pack, and
+//! of a producer's state only the last row is needed. Whoever reads or changes the index passes the rows on first, so nobody sees the difference.
 
-use ahash::HashMap;
+use ahash::{HashMap, HashSet};
 use bytes::Bytes;
 
+use super::runs::Edit;
 use super::{Batch, Families};
 use crate::store::keys::RunKey;
 use crate::store::values::RunValue;
@@ -13,6 +14,9 @@ use crate::store::{LocalId, StateKind, StateRow};
 
 /// So many rows take RocksDB less than a millisecond.
 const MOST_RUNS: usize = 256;
+/// In packs, these take about as long.
+const MOST_PACKED_RUNS: usize = 4096;
+const MOST_PACKED_PARTITIONS: usize = 1024;
 /// More, because most of them are replaced before RocksDB has to see them.
 const MOST_STATE_ROWS: usize = 2048;
 
@@ -25,13 +29,16 @@ pub(super) enum Rows {
 
 #[derive(Default)]
 pub(in crate::store) struct Fresh {
-    runs: Vec<(RunKey, RunValue)>,
+    runs: Vec<Edit>,
+    /// Those of `runs`.
+    partitions: HashSet<LocalId>,
     state: HashMap<(LocalId, StateKind, Bytes), Option<Bytes>>,
 }
 
 impl Fresh {
     pub fn put_run(&mut self, key: RunKey, value: RunValue) {
-        self.runs.push((key, value));
+        self.runs.push((key, Some(value)));
+        self.partitions.insert(key.local_id);
     }
 
     pub fn put_state(&mut self, local_id: LocalId, row: &StateRow) {
@@ -39,10 +46,14 @@ impl Fresh {
     }
 
     /// The rows of which there are enough.
-    pub(super) fn due(&self) -> Option<Rows> {
+    pub(super) fn due(&self, may_pack: bool) -> Option<Rows> {
+        let has_enough_runs = match may_pack {
+            true => self.runs.len() >= MOST_PACKED_RUNS || self.partitions.len() >= MOST_PACKED_PARTITIONS,
+            false => self.runs.len() >= MOST_RUNS,
+        };
         match self.state.len() >= MOST_STATE_ROWS {
             true => Some(Rows::All),
-            false => (self.runs.len() >= MOST_RUNS).then_some(Rows::Runs),
+            false => has_enough_runs.then_some(Rows::Runs),
         }
     }
 
@@ -50,12 +61,11 @@ impl Fresh {
         !self.runs.is_empty() || (rows == Rows::All && !self.state.is_empty())
     }
 
-    /// The rows in the order of their keys, which RocksDB takes fastest. They stay here until [`Self::forget`].
-    pub(super) fn batch(&mut self, rows: Rows, families: Families<'_>) -> Batch {
-        let mut batch = Batch::default();
-        self.runs.sort_by_key(|(key, _)| *key);
-        self.runs.iter().for_each(|(key, value)| families.put_run(&mut batch, *key, value));
+    /// The rows stay here until [`Self::forget`].
+    pub(super) fn batch(&self, rows: Rows, families: Families<'_>) -> Batch {
+        let mut batch = Batch { runs: self.runs.clone(), only_appends: true, ..Batch::default() };
         if rows == Rows::All {
+            // RocksDB takes rows fastest in the order of their keys.
             let mut state: Vec<_> = self.state.iter().collect();
             state.sort_unstable_by_key(|(key, _)| *key);
             for ((local_id, kind, key), value) in state {
@@ -71,6 +81,7 @@ impl Fresh {
 
     pub(super) fn forget(&mut self, rows: Rows) {
         self.runs.clear();
+        self.partitions.clear();
         if rows == Rows::All {
             self.state.clear();
         }

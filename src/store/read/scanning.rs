@@ -4,13 +4,13 @@ use std::io;
 use std::ops::Range;
 use std::time::Instant;
 
-use super::{Reader, Row, end_of, is_long, place_of};
+use super::{Reader, end_of, is_long, place_of};
 use crate::store::checked::Effort;
 use crate::store::io::{BLOCK_BYTES, Through};
 use crate::store::parts::Parts;
 use crate::store::record_file::{FIRST_MOVED_FILE, Seed};
 use crate::store::scan::{Scan, Shape, Window};
-use crate::store::values::RunValue;
+use crate::store::values::{Row, RunValue};
 use crate::store::{LocalId, Select, StoreError, Take};
 
 /// The part of a file that a scan is at.

@@ -53,7 +53,7 @@ fn assert_whole(store: &DiskStore, local_id: LocalId, end_offset: i64) {
 /// A store that spools.
 fn spooling(path: &Path) -> (DiskStore, LocalId) {
     let store = open(path);
-    store.allow_spool();
+    store.allow_newest_format();
     let local_id = create(&store, 0);
     let deadline = Instant::now() + Duration::from_secs(60);
     while store.backlog().state.lock().file.is_none() {
