@@ -496,15 +496,17 @@ impl Writer {
 
     fn publish(&mut self, entries: &[Entry], laid_out: &LaidOut, group_position: u64) {
         let (tail, now) = (&mut self.tail, Instant::now());
-        // A slice keeps the memory of its whole group in use. If most of that is not runs, copies need less memory.
         let run_bytes: usize = entries.iter().map(Entry::run_bytes).sum();
+        let runs_position = laid_out.positions.first().copied().unwrap_or(group_position);
+        let runs = laid_out.bytes.slice((runs_position - group_position) as usize..).slice(..run_bytes);
+        // A slice keeps the memory of its whole group in use. If much of that is not runs, a copy needs less memory.
         let share = laid_out.bytes.len() <= run_bytes + run_bytes / 4;
+        let (runs, pinned_bytes) =
+            if share { (runs, laid_out.pinned_bytes) } else { (bytes::Bytes::copy_from_slice(&runs), run_bytes) };
         self.applier.publish(entries, |number, slot| {
             let (Some(entry), Some(position)) = (entries.get(number), laid_out.positions.get(number)) else { return };
-            let Some((info, range)) = entry.run(*position - group_position) else { return };
-            let batches = laid_out.bytes.slice(range);
-            let batches = if share { batches } else { bytes::Bytes::copy_from_slice(&batches) };
-            let pinned_bytes = if share { laid_out.pinned_bytes } else { batches.len() };
+            let Some((info, range)) = entry.run(*position - runs_position) else { return };
+            let batches = runs.slice(range);
             let pinned = info.length_bytes as usize;
             let pinned = if share { pinned + pinned / 4 } else { pinned + size_of::<TailRun>() };
             let place = tail.charge(entry.local_id, info.base_offset, pinned, now);
@@ -631,7 +633,7 @@ pub(super) fn failed(doing: &str, file_id: u64, error: &std::io::Error) -> Store
 }
 
 impl Entry {
-    /// The run of an append, and where its batches lie in the group. The run begins `at` bytes into the group.
+    /// The run of an append, and where its batches lie among the group's runs. It begins `at` bytes behind the first.
     fn run(&self, at: u64) -> Option<(RunInfo, std::ops::Range<usize>)> {
         let Change::Append { base_offset, last_offset, max_timestamp_ms, run_bytes, .. } = &self.change else {
             return None;
