@@ -168,6 +168,13 @@ impl Scans {
         ((position + section_bytes / 2) / section_bytes + 1) * section_bytes
     }
 
+    /// Whether a scan has been in this section a moment ago.
+    pub(super) fn has_served(&self, file_id: u64, section: &Range<u64>) -> bool {
+        // Its first chunks may have served the section before.
+        let later_part = (file_id, section.start.midpoint(section.end))..(file_id, section.end);
+        self.state.lock().kept.iter().any(|kept| later_part.contains(&kept.place) && !kept.served.is_empty())
+    }
+
     /// The chunks with these runs. Reads them if `may_read`. `None` if the page cache must serve the runs. Blocks.
     pub(super) fn window(&self, scan: &Scan<'_>, shape: &Shape, may_read: bool, now: Instant) -> Option<Window> {
         let positions = || self.positions(scan, &shape.span);
@@ -288,6 +295,10 @@ impl State {
         // Nobody needs what is read ahead of a topic's end.
         let gone = gone.filter(|(_, served)| !(is_ahead && served.is_empty()));
         let is_miss = gone.is_some_and(|(_, served)| !served.has(local_id));
+        if is_miss {
+            // There are neighbours. They only came too late.
+            self.lessons.wasted = 0;
+        }
         self.misses = if is_miss { self.misses + READS_PER_MISS } else { self.misses.saturating_sub(1) };
     }
 }

@@ -32,20 +32,22 @@ pub(super) struct Section {
 
 impl Reader {
     /// Whether a read should end before its next run, because it is a scan that has reached the end of its section. A megabyte of one partition among hundreds lies in more of
-    /// the file than fits into memory.
+    /// the file than fits into memory. But a scan goes on through sections that others have passed: otherwise a partition that is behind would stay behind.
     pub(super) fn ends_scan(&self, section: &mut Option<Section>, next: &RunValue) -> bool {
         let Some(known) = section else {
-            let length = self.is_alive(next.file_id).then(|| self.length_of(next.file_id)).flatten();
-            let end = length.map_or(u64::MAX, |length| self.scans.end_of_section(next.position, length));
-            *section = Some(Section { file_id: next.file_id, shape: Shape::of(&place_of(next)), end });
+            let (file_id, shape, end) = (next.file_id, Shape::of(&place_of(next)), self.end_of_section(next));
+            *section = Some(Section { file_id, shape, end });
             return false;
         };
         let is_in_file = next.file_id == known.file_id;
         if !is_in_file || end_of(next) > known.end {
-            if self.scans.suit(&known.shape, Instant::now()) {
-                return true;
-            }
             known.end = u64::MAX;
+            if self.scans.suit(&known.shape, Instant::now()) {
+                known.end = self.end_of_section(next);
+                if !self.scans.has_served(next.file_id, &(next.position..known.end)) {
+                    return true;
+                }
+            }
         }
         if !is_in_file {
             *section = None;
@@ -53,6 +55,12 @@ impl Reader {
         }
         known.shape.add(&place_of(next));
         false
+    }
+
+    /// The end of the section that begins with this run.
+    fn end_of_section(&self, first: &RunValue) -> u64 {
+        let length = self.is_alive(first.file_id).then(|| self.length_of(first.file_id)).flatten();
+        length.map_or(u64::MAX, |length| self.scans.end_of_section(first.position, length).min(length))
     }
 
     /// Gets these runs of one file into the memory for scans. `None` if they must come through the page cache.

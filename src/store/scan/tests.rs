@@ -193,6 +193,22 @@ fn a_reader_without_neighbours_is_left_to_the_page_cache_for_a_while() {
     assert!(read(&subject, 20));
 }
 
+#[test]
+fn readers_that_come_late_still_count_as_neighbours() {
+    let subject = Subject::new();
+    // Two of forty partitions are five sections ahead, and alone want too little of a chunk.
+    for section in 0..60_u64 {
+        for (partitions, section) in [(0..2, Some(section)), (2..40, section.checked_sub(5))] {
+            let Some(from) = section.map(|section| 2 * section) else { continue };
+            let shape = Shape::among(40, 8_000, chunks(from..from + 2));
+            assert!(
+                partitions.into_iter().all(|partition| subject.read_shape(partition, &shape).is_some()),
+                "at {from}"
+            );
+        }
+    }
+}
+
 /// Runs that are sent from their chunk and runs that are copied, in turns.
 const RUN_BYTES: [usize; 2] = [40_000, 1_000];
 const RUNS: i64 = 2000;
@@ -285,6 +301,13 @@ fn the_partitions_of_a_large_topic_end_their_reads_at_the_same_place() {
         assert!((4..=6).contains(&answer.runs().len()), "a section has about 512 KiB");
         assert!(answer.pieces.iter().all(|piece| piece.in_memory().is_some()), "it was no scan");
     }
+    let read_from = |local_id, from_offset| {
+        let runs = consume(&store, ReadRequest { from_offset, ..request(local_id) }, true).expect("read").runs();
+        runs.last().expect("runs").info.last_offset + 1
+    };
+    let ahead = (0..2).fold(0, |from_offset, _| read_from(ids[0], from_offset));
+    assert!((9..=12).contains(&ahead), "two sections end at {ahead}");
+    assert!((ahead - 1..=ahead).contains(&read_from(ids[1], 0)), "one read catches up, and goes no further");
     assert_eq!(consume_all(&store, request(ids[0])).expect("read").len(), ROUNDS as usize);
 }
 
