@@ -229,14 +229,15 @@ SHORT_BATCHES: dict[str, dict[str, Any]] = {
 
 
 def run_short_reads(ctx: Any) -> dict[str, float]:
-    """Like `run_reads`."""
+    """Like `run_reads`. It also measures the writes, because one broker sorts records by partition when they come, and the other when they are read."""
     topics = {size: f"old-{number}" for number, size in enumerate(SHORT_BATCHES)}
+    found: dict[str, float] = {}
     for size, topic in topics.items():
-        at_rate(ctx, f"fill, {size}", consumers=0, topic=topic, seconds=2 * ctx.seconds, warmup_seconds=0, **SHORT_BATCHES[size])
+        filled = at_rate(ctx, f"fill, {size}", consumers=0, topic=topic, seconds=2 * ctx.seconds, warmup_seconds=0, **SHORT_BATCHES[size])
+        found[f"{size} write cpu"] = figures.of_load(filled)["cpu"]
     at_rate(ctx, "fill for the warm-up", 100_000, 0, topic="other", seconds=1, warmup_seconds=0)
     ctx.forget_caches()
     ctx.read("warm-up", topic="other", consumers=1, repeat=5)
-    found: dict[str, float] = {}
     for size, topic in topics.items():
         found.update(figures.of_read(ctx.read(size, topic=topic, consumers=1), f"{size} "))
     return found
@@ -245,7 +246,11 @@ def run_short_reads(ctx: Any) -> dict[str, float]:
 SHORT_READS = tuple(
     figure
     for size in SHORT_BATCHES
-    for figure in (Figure(f"{size} throughput", size, "MB/s", "more"), Figure(f"{size} cpu", f"{size}: broker CPU", "CPU-s/GB", "less"))
+    for figure in (
+        Figure(f"{size} throughput", size, "MB/s", "more"),
+        Figure(f"{size} cpu", f"{size}: broker CPU", "CPU-s/GB", "less"),
+        Figure(f"{size} write cpu", f"{size}: broker CPU to write them", "CPU-s/GB", "less"),
+    )
 )
 
 
