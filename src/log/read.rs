@@ -126,7 +126,7 @@ impl PartitionLog {
         }
     }
 
-    /// Reads from memory, or starts a read in the store, so that several reads run at the same time. Pass the result to
+    /// Reads from memory, or queues a read in the store, so that several reads run at the same time. Pass the result to
     /// [`Self::finish_read`].
     ///
     /// The pieces are not copied, however much of the store's memory they keep in use. Who keeps them for long calls [`Piece::unpin`].

@@ -264,7 +264,7 @@ impl RecordStore for DiskStore {
         mut select: Box<dyn Select>,
     ) -> BoxFuture<Result<Vec<Piece>, StoreError>> {
         let shared = self.shared.clone();
-        self.pool.run_then(move || match shared.reader.read_parts(&request, &mut *select) {
+        self.pool.queue(move || match shared.reader.read_parts(&request, &mut *select) {
             Ok((parts, ahead)) => {
                 let bytes = parts.iter().map(|part| part.len() as u64).sum();
                 shared.options.metrics.read_from_disk_bytes.increment(bytes);

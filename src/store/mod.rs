@@ -425,7 +425,7 @@ pub trait RecordStore: Send + Sync + 'static {
     fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>>;
 
     /// Returns the parts that `select` wants. They may end before `max_bytes`. Long parts may stay in their file until they are sent. Checksums are compared as in [`Self::read`], but for each
-    /// run at most once a minute, and maybe not at all if [`Select::checks_batches`].
+    /// run at most once a minute, and maybe not at all if [`Select::checks_batches`]. Reads may begin only when one of them is awaited, and then all together.
     fn read_parts(&self, request: ReadRequest, select: Box<dyn Select>) -> BoxFuture<Result<Vec<Piece>, StoreError>>;
 
     /// Lists up to `limit` runs without reading their batches. The first one holds `from_offset`, or follows it if that lies in a gap.
