@@ -594,6 +594,9 @@ fn open_stores(
         (options.cache_bytes, options.resting_cache_bytes) = (share(tail.most_bytes), share(tail.resting_bytes));
         options.spool_bytes = options.spool_bytes.min(options.cache_bytes as u64);
         options.scan_bytes = options.scan_bytes.min(options.cache_bytes / 2);
+        // Each round ends with a sync, so it must not be tiny.
+        options.move_round_bytes =
+            (options.cache_bytes / 2).clamp(options.move_round_bytes / 8, options.move_round_bytes);
         options.direct_io = config.store_direct_io;
         options.index_cache_bytes = share(u64::try_from(config.store_index_memory_bytes).unwrap_or(0));
         options.record_file_bytes = u64::try_from(config.store_record_file_bytes).unwrap_or(options.record_file_bytes);

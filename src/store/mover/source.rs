@@ -1,6 +1,6 @@
 //! Finds the live runs in a file that the mover empties.
 //!
-//! A slow producer leaves a short run in each block. A system call and a lookup in the index for each of them would cost more than a tenth of what it took to write them. So the
+//! A slow producer leaves a short run in each block. A system call and a lookup in the index for each of them would cost more than the copy. So the
 //! file is read once from front to back, short runs are kept on the way, and the index is asked for many neighbours at once.
 
 use bytes::{Bytes, BytesMut};
@@ -88,7 +88,7 @@ impl Source {
     /// Adds the next live runs to the round, until it takes about `most_bytes` of memory. Returns whether the file has more.
     pub(super) fn fill(&mut self, shared: &Shared, round: &mut Round, most_bytes: usize) -> Result<bool, StoreError> {
         let mut found = Vec::new();
-        while self.position < self.walked.length && round.memory_bytes < most_bytes {
+        while self.position < self.walked.length && round.memory_bytes <= most_bytes {
             self.read_group(shared, round, &mut found)?;
         }
         found.sort_unstable_by_key(|run| (run.local_id, run.base_offset, run.position));
