@@ -594,7 +594,7 @@ fn open_stores(
         (options.cache_bytes, options.resting_cache_bytes) = (share(tail.most_bytes), share(tail.resting_bytes));
         options.spool_bytes = options.spool_bytes.min(options.cache_bytes as u64);
         options.scan_bytes = options.scan_bytes.min(options.cache_bytes / 2);
-        // Each round ends with a sync, so it must not be tiny.
+        // The mover syncs each time this memory is full. So it keeps at least an eighth of the default.
         options.move_round_bytes =
             (options.cache_bytes / 2).clamp(options.move_round_bytes / 8, options.move_round_bytes);
         options.direct_io = config.store_direct_io;

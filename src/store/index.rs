@@ -151,7 +151,7 @@ impl Index {
         self.may_pack.load(Ordering::Relaxed)
     }
 
-    /// Says that later appends are new ones.
+    /// Call this after the recovery. From then on, an append never repeats a run that the index has.
     pub(super) fn end_recovery(&self) -> Result<(), StoreError> {
         self.families_with(Rows::Runs)?;
         self.is_recovered.store(true, Ordering::Relaxed);

@@ -168,7 +168,7 @@ impl Scans {
         ((position + section_bytes / 2) / section_bytes + 1) * section_bytes
     }
 
-    /// Whether a scan has been in this section a moment ago.
+    /// Whether the memory has chunks of this section that a reader has used.
     pub(super) fn has_served(&self, file_id: u64, section: &Range<u64>) -> bool {
         // Its first chunks may have served the section before.
         let later_part = (file_id, section.start.midpoint(section.end))..(file_id, section.end);

@@ -14,7 +14,7 @@ use crate::store::{LocalId, StateKind, StateRow};
 
 /// So many rows take RocksDB less than a millisecond.
 const MOST_RUNS: usize = 256;
-/// In packs, these take about as long.
+/// With packs, RocksDB gets fewer keys. So it can take more runs in about the same time.
 const MOST_PACKED_RUNS: usize = 4096;
 const MOST_PACKED_PARTITIONS: usize = 1024;
 /// More, because most of them are replaced before RocksDB has to see them.
@@ -30,7 +30,7 @@ pub(super) enum Rows {
 #[derive(Default)]
 pub(in crate::store) struct Fresh {
     runs: Vec<Edit>,
-    /// Those of `runs`.
+    /// The partitions in `runs`. Each needs at least one pack.
     partitions: HashSet<LocalId>,
     state: HashMap<(LocalId, StateKind, Bytes), Option<Bytes>>,
 }

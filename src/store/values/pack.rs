@@ -6,7 +6,7 @@ use super::{Malformed, Reader, Row, RunValue, SIZED_VERSION, put_signed, put_var
 
 const PACKED_VERSION: u8 = SIZED_VERSION + 1;
 
-/// What the differences of a pack's first run begin with.
+/// A pack's first run has no run before it. It is compared with this one.
 fn before_first(key_offset: i64) -> RunValue {
     RunValue {
         last_offset: key_offset,
