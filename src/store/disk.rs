@@ -413,7 +413,7 @@ mod tests {
 
     const SCAN_BYTES: usize = 1024 * 1024;
 
-    /// Restarts alternate between a clean stop, after which there are no scans, and a drop. The index gets packs from the first restart on.
+    /// Restarts alternate between a clean stop, after which there are no scans, and a drop. The index has packs.
     struct OnDisk {
         folder: tempfile::TempDir,
         store: Option<Arc<DiskStore>>,
@@ -437,8 +437,9 @@ mod tests {
     impl OnDisk {
         fn new() -> Self {
             let folder = tempfile::tempdir().expect("a folder");
-            let store = Some(Arc::new(DiskStore::open(small(folder.path())).expect("open")));
-            OnDisk { folder, store, restarts: 0 }
+            let store = DiskStore::open(small(folder.path())).expect("open");
+            store.shared.index.allow_packs();
+            OnDisk { folder, store: Some(Arc::new(store)), restarts: 0 }
         }
     }
 

@@ -196,9 +196,9 @@ fn a_reader_without_neighbours_is_left_to_the_page_cache_for_a_while() {
 #[test]
 fn readers_that_come_late_still_count_as_neighbours() {
     let subject = Subject::new();
-    // Two of forty partitions are five sections ahead, and alone want too little of a chunk.
+    // Four pairs of partitions follow each other. One or two pairs want too little of a chunk, but all four want enough.
     for section in 0..60_u64 {
-        for (partitions, section) in [(0..2, Some(section)), (2..40, section.checked_sub(5))] {
+        for (partitions, section) in (0..4).map(|pair| (2 * pair..2 * pair + 2, section.checked_sub(2 * pair))) {
             let Some(from) = section.map(|section| 2 * section) else { continue };
             let shape = Shape::among(40, 8_000, chunks(from..from + 2));
             assert!(
