@@ -17,7 +17,7 @@ done
 if [ -n "$measures" ]; then
     if [ -z "${OTTLA_BIN:-}" ]; then
         need_build_tools || die "some build tools are missing"
-        build_ottla
+        build_ottla || exit
     fi
     case " $* " in
         *" --brokers ottla "* | *" --brokers=ottla "*) ;;

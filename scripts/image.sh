@@ -40,7 +40,11 @@ print_size() {
 ready_ms() {
     local container begun ready
     container="$("$ENGINE" run --detach "$NAME")"
-    until "$ENGINE" logs "$container" 2>/dev/null | grep -q 'Kafka Server started'; do sleep 0.05; done
+    until [[ "$("$ENGINE" logs "$container" 2>/dev/null)" == *'Kafka Server started'* ]]; do
+        [ "$("$ENGINE" inspect --format '{{.State.Running}}' "$container")" = true ] ||
+            die "the broker has ended before it was ready. '$ENGINE logs $container' says why"
+        sleep 0.05
+    done
     begun="$("$ENGINE" inspect --format '{{.State.StartedAt}}' "$container")"
     ready="$("$ENGINE" logs --timestamps "$container" 2>/dev/null | grep 'Kafka Server started' | cut -d' ' -f1)"
     "$ENGINE" rm --force --volumes "$container" >/dev/null

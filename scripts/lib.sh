@@ -2,6 +2,7 @@
 # shellcheck shell=bash
 
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
+. "$ROOT/scripts/report-errors.sh"
 
 # Compiling RocksDB takes long. If CI is set, the target folder is outside the clone, so that each machine compiles it only once.
 if [ -n "${CI:-}" ]; then
@@ -22,7 +23,7 @@ apt_install() {
         as_root=(sudo -n)
     fi
     if [ -z "${APT_UPDATED:-}" ]; then
-        "${as_root[@]}" apt-get update -qq >/dev/null || return 1
+        "${as_root[@]}" apt-get update -qq >/dev/null || { echo "cannot install $*: 'apt-get update' failed"; return 1; }
         APT_UPDATED=1
     fi
     say "installing $*"
@@ -105,31 +106,48 @@ need_build_tools() {
     need_rust
 }
 
-# CPU time of a first build in minutes. Most of it is for RocksDB.
-FIRST_BUILD_CPU_MINUTES=22
+# CPU time of a first build in minutes.
+FIRST_BUILD_CPU_MINUTES=39
+# More cores do not help below this: few of them can work on Ottla's own code, which is compiled last.
+FIRST_BUILD_LEAST_MINUTES=7
 
-# Builds the program as users get it.
+# Builds the program as users get it. Says so if that fails.
 build_ottla() {
     local watcher='' status=0
-    if compgen -G "$TARGET_DIR/release/build/librocksdb-sys-*/output" >/dev/null; then
+    if [ -x "$TARGET_DIR/release/ottla" ]; then
         say "building"
     else
-        say "building: the first time takes about $((FIRST_BUILD_CPU_MINUTES / $(nproc) + 1)) minutes on this machine"
-        show_rocksdb_progress &
+        say "building: the first time takes about $(first_build_minutes) minutes on this machine"
+        show_build_progress &
         watcher=$!
     fi
     cargo build --release --locked --manifest-path "$ROOT/Cargo.toml" || status=$?
-    [ -z "$watcher" ] || kill "$watcher" 2>/dev/null
+    [ -z "$watcher" ] || kill "$watcher" 2>/dev/null || true
+    if [ "$status" -ne 0 ]; then
+        echo "$0: the build failed, and cargo says why above. 'SIGKILL' there means too little memory: it needs 5 GB" >&2
+    fi
     return "$status"
 }
 
-# Prints every half minute how much of RocksDB is compiled, because cargo shows no progress during that time.
-show_rocksdb_progress() {
-    local before=0 now all
-    while sleep 30 >/dev/null 2>&1; do
+first_build_minutes() {
+    local minutes=$((FIRST_BUILD_CPU_MINUTES / $(nproc) + 1))
+    echo $((minutes > FIRST_BUILD_LEAST_MINUTES ? minutes : FIRST_BUILD_LEAST_MINUTES))
+}
+
+# Prints a line every half minute, because cargo is silent for minutes while it compiles RocksDB, and then Ottla.
+# Runs in the background, where Ctrl-C does not reach it. So it ends by itself when the script has ended.
+show_build_progress() {
+    # At first, neither objects nor sources exist.
+    set +e +o pipefail
+    local begun=$SECONDS before=0 now all
+    while sleep 30 >/dev/null 2>&1 && kill -0 $$ 2>/dev/null; do
         now="$(compgen -G "$TARGET_DIR/release/build/librocksdb-sys-*/out/*.o" | wc -l)"
-        all="$(cat "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/librocksdb-sys-*/rocksdb_lib_sources.txt 2>/dev/null | wc -l)"
-        [ "$now" -gt "$before" ] && echo "RocksDB: $now of $all files compiled" >&2
+        all="$(cat "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/librocksdb-sys-*/rocksdb_lib_sources.txt 2>/dev/null | sort -u | wc -l)"
+        if [ "$now" -gt "$before" ] && [ "$now" -le "$all" ]; then
+            echo "RocksDB: $now of $all files compiled" >&2
+        else
+            echo "still building: $(((SECONDS - begun) / 60)) of about $(first_build_minutes) minutes" >&2
+        fi
         before="$now"
     done
 }

@@ -11,7 +11,7 @@ case " $* " in
     *)
         if [ -z "${OTTLA_BIN:-}" ]; then
             need_build_tools || die "some build tools are missing"
-            build_ottla
+            build_ottla || exit
         fi
         ;;
 esac

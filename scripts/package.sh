@@ -12,7 +12,7 @@ FOLDER="${1:-$TARGET_DIR/package}"
 LEVEL="${PACKAGE_LEVEL:-6}"
 if [ -z "${OTTLA_BIN:-}" ]; then
     need_build_tools || die "some build tools are missing"
-    build_ottla
+    build_ottla || exit
     OTTLA_BIN="$TARGET_DIR/release/ottla"
 fi
 need strip binutils || die "strip is missing"
@@ -75,7 +75,7 @@ debian_package() {
     # dpkg-shlibdeps reads the libraries' versions from the program. It needs a source package around it.
     printf 'Source: ottla\n\nPackage: ottla\nArchitecture: any\n' >"$STAGE/debian/control"
     local libraries
-    libraries="$(cd "$STAGE" && dpkg-shlibdeps -O --ignore-missing-info root/usr/bin/ottla 2>/dev/null | sed -n 's/^shlibs:Depends=//p')"
+    libraries="$(cd "$STAGE" && dpkg-shlibdeps -O --ignore-missing-info root/usr/bin/ottla 2>/dev/null | sed -n 's/^shlibs:Depends=//p')" || true
     [ -n "$libraries" ] || die "dpkg-shlibdeps does not say which libraries the program needs"
     cat >"$root/DEBIAN/control" <<END
 Package: ottla

@@ -5,5 +5,5 @@ set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 need_build_tools || die "some build tools are missing"
-build_ottla
+build_ottla || exit
 exec "$TARGET_DIR/release/ottla" serve "$@"

@@ -30,13 +30,13 @@ done
 BEGUN=$SECONDS
 say "tools"
 if ! need_build_tools || ! need python3 python3; then
+    echo "some build tools are missing"
     echo "0 passed, 1 failed"
     exit 1
 fi
 scripts/tests/part.sh --install "$@"
 if [ -z "${OTTLA_BIN:-}" ] && scripts/tests/part.sh --need-binary "$@"; then
     if ! build_ottla; then
-        echo "the build failed"
         echo "0 passed, 1 failed"
         exit 1
     fi

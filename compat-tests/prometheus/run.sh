@@ -3,6 +3,7 @@
 # Needs python3, java and mvn (for Kafka and the JMX exporter). Needs apt-get if prometheus and promtool are not installed. The broker is OTTLA_BIN or the
 # release build.
 set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/report-errors.sh"
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 venv="${OTTLA_CACHE:-$HOME/.cache/ottla}/prometheus-python"
 pins="$(sha256sum "$here/requirements.txt" | cut -c1-16)"

@@ -2,6 +2,7 @@
 # Prints the folder with prometheus and promtool. If they are not installed, unpacks Debian's package. Installing it
 # would start a service.
 set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/report-errors.sh"
 if command -v prometheus >/dev/null && command -v promtool >/dev/null; then
     dirname "$(command -v prometheus)"
     exit

@@ -3,6 +3,7 @@
 # python.
 # Usage: "$(compat-tests/python/venv.sh)" -m pytest ...
 set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/report-errors.sh"
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 venv="${OTTLA_CACHE:-$HOME/.cache/ottla}/python-compat"
 pins="$(sha256sum "$here/requirements.txt" | cut -c1-16)"

@@ -13,7 +13,7 @@ TOOLS="${OTTLA_CACHE:-$HOME/.cache/ottla}/tools"
 export PATH="$PATH:$TOOLS/bin:/usr/sbin"
 
 # Long parts start early, so that none runs alone at the end. `cluster` takes ten minutes, and the parts behind it fill that time. The last of them mostly wait.
-ALL=(rust tools testcontainers python compose rust-client prometheus oracle fresh-machine package kafka-tests java spring flink go cluster security bench lints java-old node dependencies advisories scripts format)
+ALL=(rust tools testcontainers python compose rust-client prometheus oracle fresh-machine package first-command kafka-tests java spring flink go cluster security bench lints java-old node dependencies advisories scripts format)
 # Parts that do not need a built Ottla.
 OF_SOURCES=(rust lints dependencies advisories scripts format)
 
@@ -162,7 +162,7 @@ run() {
             check "hot paths" cargo bench "${WITH_CHECKS[@]}" --locked --quiet --bench hot_paths -- --once
             ! has valgrind || check "hot paths counted" scripts/bench-paths.sh "${WITH_CHECKS[@]}" produce-decode
             ;;
-        fresh-machine | package) count "$part" "scripts/tests/$part.sh" ;;
+        fresh-machine | package | first-command) count "$part" "scripts/tests/$part.sh" ;;
         oracle)
             check "schema of the protocol" python3 "$folder/rust_schema.py" --check
             check oracle "$folder/compare" --start
