@@ -20,6 +20,9 @@ const OWN: &str = "store.properties";
 /// The SCRAM users that `kafka-storage` adds to a new cluster.
 pub const FIRST_USERS: &str = "scram-users.json";
 
+/// The feature levels that `kafka-storage` chooses for a new cluster.
+pub const FIRST_FEATURES: &str = "feature-levels.json";
+
 /// Says whether the broker stopped properly (`node/last_run.rs`).
 pub const LAST_RUN: &str = "last.run";
 
@@ -237,6 +240,7 @@ pub fn check_owner(directory: &Path) -> Result<(), MetaError> {
         // A broker that was killed while it wrote one of its files leaves a temporary file.
         match name.strip_suffix(".tmp").unwrap_or(&name) {
             OWN | FILE | LAST_RUN | LAST_REGISTRATION | REPAIRED | FIRST_USERS | "bootstrap.checkpoint" | "LOCK" => {}
+            FIRST_FEATURES => {}
             _ if KAFKAS.contains(&name.as_str()) => kafkas = Some(name),
             // Folders and hidden files may belong to the volume, for example lost+found.
             _ if !name.starts_with('.') && entry.file_type().is_ok_and(|kind| kind.is_file()) => others = Some(name),

@@ -18,6 +18,7 @@ pub mod container;
 pub mod describe;
 pub mod docs;
 pub mod dynamic;
+pub mod first_features;
 pub mod group;
 pub mod java_options;
 pub mod key;

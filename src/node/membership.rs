@@ -24,6 +24,7 @@ use crate::cluster::{
     Cluster, ClusterError, ClusterMetrics, ClusterOptions, ElectionConfig, Founding, MetadataImage, QuorumTiming,
     ReplicaStatus,
 };
+use crate::config::first_features;
 use crate::config::listener::{HostPort, Listener};
 use crate::config::meta_properties::{self, MetaError, MetaProperties, Metadata};
 use crate::config::{BrokerConfig, DeclaredUser};
@@ -214,7 +215,11 @@ pub(super) async fn open_cluster(
     let has_way = !config.listeners.controller.is_empty() || !config.is_controller();
     let transport: Arc<dyn QuorumTransport> =
         if has_way { Arc::new(PeerTransport(links)) } else { Arc::new(NoTransport) };
-    let finalized = features::SUPPORTED.iter().map(|(name, _, highest)| (Arc::from(*name), *highest)).collect();
+    let chosen = first_features::read(&config.metadata_log_dir())
+        .map_err(|source| NodeError::Io { what: "reading the feature levels of kafka-storage", source })?;
+    let level = |name: &str, highest: i16| chosen.get(name).copied().unwrap_or(highest);
+    let finalized =
+        features::SUPPORTED.iter().map(|(name, _, highest)| (Arc::from(*name), level(name, *highest))).collect();
     let options = ClusterOptions {
         node_id: config.node_id,
         // Kafka's tools know voters by the id in meta.properties, if the configuration does not name them.

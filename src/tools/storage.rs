@@ -1,7 +1,7 @@
 //! `kafka-storage`: shows and formats the log directories of this machine.
 //!
 //! Ottla formats new directories at start, so nobody needs this tool. It exists for scripts. The broker accepts the
-//! directories that it formats. It only reads and writes `meta.properties`, and never touches a store.
+//! directories that it formats. It writes `meta.properties` and what a new cluster begins with, and never touches a store.
 
 mod levels;
 mod voters;
@@ -15,7 +15,7 @@ use super::features::{self, versions};
 use super::options::{Command, Exclusive, Grammar, Kind, Opt, Parsed};
 use super::{Fault, Terminal, Tool};
 use crate::config::meta_properties::{self, MetaProperties, random_id_text};
-use crate::config::{BrokerConfig, Settings, properties};
+use crate::config::{BrokerConfig, Settings, first_features, properties};
 use crate::security::sasl::first_users::{self, FirstUser};
 
 const CONFIG: Opt = Opt::value("config", "CONFIG", Kind::File, "The server's properties file.").also(&["c"]).required();
@@ -33,14 +33,14 @@ const RELEASE_VERSION: Opt = Opt::value(
     "release-version",
     "RELEASE_VERSION",
     Kind::Text,
-    "The release that sets the initial features, from 3.3-IV3 to 4.4-IV2. Checked, but Ottla always starts with 4.4-IV2.",
+    "The release that sets the initial features, from 3.3-IV3 to 4.4-IV2. Default: 4.4-IV2.",
 )
 .also(&["r"]);
 const FEATURE: Opt = Opt::value(
     "feature",
     "FEATURE",
     Kind::Text,
-    "The level of a feature, for example kraft.version=1. Checked, but without effect.",
+    "The level of a feature in the new cluster, for example share.version=0. May be repeated.",
 )
 .also(&["f"]);
 const MAPPED_RELEASE: Opt =
@@ -212,7 +212,9 @@ fn format(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
     let cluster_id = parsed.value(CLUSTER_ID)?.unwrap_or_default();
     let mut meta = MetaProperties::new(cluster_id, config.node_id);
     meta.directory_id = directory_id.or(meta.directory_id);
-    let to_come = Formatting { meta: &meta, kind, metadata, users, ignore_formatted: parsed.has(IGNORE_FORMATTED) };
+    let levels = levels::chosen(metadata, asked);
+    let to_come =
+        Formatting { meta: &meta, kind, metadata, levels, users, ignore_formatted: parsed.has(IGNORE_FORMATTED) };
     to_come.run(&config, terminal)
 }
 
@@ -224,6 +226,7 @@ struct Formatting<'a> {
     kind: &'static str,
     /// The requested level of metadata.version.
     metadata: i16,
+    levels: first_features::Levels,
     users: Vec<FirstUser>,
     ignore_formatted: bool,
 }
@@ -265,12 +268,6 @@ impl Formatting<'_> {
         terminal.line(format_args!(
             "Bootstrap metadata: BootstrapMetadata(records=[ApiMessageAndVersion(FeatureLevelRecord(name='metadata.version', featureLevel={level}) at version 0){users}], metadataVersionLevel={level}, source=format command)"
         ));
-        if release != versions::LATEST {
-            terminal.error(format_args!(
-                "Ottla starts a cluster with metadata.version {}, not {release}",
-                versions::LATEST
-            ));
-        }
         for directory in new {
             let other = MetaProperties::new(self.meta.cluster_id.as_str(), self.meta.node_id);
             let (kind, meta) = match directory == config.metadata_log_dir() {
@@ -279,9 +276,9 @@ impl Formatting<'_> {
             };
             terminal.line(format_args!("Formatting {kind} {} with metadata.version {release}.", directory.display()));
             let mut made = fs::create_dir_all(&directory);
-            if directory == config.metadata_log_dir() && !self.users.is_empty() {
+            if directory == config.metadata_log_dir() {
                 // Before the directory counts as formatted.
-                made = made.and_then(|()| first_users::write(&directory, &self.users));
+                made = made.and_then(|()| self.write_for_new_cluster(&directory));
             }
             let made = made
                 .map_err(|source| meta_properties::MetaError::Io { path: directory.clone(), source })
@@ -289,6 +286,16 @@ impl Formatting<'_> {
             made.map_err(thrown)?;
         }
         Ok(0)
+    }
+
+    fn write_for_new_cluster(&self, directory: &Path) -> std::io::Result<()> {
+        if !self.users.is_empty() {
+            first_users::write(directory, &self.users)?;
+        }
+        if !self.levels.is_empty() {
+            first_features::write(directory, &self.levels)?;
+        }
+        Ok(())
     }
 
     /// Checks that a formatted directory belongs to this cluster and node.
@@ -458,7 +465,6 @@ mod tests {
             (&["format", "-t", "a", "-c", &with_voters, "-f", "foo"], 1, "equals sign not found"),
             (&["format", "-t", "a", "-c", &with_voters, "-f", "foo=1"], 1, "Unsupported feature: foo."),
             (&["format", "-t", "a", "-c", &with_voters, "-S", "SCRAM-SHA-256=[name=a]"], 1, "You must supply one of"),
-            (&["format", "-s", "-t", "a", "-c", &without, "-r", "3.9.1"], 0, "not 3.9-IV0"),
         ] {
             let (found, _, err) = outcome(&TOOL, arguments);
             assert_eq!(found, code, "{arguments:?}: {err}");

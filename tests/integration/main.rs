@@ -14,6 +14,7 @@ mod client_metrics;
 mod clients;
 mod controllers;
 mod faults;
+mod first_features;
 mod memory;
 mod metrics;
 mod moves;

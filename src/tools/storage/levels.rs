@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::config::first_features::Levels;
 use crate::tools::features::{self, versions};
 use crate::tools::{Fault, Terminal};
 use versions::{FEATURES, METADATA_VERSION};
@@ -56,6 +57,19 @@ pub(super) fn check(release: Option<i16>, asked: &BTreeMap<String, i16>, dynamic
         }
     }
     Ok(metadata)
+}
+
+/// The levels that differ from those of the newest release. A feature that nobody names follows `metadata`.
+pub(super) fn chosen(metadata: i16, asked: Levels) -> Levels {
+    let of_release = |metadata: i16| -> Levels {
+        let others = FEATURES.iter().map(|feature| (feature.name.to_owned(), feature.level_at(metadata)));
+        others.chain([(METADATA_VERSION.to_owned(), metadata)]).collect()
+    };
+    let (mut levels, newest) = (of_release(metadata), of_release(versions::LATEST_LEVEL));
+    levels.extend(asked);
+    // The kind of quorum decides about kraft.version, and `check` has seen that the two agree.
+    levels.retain(|name, level| name != KRAFT_VERSION && newest.get(name) != Some(&*level));
+    levels
 }
 
 /// Returns an existing production level of metadata.version.
