@@ -1,5 +1,6 @@
 //! Reads the JSON files of Kafka's tools, with similar error messages (`org.apache.kafka.server.util.json`).
 
+use serde::Deserialize as _;
 use std::path::Path;
 
 use super::Fault;
@@ -17,10 +18,13 @@ pub fn read(path: &Path) -> Result<String, Fault> {
 pub struct Json(serde_json::Value);
 
 impl Json {
+    /// Reads the first value, and like Kafka's tools ignores what follows. People save the whole output of
+    /// `--generate`, or paste a brace too many.
+    ///
     /// # Errors
     /// Kafka's sentence, with the place of the fault.
     pub fn parse(text: &str) -> Result<Self, Fault> {
-        let parsed = serde_json::from_str(text).map(Self);
+        let parsed = serde_json::Value::deserialize(&mut serde_json::Deserializer::from_str(text)).map(Self);
         parsed.map_err(|wrong| Fault::thrown(format!("The input string is not a valid JSON: {wrong}")))
     }
 
@@ -87,5 +91,14 @@ mod tests {
         assert_eq!(version.integer().unwrap(), 1);
         let message = Json::parse("{\"version\": 1,}").unwrap_err().message("");
         assert_eq!(message, "The input string is not a valid JSON: trailing comma at line 1 column 15");
+    }
+
+    #[test]
+    fn text_behind_the_first_value_is_ignored() {
+        for behind in ["}", "\n\nProposed partition reassignment configuration\n{\"version\": 2}", "EOF"] {
+            let document = Json::parse(&format!("{{\"version\": 1}}{behind}")).unwrap();
+            assert_eq!(document.get("version").unwrap().integer().unwrap(), 1, "{behind}");
+        }
+        assert!(Json::parse("Current partition replica assignment\n{}").is_err());
     }
 }
