@@ -243,7 +243,7 @@ mod tests {
 
     #[test]
     fn the_written_file_contains_the_environments_settings() {
-        let pairs = [("OTTLA_IMAGE", "confluent"), ("KAFKA_BROKER_RACK", " a\\b\tc "), ("KAFKA_NUM_PARTITIONS", "3")];
+        let pairs = [("OTTLA_IMAGE", "confluent"), ("KAFKA_BROKER_RACK", " a\\\\b\tc "), ("KAFKA_NUM_PARTITIONS", "3")];
         let config = configured(&pairs, None).unwrap();
         assert_eq!(config.rack.as_deref(), Some("a\\b\tc"), "trimmed, as Kafka does");
         assert_eq!(config.num_partitions, 3);

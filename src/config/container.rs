@@ -3,6 +3,7 @@
 //! There are rules for four images. They differ in how a variable's name becomes a key, in aliases, and in derived
 //! settings. [`ContainerImage::decide`] finds out whose rules apply.
 
+mod backslashes;
 mod listeners;
 mod secrets;
 mod security;
@@ -204,6 +205,7 @@ impl Settings {
         let image = ContainerImage::decide(&variables)?.0;
         self.container_image = variables.contains_key(RULES).then_some(image);
         let mut reading = Reading { image, variables, properties: BTreeMap::new(), notices: Vec::new() };
+        backslashes::resolve_all(&mut reading)?;
         secrets::read_files(&mut reading.variables)?;
         if let Some(id) = reading.cluster_id()? {
             self.set_cluster_id(id);

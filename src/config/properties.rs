@@ -34,6 +34,22 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<(String, String)>, String> {
     Ok(entries)
 }
 
+/// Reads one value as if it stood behind `key=` in a file. But a line break without a backslash stays in the value.
+///
+/// # Errors
+/// If a `\u` escape does not have four hexadecimal digits. The message shows a part of the value.
+pub fn value(text: &str) -> Result<String, String> {
+    let mut logical = String::with_capacity(text.len());
+    let mut continues = false;
+    for line in text.split_inclusive('\n') {
+        let line = if continues { line.trim_start_matches(is_blank) } else { line };
+        let bare = line.trim_end_matches(['\n', '\r']);
+        continues = is_continued(bare);
+        logical.push_str(if continues { &bare[..bare.len() - 1] } else { line });
+    }
+    unescape(&logical)
+}
+
 fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\u{c}')
 }

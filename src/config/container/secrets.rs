@@ -3,7 +3,7 @@
 //!
 //! Errors never contain the content of a file.
 
-use super::{BITNAMI_ALIASES, CLUSTER_IDS, ContainerImage, Reading, SECURITY, property_of_variable};
+use super::{BITNAMI_ALIASES, CLUSTER_IDS, ContainerImage, Reading, SECURITY, backslashes, property_of_variable};
 use crate::config::broker::broker_key;
 use crate::config::{ConfigError, text};
 use std::collections::BTreeMap;
@@ -80,6 +80,7 @@ pub(super) fn locate(reading: &mut Reading) -> Result<(), ConfigError> {
     for (variable, name) in PASSWORDS {
         let Some(file) = reading.variables.remove(*variable).filter(|file| !file.is_empty()) else { continue };
         let password = read(variable, &Path::new(FOLDER).join(&file))?;
+        let password = backslashes::resolve(reading, variable, name, password)?;
         reading.set(name, &password, variable)?;
     }
     Ok(())
