@@ -143,12 +143,13 @@ impl ClientProperties {
 
 /// The client's login modules in the file that `KAFKA_OPTS` names for Java.
 fn login_of_java(options: &str) -> Result<Option<Arc<str>>, ClientError> {
-    let Some(path) = java_options::property(options, java_options::JAAS_FILE) else { return Ok(None) };
+    let Some(path) = java_options::jaas_file(options) else { return Ok(None) };
     let wrong = |why: &dyn std::fmt::Display| {
-        ClientError::Config(format!("cannot read the JAAS file {path}, which KAFKA_OPTS names: {why}"))
+        ClientError::Config(format!("cannot read the JAAS file {}, which KAFKA_OPTS names: {why}", path.display()))
     };
-    let text = text::read(Path::new(path)).map_err(|error| wrong(&error))?;
-    jaas::section(&text, &[jaas::CLIENT_SECTION], &|_| None).map_err(|error| wrong(&error))
+    let text = text::read(&path).map_err(|error| wrong(&error))?;
+    let property = |name: &str| java_options::system_property(options, name).map(Arc::from);
+    jaas::section(&text, &[jaas::CLIENT_SECTION], &property).map_err(|error| wrong(&error))
 }
 
 #[derive(Clone, Debug)]
@@ -228,5 +229,15 @@ mod tests {
         std::fs::write(&file, text::as_utf16(&format!("KafkaClient {{\r\n{module}\r\n}};\r\n"))).unwrap();
         let options = format!("-D{}={}", java_options::JAAS_FILE, file.path().display());
         assert!(login_of_java(&options).unwrap().unwrap().contains("ann"));
+    }
+
+    #[test]
+    fn a_jaas_file_gets_the_system_properties() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "KafkaClient { M required password=\"${the.password}\"; };").unwrap();
+        let options = format!("-D{}=file:{}", java_options::JAAS_FILE, file.path().display());
+        assert!(login_of_java(&options).unwrap_err().to_string().contains("not set"));
+        let section = login_of_java(&format!("{options} -Dthe.password=secret")).unwrap().unwrap();
+        assert!(section.contains("=\"secret\""), "{section}");
     }
 }

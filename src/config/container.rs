@@ -226,6 +226,7 @@ impl Settings {
         self.declared_users = declared_users;
         self.jaas_file = security::jaas_file(&reading);
         let options = reading.get("KAFKA_OPTS").unwrap_or_default();
+        self.java_options = options.to_owned();
         self.krb5_conf = java_options::property(options, java_options::KRB5_CONF).map(str::to_owned);
         let text = reading.variables.get("KAFKA_CREATE_TOPICS").cloned().unwrap_or_default();
         let separator = reading.variables.get("KAFKA_CREATE_TOPICS_SEPARATOR").map_or(",", String::as_str);

@@ -1,5 +1,7 @@
 //! Java's system properties, which `KAFKA_OPTS` sets with `-DNAME=VALUE`. Some name files for logins.
 
+use std::path::PathBuf;
+
 /// The file with login modules, in the JAAS form.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
 
@@ -14,6 +16,47 @@ pub fn property<'a>(options: &'a str, name: &str) -> Option<&'a str> {
     Some(value.trim_start_matches('=').trim_matches(['"', '\''])).filter(|value| !value.is_empty())
 }
 
+/// The path in [`JAAS_FILE`]. Java also takes it as a `file:` URL, and with `${NAME}` in it.
+pub fn jaas_file(options: &str) -> Option<PathBuf> {
+    let named = property(options, JAAS_FILE)?;
+    // If a property is missing, the file is not found, and that error shows the name.
+    let named = expanded(named, |name| system_property(options, name)).unwrap_or_else(|| named.to_owned());
+    let Some(url) = named.strip_prefix("file:") else { return Some(named.into()) };
+    let path = url.strip_prefix("//localhost").or_else(|| url.strip_prefix("//")).unwrap_or(url);
+    // In a path, these are not the signs that they are in a form.
+    let path = path.replace('+', "%2B").replace('&', "%26").replace('=', "%3D");
+    form_urlencoded::parse(path.as_bytes()).next().map(|(path, _)| path.into_owned().into())
+}
+
+/// A property exactly as it was given, or one that Java sets itself.
+pub fn system_property(options: &str, name: &str) -> Option<String> {
+    let given = options.split_whitespace().rev().find_map(|option| {
+        let (own, value) = option.strip_prefix("-D")?.split_once('=')?;
+        (own == name).then(|| value.to_owned())
+    });
+    given.or_else(|| match name {
+        "user.home" => std::env::var("HOME").ok(),
+        "user.name" => std::env::var("USER").ok(),
+        "user.dir" => std::env::current_dir().ok()?.into_os_string().into_string().ok(),
+        "java.io.tmpdir" => Some("/tmp".to_owned()),
+        "file.separator" => Some("/".to_owned()),
+        _ => None,
+    })
+}
+
+/// Replaces `${NAME}` by a system property and `${/}` by a slash, as Java does. `None` if a property is not set.
+pub fn expanded(text: &str, property: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let mut out = String::new();
+    let mut rest = text;
+    while let Some((before, after)) = rest.split_once("${") {
+        let Some((name, behind)) = after.split_once('}') else { break };
+        out.push_str(before);
+        out.push_str(&if name == "/" { name.to_owned() } else { property(name)? });
+        rest = behind;
+    }
+    Some(out + rest)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -24,5 +67,25 @@ mod tests {
         assert_eq!(property(options, KRB5_CONF), Some("/b"));
         assert_eq!(property("-Djava.security.auth.login.config==/jaas", JAAS_FILE), Some("/jaas"));
         assert_eq!((property(options, "z"), property(options, "q")), (None, None));
+    }
+
+    #[test]
+    fn the_jaas_file_may_be_a_url_and_use_properties() {
+        for (named, path) in [
+            ("/etc/a%20b.conf", "/etc/a%20b.conf"),
+            ("file:/etc/a%20b+c=d&e.conf", "/etc/a b+c=d&e.conf"),
+            ("=file:///etc/jaas.conf", "/etc/jaas.conf"),
+            ("file://localhost/etc/jaas.conf", "/etc/jaas.conf"),
+            ("file:jaas.conf", "jaas.conf"),
+            ("${base}${/}jaas.conf", "/opt/jaas.conf"),
+            ("${missing}/jaas.conf", "${missing}/jaas.conf"),
+        ] {
+            assert_eq!(jaas_file(&format!("-Dbase=/opt -D{JAAS_FILE}={named}")), Some(path.into()), "{named}");
+        }
+    }
+
+    #[test]
+    fn a_password_in_a_property_keeps_all_its_signs() {
+        assert_eq!(system_property("-Dp=old -Dp==a'b=", "p").as_deref(), Some("=a'b="));
     }
 }

@@ -44,6 +44,8 @@ pub struct Settings {
     pub(super) declared_users: Vec<DeclaredUser>,
     pub(super) jaas_file: Option<PathBuf>,
     pub(super) krb5_conf: Option<String>,
+    /// The value of `KAFKA_OPTS`.
+    pub(super) java_options: String,
     /// Notices, mostly about variables and files that have no effect.
     pub(super) ignored: Vec<String>,
 }
@@ -130,6 +132,11 @@ impl Settings {
     /// The file with logins that `KAFKA_OPTS` names for Java.
     pub fn jaas_file(&self) -> Option<&Path> {
         self.jaas_file.as_deref()
+    }
+
+    /// The options for Java in `KAFKA_OPTS`.
+    pub fn java_options(&self) -> &str {
+        &self.java_options
     }
 
     /// Kerberos' configuration that `KAFKA_OPTS` names for Java.

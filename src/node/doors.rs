@@ -43,8 +43,7 @@ pub struct Keys<'a> {
 impl Keys<'_> {
     fn get(&self, key: &str) -> Option<Arc<str>> {
         if key == jaas::SERVER_SECTION {
-            let own = format!("{}.{}", self.listener.to_lowercase(), jaas::SERVER_SECTION);
-            return jaas::section(self.jaas_file?, &[&own, jaas::SERVER_SECTION], &|_| None).ok()?;
+            return self.jaas_section().ok()?;
         }
         if key == java_options::KRB5_CONF {
             return self.config.static_settings().krb5_conf().map(Arc::from);
@@ -54,6 +53,14 @@ impl Keys<'_> {
             return self.config.own_text_of_listener(self.listener, key).map(Arc::from);
         }
         self.config.text_of_listener(self.listener, key).map(Arc::from)
+    }
+
+    /// This listener's section of the JAAS file.
+    fn jaas_section(&self) -> Result<Option<Arc<str>>, SaslError> {
+        let own = format!("{}.{}", self.listener.to_lowercase(), jaas::SERVER_SECTION);
+        let options = self.config.static_settings().java_options();
+        let property = |name: &str| java_options::system_property(options, name).map(Arc::from);
+        jaas::section(self.jaas_file.unwrap_or_default(), &[&own, jaas::SERVER_SECTION], &property)
     }
 
     /// Whether [`CLIENT_AUTH`] is set for all listeners, but not for this one.
@@ -100,10 +107,12 @@ impl Doors {
             to_controllers: Arc::default(),
             jaas_file: jaas_file(config.static_settings().jaas_file())?,
         };
-        let file = doors.jaas_file.as_deref().unwrap_or_default();
         // An entry that cannot be read would look like one that is missing.
-        let parsed = jaas::section(file, &[jaas::SERVER_SECTION], &|_| None);
-        parsed.map_err(|source| DoorError::Sasl { listener: "in KAFKA_OPTS".to_owned(), source })?;
+        let own = config.listeners.broker.iter().chain(&config.listeners.controller).map(|listener| &listener.name);
+        for name in own.chain(config.listeners.controller_names.first()) {
+            let parsed = doors.keys(config, name).jaas_section();
+            parsed.map_err(|source| DoorError::Sasl { listener: name.clone(), source })?;
+        }
         for Listener { name, protocol, .. } in config.listeners.broker.iter().chain(&config.listeners.controller) {
             let keys = doors.keys(config, name);
             if protocol.is_encrypted() {

@@ -53,7 +53,7 @@ fn mapped_listeners(reading: &Reading, other: &impl Fn(&str) -> Option<String>) 
 /// The file in `-Djava.security.auth.login.config=FILE`. In bitnami's image also a mounted `kafka_jaas.conf`.
 pub(super) fn jaas_file(reading: &Reading) -> Option<PathBuf> {
     let options = reading.get("KAFKA_OPTS").unwrap_or_default();
-    let named = java_options::property(options, java_options::JAAS_FILE).map(PathBuf::from);
+    let named = java_options::jaas_file(options);
     let mounted = || bitnami_file(reading, "kafka_jaas.conf").filter(|_| reading.image == ContainerImage::Bitnami);
     named.or_else(mounted)
 }

@@ -111,3 +111,30 @@ fn connections_to_controllers_get_their_own_new_certificate_as_soon_as_it_is_who
     assert_eq!(renew(&doors, &config), (true, vec![]));
     assert_eq!(renew(&doors, &config), (false, vec![]));
 }
+
+#[test]
+fn a_listeners_section_of_the_jaas_file_gets_the_system_properties() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    let text = format!("sasl_plaintext.KafkaServer {{ {module} username=a password=b user_a=\"${{of.a}}\"; }};");
+    std::fs::write(&file, text).unwrap();
+    let config = |more: &str| {
+        let options = format!("-D{}=file://{} {more}", java_options::JAAS_FILE, file.path().display());
+        let variables = [
+            ("KAFKA_OPTS", options.as_str()),
+            ("KAFKA_LISTENERS", "PLAINTEXT://:1,SASL_PLAINTEXT://:2"),
+            ("KAFKA_SASL_ENABLED_MECHANISMS", "PLAIN"),
+        ];
+        let mut settings = crate::config::Settings::default();
+        settings.load_environment(variables.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
+        BrokerConfig::new(settings).unwrap()
+    };
+    let refused = Doors::new(&config("")).err().unwrap().to_string();
+    assert!(
+        refused.contains("SASL_PLAINTEXT") && refused.contains("user_a") && refused.contains("not set"),
+        "{refused}"
+    );
+    let config = config("-Dof.a=secret");
+    let doors = Doors::new(&config).unwrap();
+    assert!(doors.keys(&config, "SASL_PLAINTEXT").get(jaas::SERVER_SECTION).unwrap().contains("=\"secret\""));
+}

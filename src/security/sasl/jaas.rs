@@ -8,6 +8,7 @@
 //! Only Kafka's own modules are known, by name. Nothing is ever loaded.
 
 use super::{Lookup, Mechanism, SaslError, Secret, wrong};
+use crate::config::java_options;
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
@@ -169,26 +170,12 @@ fn quoted(text: &str) -> String {
 
 /// Puts Java's system properties in, as Java does in JAAS files: `${NAME}`, and `${/}` for a slash.
 fn expanded(value: &str, option: &str, properties: Lookup<'_>) -> Result<String, SaslError> {
-    let mut out = String::new();
-    let mut rest = value;
-    while let Some((before, after)) = rest.split_once("${") {
-        let Some((name, behind)) = after.split_once('}') else { break };
-        out.push_str(before);
-        match name {
-            "/" => out.push('/'),
-            _ => match properties(name) {
-                Some(value) => out.push_str(&value),
-                None => {
-                    return wrong(format!(
-                        "the option {option} of the JAAS file uses a system property that is not set. Add -DNAME=VALUE to KAFKA_OPTS"
-                    ));
-                }
-            },
-        }
-        rest = behind;
+    match java_options::expanded(value, |name| properties(name).map(|value| value.to_string())) {
+        Some(value) => Ok(value),
+        None => wrong(format!(
+            "the option {option} of the JAAS file uses a system property that is not set. Add -DNAME=VALUE to KAFKA_OPTS"
+        )),
     }
-    out.push_str(rest);
-    Ok(out)
 }
 
 #[derive(Debug, PartialEq, Eq)]
