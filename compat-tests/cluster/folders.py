@@ -23,6 +23,7 @@ FOLDERS = pathlib.Path(__file__).resolve().parent / "folders"
 # Small internal topics make small folders.
 SETTINGS = {
     "offsets.topic.num.partitions": 2,
+    "transaction.state.log.num.partitions": 1,
     "share.coordinator.state.topic.num.partitions": 1,
     "group.initial.rebalance.delay.ms": 0,
     # The records of these folders become old.
@@ -34,6 +35,10 @@ SETTINGS = {
 SNAPSHOT_ENTRIES = 2048
 
 TOPIC, GROUP = 2, 32
+# The type of key by which FindCoordinator finds the coordinator of a transactional id.
+TRANSACTION = 1
+# The attribute of a batch that belongs to a transaction.
+TRANSACTIONAL = 0x10
 NO_MEMBER = {"GenerationIdOrMemberEpoch": -1, "MemberId": "", "GroupInstanceId": None}
 
 
@@ -70,9 +75,9 @@ class Clients:
 
         return until(f"{topic}-{partition} has a leader", found)[0]
 
-    def coordinator(self, group: str) -> str:
+    def coordinator(self, group: str, key_type: int = 0) -> str:
         def found() -> str | None:
-            answer = self.ask("FindCoordinator", 4, {"KeyType": 0, "CoordinatorKeys": [group]})["Coordinators"][0]
+            answer = self.ask("FindCoordinator", 4, {"KeyType": key_type, "CoordinatorKeys": [group]})["Coordinators"][0]
             return None if answer["ErrorCode"] else f"{answer['Host']}:{answer['Port']}"
 
         return until(f"{group} has a coordinator", found)[0]
@@ -166,11 +171,41 @@ def fill(clients: Clients) -> None:
             named = [{"EntityType": kind, "EntityName": name} for kind, name in entity]
             body = {"Entries": [{"Entity": named, "Ops": [{"Key": key, "Value": value, "Remove": False}]}], "ValidateOnly": False}
             clients.until_done(f"{key} is a quota", lambda body=body: clients.ask("AlterClientQuotas", 1, body))
+    if 51 in offered:  # AlterUserScramCredentials came with the same release as transactions
+        create("ledger", 1)
+        write_transactions(clients)
+        user = {"Name": "felice", "Mechanism": 2, "Iterations": 4096, "Salt": b"salt", "SaltedPassword": bytes(64)}
+        clients.until_done("a user", lambda: clients.ask("AlterUserScramCredentials", 0, {"Deletions": [], "Upsertions": [user]}))
     # Now the metadata log becomes a snapshot. What comes last is only in the log.
     for number in range(SNAPSHOT_ENTRIES + 10):
         change = {"Name": "max.message.bytes", "ConfigOperation": 0, "Value": str(1_000_000 + number)}
         clients.ask("IncrementalAlterConfigs", 1, {"Resources": [{"ResourceType": TOPIC, "ResourceName": "diary", "Configs": [change]}], "ValidateOnly": False})
     clients.until_done("burnt is deleted", lambda: clients.ask("DeleteTopics", 5, {"TopicNames": ["burnt"], "TimeoutMs": 30000}))
+
+
+def write_transactions(clients: Clients) -> None:
+    """Three transactions of one producer. The second one is aborted."""
+    body = {"TransactionalId": "clerk", "TransactionTimeoutMs": 60000, "ProducerId": -1, "ProducerEpoch": -1}
+    given = clients.until_done("a producer id", lambda: clients.ask("InitProducerId", 4, body, clients.coordinator("clerk", TRANSACTION)))
+    producer = {"TransactionalId": "clerk", "ProducerId": given["ProducerId"], "ProducerEpoch": given["ProducerEpoch"]}
+    for commits in (True, False, True):
+        batch = records.batch((b"entry",), producer_id=producer["ProducerId"], producer_epoch=producer["ProducerEpoch"], base_sequence=0, attributes=TRANSACTIONAL)
+        data = [{"Name": "ledger", "PartitionData": [{"Index": 0, "Records": batch}]}]
+        write = {"TransactionalId": "clerk", "Acks": -1, "TimeoutMs": 10000, "TopicData": data}
+        clients.until_done("a record in a transaction", lambda write=write: clients.ask("Produce", 12, write, clients.leader("ledger", 0)))
+        end = {**producer, "Committed": commits}
+        ended = clients.until_done("the transaction ends", lambda end=end: clients.ask("EndTxn", 5, end, clients.coordinator("clerk", TRANSACTION)))
+        producer["ProducerEpoch"] = ended["ProducerEpoch"]
+    until("the last marker is written", lambda: committed_records(clients)["stable"] == 6)
+
+
+def committed_records(clients: Clients) -> dict:
+    """What tells a read_committed consumer of `ledger` which records count."""
+    wanted = [{"Topic": "ledger", "Partitions": [{"Partition": 0, "CurrentLeaderEpoch": -1, "FetchOffset": 0, "LastFetchedEpoch": -1, "LogStartOffset": -1, "PartitionMaxBytes": 1 << 20}]}]
+    body = {"ReplicaId": -1, "MaxWaitMs": 100, "MinBytes": 1, "MaxBytes": 1 << 20, "IsolationLevel": 1, "SessionId": 0, "SessionEpoch": -1, "Topics": wanted, "ForgottenTopicsData": [], "RackId": ""}
+    fetched = clients.until_done("the committed records", lambda: clients.ask("Fetch", 12, body, clients.leader("ledger", 0)))
+    partition = fetched["Responses"][0]["Partitions"][0]
+    return {"stable": partition["LastStableOffset"], "aborted": partition["AbortedTransactions"]}
 
 
 def more(clients: Clients) -> None:
@@ -230,6 +265,11 @@ def contents(clients: Clients) -> dict:
     if 48 in offered:  # DescribeClientQuotas
         entries = clients.ask("DescribeClientQuotas", 1, {"Components": [], "Strict": False})["Entries"]
         answer["quotas"] = sorted(entries, key=text)
+    if "ledger" in topics:
+        asked = {"TransactionalIds": ["clerk"]}
+        described = clients.until_done("the producer", lambda: clients.ask("DescribeTransactions", 0, asked, clients.coordinator("clerk", TRANSACTION)))
+        answer["transactions"] = {**committed_records(clients), "producers": described["TransactionStates"]}
+        answer["users"] = clients.ask("DescribeUserScramCredentials", 0, {"Users": None})["Results"]
     return json.loads(text(answer))
 
 
@@ -294,7 +334,7 @@ def opened(name: str) -> Cluster:
 
 def test_folders_of_every_release_open() -> None:
     names = sorted(described.stem for described in FOLDERS.glob("*.json"))
-    assert len(names) >= 2
+    assert releases.LAST in names and len(names) >= 3
     for name in names:
         with opened(name) as cluster:
             expected = json.loads((FOLDERS / f"{name}.json").read_text())

@@ -10,8 +10,10 @@ from nodes import ROOT, Node, brokers
 
 RELEASES = pathlib.Path(os.environ.get("OTTLA_RELEASES", ROOT.parent / "shared" / "releases"))
 
-# The newest release that formed clusters.
-LAST = "3264c0c"
+LAST = "1d3ea90"
+
+# The newest release with an older format version than this build's. Only an upgrade from there has something to finalise.
+OLDER_FORMAT = "3264c0c"
 
 
 def released(name: str) -> str:

@@ -11,12 +11,12 @@ from nodes import Cluster, Node, tool, until
 from open_transactions import producers, transact
 from replication import TOPIC, Load, bootstrap, until_in_sync
 
-# Clients should not notice more than this. The released version misses it: see `DEPARTED_STAY_FOR` in src/api/advertised.rs, which it lacks.
+# Clients should not notice more than this. The release with the older format misses it: see `DEPARTED_STAY_FOR` in src/api/advertised.rs, which it lacks.
 GOAL_MS = 100
 
 FEATURE = "ottla.version"
 
-# An old leader lets a batch overtake one that the last leader has refused. librdkafka then writes some records twice.
+# A leader of that release lets a batch overtake one that the last leader has refused. librdkafka then writes some records twice.
 ONE_AT_A_TIME = {"max.in.flight.requests.per.connection": 1}
 
 
@@ -94,6 +94,21 @@ def test_a_rolling_upgrade_loses_nothing_and_can_be_undone() -> None:
     old = releases.released(releases.LAST)
     with (
         Cluster(kind=releases.of(old)) as cluster,
+        Load(cluster, per_second=200) as load,
+        Probe(cluster) as probe,
+        Group(bootstrap(cluster), TOPIC, load.writers, "consumer"),
+        Group(bootstrap(cluster), TOPIC, load.writers, "classic", "others"),
+    ):
+        for program, name in ((None, "the new version"), (old, "the old version"), (None, "the new version")):
+            assert try_a_transaction(cluster) == "committed"
+            roll(cluster, probe, program, name)
+        assert try_a_transaction(cluster) == "committed"
+
+
+def test_an_older_format_is_finalised_when_all_nodes_know_the_new_one() -> None:
+    old = releases.released(releases.OLDER_FORMAT)
+    with (
+        Cluster(kind=releases.of(old)) as cluster,
         Load(cluster, per_second=200, **ONE_AT_A_TIME) as load,
         Probe(cluster) as probe,
         Group(bootstrap(cluster), TOPIC, load.writers, "consumer"),
@@ -110,8 +125,6 @@ def test_a_rolling_upgrade_loses_nothing_and_can_be_undone() -> None:
         until("nobody finalises a version that a node does not know", lambda: names_any(finalise(last), refusals))
         roll(cluster, probe, old, "the old version")
         roll(cluster, probe, None, "the new version")
-        # As the next upgrade will be: no old node answers the clients.
-        roll(cluster, probe, None, "the same version")
         assert level(first) == "0", level(first)
         assert "TRANSACTIONAL_ID_AUTHORIZATION_FAILED" in try_a_transaction(cluster)
         said = finalise(last)
@@ -135,23 +148,32 @@ def refused(node: releases.AnyNode, program: str) -> None:
     node.program = None
 
 
+def there_and_back(cluster: Cluster, old: str) -> dict:
+    """A single node that runs `old` gets the new program, the old one, and the new one again. Returns its contents."""
+    node = cluster.nodes[1]
+    folders.fill(folders.Clients([node]))
+    expected = folders.contents(folders.Clients([node]))
+    for program in (None, old, None):
+        assert node.stop() == 0
+        node.program = program
+        cluster.restart(node)
+        assert folders.contents(folders.Clients([node])) == expected, program
+        folders.more(folders.Clients([node]))
+        expected = folders.contents(folders.Clients([node]))
+    return expected
+
+
 def test_one_node_is_upgraded_and_goes_back() -> None:
     old = releases.released(releases.LAST)
     with Cluster(voters=1, kind=releases.of(old), settings=folders.SETTINGS) as cluster:
+        assert there_and_back(cluster, old)["transactions"]["aborted"]
+
+
+def test_one_node_with_an_older_format_goes_back_until_it_is_finalised() -> None:
+    old = releases.released(releases.OLDER_FORMAT)
+    with Cluster(voters=1, kind=releases.of(old), settings=folders.SETTINGS) as cluster:
         node = cluster.nodes[1]
-
-        def seen() -> dict:
-            return folders.contents(folders.Clients([node]))
-
-        folders.fill(folders.Clients([node]))
-        expected = seen()
-        for program in (None, old, None):
-            assert node.stop() == 0
-            node.program = program
-            cluster.restart(node)
-            assert seen() == expected, program
-            folders.more(folders.Clients([node]))
-            expected = seen()
+        expected = there_and_back(cluster, old)
         assert level(node) == "0"
         assert "can still go back to an older version" in node.log
         finalise(node)
@@ -159,11 +181,11 @@ def test_one_node_is_upgraded_and_goes_back() -> None:
         assert node.stop() == 0
         refused(node, old)
         cluster.restart(node)
-        assert seen() == expected
+        assert folders.contents(folders.Clients([node])) == expected
 
 
 def test_older_nodes_are_told_why_they_cannot_join() -> None:
-    old = releases.released(releases.LAST)
+    old = releases.released(releases.OLDER_FORMAT)
     with Cluster(voters=3, outside=1, kind=releases.AnyNode) as cluster:
         voter, outside = cluster.nodes[3], cluster.nodes[4]
         outside.stop()
