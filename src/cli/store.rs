@@ -13,6 +13,7 @@ use crate::store::check::Broken;
 use crate::store::disk::{self, DiskStore, StoreOptions};
 use crate::store::{Durability, Health, PartitionRow, RecordStore, StoreError, Write, backup};
 use crate::tools::progress::Progress;
+use crate::types::id::uuid_text;
 
 #[derive(Subcommand, Debug)]
 pub(super) enum StoreCommand {
@@ -78,11 +79,13 @@ impl StoreCommand {
             },
         };
         let mut code = 0;
-        for path in &paths {
+        // One backup has all folders.
+        let count = if matches!(self, Self::Backup { .. }) { 1 } else { paths.len() };
+        for path in paths.iter().take(count) {
             let result = match self {
                 Self::Check(_) => check(path),
                 Self::Repair { yes, .. } => repair(path, *yes),
-                Self::Backup { to, .. } => back_up(path, &place_in(to, path, paths.len())),
+                Self::Backup { to, .. } => back_up(&paths, to),
                 Self::Strays { remove, .. } => strays(path, *remove),
             };
             code = code.max(result.unwrap_or_else(|error| {
@@ -114,12 +117,42 @@ fn place_in(to: &Path, path: &Path, count: usize) -> PathBuf {
     }
 }
 
-fn back_up(path: &Path, to: &Path) -> Result<u8, String> {
+fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
+    let place = |path: &PathBuf| backup::Place { from: path.clone(), to: place_in(to, path, paths.len()) };
+    let places: Vec<backup::Place> = paths.iter().map(place).collect();
+    let mut ids = Vec::new();
+    for backup::Place { from, to } in &places {
+        if places.iter().filter(|other| other.to == *to).count() > 1 {
+            return Err(format!("two folders would get the name {}: name one by another path", to.display()));
+        }
+        match meta_properties::read(from).map_err(|error| error.to_string())? {
+            Some(meta) => ids.extend(meta.directory_id.map(uuid_text)),
+            None if disk::has_records(from) => {}
+            None => {
+                return Err(format!(
+                    "{} is not a log directory: it has no meta.properties. Is its volume mounted? To back up the others without it, name them",
+                    from.display()
+                ));
+            }
+        }
+    }
     // The broker that starts with the backup must know that it may lack records that its cluster counts on.
-    let notes = [(LAST_RUN, "backup\n")];
-    let bytes = backup::back_up(path, to, &[meta_properties::FILE], &notes)
-        .map_err(|error| format!("cannot back up {}: {error}", path.display()))?;
-    println!("{}: saved {} MiB of records in {}", path.display(), bytes / (1024 * 1024), to.display());
+    let note = format!("{}\n", meta_properties::BACKUP);
+    let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)])
+        .map_err(|error| format!("cannot back up: {error}"))?;
+    for (backup::Place { from, to }, bytes) in places.iter().zip(sizes) {
+        println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());
+        if to.join("secure").exists() {
+            println!("{} has the passwords of this broker: keep it to yourself", to.display());
+        }
+    }
+    let siblings = paths.first().map(|path| meta_properties::siblings(path)).unwrap_or_default();
+    for (_, path) in siblings.iter().filter(|(id, _)| !ids.contains(id)) {
+        eprintln!(
+            "ottla: WARNING: this backup lacks {}, which the broker uses, too. Only folders that one command has copied fit together",
+            path.display()
+        );
+    }
     Ok(0)
 }
 

@@ -26,6 +26,10 @@ pub const FIRST_FEATURES: &str = "feature-levels.json";
 /// Says whether the broker stopped properly (`node/last_run.rs`).
 pub const LAST_RUN: &str = "last.run";
 
+/// What [`LAST_RUN`] says in a backup. Older versions write [`OLDER_BACKUP`], and neither mark the quorum's log nor copy the folder `secure`.
+pub const BACKUP: &str = "copied";
+pub const OLDER_BACKUP: &str = "backup";
+
 /// Names the broker's last registration (`node/last_run.rs`).
 pub const LAST_REGISTRATION: &str = "last.registration";
 
@@ -146,6 +150,9 @@ pub fn has_metadata_again(directory: &Path) {
     let _ = fs::remove_file(directory.join(METADATA_LOST));
 }
 
+/// The files and folders that a backup needs beside records and metadata.
+pub const BACKED_UP: &[&str] = &[FILE, FIRST_USERS, REPAIRED, METADATA_LOST, SIBLINGS, "secure"];
+
 /// Says in each log directory which ones the node has: a line with id and path for each. Hidden, so that older versions do not take it for a file of another program.
 const SIBLINGS: &str = ".log.dirs";
 
@@ -158,12 +165,7 @@ pub fn leave_out_unmounted(directories: Vec<PathBuf>) -> Result<(Vec<PathBuf>, V
     for directory in &directories {
         if let Some(meta) = read(directory)? {
             present.extend(meta.directory_id.map(uuid_text));
-            let text = fs::read_to_string(directory.join(SIBLINGS)).unwrap_or_default();
-            known.extend(
-                text.lines()
-                    .filter_map(|line| line.split_once(' '))
-                    .map(|(id, path)| (id.to_owned(), PathBuf::from(path))),
-            );
+            known.extend(siblings(directory));
         }
     }
     let is_unmounted = |directory: &PathBuf| {
@@ -178,6 +180,12 @@ pub fn leave_out_unmounted(directories: Vec<PathBuf>) -> Result<(Vec<PathBuf>, V
         }
     }
     Ok((used, left_out))
+}
+
+/// The ids and paths of all directories of the node that uses this one, if it has several.
+pub fn siblings(directory: &Path) -> Vec<(String, PathBuf)> {
+    let text = fs::read_to_string(directory.join(SIBLINGS)).unwrap_or_default();
+    text.lines().filter_map(|line| line.split_once(' ')).map(|(id, path)| (id.to_owned(), path.into())).collect()
 }
 
 /// Notes in each directory which ones there are.

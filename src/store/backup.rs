@@ -1,20 +1,24 @@
-//! Copies a log directory, for `ottla store backup`. A broker may write to it meanwhile.
+//! Copies log directories, for `ottla store backup`. A broker may write to them meanwhile.
 //!
 //! Full record files never change. So the backup gets hard links to them, and they stay there even if the broker removes them. Only the file that is written now, the
 //! copy of the index and the metadata are really copied. The backup has no index: the first start makes one from its copy ([`super::rebuild`]).
 //!
 //! The order matters. The index's copy comes first, and then all record files that are there at that moment. If one has gone in between, everything begins again.
+//! Then the logs of all directories are cut at one moment ([`super::moment`]). The metadata come last.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use uuid::Uuid;
 
 use super::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
 use super::index_copy;
 use super::io::{Disk, Folder, Through, sync_folder};
-use super::quorum::DiskQuorumStore;
+use super::moment::{self, End};
+use super::quorum::{DiskQuorumStore, QuorumStorage};
 use super::record_file::{FILE_HEADER_BYTES, FIRST_MOVED_FILE, FileHeader, file_id_of, file_name};
 use super::spool::replay;
 use super::walk::{Cursor, Walked};
@@ -25,48 +29,118 @@ const ATTEMPTS: usize = 100;
 /// A broker that works needs a moment to drain its spool.
 const SPOOL_WAIT: Duration = Duration::from_secs(60);
 
+/// How long a broker may take to tell a moment, and how often it is asked in vain.
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const MOST_UNANSWERED: usize = 6;
+
+/// How often to look for a moment in which a broker that does not answer writes nothing.
+const QUIET_LOOKS: usize = 10;
+
 /// How much of a file is in memory at once.
 const PIECE_BYTES: usize = 1024 * 1024;
 
 /// The folder with the metadata quorum (`store/quorum.rs`).
 const QUORUM: &str = "quorum";
 
-/// Copies the log directory `from` to `to`, which must not exist. `notes` are small files that the backup gets, with their content; other small files are copied. Returns the size of the
-/// records.
+/// A log directory, and the place of its copy, which must not exist.
+pub struct Place {
+    pub from: PathBuf,
+    pub to: PathBuf,
+}
+
+impl Place {
+    fn unfinished(&self) -> PathBuf {
+        beside(&self.to, ".unfinished")
+    }
+
+    fn failed(&self, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("{}: {error}", self.from.display()))
+    }
+}
+
+/// Copies log directories as they are at one moment. `copied` names small files and folders. `notes` are small files that each copy gets, with their content.
+/// Returns the size of each one's records.
 ///
 /// # Errors
-/// When something cannot be read or written. Then there is no folder `to`.
-pub fn back_up(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<u64> {
-    if to.exists() {
+/// When something cannot be read or written. Then there is no copy.
+pub fn back_up_all(places: &[Place], copied: &[&str], notes: &[(&str, &str)]) -> io::Result<Vec<u64>> {
+    if let Some(Place { to, .. }) = places.iter().find(|place| place.to.exists()) {
         return Err(io::Error::other(format!("{} exists already; name a new folder", to.display())));
     }
-    let unfinished = beside(to, ".unfinished");
-    remove_folder(&unfinished)?;
-    fs::create_dir_all(&unfinished)?;
+    let each =
+        |step: &dyn Fn(&Place) -> io::Result<()>| places.iter().try_for_each(|at| step(at).map_err(|e| at.failed(&e)));
     let saved = (|| {
-        let bytes = if from.join(PROPERTIES).is_file() { save_records(from, &unfinished)? } else { 0 };
-        for name in copied.iter().chain([&PROPERTIES]).filter(|name| from.join(name).is_file()) {
-            copy(&from.join(name), &unfinished.join(name), u64::MAX)?;
-        }
-        for (name, text) in notes {
-            let mut file = File::create(unfinished.join(name))?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-        }
-        // The metadata comes last. Topics that are newer than the records are empty then; records without a topic would be set aside.
-        if from.join(QUORUM).is_dir() {
-            save_quorum(&from.join(QUORUM), &unfinished.join(QUORUM))?;
-        }
-        sync_folder(&unfinished)?;
-        fs::rename(&unfinished, to)?;
-        sync_folder(to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new(".")))?;
+        each(&|place| {
+            remove_folder(&place.unfinished())?;
+            fs::create_dir_all(parent(&place.to))?;
+            make_folder_like(&place.from, &place.unfinished())
+        })?;
+        let bytes = save_records(places)?;
+        // The metadata come last. Topics that are newer than the records are empty then; records without a topic would be set aside.
+        each(&|place| save_the_rest(&place.from, &place.unfinished(), copied, notes))?;
+        each(&|place| fs::rename(place.unfinished(), &place.to).and_then(|()| sync_folder(parent(&place.to))))?;
         Ok(bytes)
     })();
-    if saved.is_err() {
+    for place in places {
         // What is left takes only space, and the next backup removes it.
-        let _ = remove_folder(&unfinished);
+        let _ = remove_folder(&place.unfinished());
     }
     saved
+}
+
+#[cfg(test)]
+pub fn back_up(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<Vec<u64>> {
+    back_up_all(&[Place { from: from.to_owned(), to: to.to_owned() }], copied, notes)
+}
+
+fn save_the_rest(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<()> {
+    for name in copied.iter().chain([&PROPERTIES]) {
+        copy_tree(&from.join(name), &to.join(name))?;
+    }
+    for (name, text) in notes {
+        let mut file = File::create(to.join(name))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+    }
+    if from.join(QUORUM).try_exists()? {
+        save_quorum(&from.join(QUORUM), &to.join(QUORUM))?;
+    }
+    sync_folder(to)
+}
+
+/// Copies a file or a folder, if it exists.
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::metadata(from) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+        Ok(found) if found.is_dir() => {
+            make_folder_like(from, to)?;
+            names(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
+            sync_folder(to)
+        }
+        Ok(_) => copy(from, to, u64::MAX).map(drop),
+    }
+}
+
+/// The copy is at no time open to more people than the original. Its owner can always write to it.
+fn make_folder_like(original: &Path, path: &Path) -> io::Result<()> {
+    let mode = (fs::metadata(original)?.mode() & 0o777) | 0o700;
+    fs::DirBuilder::new().mode(mode).create(path)?;
+    // The umask may have taken some away. Not every file system has modes.
+    let _ = fs::set_permissions(path, Permissions::from_mode(mode));
+    Ok(())
+}
+
+/// As [`make_folder_like`], for a file.
+fn make_file_like(original: &Path, path: &Path) -> io::Result<File> {
+    let mode = fs::metadata(original)?.mode() & 0o777;
+    let file = File::options().write(true).create(true).truncate(true).mode(mode).open(path)?;
+    let _ = file.set_permissions(Permissions::from_mode(mode));
+    Ok(file)
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn beside(path: &Path, suffix: &str) -> PathBuf {
@@ -92,15 +166,15 @@ fn names(folder: &Path) -> io::Result<BTreeSet<String>> {
 
 /// Copies the first `length` bytes of a file, and makes them durable.
 fn copy(from: &Path, to: &Path, length: u64) -> io::Result<u64> {
-    let mut file = File::create(to)?;
+    let mut file = make_file_like(from, to)?;
     let copied = io::copy(&mut File::open(from)?.take(length), &mut file)?;
     file.sync_all()?;
     Ok(copied)
 }
 
 /// As [`copy`], past the page cache.
-fn copy_from_device(disk: &Folder, name: &str, to: &Path, length: u64) -> io::Result<u64> {
-    let (from, mut file, mut position) = (disk.open_for_read(name, Through::Device)?, File::create(to)?, 0);
+fn copy_from_device(disk: &Folder, name: &str, mut file: File, length: u64) -> io::Result<u64> {
+    let (from, mut position) = (disk.open_for_read(name, Through::Device)?, 0);
     while position < length {
         let piece =
             from.read_at(position, usize::try_from(length - position).unwrap_or(usize::MAX).min(PIECE_BYTES))?;
@@ -114,38 +188,160 @@ fn copy_from_device(disk: &Folder, name: &str, to: &Path, length: u64) -> io::Re
     Ok(position)
 }
 
-fn save_records(from: &Path, to: &Path) -> io::Result<u64> {
-    let store_id = read_or_make_properties(from).map_err(io::Error::other)?.store_id;
-    empty_spool(from)?;
-    let saved = to.join("records");
-    fs::create_dir(&saved)?;
-    // Links need the same file system. If the backup is on another one, they hold the files until these are copied.
-    let held = match fs::hard_link(from.join(PROPERTIES), to.join("link.probe")) {
-        Ok(()) => {
-            fs::remove_file(to.join("link.probe"))?;
-            None
+/// The records of one log directory, on their way into its backup.
+struct Records<'a> {
+    place: &'a Place,
+    store_id: Uuid,
+    /// Links need the same file system. If the backup is on another one, this folder holds the files until they are copied.
+    held: Option<PathBuf>,
+}
+
+impl<'a> Records<'a> {
+    /// `None` for a folder that has only metadata.
+    fn of(place: &'a Place) -> io::Result<Option<Self>> {
+        let (from, to) = (&place.from, place.unfinished());
+        if !from.join(PROPERTIES).try_exists()? && !from.join("records").try_exists()? {
+            return Ok(None);
         }
-        Err(_) => Some(from.join("backup.unfinished")),
-    };
-    let linked = held.as_deref().unwrap_or(to).join("records");
-    let result = (|| {
-        let mut attempts = 0;
-        while !link_all(&from.join("records"), &linked)? {
-            attempts += 1;
-            if attempts == ATTEMPTS {
-                return Err(io::Error::other(
-                    "the broker removes record files all the time; try again, or stop it first",
-                ));
+        let store_id = read_or_make_properties(from).map_err(io::Error::other)?.store_id;
+        empty_spool(from)?;
+        let held = match fs::hard_link(from.join(PROPERTIES), to.join("link.probe")) {
+            Ok(()) => fs::remove_file(to.join("link.probe")).map(|()| None)?,
+            Err(_) => Some(from.join("backup.unfinished")),
+        };
+        Ok(Some(Self { place, store_id, held }))
+    }
+
+    fn linked(&self) -> PathBuf {
+        self.held.clone().unwrap_or_else(|| self.place.unfinished()).join("records")
+    }
+
+    /// Links the files of the log that are newer than [`link_all`]. Returns false if one has come and gone meanwhile.
+    fn link_newer(&self) -> io::Result<bool> {
+        let (records, linked) = (self.place.from.join("records"), self.linked());
+        let newest = log_files(&linked)?.last().copied().unwrap_or(0);
+        for file_id in newest + 1..=log_files(&records)?.last().copied().unwrap_or(0) {
+            match fs::hard_link(records.join(file_name(file_id)), linked.join(file_name(file_id))) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+                linked => linked?,
             }
         }
-        keep_whole(&linked, &saved, store_id, held.is_some())
-    })();
-    if let Some(held) = &held {
-        remove_folder(held)?;
+        Ok(true)
     }
-    let bytes = result?;
-    sync_folder(&saved)?;
-    Ok(bytes)
+
+    /// Where the log ends in the linked files. The last file with a group is the one that is written now. Those after it are only prepared.
+    fn end(&self) -> io::Result<End> {
+        // The page cache can hold what was there before a direct write of the broker.
+        let disk = Folder::new(&self.linked(), true)?;
+        for file_id in log_files(&self.linked())?.into_iter().rev() {
+            let end = written_end(&disk, file_id)?;
+            if end > FILE_HEADER_BYTES as u64 {
+                return Ok((file_id, end));
+            }
+        }
+        Ok((0, 0))
+    }
+
+    /// Whether the linked files have everything up to an end that the broker has told.
+    fn reaches(&self, (file_id, position): End) -> io::Result<bool> {
+        empty_spool(&self.place.from)?;
+        let linked = self.linked();
+        if !self.link_newer()? || (file_id != 0 && !log_files(&linked)?.contains(&file_id)) {
+            return Ok(false);
+        }
+        Ok(file_id == 0 || written_end(&Folder::new(&linked, true)?, file_id)? >= position)
+    }
+
+    fn save(&self, end: End) -> io::Result<u64> {
+        let saved = self.place.unfinished().join("records");
+        fs::create_dir_all(&saved)?;
+        let bytes = keep_whole(&self.linked(), &saved, self.store_id, end, self.held.is_some())?;
+        fs::set_permissions(&saved, fs::metadata(self.place.from.join("records"))?.permissions()).ok();
+        sync_folder(&saved).map(|()| bytes)
+    }
+}
+
+impl Drop for Records<'_> {
+    fn drop(&mut self) {
+        if let Some(held) = &self.held {
+            // The next backup tries it again.
+            let _ = remove_folder(held);
+        }
+    }
+}
+
+fn log_files(records: &Path) -> io::Result<BTreeSet<u64>> {
+    Ok(names(records)?.iter().filter_map(|name| file_id_of(name)).filter(|id| *id < FIRST_MOVED_FILE).collect())
+}
+
+/// Does a step for each directory. An error says in which one it was.
+fn for_all<T>(all: &[&Records], step: impl Fn(&Records) -> io::Result<T>) -> io::Result<Vec<T>> {
+    all.iter().map(|records| step(records).map_err(|error| records.place.failed(&error))).collect()
+}
+
+fn save_records(places: &[Place]) -> io::Result<Vec<u64>> {
+    let found = places.iter().map(|place| Records::of(place).map_err(|error| place.failed(&error)));
+    let found = found.collect::<io::Result<Vec<Option<Records>>>>()?;
+    let all: Vec<&Records> = found.iter().flatten().collect();
+    let mut ends = link_at_one_moment(&all)?.into_iter();
+    let save = |records: &Option<Records>| match records.as_ref().and_then(|records| Some((records, ends.next()?))) {
+        Some((records, end)) => records.save(end).map_err(|error| records.place.failed(&error)),
+        None => Ok(0),
+    };
+    found.iter().map(save).collect()
+}
+
+/// Links all files, and returns where each log ends at one moment after that.
+fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<End>> {
+    let mut unanswered = 0;
+    for _ in 0..ATTEMPTS {
+        if for_all(all, |records| link_all(&records.place.from.join("records"), &records.linked()))?.contains(&false) {
+            continue;
+        }
+        if all.len() == 1 {
+            return for_all(all, |records| records.end());
+        }
+        let directories = all.iter().map(|records| records.place.from.as_path());
+        let in_use: Vec<&Path> =
+            directories.filter(|path| matches!(lock(path), Err(OpenError::InUse { .. }))).collect();
+        if let Some(told) = moment::ask(&in_use, ANSWER_WAIT) {
+            let end = |records: &Records| match in_use.iter().zip(&told).find(|(path, _)| **path == records.place.from)
+            {
+                Some((_, end)) => Ok(records.reaches(*end)?.then_some(*end)),
+                None => records.end().map(Some),
+            };
+            match for_all(all, end)?.into_iter().collect() {
+                Some(ends) => return Ok(ends),
+                None => continue,
+            }
+        }
+        if let Some(ends) = quiet_ends(all)? {
+            return Ok(ends);
+        }
+        unanswered += 1;
+        if unanswered == MOST_UNANSWERED {
+            return Err(io::Error::other(
+                "the broker writes all the time, and does not tell one moment for all its log directories. It may be of an older version. Upgrade it, or stop it for the backup",
+            ));
+        }
+    }
+    Err(io::Error::other("the broker removes record files all the time; try again, or stop it first"))
+}
+
+/// The ends of the logs, if none of them grows for a moment. A power failure in that moment would have left the same.
+fn quiet_ends(all: &[&Records]) -> io::Result<Option<Vec<End>>> {
+    let mut before = None;
+    for _ in 0..QUIET_LOOKS {
+        if for_all(all, |records| records.link_newer())?.contains(&false) {
+            return Ok(None);
+        }
+        let now = Some(for_all(all, |records| records.end())?);
+        if now == before {
+            return Ok(now);
+        }
+        before = now;
+    }
+    Ok(None)
 }
 
 /// Afterwards the record files have all that was acknowledged before the call.
@@ -191,7 +387,7 @@ fn link_all(records: &Path, linked: &Path) -> io::Result<bool> {
 }
 
 /// Puts copies in the place of links to files that the broker still writes to. With `all`, copies everything to `saved`.
-fn keep_whole(linked: &Path, saved: &Path, store_id: uuid::Uuid, all: bool) -> io::Result<u64> {
+fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: End, all: bool) -> io::Result<u64> {
     let mut whole = None;
     for copy in index_copy::find_in(linked, store_id)? {
         let name = copy.path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
@@ -206,15 +402,6 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: uuid::Uuid, all: bool) -> i
     let files: BTreeSet<u64> = names.iter().filter_map(|name| file_id_of(name)).collect();
     // The page cache can hold what was there before a direct write of the broker.
     let disk = Folder::new(linked, true)?;
-    // The last file of the log with a group is the one that is written now. Those after it are only prepared.
-    let mut log_end = None;
-    for file_id in files.range(..FIRST_MOVED_FILE).rev() {
-        let end = written_end(&disk, *file_id)?;
-        if end > FILE_HEADER_BYTES as u64 {
-            log_end = Some((*file_id, end));
-            break;
-        }
-    }
     let newest_moved = files.range(FIRST_MOVED_FILE..).next_back().copied();
     let mut bytes = 0;
     for name in names {
@@ -222,15 +409,15 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: uuid::Uuid, all: bool) -> i
         let length = match (file_id_of(&name), log_end) {
             _ if name == index_name => Some(index_bytes),
             (Some(file_id), _) if Some(file_id) == newest_moved => Some(u64::MAX),
-            (Some(file_id), Some((last, end))) if file_id == last => {
+            (Some(file_id), (last, end)) if file_id == last => {
                 // The link must not be written to: it is the broker's own file.
                 let own = beside(&target, ".tmp");
-                bytes += copy_from_device(&disk, &name, &own, end)?;
+                bytes += copy_from_device(&disk, &name, make_file_like(&source, &own)?, end)?;
                 fs::rename(own, &target)?;
                 continue;
             }
             (Some(file_id), _) if file_id >= FIRST_MOVED_FILE => None,
-            (Some(file_id), Some((last, _))) if file_id < last => None,
+            (Some(file_id), (last, _)) if file_id < last => None,
             _ => {
                 fs::remove_file(source)?;
                 continue;
@@ -289,19 +476,19 @@ fn written_end(disk: &Folder, file_id: u64) -> io::Result<u64> {
     }
 }
 
-/// Copies the metadata. Its database may be open: while no file appears or goes, it only adds to the ends of files.
+/// Copies the metadata, and marks them as a backup. Their database may be open: while no file appears or goes, it only adds to the ends of files.
 fn save_quorum(from: &Path, to: &Path) -> io::Result<()> {
     let is_data = |name: &String| !name.starts_with("LOG") && name != "LOCK";
     let mut last_error = None;
     for _ in 0..ATTEMPTS {
         remove_folder(to)?;
-        fs::create_dir(to)?;
+        make_folder_like(from, to)?;
         let before: BTreeSet<String> = names(from)?.into_iter().filter(is_data).collect();
         let copied = before.iter().try_for_each(|name| copy(&from.join(name), &to.join(name), u64::MAX).map(drop));
         let after: BTreeSet<String> = names(from)?.into_iter().filter(is_data).collect();
         if before == after && copied.is_ok() {
-            match DiskQuorumStore::open(to) {
-                Ok(_) => return sync_folder(to),
+            match DiskQuorumStore::open(to).and_then(|store| store.mark_restored()) {
+                Ok(()) => return sync_folder(to),
                 Err(error) => last_error = Some(io::Error::other(error)),
             }
         }

@@ -338,6 +338,10 @@ impl RecordStore for DiskStore {
         self.shared.allow_newest_format();
     }
 
+    fn written_end(&self) -> Option<super::moment::End> {
+        Some(self.shared.reader.written())
+    }
+
     fn queued_writes(&self) -> usize {
         self.shared.queued_writes()
     }

@@ -33,6 +33,9 @@ pub(crate) mod io;
 mod io_pool;
 mod keys;
 mod maker;
+pub mod moment;
+#[cfg(test)]
+mod moment_tests;
 mod move_jobs;
 mod mover;
 pub mod offline;
@@ -504,6 +507,11 @@ pub trait RecordStore: Send + Sync + 'static {
 
     /// Lets the store write what older versions do not read: a spool, and packs in the index. So call this only when nobody can go back to one.
     fn allow_newest_format(&self) {}
+
+    /// Where the writes end that are done, for a backup. `None` if the store has no record files.
+    fn written_end(&self) -> Option<moment::End> {
+        None
+    }
 
     /// How many writes wait for the writer.
     fn queued_writes(&self) -> usize;

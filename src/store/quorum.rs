@@ -46,6 +46,8 @@ pub enum QuorumSlot {
     Member = 4,
     /// Why the member has stopped: its cluster has another quorum. Empty if it has not.
     SecondQuorum = 5,
+    /// Exists if the store is from a backup. Empty until the member has compared itself with the others.
+    Restored = 6,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.
@@ -61,6 +63,8 @@ pub enum QuorumWrite {
     /// Removes all entries up to this index, inclusive.
     PurgeTo(u64),
     Slot(QuorumSlot, Vec<u8>),
+    /// Removes all entries, all slots and the snapshot.
+    Clear,
     /// Replaces the snapshot.
     Snapshot {
         description: Vec<u8>,
@@ -107,6 +111,11 @@ pub trait QuorumStorage: Send + Sync + 'static {
     fn slot(&self, slot: QuorumSlot) -> Result<Option<Vec<u8>>, QuorumStoreError>;
 
     fn snapshot(&self) -> Result<Option<StoredSnapshot>, QuorumStoreError>;
+
+    /// Notes that the store is from a backup.
+    fn mark_restored(&self) -> Result<(), QuorumStoreError> {
+        self.write(vec![QuorumWrite::Slot(QuorumSlot::Restored, Vec::new())], Durability::Synced)
+    }
 
     /// Whether writes are slow and need a thread of their own. If not, they run where they are called, as simulations need it.
     fn writes_slowly(&self) -> bool {
@@ -246,6 +255,7 @@ impl QuorumStorage for DiskQuorumStore {
                 QuorumWrite::Append { index, entry } => batch.put(entry_key(index), entry),
                 QuorumWrite::TruncateFrom(index) => batch.delete_range(entry_key(index), entry_key(u64::MAX)),
                 QuorumWrite::PurgeTo(index) => batch.delete_range(entry_key(0), entry_key(index.saturating_add(1))),
+                QuorumWrite::Clear => batch.delete_range([u8::MIN], [u8::MAX]),
                 QuorumWrite::Slot(slot, value) => batch.put([SLOT, slot as u8], value),
                 QuorumWrite::Snapshot { description, bytes } => {
                     batch.delete_range(chunk_key(0), chunk_key(u32::MAX));
@@ -356,6 +366,7 @@ impl QuorumStorage for MemoryQuorumStore {
                 QuorumWrite::PurgeTo(index) => {
                     state.entries = state.entries.split_off(&index.saturating_add(1));
                 }
+                QuorumWrite::Clear => *state = MemoryState::default(),
                 QuorumWrite::Slot(slot, value) => {
                     state.slots.insert(slot, value);
                 }
@@ -439,6 +450,11 @@ mod tests {
         assert_eq!(store.entries(22, 22, usize::MAX).unwrap(), vec![]);
         assert_eq!(store.entries(20, 40, 0).unwrap(), vec![(20, b"20".to_vec())], "at least one");
         assert_eq!(store.entries(20, 40, 5).unwrap().len(), 2);
+        store.write(vec![QuorumWrite::Clear], Durability::Synced).unwrap();
+        store.mark_restored().unwrap();
+        assert_eq!((store.last_entry().unwrap(), store.snapshot().unwrap()), (None, None));
+        assert_eq!(store.slot(QuorumSlot::Purged).unwrap(), None);
+        assert_eq!(store.slot(QuorumSlot::Restored).unwrap(), Some(Vec::new()));
     }
 
     #[test]

@@ -136,6 +136,11 @@ impl Reader {
         *self.written.lock() = (file_id, position);
     }
 
+    /// What [`Self::note_written`] has heard last.
+    pub(super) fn written(&self) -> (u64, u64) {
+        *self.written.lock()
+    }
+
     /// Whether a reader follows the writer, but is so far behind that it needs the files, and the device is too slow for that.
     pub(super) fn needs_page_cache(&self) -> bool {
         self.drop_behind.device_is_slow() && self.followed.lock().is_some_and(|last| last.elapsed() < FOLLOWED_FOR)
