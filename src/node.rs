@@ -5,6 +5,7 @@
 //! stop:   not ready -> listeners drain -> coordinators -> replicas -> store closed -> quorum closed
 //! ```
 
+mod backups;
 mod bootstrap;
 mod coordinators;
 mod disk_budget;
@@ -344,6 +345,7 @@ impl Node {
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
         providers.spawn(doors::watch_providers(doors.logins.values().cloned().collect()));
+        providers.spawn(backups::tell_moments(stores));
         let mut begun = Self::begin(Arc::clone(&broker), server, (progress, losses, lags), &declared).await;
         match &mut begun {
             Ok(node) => {
@@ -372,7 +374,7 @@ impl Node {
         // Other nodes have to reach this one before any of them can go on.
         let [server, controllers] = server.split();
         let controllers = controllers.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
-        progress.takes(Step::JoiningQuorum);
+        progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
         meta_properties::has_metadata_again(&config.metadata_log_dir());
         progress.takes(Step::FollowingMetadata);

@@ -49,6 +49,8 @@ pub struct LeaderWatch {
     pub raft: Raft,
     pub contacts: Arc<Contacts>,
     pub timing: ElectionTiming,
+    /// For a voter from a backup: how long the longest log was when it came back ([`super::restored`]).
+    pub floor: Option<LogId>,
     started: Instant,
     /// Since when this node asks for votes.
     candidate_since: Mutex<Option<Instant>>,
@@ -56,9 +58,15 @@ pub struct LeaderWatch {
 
 impl LeaderWatch {
     /// A new member that forms a quorum is a candidate from the beginning.
-    pub fn new(member: MemberId, raft: Raft, contacts: Arc<Contacts>, timing: ElectionTiming) -> Arc<Self> {
+    pub fn new(
+        member: MemberId,
+        raft: Raft,
+        contacts: Arc<Contacts>,
+        timing: ElectionTiming,
+        floor: Option<LogId>,
+    ) -> Arc<Self> {
         let started = Instant::now();
-        Arc::new(Self { member, raft, contacts, timing, started, candidate_since: Mutex::new(Some(started)) })
+        Arc::new(Self { member, raft, contacts, timing, floor, started, candidate_since: Mutex::new(Some(started)) })
     }
 
     /// From when on the leader is missed, unless it is heard of before; `None` while this node leads.
@@ -103,6 +111,11 @@ impl LeaderWatch {
 
     fn last_log_id(&self) -> Option<LogId> {
         self.raft.data_metrics().borrow().last_log
+    }
+
+    /// Whether this node may lack entries that it has confirmed. Its log may even name it as the only voter, as it was long ago.
+    pub fn is_below_floor(&self) -> bool {
+        self.last_log_id() < self.floor
     }
 
     fn is_voter(&self) -> bool {
@@ -168,8 +181,8 @@ impl Elector {
         // How many rounds others have had to get elected.
         let mut waited = 0;
         while self.watch.missed().await.is_some() {
-            let canvass = self.canvass().await;
-            let is_led = if !self.is_majority(&canvass.supporters) {
+            let canvass = self.canvass(pause > FIRST_PAUSE).await;
+            let is_led = if self.watch.is_below_floor() || !self.is_majority(&canvass.supporters) {
                 false
             } else if canvass.better > waited {
                 waited += 1;
@@ -223,21 +236,23 @@ impl Elector {
         sets.iter().all(|voters| voters.intersection(supporters).count() * 2 > voters.len())
     }
 
-    /// The other voters but the leader that is missed, with their addresses.
-    fn others(&self) -> Vec<(MemberId, String)> {
+    /// The other voters, with their addresses. At first the leader that is missed is left out, because its silence costs time. But it may be back from a
+    /// backup, and needed for a majority.
+    fn others(&self, with_leader: bool) -> Vec<(MemberId, String)> {
         let metrics = self.watch.raft.server_metrics();
         let now = metrics.borrow();
         let membership = now.membership_config.membership();
-        let is_other = |voter: &MemberId| *voter != self.watch.member && Some(*voter) != now.current_leader;
+        let is_other =
+            |voter: &MemberId| *voter != self.watch.member && (with_leader || Some(*voter) != now.current_leader);
         let address = |voter| membership.get_node(&voter).map_or_else(String::new, |node| node.addr.clone());
         membership.voter_ids().filter(is_other).map(|voter| (voter, address(voter))).collect()
     }
 
-    async fn canvass(&self) -> Canvass {
+    async fn canvass(&self, with_leader: bool) -> Canvass {
         let member = self.watch.member;
         let own_log = self.watch.last_log_id();
         let mut asked = JoinSet::new();
-        for (voter, address) in self.others() {
+        for (voter, address) in self.others(with_leader) {
             let network = self.network.clone();
             asked.spawn(async move {
                 match network.ask(voter.node_id, &address, Some(voter), Request::Canvass).await {

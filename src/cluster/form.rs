@@ -209,7 +209,7 @@ impl Founder {
             let pause = if is_only_member { PAUSE_ALONE } else { LONGEST_PAUSE };
             let _ = timeout(pause, self.elsewhere.news.notified()).await;
             metrics.has_changed().ok()?;
-            if !is_only_voter {
+            if !is_only_voter || self.watch.is_below_floor() {
                 self.elsewhere.forget();
             } else if let Some(why) = self.second_quorum() {
                 return Some(why);
@@ -281,7 +281,7 @@ impl Founder {
     fn second_quorum(&self) -> Option<String> {
         let leader = self.elsewhere.seen().leader?;
         let why = format!(
-            "this node has begun a second metadata quorum: node {leader} leads another one of the same cluster, in which this node was before its folder was emptied. \
+            "this node has begun a second metadata quorum: node {leader} leads another one of the same cluster, in which this node was before its folder was emptied or put back from a backup. \
              What was written here since then is only in this node's folder. Keep a copy of it if you need that, then start this node with an empty folder, and with the addresses of all controllers in controller.quorum.bootstrap.servers. \
              If instead the other quorum is given up, stop its nodes, and start this one again"
         );

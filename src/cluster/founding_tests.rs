@@ -29,7 +29,7 @@ async fn grown() -> Quorum {
     quorum
 }
 
-async fn give_votes(leader: &Cluster) {
+pub(super) async fn give_votes(leader: &Cluster) {
     let all_follow = async {
         while leader.quorum_status().observers.len() < 2 {
             sleep(Duration::from_millis(100)).await;

@@ -219,7 +219,7 @@ impl Cluster {
     pub(super) async fn ask_leader(&self, request: BrokerRequest) -> Result<BrokerAnswer, ClusterError> {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let answer = match &self.part {
+            let answer = match self.part() {
                 Part::Voter(voter) if self.is_leader() => voter.decide(request.clone()).await,
                 _ => self.ask_other(request.clone(), deadline).await?,
             };
@@ -408,7 +408,7 @@ impl Cluster {
     pub async fn image_for_clients(&self) -> Arc<MetadataImage> {
         loop {
             let image = self.image();
-            let Part::Voter(voter) = &self.part else { return image };
+            let Part::Voter(voter) = self.part() else { return image };
             let has_just_ended = |broker: &Arc<BrokerState>| {
                 let end = voter.contacts().end_of_process(broker.id, broker.incarnation_id);
                 broker.is_active() && end.is_some_and(|end| end.at.elapsed() < LONGEST_HANDOVER)

@@ -167,7 +167,7 @@ async fn nobody_stays_with_a_quorum_leader_that_has_lost_its_majority() {
     }
     let new = next_leader(&quorum).await;
     assert_ne!(new.node_id(), old.node_id());
-    let Part::Voter(voter) = &old.part else { panic!("it has no vote") };
+    let Part::Voter(voter) = old.part() else { panic!("it has no vote") };
     let epoch = old.image().broker(7).unwrap().epoch;
     let heartbeat = Heartbeat { id: 7, epoch, offset: epoch, leaves: false };
     let answer = voter.decide(BrokerRequest::Heartbeat(heartbeat)).await;

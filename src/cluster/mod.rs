@@ -20,12 +20,14 @@ mod balance;
 mod broker_messages;
 pub mod change;
 mod clocks;
+mod compare;
 pub mod config_rules;
 mod contacts;
 mod create_topics;
 pub mod decide;
 pub mod delta;
 mod departed;
+mod early_users;
 mod elect;
 mod elsewhere;
 mod feed;
@@ -58,6 +60,9 @@ pub mod quota;
 pub mod raft;
 mod reconfigure;
 pub mod record;
+#[cfg(test)]
+mod restore_tests;
+mod restored;
 mod sessions;
 mod status;
 mod telemetry;
@@ -69,9 +74,9 @@ mod voter;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -83,6 +88,7 @@ pub use form::Formation;
 pub use image::{MetadataImage, Topic};
 pub use publish::{Publication, Subscription};
 pub use record::{ConfigResource, NO_LEADER, PartitionState, ResourceKind};
+pub use restored::Backup;
 pub use status::{QuorumStatus, ReplicaStatus};
 pub use telemetry::ClusterMetrics;
 
@@ -94,7 +100,9 @@ use crate::types::lease::Lease;
 use crate::types::task::JoinSet;
 use crate::types::time::SharedClock;
 use clocks::Clocks;
+use compare::Comparison;
 use contacts::Contacts;
+use early_users::EarlyUsers;
 use observer::Observer;
 use publish::Publisher;
 use pulse::{Pulser, Voters};
@@ -122,6 +130,8 @@ pub struct ClusterOptions {
     /// Where other nodes reach this one's listener for controllers, if it is not among `voters`.
     pub address: String,
     pub founding: Founding,
+    /// Controllers for which a voter from a backup does not wait.
+    pub restores_without: BTreeSet<BrokerId>,
     pub transport: Arc<dyn QuorumTransport>,
     /// Where a voter keeps its log. `None` for a broker outside the quorum, which follows what the voters commit.
     pub store: Option<Arc<dyn QuorumStorage>>,
@@ -204,7 +214,12 @@ pub struct Cluster {
     node_id: BrokerId,
     cluster_id: Arc<str>,
     publisher: Arc<Publisher>,
-    part: Part,
+    /// Use [`Self::part`].
+    first_part: Part,
+    /// A voter from a backup starts when its comparison has ended. Until then the node is an observer that pulls nothing.
+    late_voter: Arc<OnceLock<Part>>,
+    comparison: Option<Arc<Comparison>>,
+    early_users: Arc<EarlyUsers>,
     pulser: Arc<Pulser>,
     clocks: Arc<Clocks>,
     /// Whether this broker has begun to leave the cluster: it sends no more heartbeats.
@@ -237,7 +252,7 @@ impl Cluster {
         let (timing, elections, metrics) = (options.timing, options.elections, options.metrics);
         let (address, founding) = (options.address, options.founding);
         let (publisher, first_users) = (Publisher::new(), users.clone());
-        let network = Network {
+        let mut network = Network {
             member: MemberId::new(node_id, directory_id),
             cluster_id: cluster_id.clone(),
             incarnation: options.incarnation_id,
@@ -248,16 +263,19 @@ impl Cluster {
             addresses: Arc::default(),
         };
         let mut tasks = JoinSet::new();
-        let (part, voters): (_, Voters) = match store {
+        let (late_voter, early_users, mut comparison) = (Arc::new(OnceLock::new()), Arc::<EarlyUsers>::default(), None);
+        let (first_part, voters): (_, Voters) = match store {
             None => {
                 let observer = Arc::new(Observer::new(network.clone(), publisher.clone(), voters));
                 tasks.spawn(observer.clone().run());
                 (Part::Observer(observer.clone()), Box::new(move || observer.voters()))
             }
             Some(store) => {
-                let (network, publisher) = (network.clone(), publisher.clone());
+                // The store knows which member this is. Under another id, the pulse would introduce a stranger.
+                network.member = identity::settle(&*store, network.member, voters.keys().all(|id| *id == node_id))?;
+                tasks.spawn(early_users.clone().run(network.clone(), publisher.clone()));
                 let start = Start {
-                    network,
+                    network: network.clone(),
                     features,
                     users,
                     voters,
@@ -268,11 +286,24 @@ impl Cluster {
                     timing,
                     elections,
                     metrics,
-                    publisher,
+                    publisher: publisher.clone(),
                 };
-                let voter = Voter::open(start, &mut tasks).await?;
-                let voters = Box::new(voter.voters());
-                (Part::Voter(Box::new(voter)), voters)
+                comparison = Comparison::begin(&start, options.restores_without)?;
+                if let Some(comparison) = &comparison {
+                    *early_users.backup.lock() = Some(comparison.backup.image.clone());
+                    let idle = Observer::new(network.clone(), publisher.clone(), comparison.backup.voters());
+                    tasks.spawn(comparison.clone().start_voter(start, late_voter.clone()));
+                    let late_voter = late_voter.clone();
+                    let voters: Voters = Box::new(move || match late_voter.get() {
+                        Some(Part::Voter(voter)) => voter.voters()(),
+                        _ => BTreeMap::new(),
+                    });
+                    (Part::Observer(Arc::new(idle)), voters)
+                } else {
+                    let voter = Voter::open(start, &mut tasks).await?;
+                    let voters: Voters = Box::new(voter.voters());
+                    (Part::Voter(Box::new(voter)), voters)
+                }
             }
         };
         let voters = Arc::new(voters);
@@ -286,7 +317,10 @@ impl Cluster {
             node_id,
             cluster_id,
             publisher,
-            part,
+            first_part,
+            late_voter,
+            comparison,
+            early_users,
             pulser,
             clocks,
             leaves: AtomicBool::new(false),
@@ -306,9 +340,18 @@ impl Cluster {
         }
     }
 
+    fn part(&self) -> &Part {
+        self.late_voter.get().unwrap_or(&self.first_part)
+    }
+
+    /// The comparison of a voter from a backup, while it lasts.
+    fn comparing(&self) -> Option<&Comparison> {
+        self.comparison.as_deref().filter(|_| self.late_voter.get().is_none())
+    }
+
     async fn begin(&self) -> Result<(), ClusterError> {
         self.check_cluster_id()?;
-        if let Part::Voter(voter) = &self.part
+        if let Part::Voter(voter) = self.part()
             && voter.is_only_voter().await?
         {
             voter.lead_alone().await?;
@@ -323,10 +366,19 @@ impl Cluster {
     /// When the others do not want this node, or it is of another cluster.
     pub async fn joined(&self) -> Result<(), ClusterError> {
         let joined = async {
+            if let Some(comparison) = self.comparing()
+                && comparison.ended().await.is_err()
+            {
+                std::future::pending::<()>().await;
+            }
+            if let Part::Voter(voter) = self.part() {
+                voter.has_caught_up().await;
+            }
             self.wait_applied(0).await;
-            if let Part::Voter(voter) = &self.part {
+            if let Part::Voter(voter) = self.part() {
                 voter.is_sure().await;
             }
+            *self.early_users.backup.lock() = None;
         };
         tokio::select! {
             () = joined => self.check_cluster_id(),
@@ -337,7 +389,12 @@ impl Cluster {
     /// Returns why this node must stop, when the other nodes say so.
     pub async fn refused(&self) -> String {
         let as_voter = async {
-            match &self.part {
+            if let Some(comparison) = self.comparing()
+                && let Err(why) = comparison.ended().await
+            {
+                return why;
+            }
+            match self.part() {
                 Part::Voter(voter) => voter.refused().await,
                 Part::Observer(_) => std::future::pending().await,
             }
@@ -358,7 +415,10 @@ impl Cluster {
 
     /// How far this node is on its way into the quorum.
     pub fn formation(&self) -> Formation {
-        match &self.part {
+        if let Some(comparison) = self.comparing() {
+            return comparison.formation.borrow().clone();
+        }
+        match self.part() {
             Part::Voter(voter) => voter.formation(),
             Part::Observer(_) if self.image().cluster_id().is_empty() => {
                 Formation::Waits("a voter of the metadata quorum".to_owned())
@@ -398,7 +458,7 @@ impl Cluster {
     /// How a user proves its password. Voters have to log in to each other before there is a cluster with users. Until
     /// then, the first users count.
     pub fn scram_credential(&self, user: &str, hash: ScramHash) -> Option<ScramCredential> {
-        let image = self.image();
+        let image = self.early_users.newest(self.image());
         if !image.cluster_id().is_empty() {
             return image.scram_credential(user, hash).map(|credential| ScramCredential::clone(credential));
         }
@@ -423,7 +483,7 @@ impl Cluster {
         &self,
         decide: impl FnOnce(&MetadataImage) -> Decision<T> + Send + 'static,
     ) -> Result<(T, i64), ClusterError> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => {
                 voter.propose(decide).await.map_err(|error| match (error, voter.missing_majority()) {
                     (ClusterError::NotLeader { leader: None }, Some(missing)) => {
@@ -464,7 +524,7 @@ impl Cluster {
 
     /// The quorum's leader as this node knows it, and the address of its listener for controllers.
     pub fn leader_address(&self) -> Option<(BrokerId, String)> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.leader(),
             Part::Observer(observer) => observer.leader(),
         }
@@ -472,7 +532,7 @@ impl Cluster {
 
     /// The address of a controller, as the quorum knows it.
     pub fn controller_address(&self, id: BrokerId) -> Option<String> {
-        let voters = match &self.part {
+        let voters = match self.part() {
             Part::Voter(voter) => voter.members().addresses(),
             Part::Observer(observer) => observer.voters(),
         };
@@ -485,7 +545,7 @@ impl Cluster {
 
     /// Whether this node leads the quorum, and a majority has answered it lately.
     pub fn has_quorum(&self) -> bool {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.has_quorum(),
             Part::Observer(_) => false,
         }
@@ -493,7 +553,7 @@ impl Cluster {
 
     /// Whether this node was elected, and has lost its majority since. What it is asked to decide fails, but its error names the voters that are missing.
     pub fn leads_nobody(&self) -> bool {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.leads_nobody(),
             Part::Observer(_) => false,
         }
@@ -505,7 +565,7 @@ impl Cluster {
     /// # Errors
     /// Why it stopped.
     pub fn health(&self) -> Result<(), String> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.health(),
             Part::Observer(_) => Ok(()),
         }
@@ -513,7 +573,7 @@ impl Cluster {
 
     /// How the quorum fares, for DescribeQuorum. Only the leader knows how far the others are.
     pub fn quorum_status(&self) -> QuorumStatus {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.status(),
             Part::Observer(observer) => observer.status(),
         }
@@ -525,7 +585,7 @@ impl Cluster {
 
     /// How many brokers this node has fenced as the quorum's leader because their heartbeats stopped.
     pub fn timed_out_heartbeats(&self) -> u64 {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.sessions.timed_out(),
             Part::Observer(_) => 0,
         }
@@ -533,7 +593,7 @@ impl Cluster {
 
     /// How long entries of the metadata log took lately until they were committed: on the average, and the longest. Only the leader knows.
     pub fn commit_latency_ms(&self) -> (f64, f64) {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.commit_latency_ms(),
             Part::Observer(_) => (0.0, 0.0),
         }
@@ -541,7 +601,10 @@ impl Cluster {
 
     /// Answers what another node has sent by this connection.
     pub async fn answer(&self, message: &[u8], connection: u64) -> Bytes {
-        match &self.part {
+        if let Some(comparison) = self.comparing() {
+            return comparison.answer(message, connection);
+        }
+        match self.part() {
             Part::Voter(voter) => voter.answer(message, connection).await,
             // It has no listener for controllers.
             Part::Observer(_) => Bytes::new(),
@@ -563,7 +626,7 @@ impl Cluster {
     /// # Errors
     /// When Raft has stopped.
     pub async fn snapshot(&self) -> Result<(), ClusterError> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.snapshot().await,
             Part::Observer(_) => Ok(()),
         }
@@ -572,7 +635,7 @@ impl Cluster {
     /// Ends this node's part in the quorum and lets go of its store. What was acknowledged is on disk; proposals on their way get an error. Idempotent.
     pub async fn close(&self) {
         self.tasks.lock().abort_all();
-        if let Part::Voter(voter) = &self.part {
+        if let Part::Voter(voter) = self.part() {
             voter.close().await;
         }
     }

@@ -57,7 +57,7 @@ impl Orphans {
 impl Cluster {
     /// What brokers have of partitions that nobody leads, if this node leads the quorum.
     pub async fn ends_of_orphans(&self) -> Arc<Ends> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) if self.is_leader() => voter.orphans.settled(|| self.image(), |_, _| true).await,
             _ => Arc::default(),
         }

@@ -198,9 +198,11 @@ pub struct Quorum {
     pub clock: SharedClock,
     /// Nodes that do not have that clock.
     pub own_clocks: BTreeMap<BrokerId, SharedClock>,
+    /// `ottla.restore.without.nodes`
+    pub restores_without: BTreeSet<BrokerId>,
     pub wires: Arc<Wires>,
     /// Each node's directory: its id and what is in it.
-    directories: Mutex<BTreeMap<BrokerId, (Uuid, Arc<MemoryQuorumStore>)>>,
+    pub(super) directories: Mutex<BTreeMap<BrokerId, (Uuid, Arc<MemoryQuorumStore>)>>,
 }
 
 impl Quorum {
@@ -225,6 +227,7 @@ impl Quorum {
             min_in_sync: 1,
             clock: Arc::new(SystemClock),
             own_clocks: BTreeMap::new(),
+            restores_without: BTreeSet::new(),
             wires: Arc::new(wires),
             directories: Mutex::new(directories),
         }
@@ -319,6 +322,7 @@ impl Quorum {
             incarnation_id: Uuid::new_v4(),
             address: if voters.values().all(String::is_empty) { String::new() } else { self.wires.address(node) },
             founding,
+            restores_without: self.restores_without.clone(),
             voters,
             transport: Arc::new(Plug { node, wires: self.wires.clone() }),
             clock: self.own_clocks.get(&node).unwrap_or(&self.clock).clone(),

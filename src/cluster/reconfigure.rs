@@ -116,7 +116,7 @@ impl Cluster {
     /// # Errors
     /// With Kafka's codes and messages.
     pub async fn add_voter(&self, node_id: BrokerId, directory_id: Uuid) -> Result<(), ApiError> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.members().add_voter(MemberId::new(node_id, directory_id)).await,
             Part::Observer(_) => Err(ApiError::bare(NotController)),
         }
@@ -127,7 +127,7 @@ impl Cluster {
     /// # Errors
     /// With Kafka's codes and messages.
     pub async fn remove_voter(&self, node_id: BrokerId, directory_id: Uuid) -> Result<(), ApiError> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.members().remove_voter(MemberId::new(node_id, directory_id)).await,
             Part::Observer(_) => Err(ApiError::bare(NotController)),
         }
@@ -138,7 +138,7 @@ impl Cluster {
     /// # Errors
     /// With Kafka's codes and messages. Also when the controller has a vote.
     pub async fn unregister_controller(&self, node_id: BrokerId) -> Result<(), ApiError> {
-        match &self.part {
+        match self.part() {
             Part::Voter(voter) => voter.members().forget(node_id).await,
             Part::Observer(_) => Err(ApiError::bare(NotController)),
         }

@@ -71,6 +71,7 @@ pub(super) fn options(node_id: BrokerId, store: Arc<dyn QuorumStorage>) -> Clust
         voters: BTreeMap::from([(node_id, "here:1".to_owned())]),
         address: String::new(),
         founding: Founding::default(),
+        restores_without: BTreeSet::new(),
         transport: Arc::new(NoTransport),
         store: Some(store),
         clock: Arc::new(SystemClock),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use openraft::error::{InitializeError, RaftError};
+use openraft::raft::VoteResponse;
 use openraft::{BasicNode, SnapshotPolicy};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,9 +34,10 @@ use super::raft::snapshot::Snapshots;
 use super::raft::state_machine::StateMachine;
 use super::raft::{MemberId, Raft};
 use super::record::Record;
+use super::restored;
 use super::sessions::{Guard, Sessions};
 use super::status::QuorumStatus;
-use super::{ClusterError, ClusterMetrics, Founding, QuorumTiming, identity, versions};
+use super::{ClusterError, ClusterMetrics, Founding, QuorumTiming, versions};
 use crate::metrics::sampled::Sampled;
 use crate::security::sasl::first_users::FirstUser;
 use crate::store::quorum::{LentStore, QuorumStorage};
@@ -70,6 +72,13 @@ pub(super) const PULL_WAIT: Duration = Duration::from_millis(500);
 /// How long a silent broker is shown among those that follow the quorum, as in Kafka.
 const FOLLOWER_KEPT_MS: i64 = 300_000;
 
+/// How often a voter from a backup says that it still lacks metadata, and what it says.
+const CATCH_UP_NOTICE: Duration = Duration::from_secs(20);
+const NEWER_METADATA: &str = "a leader of the quorum, who sends it the newest metadata. Start the other controllers. If the one with the newest metadata is lost, restore the backups of all controllers again";
+
+/// Why a node stops that has metadata of another history than its quorum.
+const LEFT_BEHIND: &str = "the other controllers were restored from backups without this node, and it has metadata that they have lost. What was written since those backups is only in this node's folders. Keep a copy of them if you need that, then start this node with empty folders";
+
 /// What a voter starts with.
 pub struct Start {
     pub network: Network,
@@ -86,6 +95,21 @@ pub struct Start {
     pub publisher: Arc<Publisher>,
 }
 
+impl Start {
+    /// Whether the configuration names no other controller.
+    pub fn is_alone(&self) -> bool {
+        self.voters.keys().all(|node| *node == self.network.member.node_id)
+    }
+
+    /// The configured voters, as others are told them: `controller.quorum.bootstrap.servers` names no ids.
+    pub fn told(&self) -> BTreeMap<BrokerId, String> {
+        match self.is_alone() && !self.founding.is_quorum_named {
+            true => BTreeMap::from([(-2, self.address.clone())]),
+            false => self.voters.clone(),
+        }
+    }
+}
+
 pub struct Voter {
     network: Network,
     raft: Raft,
@@ -98,7 +122,7 @@ pub struct Voter {
     clock: SharedClock,
     members: Arc<Members>,
     majority: Majority,
-    formation: watch::Receiver<Formation>,
+    formation: watch::Sender<Formation>,
     /// Whether this node's last run has ended because it found another quorum of its cluster.
     was_second: bool,
     elsewhere: Arc<Elsewhere>,
@@ -111,20 +135,14 @@ impl Voter {
     /// Starts Raft on what the store holds. A voter that can only be alone makes a new quorum where there is none; others set out to find each other.
     pub async fn open(start: Start, tasks: &mut JoinSet<()>) -> Result<Self, ClusterError> {
         let failed = |error: &dyn std::fmt::Display| ClusterError::Start(error.to_string());
-        let Start { mut network, features, users, voters, address, founding, store, .. } = start;
+        let (is_alone, told) = (start.is_alone(), start.told());
+        let Start { network, features, users, voters, address, founding, store, .. } = start;
         let Start { clock, timing, elections, metrics, publisher, .. } = start;
-        let is_alone = voters.keys().all(|node| *node == network.member.node_id);
         let (store, store_closed) = LentStore::new(store);
-        // `controller.quorum.bootstrap.servers` names no ids.
-        let told = match is_alone && !founding.is_quorum_named {
-            true => BTreeMap::from([(-2, address.clone())]),
-            false => voters.clone(),
-        };
         if let Some(own) = voters.get(&network.member.node_id) {
             network.addresses.set_own(own);
         }
-        let member = identity::settle(&*store, network.member, is_alone)?;
-        network.member = member;
+        let (member, floor) = (network.member, restored::floor(&*store)?);
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
         let was_second = is_alone && was_second(&*store);
@@ -148,7 +166,7 @@ impl Voter {
         };
         // Not among the tasks: it ends when the last proposal is answered.
         task::spawn(proposer.run(queue));
-        let watch = LeaderWatch::new(member, raft.clone(), network.contacts.clone(), timing.elections());
+        let watch = LeaderWatch::new(member, raft.clone(), network.contacts.clone(), timing.elections(), floor);
         tasks.spawn(Elector { watch: watch.clone(), network: network.clone() }.run());
         let members = Arc::new(Members::new(network.clone(), raft.clone(), voters.clone(), told.clone()));
         tasks.spawn(members.clone().run());
@@ -170,14 +188,14 @@ impl Voter {
             orphans: orphans.clone(),
         };
         tasks.spawn(balancer.run());
-        let (tell, formation) = watch::channel(Formation::Waits("its start".to_owned()));
+        let formation = watch::Sender::new(Formation::Waits("its start".to_owned()));
         let elsewhere = Arc::new(Elsewhere::default());
         let is_begun = raft.is_initialized().await.map_err(|error| failed(&error))?;
         if is_alone && !is_begun && !founding.listens {
             initialize_alone(&raft, member, voters.values().next().cloned().unwrap_or_default()).await?;
         }
         if is_alone && (is_begun || !founding.listens) && !was_second {
-            tell.send_replace(Formation::Member);
+            formation.send_replace(Formation::Member);
         }
         let founder = Founder {
             network: network.clone(),
@@ -190,7 +208,7 @@ impl Voter {
             voters: told,
             is_alone,
             is_id_made_up: founding.is_id_made_up,
-            formation: tell,
+            formation: formation.clone(),
         };
         tasks.spawn(founder.run());
         let image_bytes = ImageBytes::default();
@@ -243,6 +261,7 @@ impl Voter {
         self.raft
             .with_raft_state(move |state| state.membership_state.effective().membership().voter_ids().eq([member]))
             .await
+            .map(|is_only| is_only && !self.proposals.watch.is_below_floor())
             .map_err(|error| ClusterError::Start(error.to_string()))
     }
 
@@ -274,12 +293,29 @@ impl Voter {
     }
 
     pub fn formation(&self) -> Formation {
-        self.formation.borrow().clone()
+        match self.formation.borrow().clone() {
+            Formation::Member if self.proposals.watch.is_below_floor() => Formation::Waits(NEWER_METADATA.to_owned()),
+            formation => formation,
+        }
+    }
+
+    /// Returns once a voter from a backup has applied all that the others had when it came back. Older metadata could delete replicas that are in use.
+    pub async fn has_caught_up(&self) {
+        let (floor, mut metrics) = (self.proposals.watch.floor, self.raft.data_metrics());
+        loop {
+            let waited = timeout(CATCH_UP_NOTICE, metrics.wait_for(|now| now.last_applied >= floor)).await;
+            match waited.map(|applied| applied.is_ok()) {
+                Ok(true) => return,
+                Ok(false) => break,
+                Err(_) => tracing::warn!("this node is from a backup, and waits for {NEWER_METADATA}"),
+            }
+        }
+        std::future::pending().await
     }
 
     /// Returns once it is sure that this node's quorum is the only one of its cluster. That is in doubt only when the last run has found another one.
     pub async fn is_sure(&self) {
-        let mut formation = self.formation.clone();
+        let mut formation = self.formation.subscribe();
         if self.was_second && formation.wait_for(|now| *now == Formation::Member).await.is_err() {
             std::future::pending().await
         }
@@ -287,7 +323,7 @@ impl Voter {
 
     /// Why the others do not want this node. Waits for ever when they do.
     pub async fn refused(&self) -> String {
-        let mut formation = self.formation.clone();
+        let mut formation = self.formation.subscribe();
         let why = match formation.wait_for(|now| matches!(now, Formation::Refused(_))).await.as_deref() {
             Ok(Formation::Refused(why)) => Some(why.clone()),
             _ => None,
@@ -439,10 +475,23 @@ impl Voter {
         if to.is_some_and(|to| to != *member) {
             return Response::Refused(Refusal::OtherMember { member: *member });
         }
-        if request.is_of_raft() && self.members.is_stranger(from) {
+        let watch = &self.proposals.watch;
+        if request.is_of_raft() && self.members.is_stranger(from) && !watch.is_below_floor() {
+            if watch.floor.is_some() {
+                // The backup is from the time when this node was alone, and it has not heard of the others in time.
+                self.elsewhere.sought(from, &cluster_id, &request, true);
+            }
             return Response::Refused(Refusal::OtherMember { member: *member });
         }
         match request {
+            Request::Append(request) if restored::replaces_applied(&self.raft, &request) => {
+                self.formation.send_replace(Formation::Refused(LEFT_BEHIND.to_owned()));
+                Response::Refused(Refusal::OtherMember { member: *member })
+            }
+            Request::Vote(request) if request.last_log_id < watch.floor => {
+                let vote = self.raft.server_metrics().borrow().vote;
+                Response::Vote(Ok(VoteResponse::new(vote, watch.floor, false)))
+            }
             Request::Append(request) => {
                 contacts.heard_leader(from);
                 Response::Append(self.raft.append_entries(request).await)
@@ -601,7 +650,7 @@ mod tests {
         let mut two = options(1, Arc::new(MemoryQuorumStore::default()));
         two.voters.insert(2, "nowhere:1".to_owned());
         let cluster = Cluster::open(two).await.unwrap();
-        let Part::Voter(voter) = &cluster.part else { panic!("it has no vote") };
+        let Part::Voter(voter) = cluster.part() else { panic!("it has no vote") };
         let (raft, member) = (voter.raft.clone(), voter.network.member);
         let (both_wait, wait) = std::sync::mpsc::channel();
         // While this one is refused, the node becomes the leader.

@@ -231,6 +231,7 @@ broker_fields! {
     store_read_memory_bytes: i64 = "ottla.store.read.memory.bytes";
     store_record_file_bytes: i32 = "ottla.store.record.file.bytes";
     recovery_wait_ms: i64 = "ottla.recovery.wait.ms";
+    restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
     sync_single_replica: bool = "ottla.sync.single.replica";
 }

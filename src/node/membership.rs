@@ -12,7 +12,7 @@ use std::{fs, io};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use super::{NodeError, last_run};
+use super::{NodeError, backups, last_run};
 use crate::api::Broker;
 use crate::cluster::decide::features;
 use crate::cluster::decide::losses::Losses;
@@ -201,7 +201,11 @@ pub(super) async fn open_cluster(
     links: Arc<Links>,
 ) -> Result<Arc<Cluster>, NodeError> {
     let store: Option<Arc<dyn QuorumStorage>> = match config.is_controller() {
-        true => Some(Arc::new(open_log(&config.metadata_log_dir(), identity.directory_id)?)),
+        true => {
+            let store = open_log(&config.metadata_log_dir(), identity.directory_id)?;
+            backups::notice_older(config, &store)?;
+            Some(Arc::new(store))
+        }
         false => None,
     };
     let mut users = first_users::read(&config.metadata_log_dir())
@@ -238,6 +242,7 @@ pub(super) async fn open_cluster(
             listens: !config.listeners.controller.is_empty() && (config.voters.is_empty() || !config.is_broker()),
             is_id_made_up: config.cluster_id().is_none(),
         },
+        restores_without: backups::left_out(config)?,
         transport,
         store,
         clock,

@@ -2,12 +2,12 @@
 
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use super::why::readable;
 use crate::api::Broker;
-use crate::cluster::PartitionState;
+use crate::cluster::{Cluster, Formation, PartitionState};
 use crate::metrics::{Registry, table};
 
 /// The steps of a start, in this order.
@@ -47,6 +47,7 @@ const MOST_CATCHING_UP: Duration = Duration::from_secs(600);
 pub struct Progress {
     began: Instant,
     stage: Mutex<Stage>,
+    cluster: OnceLock<Weak<Cluster>>,
     broker: OnceLock<Arc<Broker>>,
     /// Whether all replicas have been in sync since the start.
     has_caught_up: AtomicBool,
@@ -58,6 +59,7 @@ impl Progress {
         let progress = Arc::new(Self {
             began: Instant::now(),
             stage: Mutex::new(Stage::Starting(Step::OpeningLogDirectories)),
+            cluster: OnceLock::new(),
             broker: OnceLock::new(),
             has_caught_up: AtomicBool::new(false),
         });
@@ -73,6 +75,11 @@ impl Progress {
 
     pub fn takes(&self, step: Step) {
         *self.stage.lock() = Stage::Starting(step);
+    }
+
+    pub fn joins(&self, cluster: &Arc<Cluster>) {
+        let _ = self.cluster.set(Arc::downgrade(cluster));
+        self.takes(Step::JoiningQuorum);
     }
 
     /// The node serves clients from now on.
@@ -94,7 +101,13 @@ impl Progress {
     pub fn awaited(&self) -> Option<String> {
         match *self.stage.lock() {
             Stage::Starting(step) => {
-                Some(format!("the node has been starting for {}: {}", readable(self.began.elapsed()), step.sentence()))
+                let cluster = self.cluster.get().and_then(Weak::upgrade).filter(|_| step == Step::JoiningQuorum);
+                let details = match cluster.map(|cluster| cluster.formation()) {
+                    Some(Formation::Waits(what)) => format!(". It waits for {what}"),
+                    _ => String::new(),
+                };
+                let time = readable(self.began.elapsed());
+                Some(format!("the node has been starting for {time}: {}{details}", step.sentence()))
             }
             Stage::Serving { since } => self.catches_up(since),
             Stage::Stopping => Some("the node is stopping".to_owned()),

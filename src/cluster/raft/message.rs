@@ -151,7 +151,7 @@ pub enum Refusal {
     )]
     Copy { node_id: BrokerId, address: String },
     #[error(
-        "this broker has metadata that the quorum has lost with the folder of its only controller: start it again to follow the new metadata. Records of topics that are not in them are set aside"
+        "this broker has metadata that the quorum has lost with the folders of its controllers: start it again to follow the new metadata. Records of topics that are not in them are set aside"
     )]
     Forgotten,
 }

@@ -18,6 +18,8 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "How closely produced batches are checked. full: every record, as in Kafka. headers: compressed batches are not opened, which takes less time. Then their records have wrong times if a producer writes wrong headers, as some do.";
     "ottla.recovery.wait.ms", Long, Is("120000"), AtLeast(0.0), Low, ReadOnly, Works:
         "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run. Controllers read this.";
+    "ottla.restore.without.nodes", List, Is(""), LIST, Low, ReadOnly, Works:
+        "Ids of controllers for which this one does not wait when it starts from a backup. Metadata that only they have are lost, and they may only come back with empty folders.";
     "ottla.store.direct.io", Boolean, Is("true"), Any, Low, ReadOnly, Works:
         "Whether record files are written and read with direct IO, without the page cache, if the file system supports it.";
     "ottla.store.index.memory.bytes", Long, Is("16777216"), AtLeast(1_048_576.0), Medium, ReadOnly, Works:
