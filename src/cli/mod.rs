@@ -4,6 +4,7 @@
 
 mod container;
 mod data_folder;
+mod lost_disk;
 mod secure;
 mod server_start;
 mod store;
@@ -324,7 +325,8 @@ fn configuration_of(
     }
     if secure.secure {
         let folder = secure::data_folder(&settings);
-        let applied = secure::apply(&mut settings, &folder, secure.join.as_deref());
+        let applied = secure::look_for_former_self(&settings, &folder, secure.join.as_deref())
+            .and_then(|()| secure::apply(&mut settings, &folder, secure.join.as_deref()));
         applied.map_err(|error| ConfigError::Relation(error.to_string()))?;
     }
     BrokerConfig::new(settings)

@@ -12,15 +12,21 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::net::ToSocketAddrs;
+use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use thiserror::Error;
 
+use super::lost_disk;
+use crate::client::address::parse_list;
 use crate::config::broker::absolute;
 use crate::config::container::APACHE_CLUSTER_ID;
+use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{self, MetaProperties};
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
+use crate::security::dial::Dialer;
+use crate::types::BrokerId;
 
 const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -63,6 +69,10 @@ pub enum SecureError {
         "this broker ran with --secure before. Without it, whoever connects could do everything. Start it with --secure or OTTLA_SECURE=true. If you want an open broker, delete {0}"
     )]
     Forgotten(PathBuf),
+    #[error(
+        "the folder of this node is empty, but {0} looks for a controller at its address: it was in a cluster before. To come back, start it with --join or OTTLA_JOIN, and the file secure/token of another node. To begin a new cluster, stop the nodes of the old one first"
+    )]
+    WasInCluster(IpAddr),
     #[error(transparent)]
     Config(#[from] ConfigError),
 }
@@ -96,10 +106,78 @@ pub fn data_folder(settings: &Settings) -> PathBuf {
 /// [`SecureError::Forgotten`].
 pub fn check_not_forgotten(config: &BrokerConfig) -> Result<(), SecureError> {
     let mut folders = config.log_dirs().into_iter().map(|folder| folder.join("secure"));
-    match folders.find(|folder| !config.has_authorizer() && folder.join("token").exists()) {
+    // A folder that this user cannot read may have a token.
+    let has_token = |folder: &PathBuf| folder.join("token").try_exists().unwrap_or_else(|_| folder.exists());
+    match folders.find(|folder| !config.has_authorizer() && has_token(folder)) {
         Some(folder) => Err(SecureError::Forgotten(folder)),
         None => Ok(()),
     }
+}
+
+/// Before the first start in a folder. With a token, the node gets the id that it had before it lost its disk. Without one, it must not begin a second cluster
+/// beside the one that it was in.
+///
+/// # Errors
+/// [`SecureError`].
+pub fn look_for_former_self(settings: &Settings, folder: &Path, token: Option<&str>) -> Result<(), SecureError> {
+    let secure = folder.join("secure");
+    let is_used = |name: &str| folder.join(name).try_exists().unwrap_or(true);
+    if [meta_properties::FILE, "secure/token", "secure/node.id"].into_iter().any(is_used) {
+        return Ok(());
+    }
+    let mut given = settings.clone();
+    given.resolve()?;
+    let listeners = listeners(&given)?;
+    let Some(token) = token else {
+        let bound = addresses(&listeners).find(|(name, ..)| name.eq_ignore_ascii_case(CONTROLLERS.0));
+        let (_, host, port) = bound.ok_or(SecureError::Listeners)?;
+        let hosts = if host.is_empty() { vec!["[::]", "0.0.0.0"] } else { vec![host] };
+        // The start reports a port that cannot be opened.
+        let listener = hosts.iter().find_map(|host| TcpListener::bind(format!("{host}:{port}")).ok());
+        let seeker = listener.and_then(|listener| lost_disk::seeker(&listener).ok().flatten());
+        return seeker.map_or(Ok(()), |seeker| Err(SecureError::WasInCluster(seeker)));
+    };
+    if is_set(&given, "node.id") {
+        return Ok(());
+    }
+    let own = address(&given, &listeners, CONTROLLERS.0, &host_name())?;
+    // The start reports an address that makes no sense.
+    let Some(own) = parse_list("listeners", &own).ok().and_then(|mut own| own.pop()) else { return Ok(()) };
+    let cluster = cluster_of(&decode(token).map_err(SecureError::Token)?, &given).map_err(SecureError::Token)?;
+    let noted = cluster.node_id_at(&own, new_node_id).and_then(|id| {
+        fs::DirBuilder::new().recursive(true).mode(0o700).create(&secure)?;
+        write(&secure.join("node.id"), &format!("{id}\n"))
+    });
+    noted.map_err(|source| SecureError::Folder { path: secure, source })
+}
+
+fn cluster_of(secrets: &Secrets, given: &Settings) -> Result<lost_disk::Cluster, String> {
+    let jaas = format!(r#"{PLAIN} required username="{NODE}" password="{}";"#, secrets.node_password);
+    let keys = |key: &str| match key {
+        "sasl.mechanism" => Some(Arc::from("PLAIN")),
+        "sasl.jaas.config" => Some(Arc::from(jaas.as_str())),
+        "ssl.truststore.type" => Some(Arc::from("PEM")),
+        "ssl.truststore.certificates" => Some(Arc::from(secrets.authority_certificate.as_str())),
+        "ssl.endpoint.identification.algorithm" => given.get(key).map(Arc::from),
+        _ => None,
+    };
+    let dialer = Dialer::new(SecurityProtocol::SaslSsl, &keys).map_err(|error| error.to_string())?;
+    let key = "controller.quorum.bootstrap.servers";
+    let named = given.get(key).filter(|_| is_set(given, key)).unwrap_or_default();
+    let mut controllers = parse_list(key, &format!("{named},{}", secrets.controllers)).map_err(|e| e.to_string())?;
+    let first = controllers.last().cloned().ok_or("it names no controller")?;
+    controllers.dedup();
+    let first_id = secrets.first_node.as_ref().and_then(|id| id.parse().ok()).unwrap_or(1);
+    Ok(lost_disk::Cluster { dialer, controllers, first: (first_id, first) })
+}
+
+/// Where others reach a listener. `otherwise` is the host of one that is bound to all addresses.
+fn address(given: &Settings, listeners: &str, listener: &str, otherwise: &str) -> Result<String, SecureError> {
+    let advertised = given.get("advertised.listeners").unwrap_or_default();
+    let found =
+        addresses(advertised).chain(addresses(listeners)).find(|(name, ..)| name.eq_ignore_ascii_case(listener));
+    let (_, host, port) = found.ok_or(SecureError::Listeners)?;
+    Ok(format!("{}:{port}", if is_wildcard(host) { otherwise } else { host }))
 }
 
 /// Chooses everything that makes a broker closed. `folder` is the first log directory.
@@ -117,15 +195,11 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     let listeners = listeners(&given)?;
     let advertised = given.get("advertised.listeners").unwrap_or_default();
     let host = host_name();
-    let address = |listener: &str, otherwise: &str| {
-        let found =
-            addresses(advertised).chain(addresses(&listeners)).find(|(name, ..)| name.eq_ignore_ascii_case(listener));
-        let (_, host, port) = found.ok_or(SecureError::Listeners)?;
-        Ok::<_, SecureError>(format!("{}:{port}", if is_wildcard(host) { otherwise } else { host }))
-    };
+    let address = |listener: &str, otherwise: &str| address(&given, &listeners, listener, otherwise);
     let (for_clients, for_controllers) = (address(CLIENTS.0, "localhost")?, address(CONTROLLERS.0, &host)?);
     // A broker with records keeps its cluster and its id. If the file cannot be read, the start says so.
     let existing = meta_properties::read(folder).ok().flatten();
+    let last_run = fs::read_to_string(folder.join(meta_properties::LAST_RUN)).unwrap_or_default();
     let folder = folder.join("secure");
     let wrong = |path: &Path| {
         let path = path.to_owned();
@@ -148,6 +222,12 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
         (Some(known), _) => known,
         (None, Some(offered)) => offered.map_err(SecureError::Token)?,
         (None, None) => {
+            if last_run.trim() == meta_properties::OLDER_BACKUP {
+                settings.add_notice(format!(
+                    "WARNING: this backup lacks the folder secure, so the broker has new passwords. To keep the old ones, put the old folder in the place of {}, and start it again",
+                    folder.display()
+                ));
+            }
             let cluster_id = existing.as_ref().map(|existing| existing.cluster_id.as_str()).or(given.cluster_id());
             found(&for_controllers, &node_id, cluster_id)?
         }
@@ -267,7 +347,7 @@ fn node_id(path: &Path, joins: bool, existing: Option<&MetaProperties>) -> Resul
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let id = match existing {
                 Some(existing) => existing.node_id.to_string(),
-                None if joins => (2 + uuid::Uuid::new_v4().as_u128() % 9998).to_string(),
+                None if joins => new_node_id().to_string(),
                 None => "1".to_owned(),
             };
             write(path, &format!("{id}\n")).map_err(wrong)?;
@@ -275,6 +355,10 @@ fn node_id(path: &Path, joins: bool, existing: Option<&MetaProperties>) -> Resul
         }
         Err(error) => Err(wrong(error)),
     }
+}
+
+fn new_node_id() -> BrokerId {
+    2 + (uuid::Uuid::new_v4().as_u128() % 9998) as BrokerId
 }
 
 fn encode(secrets: &Secrets) -> Result<String, SecureError> {
