@@ -16,6 +16,7 @@ import tempfile
 import time
 import traceback
 
+import backups
 import chance
 import connect
 import disks
@@ -288,7 +289,7 @@ def test_controllers_that_want_a_vote_get_it() -> None:
 
 def main() -> None:
     wanted = sys.argv[1:]
-    modules = [replication, chance, losses, disks, share, soak, connect, exactly_once, open_transactions, doubt, own_tools, folders, founding]
+    modules = [replication, chance, losses, disks, share, soak, connect, exactly_once, open_transactions, doubt, own_tools, folders, founding, backups]
     if releases.RELEASES.is_dir():
         modules.append(upgrade)
     else:
