@@ -21,7 +21,6 @@ pub use place::{Place, Standing};
 
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
-use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use thiserror::Error;
@@ -37,6 +36,7 @@ use crate::protocol::record_batch::stamp;
 use crate::store::{
     Append, Done, Durability, PartitionRow, RecordStore, Retention, StateKind, StateRow, StoreError, Write,
 };
+use crate::types::blocking::SlowMutex;
 use crate::types::budget::Reservation;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 use changes::Changes;
@@ -182,7 +182,7 @@ pub struct PartitionLog {
     /// Changes only while `state` is locked.
     place: ArcSwap<Place>,
     listener: Arc<dyn LogListener>,
-    state: Mutex<LogState>,
+    state: SlowMutex<LogState>,
     start_offset: AtomicI64,
     end_offset: AtomicI64,
     /// A truncation is queued. No append is accepted until it is done, because earlier appends can still move the end offset.
@@ -203,7 +203,7 @@ impl PartitionLog {
             id: row.id,
             place: ArcSwap::from_pointee(Place::new(store, row.local_id)),
             listener,
-            state: Mutex::new(LogState {
+            state: SlowMutex::new(LogState {
                 next_offset: row.log_end_offset,
                 unsynced_records: 0,
                 unsynced_since_ms: None,
@@ -303,7 +303,7 @@ impl PartitionLog {
         }
     }
 
-    /// Writes what [`Self::append`] has queued. Call it as soon as you have released your locks: the listener may be called on this thread.
+    /// Has the store write what [`Self::append`] has queued.
     pub fn write_queued(&self) {
         self.place.load().store.write_queued();
     }

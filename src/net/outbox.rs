@@ -12,6 +12,7 @@ use std::time::Instant;
 use super::socket::Socket;
 use crate::api::context::Reply;
 use crate::api::request_metrics::ReplyClock;
+use crate::types::blocking::may_block;
 use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
 
@@ -131,6 +132,14 @@ impl Outbox {
     /// Writes until everything is sent, the socket is full, or other tasks should have their turn. Returns the number
     /// of bytes written in this call. The task is woken to write the rest.
     pub fn poll_write<S: Socket>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        // The system may have dropped a part of a file from the page cache since the store loaded it.
+        match self.segments.iter().any(|segment| segment.in_memory().is_none()) {
+            true => may_block(|| self.poll_write_turn(stream, cx)),
+            false => self.poll_write_turn(stream, cx),
+        }
+    }
+
+    fn poll_write_turn<S: Socket>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut total = 0;
         while self.unsent_bytes > 0 {
             self.seal();

@@ -152,7 +152,7 @@ impl ReplicaManager {
         &self.options.stores
     }
 
-    /// Writes what [`Partition::queue`] has queued. The caller holds no lock.
+    /// Has the stores write what [`Partition::queue`] has queued.
     pub fn write_queued(&self) {
         self.options.stores.iter().for_each(|store| store.write_queued());
     }

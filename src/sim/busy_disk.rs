@@ -1,7 +1,7 @@
 //! A disk that needs long for a sync or a write, because others keep it busy.
 
 use std::sync::Arc;
-use std::sync::mpsc::Receiver;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
@@ -95,6 +95,18 @@ impl Busy {
         }
     }
 
+    /// Fails if `call` waits for the disk. Afterwards the disk rests.
+    fn without_waiting<T: Send>(&self, call: impl FnOnce(&DiskStore) -> T + Send) -> T {
+        std::thread::scope(|scope| {
+            let (ends, has_ended) = std::sync::mpsc::channel::<()>();
+            let caller = scope.spawn(move || (call(&self.store), drop(ends)).0);
+            let waited = has_ended.recv_timeout(Duration::from_secs(60));
+            self.rest();
+            assert_eq!(waited, Err(RecvTimeoutError::Disconnected), "the caller waits for the disk");
+            caller.join().expect("no assertion fails")
+        })
+    }
+
     fn rest(&self) {
         self.disk.set_faults(Faults::default());
     }
@@ -150,7 +162,7 @@ fn a_truncation_waits_for_the_index() {
     truncated.recv_timeout(Duration::from_secs(60)).expect("the sync ends").expect("truncated");
 }
 
-/// The threads of clients lay large writes out. They must not wait for the device, and nobody may hear of a write before the device has it.
+/// The threads of clients must not wait for the device, and nobody may hear of a write before the device has it.
 #[test]
 fn large_writes_wait_for_the_device_together_and_without_their_clients() {
     const WRITES: i64 = 100;
@@ -185,24 +197,54 @@ fn large_writes_wait_for_the_device_together_and_without_their_clients() {
     }
 }
 
-/// A client's thread has other clients. After a slow write it leaves the next ones to the writer's thread.
+/// A client's thread has other clients.
 #[test]
-fn a_slow_write_does_not_hold_up_a_clients_thread_twice() {
+fn a_short_write_that_stalls_holds_up_no_caller() {
     let mut busy = Busy::with(|options| StoreOptions { flush_bytes: u64::MAX, ..options });
     let local_id = busy.create();
-    // The pause lasts twenty times as long.
-    busy.disk.set_faults(Faults { cached_write_takes: Duration::from_millis(250), ..Faults::default() });
-    let mut is_written_here = |offset| {
-        let (write, (sender, receiver)) = (busy.append_of(local_id, offset, 100), std::sync::mpsc::channel());
-        let done = Box::new(move |result| drop(sender.send((result, std::thread::current().id()))));
-        busy.store.queue(write, Durability::Written, done).expect("accepted");
-        busy.store.write_queued();
-        let (result, thread) = receiver.recv_timeout(Duration::from_secs(60)).expect("the write ends");
-        result.expect("written");
-        // The writer's thread needs a moment to leave the desk.
-        std::thread::sleep(Duration::from_millis(50));
-        thread == std::thread::current().id()
+    for offset in 0..10 {
+        busy.disk.set_faults(Faults { holds_cached_writes: true, ..Faults::default() });
+        let (write, (sender, written)) = (busy.append_of(local_id, offset, 100), std::sync::mpsc::channel());
+        busy.without_waiting(|store| {
+            store
+                .queue(write, Durability::Written, Box::new(move |result| drop(sender.send(result))))
+                .expect("accepted");
+            store.write_queued();
+            assert!(written.recv_timeout(Duration::from_millis(10)).is_err(), "the write has not stalled");
+            assert!(store.health() == Health::Writable && store.space().is_ok());
+            written
+        })
+        .recv_timeout(Duration::from_secs(60))
+        .expect("the write ends")
+        .expect("written");
+    }
+}
+
+/// A fetch of committed records reads such rows, on a thread that serves sockets.
+#[test]
+fn state_rows_are_read_while_a_checkpoint_waits_for_a_sync() {
+    let mut busy = Busy::new();
+    let (local_id, kind) = (busy.create(), StateKind::AbortedTransaction);
+    let change = |busy: &Busy, rows: &[(u8, Option<u8>)]| {
+        let row = |(key, value): &(u8, Option<u8>)| StateRow {
+            kind,
+            key: vec![*key].into(),
+            value: value.map(|value| vec![value].into()),
+        };
+        busy.write(Write::State { local_id, state: rows.iter().map(row).collect() });
     };
-    let first = (0..40).find(|offset| is_written_here(*offset)).expect("this thread makes a short write itself");
-    assert!(!is_written_here(first + 1));
+    change(&busy, &[(1, Some(10)), (2, Some(20)), (3, Some(30)), (5, Some(50))]);
+    busy.be_busy();
+    change(&busy, &[(1, None), (2, None), (3, Some(31)), (6, Some(60))]);
+    let read = |store: &DiskStore, from_key: u8, limit| -> Vec<(u8, u8)> {
+        let rows = store.state_from(local_id, kind, &[from_key], limit).expect("rows");
+        rows.iter().map(|(key, value)| (key[0], value[0])).collect()
+    };
+    busy.without_waiting(|store| {
+        assert_eq!(read(store, 0, 2), [(3, 31), (5, 50)]);
+        change(&busy, &[(4, Some(40)), (6, None)]);
+        assert_eq!(read(store, 4, usize::MAX), [(4, 40), (5, 50)]);
+        assert!(store.index_keeps_changes_back());
+    });
+    assert_eq!(read(&busy.store, 0, usize::MAX), [(3, 31), (4, 40), (5, 50)]);
 }

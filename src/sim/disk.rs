@@ -42,8 +42,8 @@ pub struct Faults {
     pub panic_in_write: Option<u64>,
     /// Each sync takes this long, or until this value is changed.
     pub sync_takes: Duration,
-    /// Each write into the page cache takes this long.
-    pub cached_write_takes: Duration,
+    /// No write into the page cache ends until this value is changed.
+    pub holds_cached_writes: bool,
     /// No direct write ends until this value is changed.
     pub holds_direct_writes: bool,
 }
@@ -346,8 +346,9 @@ fn assert_aligned(bytes: &[u8], position: u64) {
 impl SimFile {
     fn write(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()> {
         if mode == WriteMode::Cached {
-            let takes = self.disk.0.lock().faults.cached_write_takes;
-            std::thread::sleep(takes);
+            while self.disk.0.lock().faults.holds_cached_writes {
+                std::thread::sleep(Duration::from_millis(1));
+            }
         } else {
             self.wait_for_device(bytes, position)?;
         }

@@ -202,16 +202,15 @@ impl Life {
                 }
                 let _ = sender.send(());
             });
-            // Short writes are then made by this thread.
-            let writes_itself = self.random.once_in(2);
-            let accepted = match writes_itself {
+            let wakes_later = self.random.once_in(2);
+            let accepted = match wakes_later {
                 true => store.queue(write.clone(), durability, done),
                 false => store.submit(write.clone(), durability, done),
             };
             if accepted.is_err() {
                 break;
             }
-            if writes_itself {
+            if wakes_later {
                 store.write_queued();
             }
             apply(&mut model, &write);

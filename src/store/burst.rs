@@ -36,11 +36,6 @@ impl Burst {
         self.absorbed_bytes < ABSORBED_BYTES
     }
 
-    /// Whether the page cache takes the next groups, even if the device is free.
-    pub(super) fn absorbs(&self) -> bool {
-        self.absorbed_bytes < self.absorbs_to_bytes
-    }
-
     /// How to write the next group, which has this size and need not be durable. `device_is_free` says whether a direct write can begin at once.
     pub(super) fn mode(&mut self, group_bytes: u64, now: Instant, device_is_free: bool) -> WriteMode {
         if group_bytes < self.large_bytes {

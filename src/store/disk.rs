@@ -23,7 +23,6 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use super::apply::{Applier, DeadFile};
-use super::desk::Desk;
 use super::folder::{damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
 use super::io::{Disk, Folder, sync_folder};
 use super::io_pool::IoPool;
@@ -51,7 +50,6 @@ pub use super::options::StoreOptions;
 /// [`RecordStore`] in a folder. If it is dropped without [`RecordStore::close`], it completes the queued writes, and the next start recovers as after a crash.
 pub struct DiskStore {
     shared: Arc<Shared>,
-    desk: Arc<Desk>,
     disk: Arc<dyn Disk>,
     pool: IoPool,
     writer: Mutex<Option<JoinHandle<()>>>,
@@ -125,6 +123,7 @@ impl DiskStore {
         reader.note_written(recovered.end.file_id, recovered.end.position);
         let shared = Shared::new(options, reserves, index, table, reader, next_local_id, recovered.damage.as_ref());
         let shared = Arc::new(shared);
+        shared.note_space(disk.space());
         tracing::info!(
             path = %path.display(),
             clean = opened_clean,
@@ -134,7 +133,7 @@ impl DiskStore {
             "opened the log directory"
         );
         let for_space = Arc::downgrade(&shared);
-        let on_space = Box::new(move |space: Space| match for_space.upgrade() {
+        let on_space = Box::new(move |space: io::Result<Space>| match for_space.upgrade() {
             Some(shared) => {
                 // This runs every second anyway. A timer of its own would wake an idle broker more often.
                 shared.reader.scans.release(Instant::now());
@@ -160,12 +159,10 @@ impl DiskStore {
         shared.note_used_bytes(applier.full_bytes() + current_bytes, applier.trapped_bytes());
         let dirty = recovered.groups_applied > 0;
         let writer = Writer::new(shared.clone(), applier, maker, spool, recovered.end, recovered.current, dirty);
-        let desk = Arc::new(Desk::new(shared.clone(), writer));
-        let for_writer = desk.clone();
-        let write = move || for_writer.run();
+        let write = move || writer.run();
         let writer = std::thread::Builder::new().name("store-writer".into()).spawn(write).map_err(failed)?;
         let pool = IoPool::new("store-read", shared.options.read_threads);
-        Ok(DiskStore { shared, desk, disk, pool, writer: Mutex::new(Some(writer)), _lock: lock })
+        Ok(DiskStore { shared, disk, pool, writer: Mutex::new(Some(writer)), _lock: lock })
     }
 
     pub(super) fn reader(&self) -> &Reader {
@@ -236,7 +233,7 @@ impl RecordStore for DiskStore {
     }
 
     fn write_queued(&self) {
-        self.desk.write_queued();
+        self.shared.wake_writer();
     }
 
     fn submit_all(&self, writes: Vec<Write>, durability: Durability, done: Done) -> Result<(), StoreError> {
@@ -326,7 +323,6 @@ impl RecordStore for DiskStore {
         limit: usize,
     ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         self.shared.table.value(local_id).ok_or(StoreError::UnknownPartition(local_id))?;
-        self.shared.index.wait_for(local_id);
         self.shared.index.state(local_id, kind, from_key, limit)
     }
 
@@ -383,9 +379,7 @@ impl RecordStore for DiskStore {
     }
 
     fn space(&self) -> Result<Space, StoreError> {
-        let failed =
-            |error: io::Error| StoreError::Io { file: self.shared.path.display().to_string(), what: error.to_string() };
-        self.disk.space().map_err(failed)
+        self.shared.space()
     }
 
     fn path(&self) -> &Path {

@@ -173,7 +173,7 @@ impl InFlight {
     }
 
     /// Whether the result of a direct write is still to be collected. The end of each one calls the writer's thread.
-    pub(super) fn is_writing(&self) -> bool {
+    fn is_writing(&self) -> bool {
         self.writing_bytes > 0
     }
 

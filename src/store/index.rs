@@ -8,9 +8,9 @@
 
 mod fresh;
 mod runs;
+mod state;
 
 use ahash::HashMap;
-use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{
     BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, FlushOptions, IteratorMode,
@@ -27,8 +27,10 @@ use super::index_copy::{AllRead, IndexCopy};
 use super::keys::{MetaKey, MetaKind, RunKey, StateKey, partition_prefix, state_kind};
 use super::values::{FileValue, Malformed, PartitionValue, Position, RunValue, encode_deleted};
 use super::{LocalId, StateKind, StateRow, StoreError};
+use crate::types::blocking::SlowMutex;
 use fresh::{Fresh, Rows};
 use runs::Edit;
+use state::HeldState;
 
 pub(super) const RUNS: &str = "runs";
 pub(super) const STATE: &str = "state";
@@ -56,7 +58,7 @@ pub(super) struct Index {
     write_options: WriteOptions,
     name: String,
     /// Locked during every change of the database, because readers pass these rows on, too. Lock it before `held`.
-    fresh: Mutex<Fresh>,
+    fresh: SlowMutex<Fresh>,
     /// `None`: changes are applied at once.
     held: Mutex<Option<Held>>,
     holds: AtomicU64,
@@ -73,6 +75,7 @@ struct Held {
     batches: Vec<Batch>,
     /// The partitions that they change, and from which offset on they change the runs of each; `i64::MAX` if they do not.
     partitions: HashMap<LocalId, i64>,
+    state: HeldState,
 }
 
 /// Changes that are applied together.
@@ -124,7 +127,7 @@ impl Index {
             path,
             write_options,
             name,
-            fresh: Mutex::default(),
+            fresh: SlowMutex::default(),
             held: Mutex::new(None),
             holds: AtomicU64::new(0),
             released: Condvar::new(),
@@ -383,26 +386,6 @@ impl Index {
             MetaKey::Deleted(local_id) => Ok(Some(local_id)),
             _ => Ok(None),
         })
-    }
-
-    /// Up to `limit` state rows of one kind, in key order, from this key on.
-    pub(super) fn state(
-        &self,
-        local_id: LocalId,
-        kind: StateKind,
-        from_key: &[u8],
-        limit: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        let (from, to) = StateKey::range_of(local_id, kind);
-        let mut read = ReadOptions::default();
-        read.set_iterate_range([&from[..], from_key].concat()..to.to_vec());
-        let rows = self.db.iterator_cf_opt(self.families_with(Rows::All)?.state, read, IteratorMode::Start);
-        rows.take(limit)
-            .map(|entry| {
-                let (key, value) = entry.map_err(|error| self.failed(error))?;
-                Ok((Bytes::from(key).slice(from.len()..), Bytes::from(value)))
-            })
-            .collect()
     }
 
     /// Up to `limit` keys of a partition's state rows, of all kinds.

@@ -266,7 +266,7 @@ pub fn space_of(path: &Path) -> io::Result<Space> {
     let told = rustix::fs::statvfs(path)?;
     // Some file systems without a limit do not tell a size, for example gVisor's tmpfs.
     if told.f_blocks == 0 {
-        return Ok(Space { total_bytes: u64::MAX, usable_bytes: u64::MAX });
+        return Ok(Space::UNLIMITED);
     }
     let bytes = |blocks: u64| blocks.saturating_mul(told.f_frsize);
     Ok(Space { total_bytes: bytes(told.f_blocks), usable_bytes: bytes(told.f_bavail) })

@@ -64,7 +64,7 @@ struct Shared {
 }
 
 /// Called with the free space. Returns whether there is too little.
-pub(super) type OnSpace = Box<dyn Fn(Space) -> bool + Send>;
+pub(super) type OnSpace = Box<dyn Fn(io::Result<Space>) -> bool + Send>;
 
 /// What is written and not durable yet.
 pub(super) struct Unsynced {
@@ -277,7 +277,10 @@ impl Worker {
     /// Reports the free space, and returns whether there is too little. Removes the ballast when other programs have filled the disk, and creates it again
     /// later.
     fn look_at_space(&self) -> bool {
-        let space = self.space();
+        let space = match self.disk.space() {
+            Ok(space) => space,
+            unknown => return (self.on_space)(unknown),
+        };
         let Reserves { floor_bytes, ballast_bytes } = self.reserves;
         if ballast_bytes > 0 {
             if space.usable_bytes < ballast_bytes {
@@ -287,19 +290,14 @@ impl Worker {
                         ballast_bytes,
                         "the disk is full; Ottla has freed its small reserve: delete topics or records now"
                     );
-                    return (self.on_space)(self.space());
+                    return (self.on_space)(self.disk.space());
                 }
             } else if space.usable_bytes > floor_bytes.saturating_add(2 * ballast_bytes) {
                 // The ballast usually exists. Then this fails at once and does nothing.
                 let _ = self.disk.create(BALLAST, ballast_bytes);
             }
         }
-        (self.on_space)(space)
-    }
-
-    /// The free space. If the file system does not tell, this assumes that there is enough.
-    fn space(&self) -> Space {
-        self.disk.space().unwrap_or(Space { total_bytes: u64::MAX, usable_bytes: u64::MAX })
+        (self.on_space)(Ok(space))
     }
 
     fn make(&mut self, size_bytes: u64) -> io::Result<NewFile> {

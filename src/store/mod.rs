@@ -16,7 +16,6 @@ mod burst;
 pub mod check;
 mod checked;
 mod checksum;
-mod desk;
 pub mod disk;
 mod drop_behind;
 pub mod dump;
@@ -362,6 +361,10 @@ pub struct Space {
     pub usable_bytes: u64,
 }
 
+impl Space {
+    const UNLIMITED: Self = Self { total_bytes: u64::MAX, usable_bytes: u64::MAX };
+}
+
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum StoreError {
     #[error("no partition with local id {0:?} in this store")]
@@ -409,12 +412,12 @@ pub trait RecordStore: Send + Sync + 'static {
     /// Queues a write. On an error nothing has happened, and `done` is never called. Otherwise `done` is called once.
     fn submit(&self, write: Write, durability: Durability, done: Done) -> Result<(), StoreError>;
 
-    /// Like [`Self::submit`], but the caller calls [`Self::write_queued`] right after it has released its locks. The write may begin only then.
+    /// Like [`Self::submit`], but the write may begin only with [`Self::write_queued`]. So several writes make one group.
     fn queue(&self, write: Write, durability: Durability, done: Done) -> Result<(), StoreError> {
         self.submit(write, durability, done)
     }
 
-    /// Writes what is queued, or begins to. A short write may end on this thread, which then calls `done`. So the caller must hold no lock that `done` needs.
+    /// Wakes the writer for what is queued.
     fn write_queued(&self) {}
 
     /// Like [`Self::submit`], for many writes that are accepted together. `done` is called once for all of them. Used to create topics with thousands of
@@ -457,7 +460,7 @@ pub trait RecordStore: Send + Sync + 'static {
     /// A crash may bring back the old content.
     fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>>;
 
-    /// The state rows of one kind, in key order, after the last applied write. Blocks for the duration of an index read.
+    /// The state rows of one kind, in key order, after the last applied write. Blocks if the index has to read from the disk, but never waits for a write.
     fn state(&self, local_id: LocalId, kind: StateKind) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         self.state_from(local_id, kind, &[], usize::MAX)
     }
@@ -523,6 +526,7 @@ pub trait RecordStore: Send + Sync + 'static {
         None
     }
 
+    /// The result of the last look at the file system. It is a second old, unless the disk stalls.
     fn space(&self) -> Result<Space, StoreError>;
 
     /// The folder, for DescribeLogDirs.

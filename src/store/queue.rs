@@ -3,6 +3,7 @@
 use ahash::HashSet;
 use parking_lot::{Condvar, Mutex};
 use smallvec::SmallVec;
+use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,7 +13,6 @@ use tokio::sync::oneshot;
 
 use super::ends::Ends;
 use super::index::Index;
-use super::io::BLOCK_BYTES;
 use super::move_jobs::Moves;
 use super::options::{Reserves, StoreOptions};
 use super::read::Reader;
@@ -25,9 +25,6 @@ pub(super) const WRITER_IS_GONE: &str = "the thread that writes has panicked; re
 
 /// A flush of the index needs at least this much free space.
 const SMALLEST_FLUSH_BYTES: u64 = 1024 * 1024;
-
-/// What a write needs in a record file at most, besides its records: its entry and the state rows of its producer.
-const MOST_ROWS_BYTES: usize = 512;
 
 /// Writes that are accepted together, and whom to tell when they are done.
 pub(super) struct Item {
@@ -96,6 +93,8 @@ pub(super) struct Shared {
     trapped_bytes: AtomicU64,
     /// Free space of the file system at the last check.
     usable_bytes: AtomicU64,
+    /// The whole result of that check.
+    space: Mutex<Result<Space, String>>,
     /// How much space records may take; `u64::MAX` without a budget.
     budget_bytes: AtomicU64,
     /// Whether [`Health::LowSpace`] holds.
@@ -158,6 +157,7 @@ impl Shared {
             live_bytes: AtomicU64::new(0),
             used_bytes: AtomicU64::new(0),
             trapped_bytes: AtomicU64::new(0),
+            space: Mutex::new(Ok(Space::UNLIMITED)),
             usable_bytes: AtomicU64::new(u64::MAX),
             budget_bytes: AtomicU64::new(u64::MAX),
             is_low: AtomicBool::new(false),
@@ -272,33 +272,6 @@ impl Shared {
         taken.wants_sync = std::mem::take(&mut queue.wants_sync);
         taken.moved.append(&mut queue.moved);
         taken.is_closing = queue.is_closed;
-    }
-
-    /// Takes the writes in the queue if all of them only add records, fit into `room_bytes`, and are short. `is_short` gets their size and highest durability. It runs
-    /// while the queue is locked.
-    pub(super) fn take_short(
-        &self,
-        taken: &mut Taken,
-        room_bytes: usize,
-        is_short: impl FnOnce(usize, Durability) -> bool,
-    ) -> bool {
-        let mut queue = self.queue.lock();
-        if queue.items.is_empty() {
-            return true;
-        }
-        let rows_bytes: usize = queue.items.iter().map(|item| MOST_ROWS_BYTES * item.writes.len()).sum();
-        let only_adds = |item: &Item| item.writes.iter().all(|one| matches!(one, Write::Append(_)));
-        let is_synced = queue.items.iter().any(|item| item.durability == Durability::Synced);
-        if queue.bytes + 2 * rows_bytes + BLOCK_BYTES > room_bytes
-            || queue.is_closed
-            || !is_short(queue.bytes, if is_synced { Durability::Synced } else { Durability::Written })
-            || !queue.items.iter().all(only_adds)
-        {
-            return false;
-        }
-        std::mem::swap(&mut taken.items, &mut queue.items);
-        (queue.bytes, queue.is_announced) = (0, false);
-        true
     }
 
     /// Wakes the writer's thread if there are enough writes.
@@ -449,8 +422,15 @@ impl Shared {
         self.free_bytes() < floor_bytes + floor_bytes / 2
     }
 
+    pub(super) fn space(&self) -> Result<Space, StoreError> {
+        self.space.lock().clone().map_err(|what| StoreError::Io { file: self.path.display().to_string(), what })
+    }
+
     /// Stores the free space. While it is too little, records are refused. Returns whether that is so.
-    pub(super) fn note_space(&self, space: Space) -> bool {
+    pub(super) fn note_space(&self, space: io::Result<Space>) -> bool {
+        *self.space.lock() = space.as_ref().copied().map_err(ToString::to_string);
+        // If the file system does not tell, assume that there is enough.
+        let space = space.unwrap_or(Space::UNLIMITED);
         self.usable_bytes.store(space.usable_bytes, Ordering::Relaxed);
         let (free_bytes, needed_bytes) = (self.free_bytes(), self.reserves.floor_bytes);
         let is_low = free_bytes < needed_bytes;

@@ -93,10 +93,6 @@ impl State {
         self.failure.is_some() || self.refused.is_some_and(|since| since.elapsed() < RETRY_WAIT)
     }
 
-    fn is_open(&self) -> bool {
-        self.file.is_some() && !self.rests()
-    }
-
     /// Where in the spool a group can go: behind the one that it follows, or into the first free slot. So the same few pages are used while the device keeps up.
     fn room_for(&self, place: (u64, u64), length_bytes: u64, slots: u64) -> Option<u64> {
         if let Some((last, at)) = self.groups.back()
@@ -315,17 +311,6 @@ impl Spool {
         let is_between =
             self.traffic.bytes_per_s() >= self.least_bytes_per_s && self.bulk.bytes_per_s() < BULK_BYTES_PER_S;
         is_between && most_bytes >= SLOT_BYTES && !self.has_overflowed
-    }
-
-    /// Whether the spool could take the next group.
-    pub(super) fn may_take(&self, most_bytes: u64) -> bool {
-        self.helps(most_bytes) && self.backlog.state.lock().is_open()
-    }
-
-    /// Whether the spool will most likely take the next group.
-    pub(super) fn is_in_use(&self, most_bytes: u64) -> bool {
-        let has_room = |state: &State| state.is_open() && (state.bytes as u64) < most_bytes / 2;
-        self.helps(most_bytes) && has_room(&self.backlog.state.lock())
     }
 
     /// Room for a group at this file and position. `None` if the spool, which may have `most_bytes`, should not or cannot take it now.

@@ -1,17 +1,17 @@
 //! Only the writer changes a store. It takes writes from the queue, makes groups of them, and writes each group with one positional write. It syncs if one
 //! of the writes needs it. Then it updates the index, shows the group to readers, and completes the writes in order. Groups may go through the spool ([`super::spool`]) or be written by other threads
-//! ([`super::in_flight`]), and the writer goes on with the next one. It has a thread of its own, but others may use it for short writes ([`super::desk`]).
+//! ([`super::in_flight`]), and the writer goes on with the next one. It has a thread of its own, so nobody else waits for a disk that stalls.
 //!
 //! After the first failed write, sync or index update it writes nothing more. Nobody knows what the kernel or the device has then, and a second sync would
 //! report success for lost data.
 
 mod checkpoint;
 mod files;
-mod guest;
 mod space;
 mod sync;
 
 use std::collections::VecDeque;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,6 @@ use super::spool::{Room, Spool, Spooled};
 use super::table::{TailBudget, TailRun};
 use super::write_group::{Change, Entry, GroupBuilder, GroupPlace, LaidOut, group_bytes, lay_out};
 use super::{Durability, RunInfo, StoreError};
-use guest::WriteTimes;
 use space::URGENT_WAIT;
 
 /// After this many bytes of index changes the index is flushed. A memtable can hold far more.
@@ -119,7 +118,6 @@ pub(super) struct Writer {
     taken: Taken,
     /// Whether somebody wants everything to be synced in the background.
     wants_sync: bool,
-    write_times: WriteTimes,
 }
 
 /// What the helper thread makes durable.
@@ -208,19 +206,32 @@ impl Writer {
             group: Pending::default(),
             taken: Taken::default(),
             wants_sync: false,
-            write_times: WriteTimes::new(Instant::now()),
         }
     }
 
-    /// Called once, before the first step.
-    pub(super) fn begin(&mut self) {
-        if self.current.is_none() && self.shared.read_only().is_none() {
-            self.maker.prepare(self.next_file_bytes(0));
+    /// The work of the thread `store-writer`, until the store is closed or dropped. Returns after all queued writes are completed.
+    pub(super) fn run(mut self) {
+        let shared = self.shared.clone();
+        let work = move || {
+            if self.current.is_none() && self.shared.read_only().is_none() {
+                self.maker.prepare(self.next_file_bytes(0));
+            }
+            loop {
+                self.shared.wait(self.idle_wait(), self.enough_bytes());
+                if self.step() {
+                    break;
+                }
+            }
+            self.finish();
+        };
+        // A panic ends all writes, because nobody knows what is written.
+        if catch_unwind(AssertUnwindSafe(work)).is_err() {
+            shared.lose_writer();
         }
     }
 
     /// Does everything that there is to do now. Returns whether this was the last step, because the store is closed or dropped.
-    pub(super) fn step(&mut self) -> bool {
+    fn step(&mut self) -> bool {
         let mut taken = std::mem::take(&mut self.taken);
         self.shared.take(&mut taken);
         let had_items = !taken.items.is_empty();
@@ -229,7 +240,12 @@ impl Writer {
         let is_last = taken.is_closing && !had_items;
         let done = self.write(&mut taken).and_then(|()| self.complete(is_last));
         let done = done.and_then(|()| self.relocate()).and_then(|()| self.house_keeping(had_items));
-        self.end_step(done, taken);
+        self.taken = taken;
+        if let Err(error) = done {
+            self.fail(&error);
+        }
+        self.shared.note_live_bytes(self.applier.live_bytes());
+        self.invariants();
         is_last
     }
 
@@ -238,17 +254,8 @@ impl Writer {
         self.commit()
     }
 
-    fn end_step(&mut self, done: Result<(), StoreError>, taken: Taken) {
-        self.taken = taken;
-        if let Err(error) = done {
-            self.fail(&error);
-        }
-        self.shared.note_live_bytes(self.applier.live_bytes());
-        self.invariants();
-    }
-
     /// How long to wait for writes before there is other work.
-    pub(super) fn idle_wait(&self) -> Option<Duration> {
+    fn idle_wait(&self) -> Option<Duration> {
         if self.shared.read_only().is_some() {
             return None;
         }
@@ -288,7 +295,7 @@ impl Writer {
     }
 
     /// The writer leaves smaller groups in the queue.
-    pub(super) fn enough_bytes(&self) -> usize {
+    fn enough_bytes(&self) -> usize {
         match self.in_flight.is_empty() {
             true => 0,
             false if self.patience().is_some() => usize::MAX,
@@ -438,7 +445,6 @@ impl Writer {
             self.group.done = done;
             return Err(failed("writing", file_id, &error));
         }
-        self.write_times.note_write(now.elapsed());
         self.in_flight.push(Group { content: Some(content), done });
         if sync && mode != WriteMode::Durable {
             self.sync_written()?;
@@ -602,7 +608,7 @@ impl Writer {
     }
 
     /// Called after the last write. After a close it flushes the index and leaves the mark of a clean stop. After a drop it leaves everything as it is.
-    pub(super) fn finish(mut self) {
+    fn finish(mut self) {
         self.shared.moves.stop();
         // The mover may wait for an answer. Dropping the messages tells it.
         self.moved.clear();

@@ -1,5 +1,6 @@
 //! Small types and limits that all rooms share. No IO, no imports from other rooms.
 
+pub mod blocking;
 pub mod budget;
 pub mod crc;
 pub mod id;
