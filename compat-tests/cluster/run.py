@@ -24,6 +24,7 @@ import doubt
 import exactly_once
 import folders
 import founding
+import full_disks
 import losses
 import open_transactions
 import own_tools
@@ -289,7 +290,7 @@ def test_controllers_that_want_a_vote_get_it() -> None:
 
 def main() -> None:
     wanted = sys.argv[1:]
-    modules = [replication, chance, losses, disks, share, soak, connect, exactly_once, open_transactions, doubt, own_tools, folders, founding, backups]
+    modules = [replication, chance, losses, disks, full_disks, share, soak, connect, exactly_once, open_transactions, doubt, own_tools, folders, founding, backups]
     if releases.RELEASES.is_dir():
         modules.append(upgrade)
     else:

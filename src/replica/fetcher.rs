@@ -401,7 +401,7 @@ impl Session {
             if records.take_if(is_outdated).is_some() {
                 data.error_code = ResponseError::OffsetOutOfRange.code();
             }
-            let appended = records.map(|records| followed.append(&records)).transpose();
+            let appended = records.map(|records| followed.append(&records, replicator)).transpose();
             if matches!(appended, Ok(Some(_))) {
                 self.uncommitted_wait = FIRST_WAIT;
             }
@@ -454,8 +454,13 @@ impl Session {
 }
 
 impl Followed {
-    fn append(&self, records: &Bytes) -> Result<OffsetWait, ReplicaError> {
-        self.partition.queue_replicated(records, self.leader_epoch)
+    fn append(&self, records: &Bytes, replicator: &Replicator) -> Result<OffsetWait, ReplicaError> {
+        let others_in_sync = || {
+            let (image, own_id) = (replicator.cluster.image(), replicator.replicas.broker_id());
+            let state = image.partition(&self.partition.id());
+            state.map_or(usize::MAX, |state| state.isr.iter().filter(|id| **id != own_id).count())
+        };
+        self.partition.queue_replicated(records, self.leader_epoch, others_in_sync)
     }
 
     /// Takes over what an answer says about the leader's log.

@@ -7,6 +7,7 @@
 //! kept of them must stay.
 
 mod faults;
+mod full_disks;
 mod machine;
 mod network;
 mod transactions;

@@ -63,6 +63,26 @@ impl PartitionLog {
         row: StateRow,
         flush_messages: i64,
     ) -> Result<i64, LogError> {
+        self.append_parts(records, row, flush_messages, false)
+    }
+
+    /// As [`Self::append_replicated`], even if the disk is nearly full.
+    pub fn append_replicated_in_reserve(
+        self: &Arc<Self>,
+        records: &Bytes,
+        row: StateRow,
+        flush_messages: i64,
+    ) -> Result<i64, LogError> {
+        self.append_parts(records, row, flush_messages, true)
+    }
+
+    fn append_parts(
+        self: &Arc<Self>,
+        records: &Bytes,
+        row: StateRow,
+        flush_messages: i64,
+        may_use_reserve: bool,
+    ) -> Result<i64, LogError> {
         let parts = parts(records)?;
         let mut state = self.state.lock();
         if self.truncating.load(Ordering::Acquire) {
@@ -80,7 +100,7 @@ impl PartitionLog {
                 return Err(LogError::DamagedRecords { id: self.id, offset: next_offset, what });
             }
             part.bytes.start = first_at;
-            self.append_part(&mut state, records, &part, row.clone(), flush_messages)?;
+            self.append_part(&mut state, records, &part, row.clone(), flush_messages, may_use_reserve)?;
             self.invariants(&state);
         }
         Ok(state.next_offset)
@@ -112,6 +132,7 @@ impl PartitionLog {
         part: &Part,
         row: StateRow,
         flush_messages: i64,
+        may_use_reserve: bool,
     ) -> Result<(), LogError> {
         let (Some((_, first)), Some((_, last))) = (part.headers.first(), part.headers.last()) else { return Ok(()) };
         let loaded = self.loaded(state)?;
@@ -134,7 +155,7 @@ impl PartitionLog {
             batches: records.slice(part.bytes.clone()),
             state: rows,
             may_leave_gap: true,
-            may_use_reserve: false,
+            may_use_reserve,
             checked_end: part.checked_end(records),
         };
         let (from_offset, next_offset) = (state.next_offset, append.last_offset + 1);

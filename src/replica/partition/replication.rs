@@ -9,10 +9,12 @@ use tracing::info;
 
 use super::{Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
-use crate::protocol::record_batch::BatchView;
+use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::followers::{Awaited, FollowerFetch, Followers};
 use crate::replica::waiters::OffsetWait;
 use crate::store::BoxFuture;
+use crate::store::StoreError;
+use crate::types::topic_name::is_internal;
 use crate::types::{BrokerId, LeaderEpoch};
 
 /// How a follower's log ends, as its leader sees it.
@@ -202,13 +204,27 @@ impl Partition {
 
     /// Appends batches that were fetched from the leader of this epoch. The returned future completes when they are written.
     /// They may be written only after [`crate::log::PartitionLog::write_queued`].
-    pub fn queue_replicated(&self, records: &Bytes, leader_epoch: LeaderEpoch) -> Result<OffsetWait, ReplicaError> {
+    /// `others_in_sync` counts the in-sync replicas besides this one.
+    pub fn queue_replicated(
+        &self,
+        records: &Bytes,
+        leader_epoch: LeaderEpoch,
+        others_in_sync: impl FnOnce() -> usize,
+    ) -> Result<OffsetWait, ReplicaError> {
         let unchanged = self.check_follower(leader_epoch)?;
         let row = rows::row(rows::HIGH_WATERMARK, Some(self.high_watermark()));
         let will_be_alone = self.will_be_alone.load(Ordering::Acquire) && self.sync_sole_replica;
         let flush_messages = if will_be_alone { 1 } else { self.config.load().flush_messages };
-        let appended = self.log.append_replicated(records, row, flush_messages);
         let replicas = unchanged.replicas;
+        let mut appended = self.log.append_replicated(records, row.clone(), flush_messages);
+        if let Err(LogError::Store(StoreError::LowSpace { free_bytes, needed_bytes })) = appended {
+            // With too few in-sync replicas, no transaction could end. So this one keeps up, but leaves half of the
+            // reserve to what coordinators write.
+            let is_needed = others_in_sync() < self.min_in_sync().min(replicas);
+            if self.are_from_coordinator(records) || (is_needed && free_bytes >= needed_bytes / 2) {
+                appended = self.log.append_replicated_in_reserve(records, row, flush_messages);
+            }
+        }
         drop(unchanged);
         let end_offset = appended.inspect_err(|error| self.leave_if_refused(error, replicas))?;
         self.metrics.copied_in(records.len() as u64);
@@ -218,9 +234,15 @@ impl Partition {
         Ok(self.progress.written.wait_for(end_offset))
     }
 
+    /// Whether a coordinator has written these batches. The leader takes those on a full disk, too.
+    fn are_from_coordinator(&self, records: &Bytes) -> bool {
+        is_internal(self.topic())
+            || Batches::new(records).all(|batch| batch.is_ok_and(|batch| batch.header.attributes.is_control()))
+    }
+
     #[cfg(test)]
     pub fn append_replicated(&self, records: &Bytes, leader_epoch: LeaderEpoch) -> Result<OffsetWait, ReplicaError> {
-        let queued = self.queue_replicated(records, leader_epoch);
+        let queued = self.queue_replicated(records, leader_epoch, || usize::MAX);
         self.log.write_queued();
         queued
     }

@@ -132,7 +132,7 @@ impl World {
         }
     }
 
-    fn in_any_order(&mut self) -> Vec<BrokerId> {
+    pub fn in_any_order(&mut self) -> Vec<BrokerId> {
         let mut ids = self.ids.clone();
         ids.sort_by_cached_key(|_| self.random.next());
         ids

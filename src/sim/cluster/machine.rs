@@ -120,6 +120,11 @@ impl Machine {
         self.is_changed = true;
     }
 
+    /// Whether its disks are so full that only their reserves are left. The next process has to be told again.
+    pub fn set_full(&self, is_full: bool) {
+        self.directories.iter().for_each(|directory| directory.disk.set_low_space(is_full));
+    }
+
     pub fn has_failed(&self) -> bool {
         self.directories.iter().any(|directory| directory.has_failed)
     }
