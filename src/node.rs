@@ -150,6 +150,7 @@ impl NodeError {
 pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
     let began = Instant::now();
     let loggers = logging::install(config.log_format)?;
+    crate::types::open_files::raise_limit();
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKER_THREADS);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)

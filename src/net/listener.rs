@@ -22,6 +22,7 @@ use super::connection::{Ended, Phase, Shared, serve};
 use super::handshake::encrypt;
 use super::limits::{Admission, ConnectionLimits, ConnectionSlot};
 use super::newcomers::{self, Newcomers, Seat};
+use super::overflow::{Trial, note_refusal};
 use super::request_memory::RequestMemory;
 use super::settings::{Counted, Endpoint, KEEPALIVE_IDLE, KEEPALIVE_INTERVAL, KEEPALIVE_PROBES, NetSettings};
 use super::socket::Socket as ClientSocket;
@@ -30,6 +31,7 @@ use crate::api::context::{CloseReason, Connection, Dispatch};
 use crate::metrics::{Registry, table};
 use crate::security::tls::ServerTls;
 use crate::types::log_limit::LogLimit;
+use crate::types::open_files::OpenTo;
 
 /// The first and the longest pause after a failed accept, for example because no file descriptors are left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);
@@ -145,6 +147,7 @@ impl Server {
             };
             let acceptor = Acceptor {
                 name: listener.name,
+                counted: listener.counted,
                 tls: listener.tls,
                 socket: TcpListener::from_std(listener.socket)?,
                 shared,
@@ -275,6 +278,7 @@ fn listen(address: SocketAddr, settings: &NetSettings) -> io::Result<StdListener
 
 struct Acceptor {
     name: Arc<str>,
+    counted: Counted,
     tls: Option<Arc<ServerTls>>,
     socket: TcpListener,
     shared: Shared,
@@ -299,6 +303,17 @@ impl Acceptor {
             match accepted {
                 Ok((stream, peer)) => {
                     pause = ACCEPT_PAUSE;
+                    let trial = match (OpenTo::of(&stream), self.counted) {
+                        (OpenTo::Clients, _) | (OpenTo::Nodes | OpenTo::Controllers, Counted::Controllers) => {
+                            Trial::NONE
+                        }
+                        (OpenTo::Nodes, Counted::Brokers) => Trial::begin(),
+                        (OpenTo::Controllers, Counted::Brokers) | (OpenTo::Nobody, _) => {
+                            let client = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                            self.refuse(&stream, client, &note_refusal(&self.name, client, &self.shared.metrics));
+                            continue;
+                        }
+                    };
                     // At the limit, this connection and those behind it in the backlog wait, as in Kafka.
                     let blocked = std::time::Instant::now();
                     let (slot, seat) = tokio::select! {
@@ -308,7 +323,7 @@ impl Acceptor {
                     };
                     let nanos = u64::try_from(blocked.elapsed().as_nanos()).unwrap_or(u64::MAX);
                     self.shared.metrics.blocked_nanos.increment(nanos);
-                    self.admit(stream, peer, (slot, seat), &mut connections);
+                    self.admit(stream, peer, (slot, seat, trial), &mut connections);
                 }
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
@@ -326,7 +341,7 @@ impl Acceptor {
         &self,
         stream: TcpStream,
         peer: SocketAddr,
-        (slot, seat): (ConnectionSlot, Seat),
+        (slot, seat, trial): (ConnectionSlot, Seat, Trial),
         connections: &mut JoinSet<()>,
     ) {
         let client = SocketAddr::new(peer.ip().to_canonical(), peer.port());
@@ -347,7 +362,9 @@ impl Acceptor {
                 if let Some(suppressed) = LOG_LIMIT.pass(&(client.ip(), "max.connections.per.ip")) {
                     warn!(listener = %self.name, client = %client.ip(), max, suppressed, "connection refused by max.connections.per.ip");
                 }
-                self.refuse(&stream, client, max);
+                let why =
+                    format!("max.connections.per.ip allows {max} connections per address, and all of them are open");
+                self.refuse(&stream, client, &why);
                 return;
             }
         };
@@ -361,16 +378,15 @@ impl Acceptor {
         let id = CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(id, Arc::clone(&self.name), client, local));
         let tls = self.tls.clone();
-        connections.spawn(run_connection(stream, connection, tls, self.shared.clone(), (admission, seat)));
+        connections.spawn(run_connection(stream, connection, tls, self.shared.clone(), (admission, seat, trial)));
     }
 
     /// Records why this client has no connection, for `/why`.
-    fn refuse(&self, stream: &TcpStream, client: SocketAddr, max: usize) {
+    fn refuse(&self, stream: &TcpStream, client: SocketAddr, why: &str) {
         let Ok(local) = stream.local_addr() else { return };
         let id = CONNECTION_ID.fetch_add(1, Ordering::Relaxed);
         let connection = Arc::new(Connection::new(id, Arc::clone(&self.name), client, local));
-        let why = format!("max.connections.per.ip allows {max} connections per address, and all of them are open");
-        self.shared.dispatch.closed(&connection, &why, true);
+        self.shared.dispatch.closed(&connection, why, true);
     }
 
     fn prepare(&self, stream: &TcpStream) -> io::Result<SocketAddr> {
@@ -424,7 +440,7 @@ async fn run_connection(
     connection: Arc<Connection>,
     tls: Option<Arc<ServerTls>>,
     shared: Shared,
-    (admission, seat): (Admission, Seat),
+    (admission, seat, mut trial): (Admission, Seat, Trial),
 ) {
     let (open, dispatch) = (Open::new(shared.metrics.clone()), Arc::clone(&shared.dispatch));
     dispatch.opened(&connection);
@@ -443,11 +459,17 @@ async fn run_connection(
     };
     let mut serving = std::pin::pin!(serving);
     // Panics of handlers are caught elsewhere. This catches a panic of the network layer itself.
-    let ended = std::future::poll_fn(|cx| {
-        std::panic::catch_unwind(AssertUnwindSafe(|| serving.as_mut().poll(cx)))
-            .unwrap_or_else(|_| Poll::Ready(Ended::Io(io::Error::other("panic in the connection's task"))))
-    })
-    .await;
+    let ended =
+        std::future::poll_fn(|cx| match std::panic::catch_unwind(AssertUnwindSafe(|| serving.as_mut().poll(cx))) {
+            Ok(Poll::Pending) if trial.has_failed(&connection, cx) => Poll::Ready(None),
+            Ok(polled) => polled.map(Some),
+            Err(_) => Poll::Ready(Some(Ended::Io(io::Error::other("panic in the connection's task")))),
+        })
+        .await;
+    let Some(ended) = ended else {
+        let why = note_refusal(&connection.listener, connection.client_address, &open.0);
+        return dispatch.closed(&connection, &why, true);
+    };
     dispatch.closed(&connection, &ended.to_string(), ended.is_fault());
     log_end(&connection, &ended);
     match &ended {

@@ -13,6 +13,7 @@ pub mod limits;
 pub mod listener;
 mod newcomers;
 mod outbox;
+mod overflow;
 pub mod request_memory;
 pub mod settings;
 mod socket;

@@ -15,6 +15,8 @@ pub struct ListenerMetrics {
     pub sent_bytes: Counter,
     /// Connections closed because of `max.connections.per.ip`.
     pub over_limit: Counter,
+    /// Connections closed because the limit of open files is nearly reached.
+    pub out_of_files: Counter,
     /// Connections closed because the client sent something invalid.
     pub bad_bytes: Counter,
     /// Connections closed because the client sent a request or read its reply too slowly while others waited for
@@ -36,6 +38,7 @@ impl ListenerMetrics {
             received_bytes: registry.counter(&table::INCOMING_BYTES, &of_listener),
             sent_bytes: registry.counter(&table::OUTGOING_BYTES, &of_listener),
             over_limit: refused("max.connections.per.ip"),
+            out_of_files: refused("open files"),
             bad_bytes: refused("bad bytes"),
             too_slow: refused("too slow"),
             failed: refused("handler failed"),

@@ -204,7 +204,9 @@ impl Checked {
         }
         let new = Arc::new(CheckedFile::new(length_bytes, wanted_bytes > all_bytes / 2));
         let mut slots: usize = files.values().map(|file| file.slots.len()).sum();
-        while files.len() >= MOST_FILES || slots + new.slots.len() > MOST_SLOTS {
+        // Each may keep its file open.
+        let most_files = crate::types::open_files::cache_files(MOST_FILES);
+        while files.len() >= most_files || slots + new.slots.len() > MOST_SLOTS {
             let Some(oldest) = files.iter().min_by_key(|(_, file)| file.since).map(|(id, _)| *id) else { break };
             slots -= files.remove(&oldest).map_or(0, |file| file.slots.len());
         }

@@ -159,9 +159,11 @@ impl DiskStore {
         shared.note_used_bytes(applier.full_bytes() + current_bytes, applier.trapped_bytes());
         let dirty = recovered.groups_applied > 0;
         let writer = Writer::new(shared.clone(), applier, maker, spool, recovered.end, recovered.current, dirty);
+        let pool = IoPool::new("store-read", shared.options.read_threads);
+        // Later the system may give no threads. Reads then share this one.
+        pool.start(Box::new(|| {})).map_err(refused)?;
         let write = move || writer.run();
         let writer = std::thread::Builder::new().name("store-writer".into()).spawn(write).map_err(failed)?;
-        let pool = IoPool::new("store-read", shared.options.read_threads);
         Ok(DiskStore { shared, disk, pool, writer: Mutex::new(Some(writer)), _lock: lock })
     }
 

@@ -28,6 +28,7 @@ use super::keys::{MetaKey, MetaKind, RunKey, StateKey, partition_prefix, state_k
 use super::values::{FileValue, Malformed, PartitionValue, Position, RunValue, encode_deleted};
 use super::{LocalId, StateKind, StateRow, StoreError};
 use crate::types::blocking::SlowMutex;
+use crate::types::open_files::{check_descriptors, patiently};
 use fresh::{Fresh, Rows};
 use runs::Edit;
 use state::HeldState;
@@ -320,11 +321,17 @@ impl Index {
         let mut options = FlushOptions::default();
         options.set_wait(wait);
         let all: Vec<_> = [Some(families.runs), Some(families.state), default].into_iter().flatten().collect();
+        let _ = patiently(|| check_descriptors(&self.path));
         self.db.flush_cfs_opt(&all, &options).map_err(|error| self.failed(error))?;
         if let Some(copy) = self.copy.get() {
             copy.mark();
         }
         Ok(())
+    }
+
+    /// Whether [`Self::flush`] would have to wait for descriptors.
+    pub(super) fn lacks_descriptors(&self) -> bool {
+        check_descriptors(&self.path).is_err()
     }
 
     /// Whether a flush still runs in the background.

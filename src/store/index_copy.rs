@@ -27,6 +27,7 @@ use uuid::Uuid;
 use super::folder::note_damaged_index;
 use super::io::sync_folder;
 use crate::types::crc::{crc32c, crc32c_append};
+use crate::types::open_files::patiently;
 
 const SUFFIX: &str = ".index";
 /// The name of a copy that is not complete yet ends with this.
@@ -346,7 +347,7 @@ impl Copier {
             .collect();
         let _ = begun.send(());
         let number = copies(&self.folder)?.first().map_or(1, |newest| newest + 1);
-        let file = File::create(self.path(number, UNFINISHED))?;
+        let file = patiently(|| File::create(self.path(number, UNFINISHED)))?;
         let mut new = Current { file, number, buffer: Vec::new(), rows_bytes: 0, bytes: 0, is_synced: false };
         new.put(Kind::Begin, &[&FORMAT.to_le_bytes()[..], self.store_id.as_bytes()].concat())?;
         let mut stopping: Option<Instant> = None;
@@ -385,7 +386,7 @@ impl Copier {
     }
 
     fn remove_all_but(&self, kept: Option<u64>) -> io::Result<()> {
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in patiently(|| fs::read_dir(&self.folder))? {
             let name = entry?.file_name();
             let Some(name) = name.to_str().filter(|name| name.ends_with(SUFFIX) || name.ends_with(UNFINISHED)) else {
                 continue;
@@ -442,7 +443,7 @@ impl Copier {
 /// The numbers of the complete copies, the newest first.
 fn copies(records: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
-    for entry in fs::read_dir(records)? {
+    for entry in patiently(|| fs::read_dir(records))? {
         let name = entry?.file_name();
         numbers.extend(
             name.to_str().and_then(|name| name.strip_suffix(SUFFIX)).and_then(|number| number.parse::<u64>().ok()),

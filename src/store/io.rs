@@ -1,6 +1,7 @@
 //! The folder of record files as the store sees it. Tests put a simulated disk in its place.
 //!
-//! It knows names, bytes and when they are durable, but not what the bytes mean. Every call blocks.
+//! It knows names, bytes and when they are durable, but not what the bytes mean. Every call blocks. It also waits while descriptors or
+//! memory are short, so its errors are those of the disk.
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -19,6 +20,7 @@ use rustix::mm::{self, MapFlags, ProtFlags};
 
 use super::Space;
 use super::buffers::Buffers;
+use crate::types::open_files::patiently;
 use crate::types::piece::SendSource;
 
 /// Positions and lengths of writes are multiples of this. All usual devices accept that for direct IO.
@@ -178,8 +180,9 @@ impl Folder {
 
     fn open_with(&self, name: &str, options: &mut OpenOptions) -> io::Result<FolderFile> {
         let path = self.path.join(name);
-        let file = self.file(options.read(true).write(true).custom_flags(self.open_flags).open(&path)?);
-        let cached = if self.open_flags == 0 { None } else { Some(OpenOptions::new().write(true).open(&path)?) };
+        let file = self.file(patiently(|| options.read(true).write(true).custom_flags(self.open_flags).open(&path))?);
+        let cached =
+            if self.open_flags == 0 { None } else { Some(patiently(|| OpenOptions::new().write(true).open(&path))?) };
         Ok(FolderFile { cached, ..file })
     }
 }
@@ -187,7 +190,7 @@ impl Folder {
 impl Disk for Folder {
     fn list(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in std::fs::read_dir(&self.path)? {
+        for entry in patiently(|| std::fs::read_dir(&self.path))? {
             if let Ok(name) = entry?.file_name().into_string() {
                 names.push(name);
             }
@@ -207,7 +210,7 @@ impl Disk for Folder {
 
     fn open_for_read(&self, name: &str, through: Through) -> io::Result<Arc<dyn DiskFile>> {
         let flags = if through == Through::Device { self.open_flags } else { 0 };
-        let file = OpenOptions::new().read(true).custom_flags(flags).open(self.path.join(name))?;
+        let file = patiently(|| OpenOptions::new().read(true).custom_flags(flags).open(self.path.join(name)))?;
         Ok(Arc::new(self.file(file)))
     }
 
@@ -279,7 +282,7 @@ pub fn sync_folder(path: &Path) -> io::Result<()> {
 
 /// Some network file systems cannot sync a folder. They make names durable by themselves.
 fn sync_names_of(path: &Path, optional: Optional) -> io::Result<()> {
-    let folder = File::open(path)?;
+    let folder = patiently(|| File::open(path))?;
     optional.call(|| rustix::fs::fsync(&folder)).map(|_| ())
 }
 
@@ -369,7 +372,7 @@ impl DiskFile for FolderFile {
         let mut buffer = self.buffers.take((before + length).next_multiple_of(BLOCK_BYTES));
         let mut filled = 0;
         while let Some(rest) = buffer.room().get_mut(filled..).filter(|rest| !rest.is_empty()) {
-            match self.file.read_at(rest, position - before as u64 + filled as u64) {
+            match patiently(|| self.file.read_at(rest, position - before as u64 + filled as u64)) {
                 Ok(0) => break,
                 // Only the end of the file returns a part of a block.
                 Ok(read) if read % BLOCK_BYTES != 0 => {
@@ -387,27 +390,29 @@ impl DiskFile for FolderFile {
     }
 
     fn read_into(&self, position: u64, room: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(room, position)
+        patiently(|| self.file.read_exact_at(room, position))
     }
 
     fn write_at(&self, bytes: &[u8], position: u64, mode: WriteMode) -> io::Result<()> {
-        match mode {
+        patiently(|| match mode {
             WriteMode::Cached => self.through_cache().write_all_at(bytes, position),
             WriteMode::Direct => self.file.write_all_at(bytes, position),
             WriteMode::Durable => self.write_durably(&mut [IoSlice::new(bytes)], position),
-        }
+        })
     }
 
     fn write_parts_at(&self, parts: &[Bytes], position: u64, mode: WriteMode) -> io::Result<()> {
         if let [only] = parts {
             return self.write_at(only, position, mode);
         }
-        let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
-        match mode {
-            WriteMode::Cached => self.write_slices(self.through_cache(), &mut slices, position),
-            WriteMode::Direct => self.write_slices(&self.file, &mut slices, position),
-            WriteMode::Durable => self.write_durably(&mut slices, position),
-        }
+        patiently(|| {
+            let mut slices: Vec<IoSlice<'_>> = parts.iter().map(|part| IoSlice::new(part)).collect();
+            match mode {
+                WriteMode::Cached => self.write_slices(self.through_cache(), &mut slices, position),
+                WriteMode::Direct => self.write_slices(&self.file, &mut slices, position),
+                WriteMode::Durable => self.write_durably(&mut slices, position),
+            }
+        })
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -424,7 +429,7 @@ impl DiskFile for FolderFile {
             return self.file.set_len(length_bytes);
         }
         let (flags, more_bytes) = (FallocateFlags::empty(), length_bytes - length_now);
-        match self.optional.call(|| rustix::fs::fallocate(&self.file, flags, length_now, more_bytes))? {
+        match patiently(|| self.optional.call(|| rustix::fs::fallocate(&self.file, flags, length_now, more_bytes)))? {
             Some(()) => Ok(()),
             // Then blocks are allocated when they are written. A full disk shows up only then.
             None => self.file.set_len(length_bytes),

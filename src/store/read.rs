@@ -174,8 +174,9 @@ impl Reader {
             return Ok(file.clone());
         }
         let file = self.disk.open_for_read(&file_name(file_id), through)?;
+        let most_files = crate::types::open_files::cache_files(OPEN_FILES);
         let mut open = self.open.lock();
-        if open.len() >= OPEN_FILES
+        while open.len() >= most_files
             && let Some(any) = open.keys().next().copied()
         {
             open.remove(&any);

@@ -8,6 +8,7 @@ pub mod lease;
 pub mod limits;
 pub mod log_levels;
 pub mod log_limit;
+pub mod open_files;
 pub mod pace;
 pub mod piece;
 pub mod rate;

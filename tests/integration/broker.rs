@@ -103,7 +103,12 @@ impl Process {
     }
 
     pub fn try_start(folder: &Path, overrides: &[(&str, &str)]) -> Result<Self, Refusal> {
-        let mut child = serve(folder, overrides).spawn().unwrap();
+        Self::try_spawn(serve(folder, overrides))
+    }
+
+    /// Runs a command that starts the program, and waits until that is ready.
+    pub fn try_spawn(mut command: Command) -> Result<Self, Refusal> {
+        let mut child = command.spawn().unwrap();
         let output = Arc::new(Mutex::new(String::new()));
         let ready = gather(child.stdout.take().unwrap(), Arc::clone(&output), true);
         let failed = gather(child.stderr.take().unwrap(), Arc::clone(&output), false);

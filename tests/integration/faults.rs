@@ -2,7 +2,9 @@
 
 pub mod disk;
 mod folders;
+mod full_volume;
 mod kills;
+mod open_files;
 mod strays;
 
 use std::net::TcpListener;

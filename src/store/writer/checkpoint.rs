@@ -31,7 +31,7 @@ impl Writer {
         }
         // Only one flush runs at a time. A memtable can hold far more than what arrives in the meantime.
         let hurry = self.applier.batch_bytes() >= 4 * CHECKPOINT_BATCH_BYTES;
-        if !wait && !hurry && self.shared.index.flush_pending()? {
+        if !wait && !hurry && (self.shared.index.flush_pending()? || self.shared.index.lacks_descriptors()) {
             return Ok(());
         }
         if !wait && !self.shared.has_room_for(2 * self.applier.batch_bytes() as u64) {
