@@ -33,6 +33,7 @@ use super::queue::Shared;
 use super::read::Reader;
 use super::rebuild::open_index;
 use super::recovery::Recovery;
+use super::spare;
 use super::spool::replay::replay;
 use super::spool::{Backlog, Spool};
 use super::table::Table;
@@ -141,6 +142,7 @@ impl DiskStore {
                 if shared.may_use_newest_format() && properties.raise_version().is_ok() {
                     shared.index.allow_packs();
                 }
+                spare::refill(&shared.path);
                 shared.note_space(space)
             }
             None => false,

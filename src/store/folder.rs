@@ -71,8 +71,10 @@ pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
         Err(error) => return Err(failed(error.into())),
     }
     // The process id is only for the error message above. The kernel holds the lock.
-    file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())).map_err(failed)?;
-    Ok(file)
+    match file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
+        Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(failed(error)),
+        _ => Ok(file),
+    }
 }
 
 /// What the file `store.properties` says.

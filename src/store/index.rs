@@ -44,6 +44,9 @@ const ARENA_BLOCK_BYTES: usize = 64 * 1024;
 const FIRST_LEVEL_BYTES: u64 = 16 * 1024 * 1024;
 const LEVEL_GROWTH: f64 = 4.0;
 
+/// RocksDB's logs grow in such steps. Its default of 4 MiB would take all the space that a start has on a full disk.
+pub(super) const PREALLOCATED_BYTES: usize = 64 * 1024;
+
 /// About what a run's change takes in a memtable, if it is not packed.
 const RUN_EDIT_BYTES: usize = 48;
 
@@ -466,6 +469,13 @@ impl Batch {
     }
 }
 
+/// Whether an error of RocksDB says that space, descriptors or memory are short. It has only the system's words for that.
+pub(super) fn tells_of_shortage(error: &str) -> bool {
+    ["No space left on device", "Too many open files", "Cannot allocate memory"]
+        .iter()
+        .any(|words| error.contains(words))
+}
+
 fn database_options() -> Result<Options, rocksdb::Error> {
     let mut options = Options::default();
     options.create_if_missing(true);
@@ -477,6 +487,7 @@ fn database_options() -> Result<Options, rocksdb::Error> {
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options.set_max_manifest_file_size(4 * 1024 * 1024);
+    options.set_manifest_preallocation_size(PREALLOCATED_BYTES);
     options.set_log_level(LogLevel::Warn);
     options.set_max_log_file_size(1024 * 1024);
     options.set_keep_log_file_num(2);

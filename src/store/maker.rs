@@ -25,7 +25,7 @@ const LOW_SPACE_RECHECK: Duration = Duration::from_millis(250);
 const SPACE_RECHECK: Duration = Duration::from_secs(1);
 
 /// A file that only takes up space. When the disk is full, it is removed, so that there is room to delete something.
-const BALLAST: &str = "ballast";
+pub(super) const BALLAST: &str = "ballast";
 
 /// How often a thread that waits for a new file checks that the helper thread is still alive.
 const THREAD_CHECK: Duration = Duration::from_secs(1);

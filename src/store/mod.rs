@@ -49,6 +49,7 @@ mod record_file;
 mod recovery;
 mod relocation;
 mod scan;
+pub mod spare;
 mod spool;
 mod table;
 pub mod telemetry;

@@ -22,7 +22,7 @@ use super::record_file::{ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, file_id_of, file
 use super::relocation::{Relocation, Relocations};
 use super::values::RunValue;
 use super::write_group::{Change, Entry, GROUP_TARGET_BYTES, GroupPlace, group_bytes, lay_out};
-use super::{LocalId, Replacement, StoreError};
+use super::{LocalId, Replacement, StoreError, spare};
 
 /// After this many copied bytes the mover syncs them and asks for an update of the index.
 const STEP_BYTES: u64 = 32 * 1024 * 1024;
@@ -154,6 +154,10 @@ impl Mover {
             false => (live_bytes + live_bytes / 8).max(SMALLEST_OUTPUT_BYTES),
         }
         .min(largest);
+        if spare::has_surplus(&self.shared.path, self.output_bytes) {
+            // A file may be a little larger than planned.
+            self.shared.make_room_for(self.output_bytes + self.output_bytes / 8 + 16 * BLOCK_BYTES as u64);
+        }
         let (begun, mut bytes) = (Instant::now(), 0);
         let mut rest = &runs[..];
         while !rest.is_empty() {
@@ -306,6 +310,10 @@ impl Mover {
             Some(output) => output,
             None => {
                 let size_bytes = self.output_bytes.max(needed + FILE_HEADER_BYTES as u64);
+                // An attempt that fails would take the space of a flush for a moment.
+                if !self.shared.has_room_for(size_bytes) {
+                    return Err(failed(self.next_file_id, &std::io::ErrorKind::StorageFull.into()));
+                }
                 let file = make_file(&*self.disk, self.store_id, self.next_file_id, size_bytes)
                     .map_err(|error| failed(self.next_file_id, &error))?;
                 self.next_file_id += 1;

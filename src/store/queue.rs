@@ -13,10 +13,12 @@ use tokio::sync::oneshot;
 
 use super::ends::Ends;
 use super::index::Index;
+use super::io::BLOCK_BYTES;
 use super::move_jobs::Moves;
 use super::options::{Reserves, StoreOptions};
 use super::read::Reader;
 use super::relocation::Relocations;
+use super::spare;
 use super::table::Table;
 use super::{Done, Durability, Health, LocalId, Space, StoreError, Write};
 
@@ -24,7 +26,11 @@ use super::{Done, Durability, Health, LocalId, Space, StoreError, Write};
 pub(super) const WRITER_IS_GONE: &str = "the thread that writes has panicked; restart the broker";
 
 /// A flush of the index needs at least this much free space.
-const SMALLEST_FLUSH_BYTES: u64 = 1024 * 1024;
+const SMALLEST_FLUSH_BYTES: u64 = 512 * 1024;
+
+/// So much of a record file is kept for deletions on a full disk.
+const DELETIONS_BYTES: u64 = 64 * 1024;
+const NO_FILE: u64 = u64::MAX;
 
 /// Writes that are accepted together, and whom to tell when they are done.
 pub(super) struct Item {
@@ -93,7 +99,9 @@ pub(super) struct Shared {
     trapped_bytes: AtomicU64,
     /// Free space of the file system at the last check.
     usable_bytes: AtomicU64,
-    /// The whole result of that check.
+    /// What is left of the record file that the writer writes to; [`NO_FILE`] if there is none.
+    room_bytes: AtomicU64,
+    /// The whole result of the last check.
     space: Mutex<Result<Space, String>>,
     /// How much space records may take; `u64::MAX` without a budget.
     budget_bytes: AtomicU64,
@@ -157,6 +165,7 @@ impl Shared {
             live_bytes: AtomicU64::new(0),
             used_bytes: AtomicU64::new(0),
             trapped_bytes: AtomicU64::new(0),
+            room_bytes: AtomicU64::new(NO_FILE),
             space: Mutex::new(Ok(Space::UNLIMITED)),
             usable_bytes: AtomicU64::new(u64::MAX),
             budget_bytes: AtomicU64::new(u64::MAX),
@@ -222,13 +231,36 @@ impl Shared {
         }
         let parts = &mut *queue;
         let health = match &parts.health {
-            Health::LowSpace { .. } if self.may_exceed_budget() => &Health::Writable,
+            Health::LowSpace { .. } if self.may_exceed_budget() || self.fit_into_file(&writes, parts.bytes) => {
+                &Health::Writable
+            }
             health => health,
         };
         parts.ends.accept(&writes, health)?;
         queue.bytes += record_bytes(&writes);
         queue.items.push(Item { writes, durability, done: Waiter::new(done) });
         Ok(())
+    }
+
+    /// Whether these writes may use the reserve, and fit into the record file. Then they need no new space. So groups can
+    /// read even when other programs have taken the reserve.
+    fn fit_into_file(&self, writes: &[Write], queued_bytes: usize) -> bool {
+        let room_bytes = match self.room_bytes.load(Ordering::Relaxed) {
+            NO_FILE => self.largest_file_bytes(),
+            room_bytes => room_bytes,
+        };
+        writes.iter().all(|write| matches!(write, Write::Append(append) if append.may_use_reserve))
+            && (queued_bytes + record_bytes(writes)) as u64 + DELETIONS_BYTES < room_bytes
+    }
+
+    pub(super) fn note_room(&self, room_bytes: Option<u64>) {
+        self.room_bytes.store(room_bytes.unwrap_or(NO_FILE), Ordering::Relaxed);
+    }
+
+    /// A new record file leaves room for a flush, and half of the rest.
+    pub(super) fn largest_file_bytes(&self) -> u64 {
+        let half_bytes = self.usable_bytes.load(Ordering::Relaxed).saturating_sub(SMALLEST_FLUSH_BYTES) / 2;
+        half_bytes - half_bytes % BLOCK_BYTES as u64
     }
 
     /// Sends a message from the mover to the writer.
@@ -319,6 +351,13 @@ impl Shared {
     /// Whether the disk has room to flush this many bytes of the index. The budget for records does not count: only a flush lets dead files go.
     pub(super) fn has_room_for(&self, bytes: u64) -> bool {
         !self.is_low_on_space() || self.usable_bytes.load(Ordering::Relaxed) > bytes + SMALLEST_FLUSH_BYTES
+    }
+
+    /// Frees spare space for such a flush, if the disk is full. Blocks.
+    pub(super) fn make_room_for(&self, bytes: u64) {
+        let released_bytes = spare::release(&self.path, bytes + SMALLEST_FLUSH_BYTES + BLOCK_BYTES as u64);
+        let usable_bytes = self.usable_bytes.load(Ordering::Relaxed);
+        self.usable_bytes.store(usable_bytes.saturating_add(released_bytes), Ordering::Relaxed);
     }
 
     /// Drops the mover's messages. Those who wait for an answer see that the sender is gone.

@@ -1,7 +1,8 @@
 //! What the metadata quorum must not lose: Raft's log, vote and markers, and the latest snapshot.
 //!
 //! It knows nothing about Raft, and does not look into the bytes. A write is atomic. If the caller asks for it, the write is synced before it returns. After
-//! the first failed write, nothing more is written until the process starts again, because nobody knows what the disk has.
+//! the first failed write, nothing more is written until the process starts again, because nobody knows what the disk has. But a write that only
+//! lacks space, descriptors or memory waits for them.
 //!
 //! ```text
 //! 'e' + index (u64 BE)      a log entry
@@ -13,15 +14,19 @@ mod torn;
 
 #[cfg(test)]
 use parking_lot::Mutex;
+use parking_lot::RwLock;
 use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
 #[cfg(test)]
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::watch;
 
-use super::Durability;
+use super::index::{PREALLOCATED_BYTES, tells_of_shortage};
+use super::{Durability, spare};
+use crate::types::open_files::check_descriptors;
 use torn::Found;
 
 const ENTRY: u8 = b'e';
@@ -33,6 +38,11 @@ const SNAPSHOT_CHUNK_BYTES: usize = 1024 * 1024;
 
 /// Size of RocksDB's memtable. Until it is full, the data is only in RocksDB's own log. A start reads that log, so it must be small.
 const WRITE_BUFFER_BYTES: usize = 4 * 1024 * 1024;
+
+/// What RocksDB needs on the disk for a write, and to open, besides the data.
+const WRITE_ROOM_BYTES: u64 = 2 * PREALLOCATED_BYTES as u64;
+const OPEN_ROOM_BYTES: u64 = 512 * 1024;
+const SHORTAGE_WAIT: Duration = Duration::from_millis(250);
 
 /// Names a small value. The byte is part of the stored key: add new ones, never change old ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -166,7 +176,8 @@ impl QuorumStorage for LentStore {
 
 /// A quorum store on disk: a RocksDB of its own, with a synced log.
 pub struct DiskQuorumStore {
-    db: DB,
+    /// `None` if it could not be opened again.
+    db: RwLock<Option<DB>>,
     path: PathBuf,
     failed: AtomicBool,
 }
@@ -177,6 +188,10 @@ impl DiskQuorumStore {
     /// # Errors
     /// When another process uses it, or when its data is damaged. A last write that is incomplete is not damage: nobody was told that it is on disk.
     pub fn open(path: &Path) -> Result<Self, QuorumStoreError> {
+        Ok(Self { db: RwLock::new(Some(Self::open_db(path)?)), path: path.to_owned(), failed: AtomicBool::new(false) })
+    }
+
+    fn open_db(path: &Path) -> Result<DB, QuorumStoreError> {
         let failed = |what: String| QuorumStoreError::Open { path: path.to_owned(), what };
         std::fs::create_dir_all(path).map_err(|error| failed(error.to_string()))?;
         let db = match DB::open(&options(), path) {
@@ -195,8 +210,49 @@ impl DiskQuorumStore {
             }
             opened => opened,
         };
-        let db = db.map_err(|error| failed(error.into_string()))?;
-        Ok(Self { db, path: path.to_owned(), failed: AtomicBool::new(false) })
+        db.map_err(|error| failed(error.into_string()))
+    }
+
+    /// The directory with the spare space.
+    fn directory(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
+    }
+
+    fn with_db<T>(&self, call: impl FnOnce(&DB) -> Result<T, QuorumStoreError>) -> Result<T, QuorumStoreError> {
+        match &*self.db.read() {
+            Some(db) => call(db),
+            None => Err(QuorumStoreError::ReadOnly { path: self.path.clone() }),
+        }
+    }
+
+    fn write_once(&self, writes: &[QuorumWrite], durability: Durability) -> Result<(), QuorumStoreError> {
+        let (batch, mut how) = (batch_of(writes), WriteOptions::default());
+        how.set_sync(durability == Durability::Synced);
+        let failed =
+            |error: rocksdb::Error| QuorumStoreError::Write { path: self.path.clone(), what: error.into_string() };
+        let needed_bytes = batch.size_in_bytes() as u64 + WRITE_ROOM_BYTES;
+        self.with_db(|db| spare::lend(self.directory(), needed_bytes, || db.write_opt(batch, &how)).map_err(failed))
+    }
+
+    /// RocksDB writes nothing after an error. So this waits until the shortage is over, and recovers as a start does.
+    fn open_again(&self) -> Result<(), QuorumStoreError> {
+        let wait_for_room = || loop {
+            std::thread::sleep(SHORTAGE_WAIT);
+            let needed_bytes = recovery_bytes(&self.path) + OPEN_ROOM_BYTES;
+            spare::release(self.directory(), needed_bytes);
+            if spare::has_free(self.directory(), needed_bytes) && check_descriptors(&self.path).is_ok() {
+                break;
+            }
+        };
+        wait_for_room();
+        let mut db = self.db.write();
+        *db = None;
+        loop {
+            match Self::open_db(&self.path) {
+                Err(QuorumStoreError::Open { what, .. }) if tells_of_shortage(&what) => wait_for_room(),
+                opened => return opened.map(|opened| *db = Some(opened)),
+            }
+        }
     }
 
     fn read_error(&self, error: rocksdb::Error) -> QuorumStoreError {
@@ -220,6 +276,10 @@ fn options() -> Options {
     options.create_if_missing(true);
     options.set_write_buffer_size(WRITE_BUFFER_BYTES);
     options.set_max_open_files(64);
+    options.set_max_file_opening_threads(1);
+    options.set_manifest_preallocation_size(PREALLOCATED_BYTES);
+    // With one column family, this only limits the steps in which the log grows.
+    options.set_max_total_wal_size(PREALLOCATED_BYTES as u64);
     options.set_max_background_jobs(1);
     options.set_keep_log_file_num(1);
     options.set_log_level(LogLevel::Warn);
@@ -244,87 +304,118 @@ fn chunk_key(chunk: u32) -> [u8; 5] {
     key
 }
 
+/// How much space it takes to open the store in `path`: RocksDB copies its logs into a new file.
+pub(super) fn recovery_bytes(path: &Path) -> u64 {
+    let files = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let logs = files.filter(|file| file.path().extension().is_some_and(|extension| extension == "log"));
+    logs.filter_map(|log| log.metadata().ok()).map(|log| log.len()).sum()
+}
+
+fn batch_of(writes: &[QuorumWrite]) -> WriteBatch {
+    let mut batch = WriteBatch::default();
+    for write in writes {
+        match write {
+            QuorumWrite::Append { index, entry } => batch.put(entry_key(*index), entry),
+            QuorumWrite::TruncateFrom(index) => batch.delete_range(entry_key(*index), entry_key(u64::MAX)),
+            QuorumWrite::PurgeTo(index) => batch.delete_range(entry_key(0), entry_key(index.saturating_add(1))),
+            QuorumWrite::Clear => batch.delete_range([u8::MIN], [u8::MAX]),
+            QuorumWrite::Slot(slot, value) => batch.put([SLOT, *slot as u8], value),
+            QuorumWrite::Snapshot { description, bytes } => {
+                batch.delete_range(chunk_key(0), chunk_key(u32::MAX));
+                batch.put(chunk_key(0), description);
+                for (number, chunk) in (1..).zip(bytes.chunks(SNAPSHOT_CHUNK_BYTES)) {
+                    batch.put(chunk_key(number), chunk);
+                }
+            }
+        }
+    }
+    batch
+}
+
 impl QuorumStorage for DiskQuorumStore {
     fn write(&self, writes: Vec<QuorumWrite>, durability: Durability) -> Result<(), QuorumStoreError> {
         if self.failed.load(Ordering::Acquire) {
             return Err(QuorumStoreError::ReadOnly { path: self.path.clone() });
         }
-        let mut batch = WriteBatch::default();
-        for write in writes {
-            match write {
-                QuorumWrite::Append { index, entry } => batch.put(entry_key(index), entry),
-                QuorumWrite::TruncateFrom(index) => batch.delete_range(entry_key(index), entry_key(u64::MAX)),
-                QuorumWrite::PurgeTo(index) => batch.delete_range(entry_key(0), entry_key(index.saturating_add(1))),
-                QuorumWrite::Clear => batch.delete_range([u8::MIN], [u8::MAX]),
-                QuorumWrite::Slot(slot, value) => batch.put([SLOT, slot as u8], value),
-                QuorumWrite::Snapshot { description, bytes } => {
-                    batch.delete_range(chunk_key(0), chunk_key(u32::MAX));
-                    batch.put(chunk_key(0), description);
-                    for (number, chunk) in (1..).zip(bytes.chunks(SNAPSHOT_CHUNK_BYTES)) {
-                        batch.put(chunk_key(number), chunk);
+        let mut is_told = false;
+        let written = loop {
+            match self.write_once(&writes, durability) {
+                // The write may be in the log already. To make it twice changes nothing.
+                Err(QuorumStoreError::Write { what, .. }) if tells_of_shortage(&what) => {
+                    if !std::mem::replace(&mut is_told, true) {
+                        tracing::warn!(path = %self.path.display(), error = what, "changes of the metadata wait until there are disk space, file descriptors and memory again");
+                    }
+                    if let Err(error) = self.open_again() {
+                        break Err(error);
                     }
                 }
+                written => break written,
             }
-        }
-        let mut how = WriteOptions::default();
-        how.set_sync(durability == Durability::Synced);
-        self.db.write_opt(batch, &how).map_err(|error| {
-            self.failed.store(true, Ordering::Release);
-            QuorumStoreError::Write { path: self.path.clone(), what: error.into_string() }
-        })
+        };
+        written.inspect_err(|_| self.failed.store(true, Ordering::Release))
     }
 
     fn entries(&self, from: u64, end: u64, max_bytes: usize) -> Result<Vec<(u64, Vec<u8>)>, QuorumStoreError> {
-        let start = entry_key(from);
-        let mut entries = Vec::new();
-        let mut bytes = 0;
-        for row in self.db.iterator(IteratorMode::From(&start, Direction::Forward)) {
-            let (key, value) = row.map_err(|error| self.read_error(error))?;
-            if key.first() != Some(&ENTRY) {
-                break;
+        self.with_db(|db| {
+            let start = entry_key(from);
+            let mut entries = Vec::new();
+            let mut bytes = 0;
+            for row in db.iterator(IteratorMode::From(&start, Direction::Forward)) {
+                let (key, value) = row.map_err(|error| self.read_error(error))?;
+                if key.first() != Some(&ENTRY) {
+                    break;
+                }
+                let index = self.index_of(&key)?;
+                bytes += value.len();
+                if index >= end || (bytes > max_bytes && !entries.is_empty()) {
+                    break;
+                }
+                entries.push((index, value.into_vec()));
             }
-            let index = self.index_of(&key)?;
-            bytes += value.len();
-            if index >= end || (bytes > max_bytes && !entries.is_empty()) {
-                break;
-            }
-            entries.push((index, value.into_vec()));
-        }
-        Ok(entries)
+            Ok(entries)
+        })
     }
 
     fn last_entry(&self) -> Result<Option<(u64, Vec<u8>)>, QuorumStoreError> {
-        let end = entry_key(u64::MAX);
-        match self.db.iterator(IteratorMode::From(&end, Direction::Reverse)).next() {
-            None => Ok(None),
-            Some(row) => {
-                let (key, value) = row.map_err(|error| self.read_error(error))?;
-                if key.first() == Some(&ENTRY) { Ok(Some((self.index_of(&key)?, value.into_vec()))) } else { Ok(None) }
+        self.with_db(|db| {
+            let end = entry_key(u64::MAX);
+            match db.iterator(IteratorMode::From(&end, Direction::Reverse)).next() {
+                None => Ok(None),
+                Some(row) => {
+                    let (key, value) = row.map_err(|error| self.read_error(error))?;
+                    if key.first() == Some(&ENTRY) {
+                        Ok(Some((self.index_of(&key)?, value.into_vec())))
+                    } else {
+                        Ok(None)
+                    }
+                }
             }
-        }
+        })
     }
 
     fn slot(&self, slot: QuorumSlot) -> Result<Option<Vec<u8>>, QuorumStoreError> {
-        self.db.get([SLOT, slot as u8]).map_err(|error| self.read_error(error))
+        self.with_db(|db| db.get([SLOT, slot as u8]).map_err(|error| self.read_error(error)))
     }
 
     fn snapshot(&self) -> Result<Option<StoredSnapshot>, QuorumStoreError> {
-        let start = chunk_key(0);
-        let mut snapshot: Option<StoredSnapshot> = None;
-        for row in self.db.iterator(IteratorMode::From(&start, Direction::Forward)) {
-            let (key, value) = row.map_err(|error| self.read_error(error))?;
-            if key.first() != Some(&SNAPSHOT) {
-                break;
-            }
-            match &mut snapshot {
-                None if *key == start => {
-                    snapshot = Some(StoredSnapshot { description: value.into_vec(), bytes: Vec::new() });
+        self.with_db(|db| {
+            let start = chunk_key(0);
+            let mut snapshot: Option<StoredSnapshot> = None;
+            for row in db.iterator(IteratorMode::From(&start, Direction::Forward)) {
+                let (key, value) = row.map_err(|error| self.read_error(error))?;
+                if key.first() != Some(&SNAPSHOT) {
+                    break;
                 }
-                None => return Err(self.damaged("a snapshot without its description")),
-                Some(snapshot) => snapshot.bytes.extend_from_slice(&value),
+                match &mut snapshot {
+                    None if *key == start => {
+                        snapshot = Some(StoredSnapshot { description: value.into_vec(), bytes: Vec::new() });
+                    }
+                    None => return Err(self.damaged("a snapshot without its description")),
+                    Some(snapshot) => snapshot.bytes.extend_from_slice(&value),
+                }
             }
-        }
-        Ok(snapshot)
+            Ok(snapshot)
+        })
     }
 }
 

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::StoreError;
 use super::folder::{damaged_index, forget_damaged_index, note_lost_index, take_clean_stop};
-use super::index::Index;
+use super::index::{Index, tells_of_shortage};
 use super::index_copy;
 use super::io::{Disk, sync_folder};
 use super::options::StoreOptions;
@@ -29,6 +29,8 @@ pub(super) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
         None => match open_checked(options, store_id) {
             Ok(index) if fits(&index, disk)? => return Ok((index, false)),
             Ok(_) => "it is older than the record files".to_owned(),
+            // That says nothing about the index.
+            Err(error) if tells_of_shortage(&error.to_string()) => return Err(error),
             Err(error) => error.to_string(),
         },
     };

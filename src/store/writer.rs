@@ -51,6 +51,12 @@ pub(super) struct Current {
     pub position: u64,
 }
 
+impl Current {
+    fn room_bytes(&self) -> u64 {
+        self.size_bytes.saturating_sub(self.position)
+    }
+}
+
 /// The end of what is written and applied.
 #[derive(Clone, Copy)]
 pub(super) struct LogEnd {
@@ -174,6 +180,7 @@ impl Writer {
         let large_group_bytes = shared.options.large_group_bytes;
         let dirty_since = dirty.then(Instant::now);
         shared.note_live_bytes(applier.live_bytes());
+        shared.note_room(current.as_ref().map(Current::room_bytes));
         Writer {
             tail,
             shared,
@@ -214,7 +221,7 @@ impl Writer {
         let shared = self.shared.clone();
         let work = move || {
             if self.current.is_none() && self.shared.read_only().is_none() {
-                self.maker.prepare(self.next_file_bytes(0));
+                self.maker.prepare(self.affordable_file_bytes(0));
             }
             loop {
                 self.shared.wait(self.idle_wait(), self.enough_bytes());
@@ -245,6 +252,7 @@ impl Writer {
             self.fail(&error);
         }
         self.shared.note_live_bytes(self.applier.live_bytes());
+        self.shared.note_room(self.current.as_ref().map(Current::room_bytes));
         self.invariants();
         is_last
     }

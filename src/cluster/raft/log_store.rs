@@ -18,6 +18,7 @@ use super::{Entry, LogId, MemberId, QuorumTypes, StorageError, version_of};
 use crate::cluster::format::{decode, encode, encode_as};
 use crate::store::Durability;
 use crate::store::quorum::{QuorumSlot, QuorumStorage, QuorumStoreError, QuorumWrite};
+use crate::types::blocking::may_block;
 
 /// Entries kept in memory after they are on disk: those that Raft is about to apply or to send.
 const RECENT_ENTRIES: usize = 64;
@@ -134,7 +135,9 @@ impl LogStore {
         let mut entries = Vec::new();
         let mut bytes = 0;
         if from < first_recent {
-            for (_, stored) in self.shared.store.entries(from, first_recent, max_bytes).map_err(read_error)? {
+            for (_, stored) in
+                may_block(|| self.shared.store.entries(from, first_recent, max_bytes)).map_err(read_error)?
+            {
                 bytes += stored.len();
                 entries.push(decode::<Entry>("a log entry", &stored).map_err(read_error)?);
             }

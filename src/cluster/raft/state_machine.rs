@@ -131,7 +131,9 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<QuorumTypes>>, StorageError> {
-        let loaded = self.snapshots.load()?;
+        // A new node asks in the task that starts it, which may be one that cannot hand its thread over.
+        let load = || self.snapshots.load();
+        let loaded = if self.last_applied.is_some() { crate::types::blocking::may_block(load) } else { load() }?;
         Ok(loaded.map(|(meta, bytes)| Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) }))
     }
 }

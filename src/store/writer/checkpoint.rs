@@ -34,7 +34,12 @@ impl Writer {
         if !wait && !hurry && (self.shared.index.flush_pending()? || self.shared.index.lacks_descriptors()) {
             return Ok(());
         }
-        if !wait && !self.shared.has_room_for(2 * self.applier.batch_bytes() as u64) {
+        let flush_bytes = 2 * self.applier.batch_bytes() as u64;
+        // The disk may have filled up since the last look.
+        if wait || self.applier.has_dead_file() || self.shared.has_room_for(flush_bytes) {
+            self.shared.make_room_for(flush_bytes);
+        }
+        if !wait && !self.shared.has_room_for(flush_bytes) {
             // On a full disk the flush would fail and make the index unusable. It happens later, when there is space.
             return Ok(());
         }

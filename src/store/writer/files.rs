@@ -4,9 +4,9 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use super::{Current, Full, MOST_UNSYNCED, Writer, failed};
-use crate::store::StoreError;
 use crate::store::maker::NewFile;
 use crate::store::record_file::FILE_HEADER_BYTES;
+use crate::store::{StoreError, spare};
 
 /// The smallest size of a record file, so that small stores do not need a new file all the time.
 const SMALLEST_FILE_BYTES: u64 = 16 * 1024 * 1024;
@@ -28,7 +28,7 @@ impl Writer {
             && current.position + needed <= current.size_bytes
         {
             if current.position + needed > current.size_bytes / 2 {
-                self.maker.prepare(self.next_file_bytes(0));
+                self.maker.prepare(self.affordable_file_bytes(0));
             }
             return Ok(());
         }
@@ -70,7 +70,7 @@ impl Writer {
     /// Returns the next record file. While the disk is full it waits, because accepted writes must not be lost.
     fn next_file(&mut self, needed: u64) -> Result<NewFile, StoreError> {
         let mut is_told = false;
-        let mut size_bytes = self.next_file_bytes(needed);
+        let mut size_bytes = self.affordable_file_bytes(needed);
         loop {
             let error = match self.maker.take(size_bytes) {
                 Ok(file) => return Ok(file),
@@ -90,6 +90,9 @@ impl Writer {
         if error.kind() != io::ErrorKind::StorageFull || self.shared.is_closed() {
             return Ok(false);
         }
+        if spare::release(&self.shared.path, 2 * TINY_FILE_BYTES) > 0 {
+            return Ok(true);
+        }
         if !std::mem::replace(is_told, true) {
             let path = self.shared.path.display();
             tracing::error!(%path, %error, "the disk is full: writes wait until there is space");
@@ -97,6 +100,12 @@ impl Writer {
         self.remove_condemned()?;
         std::thread::sleep(FULL_DISK_WAIT);
         Ok(true)
+    }
+
+    /// As [`Self::next_file_bytes`], but smaller on a full disk.
+    pub(super) fn affordable_file_bytes(&self, needed: u64) -> u64 {
+        let most_bytes = self.shared.largest_file_bytes().max(TINY_FILE_BYTES).max(needed + FILE_HEADER_BYTES as u64);
+        self.next_file_bytes(needed).min(most_bytes)
     }
 
     /// The size of the next record file. Small stores have small files.
