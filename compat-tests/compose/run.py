@@ -410,7 +410,7 @@ def check_one_switch(_):
         end.callback(docker, "network", "rm", "ottla-secure", check=False)
         for line in lines:
             said = subprocess.run(line, shell=True, cwd=folder, check=True, stdout=subprocess.PIPE, text=True, timeout=60).stdout.strip()
-            if line.startswith("docker run"):
+            if "docker run" in line:
                 end.callback(docker, "rm", "--force", "--volumes", said)
                 wait_started(said, 1)
         create = ["--create", "--topic", "letters", "--replication-factor", "2", "--command-config", f"{secure}/client.properties"]

@@ -114,7 +114,8 @@ def test_one_switch_closes_a_broker_and_a_token_lets_a_second_one_in(folder: pat
     said = typed([f'kafka-console-producer.sh() {{ {java} "$@"; }}', *printed, ask.replace("9092", str(ports[0]))], folder, started)
     assert {"letters", "Dearest"} <= set(said.splitlines()), said
 
-    serve("two", join.replace("TOKEN", (secure / "token").read_text()), ports[2], ports[3], f"log.dirs={folder / 'two'}")
+    (folder / "token").write_text((secure / "token").read_text())
+    serve("two", join, ports[2], ports[3], f"log.dirs={folder / 'two'}")
     until("both are brokers of one cluster", lambda: len(re.findall(r"\(id: ", tool("broker-api-versions"))) == 2, 30, 0.2)
     assert "Created" in tool("topics", "--create", "--topic", "copies", "--replication-factor", "2")
     tool("console-producer", "--topic", "copies", given="Dearest\n")

@@ -4,6 +4,7 @@
 
 mod container;
 mod data_folder;
+mod join;
 mod lost_disk;
 mod secure;
 mod server_start;
@@ -100,9 +101,11 @@ struct Secure {
     /// Let in only clients with a password, over TLS. Makes everything that this needs.
     #[arg(long)]
     secure: bool,
-    /// Join the cluster of another node that runs with --secure. The token is in that node's folder `secure`.
-    #[arg(long, value_name = "token", requires = "secure")]
+    /// Join the cluster of another node that runs with --secure. Name a copy of that node's file secure/token, or - for standard input.
+    #[arg(long, value_name = "file", requires = "secure")]
     join: Option<String>,
+    #[arg(skip)]
+    is_join_variable: bool,
 }
 
 impl Secure {
@@ -112,6 +115,7 @@ impl Secure {
             let (_, value) = environment.iter().find(|(name, _)| name == wanted)?;
             Some(value.trim()).filter(|value| !value.is_empty())
         };
+        self.is_join_variable = self.join.is_none();
         self.join = self.join.or_else(|| variable(secure::JOIN_VARIABLE).map(str::to_owned));
         self.secure |= match variable(secure::SECURE_VARIABLE).map(str::to_lowercase).as_deref() {
             None => self.join.is_some(),
@@ -325,8 +329,12 @@ fn configuration_of(
     }
     if secure.secure {
         let folder = secure::data_folder(&settings);
-        let applied = secure::look_for_former_self(&settings, &folder, secure.join.as_deref())
-            .and_then(|()| secure::apply(&mut settings, &folder, secure.join.as_deref()));
+        let given =
+            secure.join.map(if secure.is_join_variable { join::Given::Variable } else { join::Given::Argument });
+        let token =
+            given.map(|given| given.token(&folder, &mut settings)).transpose().map_err(ConfigError::Relation)?;
+        let applied = secure::look_for_former_self(&settings, &folder, token.as_deref())
+            .and_then(|()| secure::apply(&mut settings, &folder, token.as_deref()));
         applied.map_err(|error| ConfigError::Relation(error.to_string()))?;
     }
     BrokerConfig::new(settings)

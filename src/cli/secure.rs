@@ -295,7 +295,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
          ottla topics --list --bootstrap-server {for_clients} --command-config {client}\n    \
          echo Dearest | kafka-console-producer.sh --topic letters --bootstrap-server {for_clients} --producer.config {client}\n\n\
          A copy of that file works on other machines. For kcat and librdkafka, there is librdkafka.properties beside it.\n\
-         Another node joins with `ottla serve --secure --join TOKEN`. The token is in {token_file}. Whoever has it can do everything"
+         Another node joins with `ottla serve --secure --join FILE`, where FILE is a copy of {token_file}. Whoever has it can do everything"
     ));
     Ok(())
 }
