@@ -18,7 +18,9 @@ pub struct Pending {
     /// Who logs in, or why nobody can, whatever the proof.
     user: Result<Known, String>,
     header: String,
+    /// The client's part, and then the server's.
     nonce: String,
+    client_nonce: String,
     /// The first two messages, as both sides sign them.
     signed: String,
 }
@@ -75,7 +77,8 @@ pub fn first_with_nonce(
     let nonce = format!("{}{own_nonce}", first.nonce);
     let answer = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
     let signed = format!("{},{answer}", first.bare);
-    Ok((answer.into_bytes(), Pending { hash, credential, user, header: first.header.to_owned(), nonce, signed }))
+    let (header, client_nonce) = (first.header.to_owned(), first.nonce.to_owned());
+    Ok((answer.into_bytes(), Pending { hash, credential, user, header, nonce, client_nonce, signed }))
 }
 
 fn known(found: ScramUser, login_name: &str, is_token: bool) -> (ScramCredential, Result<Known, String>) {
@@ -120,7 +123,9 @@ impl Pending {
     fn check(self, message: &[u8], now_ms: i64) -> Result<(Vec<u8>, Known), String> {
         let last = client_final(message).ok_or("the second SCRAM message is malformed")?;
         // The whole nonce: with a part of it, an old message could be sent again (CVE-2024-56128).
-        if last.nonce != self.nonce {
+        // librdkafka before 2.6.1 writes its own part once more in front. That is safe, and Kafka 3.9 takes it too.
+        if last.nonce != self.nonce && last.nonce.strip_prefix(self.client_nonce.as_str()) != Some(self.nonce.as_str())
+        {
             return Err("the second SCRAM message belongs to another login".into());
         }
         if last.header != self.header.as_bytes() {

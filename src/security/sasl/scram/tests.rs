@@ -60,6 +60,10 @@ fn a_message_of_an_old_login_is_worth_nothing() {
     assert!(finish(FINAL, "another").contains("another login"));
     assert!(finish(FINAL, "k0").contains("another login"));
     assert!(finish(&FINAL.replace("r=rOpr", "r=xrOpr"), SERVER_NONCE).contains("another login"));
+    // As from an old librdkafka, but with the server's part of another login.
+    let doubled = FINAL.replace("r=rOpr", "r=rOprNGfwEbeRWgbNEkqOrOpr");
+    assert!(finish(&doubled, "another").contains("another login"));
+    assert!(finish(&doubled, SERVER_NONCE).contains("wrong password"));
     // `y,,`: the client believes that the server cannot bind channels.
     assert!(finish(&FINAL.replace("biws", "eSws"), SERVER_NONCE).contains("another header"));
     assert!(finish(&FINAL.replace("dHzb", "AAAA"), SERVER_NONCE).contains("wrong password"));
