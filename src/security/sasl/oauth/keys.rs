@@ -1,10 +1,10 @@
 //! The public keys of an identity provider (RFC 7517), and whether one of them has signed a token.
 //!
 //! A provider changes its keys now and then. So they are read again after some time, and soon after a token names a key
-//! that nobody knows. If that fails, the old keys stay.
+//! that nobody knows. If that fails, the old keys stay. A set without keys is no failure: the provider has withdrawn them.
 
 use super::token::{BASE64, Token};
-use super::web::{self, Request, Web};
+use super::web::{self, Web};
 use crate::config::text;
 use crate::security::sasl::{SaslError, wrong};
 use arc_swap::ArcSwap;
@@ -21,7 +21,7 @@ use tokio::time::sleep;
 const SHORTEST_PAUSE: Duration = Duration::from_secs(10);
 
 /// How often a file is read again.
-const FILE_REFRESH: Duration = Duration::from_secs(10);
+const FILE_REFRESH: Duration = Duration::from_secs(1);
 
 pub struct KeyRules {
     pub refresh_ms: u64,
@@ -95,6 +95,9 @@ impl Keys {
             Source::File(path) => {
                 let read = text::read(path).map_err(|error| error.to_string()).and_then(|text| parse(text.as_bytes()));
                 match read {
+                    Ok(keys) if keys.is_empty() => {
+                        return wrong(format!("{} cannot be used: the JSON Web Key Set has no keys", path.display()));
+                    }
                     Ok(keys) => Ok(keys),
                     Err(why) => return wrong(format!("{} cannot be used: {why}", path.display())),
                 }
@@ -132,7 +135,11 @@ impl Keys {
         let signature = BASE64.decode(token.signature).map_err(|_| "the token's signature is malformed")?;
         match fitting.any(|key| key.has_signed(check, token.signed.as_bytes(), &signature)) {
             true => Ok(()),
-            false => Err("the token's signature is wrong".into()),
+            false => {
+                // The provider may have replaced a key, and kept its id.
+                self.unknown_key.notify_one();
+                Err("the token's signature is wrong".into())
+            }
         }
     }
 
@@ -163,7 +170,7 @@ impl Keys {
             Source::File(path) => {
                 text::read_async(path).await.map_err(|error| format!("{}: {error}", path.display()))?.into_bytes()
             }
-            Source::Web { web, url } => web.send(url, Request::Get).await.map_err(|error| format!("{url}: {error}"))?,
+            Source::Web { web, url } => web.get(url).await.map_err(|error| format!("{url}: {error}"))?,
         };
         self.newest.store(Arc::new(Ok(parse(&bytes)?)));
         Ok(())
@@ -178,28 +185,52 @@ fn parse(bytes: &[u8]) -> Result<Vec<Key>, String> {
     }
     // The error of the JSON parser would show a part of the file.
     let set: KeySet = serde_json::from_slice(bytes).map_err(|_| "this is no JSON Web Key Set")?;
-    let keys: Vec<Key> = set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect();
-    if keys.is_empty() { Err("the JSON Web Key Set has no keys".into()) } else { Ok(keys) }
+    Ok(set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect())
+}
+
+/// Some providers write ordinary base64, also in several lines.
+fn bytes(part: Option<&str>) -> Option<Vec<u8>> {
+    let text: String = part?.split_whitespace().collect();
+    BASE64.decode(text.replace('+', "-").replace('/', "_")).ok()
+}
+
+/// A number without zeros in front. Providers in Java often write one, for the sign.
+fn number(part: Option<&str>) -> Option<Vec<u8>> {
+    Some(bytes(part)?.into_iter().skip_while(|byte| *byte == 0).collect())
+}
+
+/// A number with exactly this many bytes. Some providers leave out the zeros in front.
+fn coordinate(part: Option<&str>, length: usize) -> Option<Vec<u8>> {
+    let number = number(part)?;
+    Some([vec![0; length.checked_sub(number.len())?], number].concat())
 }
 
 impl Key {
     fn has_signed(&self, check: Check, message: &[u8], signature: &[u8]) -> bool {
-        let bytes = |part: &Option<String>| part.as_ref().and_then(|part| BASE64.decode(part).ok());
         match check {
             Check::Rsa(algorithm) => {
-                let (Some(n), Some(e)) = (bytes(&self.n), bytes(&self.e)) else { return false };
+                let (Some(n), Some(e)) = (number(self.n.as_deref()), number(self.e.as_deref())) else { return false };
                 self.kty == "RSA" && RsaPublicKeyComponents { n, e }.verify(algorithm, message, signature).is_ok()
             }
-            Check::Curve(curve, algorithm) => {
-                let (Some(x), true) = (bytes(&self.x), self.crv.as_deref() == Some(curve)) else { return false };
-                let key = match (self.kty.as_str(), bytes(&self.y)) {
-                    // Uncompressed: both coordinates.
-                    ("EC", Some(y)) => [&[4], &x[..], &y[..]].concat(),
-                    ("OKP", _) => x,
-                    _ => return false,
-                };
-                UnparsedPublicKey::new(algorithm, key).verify(message, signature).is_ok()
-            }
+            Check::Curve(curve, algorithm) => self
+                .point(curve)
+                .is_some_and(|point| UnparsedPublicKey::new(algorithm, point).verify(message, signature).is_ok()),
         }
     }
+
+    /// `None` if this is no key on that curve.
+    fn point(&self, curve: &str) -> Option<Vec<u8>> {
+        let length = match (self.kty.as_str(), self.crv.as_deref().filter(|own| *own == curve)?) {
+            ("EC", "P-256") => 32,
+            ("EC", "P-384") => 48,
+            ("EC", "P-521") => 66,
+            ("OKP", "Ed25519") => return bytes(self.x.as_deref()),
+            _ => return None,
+        };
+        // Uncompressed: both coordinates.
+        Some([vec![4], coordinate(self.x.as_deref(), length)?, coordinate(self.y.as_deref(), length)?].concat())
+    }
 }
+
+#[cfg(test)]
+mod tests;

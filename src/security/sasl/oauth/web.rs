@@ -7,7 +7,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::Uri;
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use hyper_util::rt::TokioIo;
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +18,9 @@ use tokio::time::timeout;
 
 /// Key sets and tokens are far smaller.
 const MAX_ANSWER_BYTES: usize = 1 << 20;
+
+const MAX_REDIRECTS: usize = 10;
+const REDIRECTS: [u16; 5] = [301, 302, 303, 307, 308];
 
 /// How this program talks to identity providers.
 pub struct Web {
@@ -32,6 +35,8 @@ pub struct NoAnswer {
     why: String,
     /// It makes no sense to ask again.
     pub is_final: bool,
+    /// Where a redirect leads.
+    location: Option<String>,
 }
 
 impl fmt::Display for NoAnswer {
@@ -42,7 +47,7 @@ impl fmt::Display for NoAnswer {
 
 impl From<String> for NoAnswer {
     fn from(why: String) -> Self {
-        Self { why, is_final: false }
+        Self { why, is_final: false, location: None }
     }
 }
 
@@ -82,7 +87,19 @@ impl Web {
         })
     }
 
-    /// The answer of a successful request.
+    /// Reads a page, and follows redirects.
+    pub async fn get(&self, url: &str) -> Result<Vec<u8>, NoAnswer> {
+        let mut url = url.to_owned();
+        for _ in 0..=MAX_REDIRECTS {
+            match self.send(&url, Request::Get).await {
+                Err(NoAnswer { location: Some(location), .. }) => url = redirected(&url, &location)?,
+                answer => return answer,
+            }
+        }
+        Err(format!("there are more than {MAX_REDIRECTS} redirects").into())
+    }
+
+    /// The answer of a successful request. Follows no redirect, because the request may have a secret.
     pub async fn send(&self, url: &str, request: Request<'_>) -> Result<Vec<u8>, NoAnswer> {
         let uri: Uri = url.parse().map_err(|_| "this is no URL")?;
         let host = uri.host().ok_or("the URL has no host")?;
@@ -119,6 +136,26 @@ impl Web {
     }
 }
 
+/// The URL that the header `Location` means. It may be relative (RFC 9110, section 10.2.2).
+pub fn redirected(from: &str, location: &str) -> Result<String, NoAnswer> {
+    let from: Uri = from.parse().map_err(|_| "this is no URL")?;
+    let (scheme, authority) = from.scheme_str().zip(from.authority()).ok_or("the URL has no host")?;
+    let location = location.split('#').next().unwrap_or_default();
+    let own_scheme = location.split_once("://").map(|(own, _)| own).filter(|own| !own.contains(['/', '?']));
+    Ok(match own_scheme {
+        Some(own) if own.eq_ignore_ascii_case("https") || own.eq_ignore_ascii_case(scheme) => location.to_owned(),
+        // Without TLS, anybody on the way could put in keys of their own.
+        Some(own) => return Err(format!("a redirect leads from {scheme} to {own}, which is not safe").into()),
+        None if location.starts_with("//") => format!("{scheme}:{location}"),
+        None if location.starts_with('/') => format!("{scheme}://{authority}{location}"),
+        None if location.starts_with('?') => format!("{scheme}://{authority}{}{location}", from.path()),
+        None => {
+            let (folder, _) = from.path().rsplit_once('/').unwrap_or_default();
+            format!("{scheme}://{authority}{folder}/{location}")
+        }
+    })
+}
+
 fn path(uri: &Uri) -> &str {
     uri.path_and_query().map_or("/", |path| path.as_str())
 }
@@ -132,7 +169,9 @@ async fn exchange(stream: Box<dyn Stream>, request: hyper::Request<Full<Bytes>>)
         let answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
         let status = answer.status();
         if !status.is_success() {
+            let location = answer.headers().get(LOCATION).filter(|_| REDIRECTS.contains(&status.as_u16()));
             return Err(NoAnswer {
+                location: location.and_then(|location| location.to_str().ok()).map(str::to_owned),
                 why: format!("the answer is {status}"),
                 is_final: FINAL.contains(&status.as_u16()),
             });

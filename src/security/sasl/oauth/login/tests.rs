@@ -273,7 +273,7 @@ async fn keys_come_from_the_web_and_survive_a_bad_refresh() {
     let task = tokio::spawn(async move { task.keep_fresh().await });
     until(|| is_in(&rules, &old)).await;
 
-    for bad in [(500, new.keys("1").to_string()), (200, "<html>".into()), (200, "{\"keys\": []}".into())] {
+    for bad in [(500, new.keys("1").to_string()), (200, "<html>".into()), (200, "{}".into())] {
         *web.answer.lock().unwrap() = bad;
         let before = web.requests.lock().unwrap().len();
         until(|| web.requests.lock().unwrap().len() > before + 2).await;
