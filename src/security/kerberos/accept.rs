@@ -7,12 +7,13 @@ use super::der::{self, Element, application};
 use super::encryption::{self, Encryption, Key, Usage};
 use super::keytab::{Entry, Keytab};
 use super::principal::Principal;
+use crate::types::log_limit::LogLimit;
 use arc_swap::ArcSwap;
 use aws_lc_rs::rand;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// The most requests that are remembered. Only clients with a valid ticket get here.
@@ -98,18 +99,34 @@ impl Acceptor {
         self.agree(ticket, authenticator)
     }
 
-    /// Decrypts a ticket, if need be with a new keytab.
     fn ticket(&self, service: &Principal, sealed: &Encrypted<'_>) -> Result<Ticket, String> {
-        let keytab = self.keytab.load_full();
-        let mut plain = self.ticket_with(&keytab, service, sealed);
-        if plain.is_err() && keytab.is_outdated() {
-            let newer = Arc::new(Keytab::read(&keytab.path)?);
-            newer.of(&self.principal)?;
-            tracing::info!(keytab = %newer.path.display(), "the keytab has changed; logins use its new keys");
-            plain = self.ticket_with(&newer, service, sealed);
-            self.keytab.store(newer);
+        let keytab = self.present_keytab()?;
+        Ticket::read(&self.ticket_with(&keytab, service, sealed)?)
+    }
+
+    /// Reads the file for each login, so that a key that was removed opens nothing. The file's time does not tell of
+    /// every change. As in Java, a deleted file has no keys, and the last keys stay while it is damaged: somebody may
+    /// be writing it.
+    fn present_keytab(&self) -> Result<Arc<Keytab>, String> {
+        static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
+        let last = self.keytab.load_full();
+        match Keytab::read(&last.path) {
+            Ok(present) => {
+                if !present.lists_the_same(&last) {
+                    tracing::info!(keytab = %last.path.display(), "the keytab has changed; logins use its new keys");
+                }
+                let present = Arc::new(present);
+                self.keytab.store(Arc::clone(&present));
+                Ok(present)
+            }
+            Err(why) if matches!(last.path.try_exists(), Ok(false)) => Err(why),
+            Err(why) => {
+                if LOG_LIMIT.pass(&why).is_some() {
+                    tracing::warn!("logins use the keys that were read last, because {why}");
+                }
+                Ok(last)
+            }
         }
-        Ticket::read(&plain?)
     }
 
     fn ticket_with(&self, keytab: &Keytab, service: &Principal, sealed: &Encrypted<'_>) -> Result<Vec<u8>, String> {

@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 /// The only version that anybody still writes.
 const VERSION: [u8; 2] = [5, 2];
@@ -29,7 +28,6 @@ pub struct Entry {
 pub struct Keytab {
     pub path: PathBuf,
     pub entries: Vec<Entry>,
-    modified: Option<SystemTime>,
 }
 
 impl Keytab {
@@ -49,12 +47,15 @@ impl Keytab {
             })?,
         };
         let entries = entries(&bytes).ok_or_else(|| wrong("is damaged, or no keytab"))?;
-        Ok(Self { path: path.to_owned(), entries, modified: metadata.and_then(|metadata| metadata.modified()).ok() })
+        Ok(Self { path: path.to_owned(), entries })
     }
 
-    /// Whether somebody has written the file since it was read.
-    pub fn is_outdated(&self) -> bool {
-        fs::metadata(&self.path).and_then(|metadata| metadata.modified()).is_ok_and(|time| Some(time) != self.modified)
+    /// Whether both have the same versions of the same keys.
+    pub fn lists_the_same(&self, other: &Self) -> bool {
+        let is_same = |(one, other): (&Entry, &Entry)| {
+            (&one.principal, one.version, one.encryption) == (&other.principal, other.version, other.encryption)
+        };
+        self.entries.len() == other.entries.len() && self.entries.iter().zip(&other.entries).all(is_same)
     }
 
     /// The entries of one name, the newest and best keys first.

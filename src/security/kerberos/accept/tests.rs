@@ -220,9 +220,32 @@ fn a_new_keytab_is_used_without_a_restart() {
     assert!(renewed.why(&acceptor).contains("needs version 3"));
     let path = folder.path().join("kafka.keytab");
     std::fs::write(&path, written(&[(SERVICE, 2, 18, &KEY), (SERVICE, 3, 18, &[9; 32])])).unwrap();
-    let file = std::fs::File::options().write(true).open(&path).unwrap();
-    file.set_modified(std::time::SystemTime::now() + Duration::from_secs(5)).unwrap();
     for kdc in [renewed, Kdc::default()] {
         assert!(acceptor.accept(&Initiated::new(&kdc.grant()).unwrap().1, now_ms()).is_ok());
     }
+}
+
+#[test]
+fn a_key_that_was_removed_from_the_keytab_opens_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let (acceptor, path) = (acceptor(folder.path()), folder.path().join("kafka.keytab"));
+    let gets_in = || acceptor.accept(&Initiated::new(&Kdc::default().grant()).unwrap().1, now_ms()).is_ok();
+    std::fs::write(&path, "half a file").unwrap();
+    assert!(gets_in());
+    for (left, why) in [
+        (written(&[(SERVICE, 3, 18, &[9; 32])]), "needs version 2"),
+        (written(&[(SERVICE, 2, 18, &[9; 32])]), "is not the one that the KDC has"),
+        (written(&[]), "it is empty"),
+    ] {
+        keytab(folder.path());
+        assert!(gets_in());
+        std::fs::write(&path, left).unwrap();
+        assert!(Kdc::default().why(&acceptor).contains(why), "{why}");
+        std::fs::write(&path, "half a file").unwrap();
+        assert!(!gets_in());
+    }
+    keytab(folder.path());
+    assert!(gets_in());
+    std::fs::remove_file(&path).unwrap();
+    assert!(Kdc::default().why(&acceptor).contains("does not exist"));
 }

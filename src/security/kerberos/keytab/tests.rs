@@ -22,7 +22,7 @@ pub fn written(entries: &[(&str, u32, i64, &[u8])]) -> Vec<u8> {
 
 fn keytab(entries: &[(&str, u32, i64, &[u8])]) -> Keytab {
     let entries = super::entries(&written(entries)).unwrap();
-    Keytab { path: "kafka.keytab".into(), entries, modified: None }
+    Keytab { path: "kafka.keytab".into(), entries }
 }
 
 fn principal(text: &str) -> Principal {
