@@ -40,6 +40,7 @@ mod mover;
 pub mod offline;
 mod options;
 mod parts;
+mod private;
 mod queue;
 pub mod quorum;
 mod read;

@@ -210,7 +210,12 @@ impl DiskQuorumStore {
             }
             opened => opened,
         };
-        db.map_err(|error| failed(error.into_string()))
+        let db = db.map_err(|error| failed(error.into_string()))?;
+        if let Err(error) = super::private::keep_private(path) {
+            let path = path.display();
+            tracing::warn!(%path, %error, "other users of this machine may read the passwords in the metadata: close this folder with `chmod o-rwx`");
+        }
+        Ok(db)
     }
 
     /// The directory with the spare space.
