@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::error::{ClientError, Guard};
 use crate::protocol::schema::{self, ApiKey};
-use crate::security::dial::{LOGIN_MARGIN, ReadHalf, Stream, WriteHalf};
+use crate::security::dial::{ReadHalf, Stream, WriteHalf};
 use crate::security::tls;
 
 /// The largest answer that is read. A fetch may return as much as it asked for and one more batch. A larger length
@@ -90,8 +90,8 @@ pub struct Connection {
     tasks: Mutex<Option<[JoinHandle<()>; 2]>>,
     versions: Versions,
     transaction_version: i16,
-    /// When its login ends.
-    ends: Option<Instant>,
+    /// Shortly before its login ends.
+    usable_until: Option<Instant>,
 }
 
 impl Drop for Connection {
@@ -111,7 +111,7 @@ impl Connection {
         client_id: &str,
         request_timeout: Duration,
     ) -> Result<Self, ClientError> {
-        let ends = stream.ends();
+        let usable_until = stream.usable_until();
         let (read_half, write_half) = stream.split();
         let (frames, queue) = mpsc::unbounded_channel();
         let state = State { waiting: VecDeque::new(), next_correlation_id: 0, frames: Some(frames), broken: None };
@@ -124,8 +124,17 @@ impl Connection {
         let client_id = (!client_id.is_empty()).then(|| StrBytes::from_string(client_id.to_owned()));
         let (versions, transaction_version) = (Versions::new(), 0);
         let tasks = Mutex::new(Some(tasks));
-        let mut connection =
-            Self { address, client_id, request_timeout, state, aborts, tasks, versions, transaction_version, ends };
+        let mut connection = Self {
+            address,
+            client_id,
+            request_timeout,
+            state,
+            aborts,
+            tasks,
+            versions,
+            transaction_version,
+            usable_until,
+        };
         connection.shake_hands().await?;
         Ok(connection)
     }
@@ -174,7 +183,12 @@ impl Connection {
 
     /// Whether more requests can be sent.
     pub fn is_open(&self) -> bool {
-        self.ends.is_none_or(|ends| Instant::now() + LOGIN_MARGIN < ends) && self.state.lock().broken.is_none()
+        !self.login_ends_soon() && self.state.lock().broken.is_none()
+    }
+
+    /// Whether the next request needs a new connection, with a new login (`connections.max.reauth.ms`).
+    pub fn login_ends_soon(&self) -> bool {
+        self.usable_until.is_some_and(|until| Instant::now() >= until)
     }
 
     /// The highest version that both sides support, at most `at_most`.

@@ -134,8 +134,11 @@ impl Doors {
                 doors.logins.insert(Arc::from(name.as_str()), Arc::new(rules));
             }
         }
-        let [to_brokers, to_controllers] = doors.ways(config).map(|way| way.dialer());
-        (doors.to_brokers, doors.to_controllers) = (to_brokers?, to_controllers?);
+        let [to_brokers, to_controllers] = doors.ways(config);
+        // A controller without the broker's role never connects to a broker.
+        let to_brokers = if config.is_broker() { to_brokers.dialer()? } else { Arc::default() };
+        let to_controllers = to_controllers.dialer()?;
+        (doors.to_brokers, doors.to_controllers) = (to_brokers, to_controllers);
         Ok(doors)
     }
 

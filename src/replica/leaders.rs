@@ -5,6 +5,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::client::{ClientError, Connection};
@@ -41,6 +42,7 @@ pub enum LeaderError {
 }
 
 /// Reaches leaders by the addresses that they have registered.
+#[derive(Clone)]
 pub struct RegisteredLeaders {
     pub cluster: Arc<Cluster>,
     /// `inter.broker.listener.name`
@@ -53,7 +55,7 @@ pub struct RegisteredLeaders {
 }
 
 impl RegisteredLeaders {
-    async fn open(&self, leader: BrokerId) -> Result<Box<dyn LeaderConnection>, LeaderError> {
+    async fn open(&self, leader: BrokerId) -> Result<Connection, LeaderError> {
         let image = self.cluster.image();
         let broker = image.broker(leader).ok_or(LeaderError::Unregistered)?;
         let endpoint = broker.endpoints.iter().find(|endpoint| *endpoint.name == *self.listener);
@@ -67,25 +69,35 @@ impl RegisteredLeaders {
         };
         let client_id = format!("broker-{}-fetcher", self.cluster.node_id());
         let request_timeout = self.socket_timeout + self.fetch_wait_max;
-        let connection = Connection::open(stream, address, &client_id, request_timeout).await?;
-        let version = connection.version_of::<FetchRequest>(FETCH_VERSION)?;
-        Ok(Box::new(Registered { connection, version }))
+        Ok(Connection::open(stream, address, &client_id, request_timeout).await?)
     }
 }
 
 impl Leaders for RegisteredLeaders {
     fn connect(&self, leader: BrokerId) -> LeaderFuture<'_, Box<dyn LeaderConnection>> {
-        Box::pin(self.open(leader))
+        Box::pin(async move {
+            let connection = Mutex::new(self.open(leader).await?);
+            Ok(Box::new(Registered { leaders: self.clone(), leader, connection }) as Box<dyn LeaderConnection>)
+        })
     }
 }
 
 struct Registered {
-    connection: Connection,
-    version: i16,
+    leaders: RegisteredLeaders,
+    leader: BrokerId,
+    /// Replaced before its login ends. The fetch session goes on.
+    connection: Mutex<Connection>,
 }
 
 impl LeaderConnection for Registered {
     fn fetch<'a>(&'a self, request: &'a FetchRequest) -> LeaderFuture<'a, FetchResponse> {
-        Box::pin(async move { Ok(self.connection.send(request, self.version).await?) })
+        Box::pin(async move {
+            let mut connection = self.connection.lock().await;
+            if connection.login_ends_soon() {
+                *connection = self.leaders.open(self.leader).await?;
+            }
+            let version = connection.version_of::<FetchRequest>(FETCH_VERSION)?;
+            Ok(connection.send(request, version).await?)
+        })
     }
 }

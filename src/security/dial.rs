@@ -148,12 +148,20 @@ impl Way {
                 ))
             }
         };
-        let mut stream = Stream { kind, ends: None };
+        let mut stream = Stream { kind, usable_until: None };
         if let Some(sasl) = &self.sasl {
-            stream.ends = log_in(&mut stream, sasl, host).await?.map(|lifetime| Instant::now() + lifetime);
+            // The other side begins to count before its answer is here.
+            let began = Instant::now();
+            let lifetime = log_in(&mut stream, sasl, host).await?;
+            stream.usable_until = lifetime.and_then(|lifetime| began.checked_add(usable_part(lifetime)));
         }
         Ok(stream)
     }
+}
+
+/// For how much of a login's lifetime new requests may begin. They must reach the other side before it ends.
+fn usable_part(lifetime: Duration) -> Duration {
+    lifetime - (lifetime / 10).max(LOGIN_MARGIN).min(lifetime / 2)
 }
 
 /// Returns how long the login lasts, if there is a limit.
@@ -220,8 +228,8 @@ async fn exchange<R: Request>(stream: &mut Stream, request: &R, version: i16) ->
 #[derive(Debug)]
 pub struct Stream {
     kind: StreamKind,
-    /// When the login ends. Nobody logs in again on a connection; a new one costs no more.
-    ends: Option<Instant>,
+    /// Shortly before the login ends. Nobody logs in again on a connection; a new one costs no more.
+    usable_until: Option<Instant>,
 }
 
 #[derive(Debug)]
@@ -243,9 +251,9 @@ pub enum WriteHalf {
 }
 
 impl Stream {
-    /// When the connection can no longer be used, because its login ends.
-    pub fn ends(&self) -> Option<Instant> {
-        self.ends
+    /// From when on new requests need a new connection, because the login of this one ends soon.
+    pub fn usable_until(&self) -> Option<Instant> {
+        self.usable_until
     }
 
     /// Two halves for two tasks.
@@ -266,13 +274,13 @@ impl Stream {
     pub fn is_quiet(&mut self) -> bool {
         let mut byte = [0];
         let mut buffer = ReadBuf::new(&mut byte);
-        self.ends.is_none_or(|ends| Instant::now() + LOGIN_MARGIN < ends)
+        self.usable_until.is_none_or(|until| Instant::now() < until)
             && Pin::new(self).poll_read(&mut Context::from_waker(Waker::noop()), &mut buffer).is_pending()
     }
 }
 
-/// A login that ends within this time is not used for a new request.
-pub const LOGIN_MARGIN: Duration = Duration::from_secs(1);
+/// A login that ends within this time is not used for a new request, unless it is a very short one.
+const LOGIN_MARGIN: Duration = Duration::from_secs(1);
 
 /// Implements reading for an enum of streams.
 macro_rules! reads {
