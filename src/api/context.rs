@@ -237,6 +237,8 @@ pub enum CloseReason {
     UnacknowledgedProduceFailed(String),
     #[error("{} came before the client has logged in; set security.protocol and sasl.mechanism in the client", api_name(*.0))]
     NotLoggedIn(i16),
+    #[error("{} came in the middle of a login; after SaslHandshake, a client must send SaslAuthenticate", api_name(*.0))]
+    LoginInterrupted(i16),
     #[error("the login has expired, and the client has not logged in again")]
     LoginExpired,
     #[error("the login failed: {0}")]

@@ -46,7 +46,12 @@ impl Dispatch for Dispatcher {
         if let Some(login) = connection.login()
             && let Err(reason) = login.admit(parsed.api_key)
         {
-            return refuse(reason);
+            return match reason {
+                CloseReason::LoginInterrupted(_) => {
+                    Begun::alone(sasl::interrupted(login.rules.failure_delay, parsed, frame))
+                }
+                reason => refuse(reason),
+            };
         }
         let scope = self.broker.scope(connection);
         if scope == Scope::Controller && matches!(parsed.api_key, peers::QUORUM_KEY | peers::REQUEST_KEY) {

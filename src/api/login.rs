@@ -141,6 +141,7 @@ impl Login {
             {
                 Ok(())
             }
+            State::Exchange(_) => Err(CloseReason::LoginInterrupted(api_key)),
             State::Done(_) => Err(CloseReason::LoginExpired),
             _ => Err(CloseReason::NotLoggedIn(api_key)),
         }

@@ -10,6 +10,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, Message, StrBytes};
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -18,7 +19,13 @@ use super::context::{CloseReason, Connection, Outcome, Reply, RequestContext};
 use super::login::{Answer, Login};
 use super::reply::{Refusals, reply};
 use super::table::decode;
+use crate::protocol::header::{self, RequestHeader};
+use crate::protocol::refusal::{self, Refusal};
+use crate::protocol::schema;
 use crate::security::sasl::{Mechanism, ScramHash, ScramUser, Users};
+
+/// A longer request in the middle of a login gets no answer. The answer repeats each item, so a stranger could take much memory.
+const MAX_INTERRUPTION_BYTES: usize = 8 * 1024;
 
 pub async fn handshake(broker: Arc<Broker>, context: RequestContext, body: BytesMut) -> Outcome {
     let request: SaslHandshakeRequest = decode(&context, body)?;
@@ -92,6 +99,36 @@ pub async fn bare_token(broker: Arc<Broker>, connection: Arc<Connection>, token:
             Err(CloseReason::LoginFailed(why))
         }
     }
+}
+
+/// Answers a request that comes in place of SaslAuthenticate with ILLEGAL_SASL_STATE, and ends the connection.
+pub async fn interrupted(delay: Duration, request: RequestHeader, body: BytesMut) -> Outcome {
+    sleep(delay).await;
+    let reason = CloseReason::LoginInterrupted(request.api_key);
+    match illegal_state(&request, &body) {
+        Some(bytes) => {
+            Ok(Some(Reply { ends: Some(reason), ..Reply::new(vec![bytes.freeze().into()], Default::default()) }))
+        }
+        None => Err(reason),
+    }
+}
+
+fn illegal_state(request: &RequestHeader, body: &[u8]) -> Option<BytesMut> {
+    let (api_key, version) = (request.api_key, request.api_version);
+    let (asked, answered) = (schema::request(api_key)?, schema::response(api_key)?);
+    if !asked.has(version) || body.len() > MAX_INTERRUPTION_BYTES {
+        return None;
+    }
+    let has_own_error = answered.fields.iter().any(|field| field.name == "errorCode" && field.is_in(version));
+    let refusal = Refusal {
+        error_code: ResponseError::IllegalSaslState.code(),
+        message: "The login is not complete: send SaslAuthenticate.",
+        repeats: !has_own_error || api_key == schema::ApiKey::Metadata as i16,
+    };
+    let mut out = BytesMut::new();
+    header::put_response(&mut out, api_key, version, request.correlation_id);
+    refusal::write(asked, answered, (version, body), (version, &mut out), refusal).ok()?;
+    Some(out)
 }
 
 fn answer<T: Encodable + Message>(broker: &Broker, context: &RequestContext, response: &T) -> Outcome {

@@ -155,6 +155,14 @@ struct Part<'a> {
     refusal: Refusal<'a>,
 }
 
+impl Part<'_> {
+    /// Whether the request's list has its answer in another field than this one. Metadata's brokers answer no topics.
+    fn answers_elsewhere(&self, name: &str) -> bool {
+        let is_asked = |name| matches!(self.asked.field(name), Some(Asked::Items(_)));
+        !is_asked(name) && self.fields.iter().any(|field| is_asked(field.name))
+    }
+}
+
 impl Serialize for Part<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut out = serializer.serialize_struct("", self.fields.len())?;
@@ -163,7 +171,7 @@ impl Serialize for Part<'_> {
             match (field.name, &field.kind) {
                 ("errorCode", _) => out.serialize_field(field.name, &self.refusal.error_code)?,
                 ("errorMessage", _) => out.serialize_field(field.name, self.refusal.message)?,
-                (name, Kind::Array(Kind::Struct(fields))) if self.refusal.repeats => {
+                (name, Kind::Array(Kind::Struct(fields))) if self.refusal.repeats && !self.answers_elsewhere(name) => {
                     let part = |asked| Part { fields, asked, is_whole: false, ..*self };
                     let parts: Vec<Part<'_>> = self.asked.items(name).iter().map(part).collect();
                     out.serialize_field(field.name, &parts)?;
