@@ -3,10 +3,11 @@
 use kafka_protocol::ResponseError;
 use std::sync::Arc;
 
-use super::context::{Connection, RequestContext, Scope, api_name};
+use super::context::{CloseReason, Connection, RequestContext, Scope, api_name};
 use super::{Broker, audit};
 use crate::cluster::MetadataImage;
 use crate::group::consumer::regex::Shown;
+use crate::peers::QUORUM_KEY;
 use crate::security::acl::{CLUSTER, Operation, ResourceType};
 use crate::security::authorizer::{Asked, Authorizer, Rule};
 use crate::security::principal::Principal;
@@ -50,19 +51,28 @@ impl<'a> Resource<'a> {
     }
 }
 
-/// Whether the other side of a connection may act as a node of this cluster.
-pub fn is_node(broker: &Broker, connection: &Connection) -> bool {
-    broker.authorizer.as_ref().is_none_or(|authorizer| {
-        let (principal, image) = (connection.principal(), broker.cluster.image());
-        let asked = Asked {
-            principal: &principal,
-            host: connection.client_address.ip(),
-            operation: Operation::ClusterAction,
-            resource_type: ResourceType::Cluster,
-            resource: CLUSTER,
-        };
-        authorizer.decide(image.acls(), &asked).allows()
-    })
+/// Whether the other side of a connection may act as a node of this cluster, and send a message with this key.
+///
+/// # Errors
+/// Why it may not.
+pub fn check_node(broker: &Broker, connection: &Connection, api_key: i16) -> Result<(), CloseReason> {
+    let Some(authorizer) = &broker.authorizer else { return Ok(()) };
+    // First, so that the image is not older than this answer.
+    let has_caught_up = broker.cluster.has_caught_up();
+    let (principal, image) = (connection.principal(), broker.cluster.image());
+    let asked = Asked {
+        principal: &principal,
+        host: connection.client_address.ip(),
+        operation: Operation::ClusterAction,
+        resource_type: ResourceType::Cluster,
+        resource: CLUSTER,
+    };
+    match authorizer.decide(image.acls(), &asked) {
+        Rule::SuperUser => Ok(()),
+        rule if !rule.allows() => Err(CloseReason::NotANode(Arc::clone(&principal))),
+        _ if has_caught_up || (api_key == QUORUM_KEY && broker.early_nodes.need_acls(&broker.quorum_leader)) => Ok(()),
+        _ => Err(CloseReason::NotCaughtUp(Arc::clone(&principal))),
+    }
 }
 
 /// The topics that the caller may know of, for a group that looks for them by itself. `None`: all.
@@ -84,13 +94,19 @@ pub struct Access<'a> {
 struct Rules<'a> {
     authorizer: &'a Authorizer,
     principal: &'a Principal,
+    /// Whether the image's ACLs may be out of date.
+    is_early: bool,
     image: Arc<MetadataImage>,
 }
 
 impl<'a> Access<'a> {
     pub fn of(broker: &'a Broker, context: &'a RequestContext) -> Self {
         let known = broker.authorizer.as_ref().zip(context.principal.as_deref());
-        let rules = known.map(|(authorizer, principal)| Rules { authorizer, principal, image: broker.cluster.image() });
+        let rules = known.map(|(authorizer, principal)| {
+            // The listeners for clients open when the broker has caught up.
+            let is_early = context.scope != Scope::Broker && !broker.cluster.has_caught_up();
+            Rules { authorizer, principal, is_early, image: broker.cluster.image() }
+        });
         Self { context, rules }
     }
 
@@ -128,6 +144,9 @@ impl<'a> Access<'a> {
     /// Whether the caller may do this with any resource of the type, existing or not.
     pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
         self.rules.as_ref().is_none_or(|rules| {
+            if rules.is_early {
+                return rules.authorizer.decide_early(rules.principal).allows();
+            }
             rules.authorizer.allows_any(rules.image.acls(), &self.asked(rules, operation, resource_type, ""))
         })
     }
@@ -136,7 +155,10 @@ impl<'a> Access<'a> {
         self.rules.as_ref().is_none_or(|rules| {
             let (resource_type, name) = resource.parts();
             let asked = self.asked(rules, operation, resource_type, name);
-            let rule = rules.authorizer.decide(rules.image.acls(), &asked);
+            let rule = match rules.is_early {
+                true => rules.authorizer.decide_early(rules.principal),
+                false => rules.authorizer.decide(rules.image.acls(), &asked),
+            };
             note(&asked, &rule);
             // A controller that has no metadata yet does not know whether there are ACLs.
             rule.allows() && !(matches!(rule, Rule::NoAcl { .. }) && rules.image.cluster_id().is_empty())

@@ -245,6 +245,10 @@ pub enum CloseReason {
     LoginFailed(String),
     #[error("only nodes of the cluster may send this, and {0} has no ACL that allows ClusterAction on the cluster")]
     NotANode(Arc<Principal>),
+    #[error(
+        "only super.users get in until this controller has caught up with its quorum. If {0} is a node, add it there"
+    )]
+    NotCaughtUp(Arc<Principal>),
     #[error("the request handler failed: {0}")]
     Internal(String),
 }

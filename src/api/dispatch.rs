@@ -55,8 +55,8 @@ impl Dispatch for Dispatcher {
         }
         let scope = self.broker.scope(connection);
         if scope == Scope::Controller && matches!(parsed.api_key, peers::QUORUM_KEY | peers::REQUEST_KEY) {
-            if !access::is_node(&self.broker, connection) {
-                return refuse(CloseReason::NotANode(connection.principal()));
+            if let Err(reason) = access::check_node(&self.broker, connection, parsed.api_key) {
+                return refuse(reason);
             }
             let answer = answer_node(Arc::clone(&self.broker), Arc::clone(connection), parsed, frame, memory);
             return Begun::alone(answer);

@@ -45,7 +45,8 @@ pub mod describe_topic_partitions;
 pub mod describe_transactions;
 pub mod describe_user_scram_credentials;
 pub mod dispatch;
-pub mod elect_leaders;
+pub mod early_nodes;
+mod elect_leaders;
 pub mod end_txn;
 pub mod error_code;
 pub mod error_tally;
@@ -169,6 +170,7 @@ pub struct Broker {
     controller_listeners: Vec<String>,
     /// `None` if everybody may do everything.
     authorizer: Option<Authorizer>,
+    early_nodes: early_nodes::EarlyNodes,
     /// The listeners with SASL, by name.
     logins: HashMap<Arc<str>, Arc<login::Rules>>,
     /// `None` if there are no delegation tokens.
@@ -244,6 +246,7 @@ impl Broker {
             quorum_directory_id,
             controller_listeners,
             authorizer,
+            early_nodes: early_nodes::EarlyNodes::default(),
             logins,
             token_secret,
         }

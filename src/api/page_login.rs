@@ -81,6 +81,7 @@ fn check(broker: &Broker, host: IpAddr, user: &str, password: &str) -> Result<()
         return Err(Refusal::WrongLogin);
     }
     let Some(authorizer) = &broker.authorizer else { return Ok(()) };
+    let is_early = !config.is_broker() && !broker.cluster.has_caught_up();
     let (principal, image) = (Principal::user(user), broker.cluster.image());
     let asked = Asked {
         principal: &principal,
@@ -89,7 +90,7 @@ fn check(broker: &Broker, host: IpAddr, user: &str, password: &str) -> Result<()
         resource_type: ResourceType::Cluster,
         resource: CLUSTER,
     };
-    let rule = authorizer.decide(image.acls(), &asked);
+    let rule = if is_early { authorizer.decide_early(&principal) } else { authorizer.decide(image.acls(), &asked) };
     audit::asked(|| "HTTP".to_owned(), &asked, &rule);
     if rule.allows() { Ok(()) } else { Err(Refusal::NoRight) }
 }

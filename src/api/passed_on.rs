@@ -50,7 +50,8 @@ async fn decide(
     if passed.cluster_id != own {
         return Decided::Failed(format!("it is of cluster {own}, not of {}", passed.cluster_id));
     }
-    if !broker.cluster.is_leader() {
+    // A new leader must not refuse a client only because it does not know the newest ACLs yet.
+    if !broker.cluster.is_leader() || (broker.authorizer.is_some() && !broker.cluster.has_caught_up()) {
         return Decided::NotHere;
     }
     let (api_key, api_version) = (passed.api_key, passed.api_version);

@@ -18,6 +18,7 @@ mod addresses;
 pub mod apply;
 mod balance;
 mod broker_messages;
+mod catch_up;
 pub mod change;
 mod clocks;
 mod compare;
@@ -222,6 +223,8 @@ pub struct Cluster {
     early_users: Arc<EarlyUsers>,
     pulser: Arc<Pulser>,
     clocks: Arc<Clocks>,
+    /// [`ClusterOptions::address`]
+    configured_address: String,
     /// Whether this broker has begun to leave the cluster: it sends no more heartbeats.
     leaves: AtomicBool,
     lease: Arc<Lease>,
@@ -251,6 +254,7 @@ impl Cluster {
         } = options;
         let (timing, elections, metrics) = (options.timing, options.elections, options.metrics);
         let (address, founding) = (options.address, options.founding);
+        let configured_address = address.clone();
         let (publisher, first_users) = (Publisher::new(), users.clone());
         let mut network = Network {
             member: MemberId::new(node_id, directory_id),
@@ -323,6 +327,7 @@ impl Cluster {
             early_users,
             pulser,
             clocks,
+            configured_address,
             leaves: AtomicBool::new(false),
             lease: Arc::new(Lease::new(Duration::from_millis(timing.session_ms))),
             producer_ids,
@@ -453,6 +458,22 @@ impl Cluster {
     /// The newest image that this node has applied.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.publisher.image()
+    }
+
+    /// Whether this voter has applied what the quorum had committed at some moment since its start. Until then, its
+    /// image may be of any age. Always true outside the quorum: there, nobody is served before the broker has registered.
+    pub fn has_caught_up(&self) -> bool {
+        match self.part() {
+            Part::Voter(voter) => voter.is_caught_up(),
+            // A voter from a backup is an observer while it compares itself.
+            Part::Observer(_) => self.comparison.is_none(),
+        }
+    }
+
+    /// Where other nodes reach this one's listener for controllers.
+    pub fn own_address(&self) -> String {
+        let found = self.pulser.network.addresses.own();
+        if found.is_empty() { self.configured_address.clone() } else { found }
     }
 
     /// How a user proves its password. Voters have to log in to each other before there is a cluster with users. Until

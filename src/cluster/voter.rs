@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use openraft::error::{InitializeError, RaftError};
-use openraft::raft::VoteResponse;
+use openraft::raft::{AppendEntriesResponse, VoteResponse};
 use openraft::{BasicNode, SnapshotPolicy};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::balance::{Balancer, ElectionConfig};
 use super::broker_messages::BrokerRequest;
+use super::catch_up::{self, CatchUp};
 use super::change::ELR_VERSION;
 use super::contacts::{Contacts, Speaker};
 use super::decide::Decision;
@@ -122,6 +123,7 @@ pub struct Voter {
     clock: SharedClock,
     members: Arc<Members>,
     majority: Majority,
+    catch_up: CatchUp,
     formation: watch::Sender<Formation>,
     /// Whether this node's last run has ended because it found another quorum of its cluster.
     was_second: bool,
@@ -146,6 +148,7 @@ impl Voter {
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
         let was_second = is_alone && was_second(&*store);
+        let catch_up = CatchUp::new(store.last_entry().map_err(|error| failed(&error))?.map_or(0, |(index, _)| index));
         let log = LogStore::open(store.clone(), snapshots.saved()).map_err(|error| failed(&error))?;
         let cluster_id = network.cluster_id.clone();
         let heartbeat_ms = if is_alone { HEARTBEAT_ALONE_MS } else { HEARTBEAT_MS };
@@ -223,6 +226,7 @@ impl Voter {
             clock,
             members,
             majority,
+            catch_up,
             formation,
             was_second,
             elsewhere,
@@ -357,6 +361,10 @@ impl Voter {
     /// Whether this node leads the quorum, and no other one can lead it by now.
     pub fn is_followed(&self) -> bool {
         self.leads_alone() || self.has_quorum()
+    }
+
+    pub fn is_caught_up(&self) -> bool {
+        self.catch_up.is_done(&self.raft, || self.is_followed())
     }
 
     pub fn has_quorum(&self) -> bool {
@@ -494,7 +502,14 @@ impl Voter {
             }
             Request::Append(request) => {
                 contacts.heard_leader(from);
-                Response::Append(self.raft.append_entries(request).await)
+                let committed = catch_up::commit_index(&request);
+                let answer = self.raft.append_entries(request).await;
+                if let Some(index) = committed
+                    && !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_)))
+                {
+                    self.catch_up.leader_has_committed(index);
+                }
+                Response::Append(answer)
             }
             Request::Vote(request) => Response::Vote(self.raft.vote(request).await),
             Request::InstallSnapshot(request) => {

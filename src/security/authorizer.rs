@@ -35,6 +35,8 @@ pub enum Rule<'a> {
     NoAcl {
         is_allowed: bool,
     },
+    /// This controller's ACLs may be out of date.
+    NotCaughtUp,
 }
 
 /// The ACL that decided, with the parts that concern the caller.
@@ -56,7 +58,7 @@ impl Rule<'_> {
         match self {
             Self::SuperUser => true,
             Self::Acl(acl) => acl.permission == Permission::Allow,
-            Self::NoneAllows => false,
+            Self::NoneAllows | Self::NotCaughtUp => false,
             Self::NoAcl { is_allowed } => *is_allowed,
         }
     }
@@ -70,6 +72,9 @@ impl fmt::Display for Rule<'_> {
             Self::Acl(applied) => write!(f, "ACL: {}", applied.acl()),
             Self::NoneAllows => f.write_str("no ACL allows it"),
             Self::NoAcl { .. } => f.write_str("no ACL is about it (allow.everyone.if.no.acl.found)"),
+            Self::NotCaughtUp => {
+                f.write_str("only super.users get in until this controller has caught up with its quorum")
+            }
         }
     }
 }
@@ -104,6 +109,11 @@ impl Authorizer {
             super_users: config.super_users().filter_map(Principal::parse).collect(),
             allows_without_acl: config.allows_without_acl(),
         })
+    }
+
+    /// Decides without ACLs, for a controller that has not caught up with its quorum (KIP-801).
+    pub fn decide_early(&self, principal: &Principal) -> Rule<'static> {
+        if self.super_users.contains(principal) { Rule::SuperUser } else { Rule::NotCaughtUp }
     }
 
     /// Any ACL that denies wins. Then any that allows.
