@@ -17,6 +17,7 @@ mod lag;
 pub mod last_run;
 mod logging;
 mod membership;
+mod page_guard;
 mod pages;
 mod progress;
 #[cfg(test)]

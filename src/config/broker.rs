@@ -233,6 +233,8 @@ broker_fields! {
     recovery_wait_ms: i64 = "ottla.recovery.wait.ms";
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
+    http_host_names: Vec<String> = "ottla.http.host.names";
+    http_login_required: bool = "ottla.http.login.required";
     sync_single_replica: bool = "ottla.sync.single.replica";
 }
 

@@ -3,6 +3,7 @@
 //! The broker never makes a decision based on a metric.
 
 pub mod distribution;
+pub mod nameless;
 pub mod process;
 mod rates;
 pub mod registry;

@@ -5,10 +5,11 @@
 
 mod door;
 
-pub use door::{Login, Verdict};
+pub use door::{Guard, Login, Verdict};
 
 use super::newcomers::Newcomers;
 use crate::config::listener::BindAddress;
+use crate::metrics::nameless::without_names;
 use crate::security::tls::{ServerTls, explain};
 use bytes::Bytes;
 use door::Caller;
@@ -108,8 +109,8 @@ pub trait Pages: Send + Sync + 'static {
     fn durability(&self) -> Durability;
     /// `/why`: the reasons why clients wait.
     fn why(&self, asked: &WhyAsked) -> String;
-    /// Whether pages with names of topics, groups and clients are only for callers on this machine, and for users who log in.
-    fn hides_names(&self) -> bool;
+    /// Who may read the names of topics, groups and clients. `None`: everybody.
+    fn guard(&self) -> Option<Guard>;
     /// Whether somebody who logs in may read these pages.
     fn log_in(&self, login: Login) -> BoxFuture<'static, Verdict>;
 }
@@ -258,16 +259,23 @@ async fn answer(request: &Request<Incoming>, caller: Caller, pages: Arc<dyn Page
         return response;
     }
     let path = request.uri().path().to_owned();
-    if matches!(&*path, "/lag" | "/why")
-        && pages.hides_names()
-        && let Some(refusal) = door::refusal(caller, request.headers(), &*pages).await
-    {
-        return refusal;
+    let refusal = door::refusal(&path, caller, request.headers(), &*pages).await;
+    // A scraper that may see no names still gets the other series.
+    if let Some(refusal) = refusal.filter(|_| path != "/metrics") {
+        return refusal.answer();
     }
     let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let asked = WhyAsked::of(request.uri().query().unwrap_or_default(), accept);
     let made = tokio::task::spawn_blocking(move || match path.as_str() {
-        "/metrics" => page(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", pages.metrics()),
+        "/metrics" => {
+            let metrics = match refusal {
+                Some(refusal) => {
+                    format!("# Series with names are left out: {}{}", refusal.why, without_names(&pages.metrics()))
+                }
+                None => pages.metrics(),
+            };
+            page(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", metrics)
+        }
         "/healthz" => {
             let health = pages.health();
             let body = serde_json::json!({
@@ -358,8 +366,8 @@ mod tests {
             Vec::new()
         }
 
-        fn hides_names(&self) -> bool {
-            true
+        fn guard(&self) -> Option<Guard> {
+            Some(Guard { closes_reports: true, closes_metrics: false, host_names: vec!["x".into()] })
         }
 
         fn log_in(&self, login: Login) -> BoxFuture<'static, Verdict> {
@@ -489,7 +497,7 @@ mod tests {
                 let header = format!("Basic {}", STANDARD.encode(login));
                 headers.insert(AUTHORIZATION, header.parse().unwrap());
             }
-            let refusal = door::refusal(caller, &headers, &pages).await;
+            let refusal = door::refusal("/why", caller, &headers, &pages).await.map(door::Refusal::answer);
             let is_asked = refusal.as_ref().is_some_and(|answer| answer.headers().contains_key(WWW_AUTHENTICATE));
             let status = refusal.map_or(200, |answer| answer.status().as_u16());
             assert_eq!(is_asked, status == 401);

@@ -34,6 +34,7 @@ impl Http {
         let Some(address) = config.metrics_address() else { return Ok(None) };
         let is_default = config.origin("metrics.address").is_none();
         let listener = listen(&address, is_default).await?;
+        super::page_guard::log_open_pages(config);
         let (end, mut ended) = watch::channel(false);
         let served = tokio::spawn(async move {
             let listener = match listener {

@@ -12,7 +12,7 @@ use super::why::{self, readable};
 use crate::api::page_login::{PageLogins, Refusal};
 use crate::config::BrokerConfig;
 use crate::metrics::Registry;
-use crate::net::http::{Condition, Durability, Login, Pages, Verdict, WhyAsked};
+use crate::net::http::{Condition, Durability, Guard, Login, Pages, Verdict, WhyAsked};
 use crate::net::limits::ConnectionLimits;
 use crate::net::request_memory::RequestMemory;
 use crate::net::settings::{BODY_GRACE, BODY_TIME};
@@ -72,7 +72,12 @@ impl Pages for NodePages {
             }
             Health::Writable | Health::ReadOnly { .. } => store.offline().map(|error| error.to_string()),
         });
-        low_space.chain(why::uncreated_partitions(broker)).collect()
+        // Probes do not log in, and the sentence names a topic.
+        let uncreated = why::uncreated_partitions(broker).map(|sentence| match self.config.http_login_required {
+            true => "a partition could not be created: see /why".to_owned(),
+            false => sentence,
+        });
+        low_space.chain(uncreated).collect()
     }
 
     fn readiness(&self) -> Condition {
@@ -96,8 +101,8 @@ impl Pages for NodePages {
         }
     }
 
-    fn hides_names(&self) -> bool {
-        self.config.has_authorizer()
+    fn guard(&self) -> Option<Guard> {
+        super::page_guard::of(&self.config)
     }
 
     fn log_in(&self, login: Login) -> BoxFuture<'static, Verdict> {

@@ -10,6 +10,10 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "A YAML file that declares topics with their partitions and configurations. They are created at start, before clients are served. The variable OTTLA_BOOTSTRAP_FILE also sets this.";
     "ottla.disk.budget.bytes", Long, Is("-1"), AtLeast(-1.0), High, PerBroker, Works:
         "How much disk space records may use, in all log directories together. When it is full, the oldest records are deleted, first those that every active group has read. -1: the whole disk, less a reserve.";
+    "ottla.http.host.names", List, Is(""), LIST, Low, ReadOnly, Works:
+        "More names by which browsers and proxies reach metrics.address. A closed broker shows them no topics, groups and users under a name that it does not know. It knows localhost, the machine's name, those of its listeners, and all IP addresses.";
+    "ottla.http.login.required", Boolean, Is("false"), Any, Medium, ReadOnly, Works:
+        "Whether callers from other machines must log in to see names of topics, groups and users on any HTTP page. Without a login, /metrics leaves out the series with names. If this is off, /metrics is open, and so are /lag and /why without an authorizer.";
     "ottla.log.format", String, Is("plain"), OneOf(&["plain", "json"]), Low, ReadOnly, Works:
         "The format of log lines: text, or one JSON object per line.";
     "ottla.metrics.partition.series", Boolean, Is("true"), Any, Low, PerBroker, Works:
