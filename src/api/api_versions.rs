@@ -100,11 +100,11 @@ fn check_expected_broker(
     }
 }
 
-/// As Kafka without a plugin for client metrics, Ottla answers these two APIs, but does not tell clients of them: without
-/// HTTP, nobody could see what they push.
+/// As Kafka without a plugin for client metrics, Ottla always answers these two APIs. It tells clients of them only if a
+/// subscription asks for metrics and HTTP shows them. librdkafka prints a line as soon as a broker offers them.
 fn is_offered(broker: &Broker, row: &table::ApiRow) -> bool {
     let is_for_metrics = matches!(row.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
-    !is_for_metrics || broker.config().metrics_address().is_some()
+    !is_for_metrics || (broker.client_metrics.has_subscriptions() && broker.config().metrics_address().is_some())
 }
 
 /// Ottla reports Produce from version 0, as Kafka 4 does (KAFKA-18659), although it refuses versions below the table's.

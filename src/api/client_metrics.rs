@@ -240,6 +240,10 @@ impl ClientMetrics {
         self.subscribe(all.collect());
     }
 
+    pub fn has_subscriptions(&self) -> bool {
+        !self.subscriptions.load().all.is_empty()
+    }
+
     fn subscribe(&self, all: Vec<Subscription>) {
         let version = self.subscriptions.load().version + 1;
         self.subscriptions.store(Arc::new(Subscriptions { version, all, wanted: Mutex::default() }));

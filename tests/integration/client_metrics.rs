@@ -45,8 +45,9 @@ fn what_a_client_pushes_is_on_the_page_while_it_is_connected() {
     let http = format!("127.0.0.1:{}", free_port());
     let broker = Process::start(folder.path(), &[("metrics.address", &http)]);
     let mut client = broker.client().named("pusher");
-    assert!(offers_client_metrics(&mut client));
+    assert!(!offers_client_metrics(&mut client), "without a subscription, clients hear nothing of telemetry");
     subscribe(&mut client, &[("metrics", "org.apache.kafka."), ("match", "client_id=pusher")]);
+    eventually("the APIs are offered", || offers_client_metrics(&mut client).then_some(()));
     let wanted = client.call(0, &GetTelemetrySubscriptionsRequest::default());
     assert_eq!((wanted.error_code, wanted.requested_metrics), (0, vec![text("org.apache.kafka.")]));
     let push = PushTelemetryRequest::default()
@@ -66,5 +67,8 @@ fn what_a_client_pushes_is_on_the_page_while_it_is_connected() {
 
 #[test]
 fn clients_are_not_asked_for_metrics_that_nobody_can_read() {
-    assert!(!offers_client_metrics(&mut Embedded::start(&[]).client()));
+    let broker = Embedded::start(&[]);
+    let mut client = broker.client();
+    subscribe(&mut client, &[("metrics", "*")]);
+    assert!(!offers_client_metrics(&mut client));
 }
