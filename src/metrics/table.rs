@@ -466,7 +466,7 @@ metrics! {
         "Committed offsets of a group over a topic's partitions.";
     CONSUMER_GROUP_LAG, "kafka_consumergroup_lag"
         | "kafka_consumergroup_uncommitted_offsets", Gauge, ["consumergroup", "topic", "partition"], PARTITIONS,
-        "Records between a group's committed offset and the high watermark.";
+        "Records that a consumer can get between a group's committed offset and the high watermark.";
     CONSUMER_GROUP_LAG_SUM, "kafka_consumergroup_lag_sum", Gauge, ["consumergroup", "topic"], NAMES,
         "Lag of a group over all partitions of a topic, in records.";
     CONSUMER_GROUP_LAG_SECONDS, "ottla_consumergroup_lag_seconds", Gauge, ["consumergroup"], NAMES,

@@ -1,6 +1,8 @@
 //! How far groups are behind, in records and in time, for metrics and the page `/lag`. [`watch`] follows how that
 //! changes.
 
+mod gaps;
+mod scan;
 mod speed;
 mod watch;
 
@@ -28,8 +30,8 @@ pub struct PartitionLag {
     pub log_start_offset: Option<i64>,
     /// The offset after the last record that consumers can read; `None` if the partition's leader has not told it.
     pub high_watermark: Option<i64>,
-    /// The number of records that can be read from the committed offset to the high watermark, without those that a
-    /// share group has finished.
+    /// The number of records that a consumer can get from the committed offset to the high watermark, without those
+    /// that a share group has finished.
     pub lag: Option<i64>,
 }
 
@@ -116,7 +118,8 @@ fn topic_lag(broker: &Broker, lags: &Lags, name: &Arc<str>, committed: &[Committ
         let log = topic
             .and_then(|topic| broker.replicas.partition(topic.id, partition))
             .filter(|partition| partition.check_leader(-1).is_ok());
-        let elsewhere = || lags.reach(&TopicIdPartition { topic_id: topic?.id, partition });
+        let id = topic.map(|topic| TopicIdPartition { topic_id: topic.id, partition });
+        let elsewhere = || lags.reach(&id?);
         let reach = log.as_deref().map(Reach::of).or_else(elsewhere);
         PartitionLag {
             partition,
@@ -124,7 +127,7 @@ fn topic_lag(broker: &Broker, lags: &Lags, name: &Arc<str>, committed: &[Committ
             committed_at_ms: committed.and_then(|one| one.commit_timestamp_ms),
             log_start_offset: reach.map(|reach| reach.start_offset),
             high_watermark: reach.map(|reach| reach.end_offset),
-            lag: reach.zip(committed).map(|(reach, one)| reach.end_offset - reach.done(one)),
+            lag: id.zip(reach).zip(committed).map(|((id, reach), one)| lags.unread(&id, reach, one)),
         }
     };
     let partitions: Vec<PartitionLag> = indexes.into_iter().map(one).collect();

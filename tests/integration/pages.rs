@@ -79,7 +79,7 @@ fn a_starting_broker_reports_what_it_waits_for() {
 }
 
 /// Commits an offset for each partition, as the group `readers`.
-fn commit(client: &mut Client, topic: &str, offsets: &[i64]) {
+pub fn commit(client: &mut Client, topic: &str, offsets: &[i64]) {
     client.call(3, &FindCoordinatorRequest::default().with_key(text("readers")));
     let committed = |(index, offset): (i32, &i64)| {
         OffsetCommitRequestPartition::default().with_partition_index(index).with_committed_offset(*offset)

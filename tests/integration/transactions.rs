@@ -24,7 +24,7 @@ fn id() -> TransactionalId {
 }
 
 /// A transactional producer. With `raises_epoch`, each of its transactions has an epoch of its own (KIP-890).
-struct Producer {
+pub struct Producer {
     id: i64,
     epoch: i16,
     sequence: i32,
@@ -32,7 +32,7 @@ struct Producer {
 }
 
 impl Producer {
-    fn start(client: &mut Client, raises_epoch: bool) -> Self {
+    pub fn start(client: &mut Client, raises_epoch: bool) -> Self {
         eventually("a coordinator", || {
             let request = FindCoordinatorRequest::default().with_key(text(ID)).with_key_type(1);
             (client.call(3, &request).error_code == 0).then_some(())
@@ -61,7 +61,7 @@ impl Producer {
         answer.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     }
 
-    fn send(&mut self, client: &mut Client, topic: &str, value: &str) -> i16 {
+    pub fn send(&mut self, client: &mut Client, topic: &str, value: &str) -> i16 {
         let records = [(1_700_000_000_000, Bytes::copy_from_slice(value.as_bytes()))];
         let batch = encode((self.id, self.epoch, self.sequence), &records, Compression::None, true);
         let request = produce_request(topic, 0, batch).with_transactional_id(Some(id()));
@@ -81,7 +81,7 @@ impl Producer {
         (answer.error_code, answer.producer_id.0, answer.producer_epoch)
     }
 
-    fn end(&mut self, client: &mut Client, commits: bool) {
+    pub fn end(&mut self, client: &mut Client, commits: bool) {
         let (id, epoch) = eventually("the transaction's end", || match self.try_end(client, commits) {
             (CONCURRENT_TRANSACTIONS, ..) => None,
             (error, id, epoch) => {

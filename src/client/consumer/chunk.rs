@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use std::collections::BTreeSet;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use crate::protocol::batch_error::BatchError;
@@ -39,6 +39,45 @@ impl Chunk {
     /// The headers of all complete batches.
     pub fn headers(records: &Bytes) -> impl Iterator<Item = BatchHeader> + '_ {
         Batches::new(records).map_while(Result::ok).map(|view| view.header)
+    }
+
+    /// The offsets from the position on that give the application no record, and the offset after the last batch. Opens
+    /// only batches from which compaction has removed records.
+    ///
+    /// # Errors
+    /// If a batch is invalid.
+    pub fn gaps(&self) -> Result<(Vec<Range<i64>>, i64), BatchError> {
+        let (mut gaps, mut next_record, mut end_offset) = (Vec::new(), self.position, self.position);
+        let mut found = |records: Range<i64>| {
+            if records.start > next_record {
+                gaps.push(next_record..records.start);
+            }
+            next_record = next_record.max(records.end);
+        };
+        let mut aborts = Aborts::new(self.aborted.as_deref());
+        for view in Batches::new(&self.records) {
+            let view = match view {
+                Err(BatchError::Truncated { .. }) => break,
+                view => view?,
+            };
+            let header = &view.header;
+            let after = header.last_offset().saturating_add(1);
+            end_offset = end_offset.max(after);
+            if aborts.hides(&view) {
+                continue;
+            }
+            if header.record_count > header.last_offset_delta {
+                found(header.base_offset..after);
+                continue;
+            }
+            let mut reader = RecordReader::new(&view, DECOMPRESSED_BATCH_MAX_BYTES)?;
+            while let Some(record) = reader.next() {
+                let offset = record?.offset;
+                found(offset..offset.saturating_add(1));
+            }
+        }
+        found(end_offset..end_offset);
+        Ok((gaps, end_offset))
     }
 
     /// Calls `show` for each record until it returns `Break`. The last shown record counts as processed.
@@ -154,6 +193,21 @@ mod tests {
     fn chunk(position: i64, batches: &[Vec<u8>], aborted: Option<Vec<(i64, i64)>>) -> Chunk {
         let records = Bytes::from(batches.concat());
         Chunk { topic: "t".into(), partition: 0, position, records, aborted, check_crcs: true }
+    }
+
+    #[test]
+    fn markers_aborted_records_and_missing_batches_are_gaps() {
+        let batches = [
+            batch(0, 2, None),
+            batch(2, 3, Some((7, false))),
+            batch(5, 1, None),
+            batch(6, 1, Some((7, true))),
+            batch(10, 2, Some((7, false))),
+            crate::protocol::record_batch::empty_batch(12, 14, 4).to_vec(),
+        ];
+        let gaps = |position| chunk(position, &batches, Some(vec![(7, 2)])).gaps().unwrap();
+        assert_eq!(gaps(1), (vec![2..5, 6..10, 12..15], 15));
+        assert_eq!(gaps(3), (vec![3..5, 6..10, 12..15], 15));
     }
 
     fn offsets(chunk: &Chunk) -> (Vec<i64>, Progress) {

@@ -1,5 +1,6 @@
 //! Looks at all groups of this broker every few seconds, so that `/lag`, `/why` and `/metrics` can tell how their lag
-//! changes. A look asks each coordinator once, and each other broker once. It reads no records.
+//! changes. A look asks each coordinator once, and each other broker once. Then it reads a few batches, to
+//! see which offsets have no record for consumers.
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -8,10 +9,13 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use super::gaps::Gaps;
+use super::scan;
 use super::speed::{Ends, Speed, Trend};
 use crate::api::Broker;
 use crate::client::ClientError;
 use crate::client::offsets::{self, EARLIEST, LATEST, list_once};
+use crate::cluster::{ConfigResource, MetadataImage};
 use crate::group::kinds::GroupKind;
 use crate::group::survey::{CommittedAt, SurveyedGroup};
 use crate::peers::brokers::Brokers;
@@ -37,6 +41,11 @@ pub struct Reach {
 impl Reach {
     pub fn of(partition: &Partition) -> Self {
         Self { start_offset: partition.log().start_offset(), end_offset: partition.high_watermark() }
+    }
+
+    /// Where a group reads on.
+    pub fn position(&self, committed: &CommittedAt) -> i64 {
+        self.done(&CommittedAt { finished: 0, ..*committed })
     }
 
     /// As [`CommittedAt::done`].
@@ -70,9 +79,17 @@ type Offsets = Vec<(Arc<str>, Vec<CommittedAt>)>;
 struct Known {
     ends: HashMap<TopicIdPartition, Ends>,
     reaches: HashMap<TopicIdPartition, Reach>,
+    gaps: HashMap<TopicIdPartition, Gaps>,
     groups: HashMap<Arc<str>, Watched>,
     /// Where share groups are. Their coordinators may be on other brokers.
     shared: HashMap<Arc<str>, Offsets>,
+}
+
+impl Known {
+    /// As [`Gaps::unread`].
+    fn unread(&self, id: &TopicIdPartition, reach: Reach, committed: &CommittedAt) -> (i64, i64) {
+        self.gaps.get(id).unwrap_or(&Gaps::default()).unread(reach, committed)
+    }
 }
 
 #[derive(Debug, Default)]
@@ -89,6 +106,11 @@ impl Lags {
         self.0.lock().reaches.get(id).copied()
     }
 
+    /// The number of records of a partition that a group can still get.
+    pub fn unread(&self, id: &TopicIdPartition, reach: Reach, committed: &CommittedAt) -> i64 {
+        self.0.lock().unread(id, reach, committed).0
+    }
+
     /// The offsets of a share group.
     pub fn shared(&self, group: &str) -> Offsets {
         self.0.lock().shared.get(group).cloned().unwrap_or_default()
@@ -100,12 +122,13 @@ pub async fn watch(broker: Arc<Broker>, lags: Arc<Lags>) {
     let brokers = Brokers::new(&broker.quorum_leader, broker.id, &broker.config().listeners.inter_broker);
     loop {
         let began = Instant::now();
-        look(&broker, &brokers, &lags).await;
-        sleep(INTERVAL.max(began.elapsed() * PAUSE_PER_LOOK)).await;
+        let reading = look(&broker, &brokers, &lags).await;
+        sleep(INTERVAL.max(began.elapsed().saturating_sub(reading) * PAUSE_PER_LOOK)).await;
     }
 }
 
-async fn look(broker: &Broker, brokers: &Brokers, lags: &Lags) {
+/// Returns how long it has read batches. That has a limit of its own.
+async fn look(broker: &Broker, brokers: &Brokers, lags: &Lags) -> Duration {
     let mut groups = broker.groups.survey().await.groups;
     let mut shared: HashMap<Arc<str>, Offsets> = HashMap::new();
     for group in groups.iter_mut().filter(|group| group.kind == GroupKind::Share) {
@@ -121,8 +144,17 @@ async fn look(broker: &Broker, brokers: &Brokers, lags: &Lags) {
     let reaches = reaches(broker, brokers, &groups, &topic_ids).await;
     let earlier = earlier_ends(broker, lags, &groups, &topic_ids).await;
     let now = Instant::now();
+    let mut gaps = HashMap::new();
+    for (id, positions) in positions(&groups, &topic_ids, &reaches) {
+        let Some(reach) = reaches.get(&id) else { continue };
+        let mut of_partition = lags.0.lock().gaps.get(&id).cloned().unwrap_or_default();
+        of_partition.follow(positions, *reach, is_compacted(broker, &image, &id), now);
+        gaps.insert(id, of_partition);
+    }
+    scan::read_on(broker, brokers, &reaches, &mut gaps).await;
+    let reading = now.elapsed();
     let mut known = lags.0.lock();
-    known.shared = shared;
+    (known.shared, known.gaps) = (shared, gaps);
     known.ends.retain(|id, _| reaches.contains_key(id));
     for (id, reach) in &reaches {
         let of_partition =
@@ -135,6 +167,32 @@ async fn look(broker: &Broker, brokers: &Brokers, lags: &Lags) {
         let watched = look_at(group, before.get(&group.group_id), &topic_ids, &known, now);
         known.groups.insert(Arc::clone(&group.group_id), watched);
     }
+    reading
+}
+
+/// For each partition, where the groups are that are not at its end.
+fn positions(
+    groups: &[SurveyedGroup],
+    topic_ids: &HashMap<Arc<str>, Uuid>,
+    reaches: &HashMap<TopicIdPartition, Reach>,
+) -> HashMap<TopicIdPartition, BTreeSet<i64>> {
+    let mut positions: HashMap<TopicIdPartition, BTreeSet<i64>> = HashMap::new();
+    for (topic, committed) in groups.iter().flat_map(|group| &group.offsets) {
+        let Some(topic_id) = topic_ids.get(topic).copied() else { continue };
+        for one in committed {
+            let id = TopicIdPartition { topic_id, partition: one.partition };
+            if let Some(reach) = reaches.get(&id).filter(|reach| reach.done(one) < reach.end_offset) {
+                positions.entry(id).or_default().insert(reach.position(one));
+            }
+        }
+    }
+    positions
+}
+
+fn is_compacted(broker: &Broker, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+    let configs = image.topic_name(&id.topic_id).and_then(|name| image.configs(&ConfigResource::topic(name.clone())));
+    let policy = configs.and_then(|configs| configs.get("cleanup.policy"));
+    policy.map_or_else(|| broker.config().topic_defaults.cleanup_compact, |policy| policy.contains("compact"))
 }
 
 /// Where a share group is. Partitions that it has not begun are left out.
@@ -256,9 +314,10 @@ fn look_at(
             let id = TopicIdPartition { topic_id, partition: one.partition };
             let Some((of_partition, reach)) = known.ends.get(&id).zip(known.reaches.get(&id)) else { continue };
             let (done, end) = (reach.done(one), reach.end_offset);
-            if done < end {
-                records += end - done;
-                oldest = oldest.max(of_partition.age(now, one.offset.max(reach.start_offset)));
+            let (unread, first_offset) = known.unread(&id, *reach, one);
+            if unread > 0 {
+                records += unread;
+                oldest = oldest.max(of_partition.age(now, first_offset));
             }
             if let Some((done_before, end_before)) = before.and_then(|before| before.seen.get(&id)) {
                 // The group has not read what was deleted since.
