@@ -52,7 +52,7 @@ pub enum SecureError {
     #[error("--secure needs one folder for its keys: {path}: {source}")]
     Folder { path: PathBuf, source: io::Error },
     #[error(
-        "{path} does not have what --secure wrote: {what}. Put the file back from a backup, or delete the folder to make new passwords"
+        "{path} does not have what --secure wrote: {what}. Put the file back from a backup, or move the folder secure/ to a safe place: then the broker makes new passwords, which no client and no other node knows"
     )]
     Damaged { path: PathBuf, what: String },
     #[error("cannot make a certificate: {0}")]
@@ -214,7 +214,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     let mut secrets = match (known(&folder)?, offered) {
         (Some(known), Some(Ok(offered))) if known.node_password != offered.node_password => {
             settings.add_notice(format!(
-                "WARNING: the token is ignored, because {} has other passwords. To join another cluster, start with an empty log directory",
+                "WARNING: the token is ignored, because {} has other passwords. To join another cluster, set log.dirs to a new folder",
                 folder.display()
             ));
             known

@@ -77,6 +77,7 @@ struct KeptOut {
     since: Instant,
     last: Instant,
     why: String,
+    is_logged: bool,
 }
 
 /// What a message's sender is.
@@ -210,10 +211,16 @@ impl Contacts {
     pub fn kept_out(&self, why: &str) {
         let (now, own) = (Instant::now(), &mut self.state.lock().kept_out);
         match own {
-            Some(copy) if copy.last.elapsed() < ALIVE => copy.last = now,
+            Some(copy) if copy.last.elapsed() < ALIVE => {
+                copy.last = now;
+                // Until then, the others may have taken this node's last run for alive.
+                if copy.since.elapsed() > ALIVE && !std::mem::replace(&mut copy.is_logged, true) {
+                    tracing::error!(why, "this node is kept out of the cluster");
+                }
+            }
             _ => {
-                tracing::error!(why, "this node is kept out of the cluster");
-                *own = Some(KeptOut { since: now, last: now, why: why.to_owned() });
+                tracing::info!("the other nodes do not let this process in yet");
+                *own = Some(KeptOut { since: now, last: now, why: why.to_owned(), is_logged: false });
             }
         }
     }

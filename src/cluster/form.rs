@@ -263,7 +263,7 @@ impl Founder {
         let met = self.introduce(true, String::new()).await;
         if met.is_there_a_quorum {
             tracing::error!(
-                "this node has a metadata quorum of its own, but the other controllers in its configuration are in another one: to join them, start this node with an empty folder"
+                "this node has a metadata quorum of its own, but the other controllers in its configuration are in another one. Compare their topics with this node's. If theirs are the right ones, stop this node, move its folder quorum/ to a safe place, and start it again"
             );
         }
         met.is_there_a_quorum

@@ -178,16 +178,15 @@ impl Members {
                 moved.insert(member, BasicNode::new(address));
                 continue;
             }
-            if has_log && !self.is_of_this_quorum(member, &address, &members).await {
-                if self.strangers.lock().insert(member) {
-                    let (node_id, advice) =
-                        (member.node_id, "start it with an empty folder if it belongs to this cluster");
-                    tracing::error!(
-                        node_id,
-                        address,
-                        "a controller has the log of another metadata quorum, so it does not get this one's: {advice}"
-                    );
-                }
+            let belongs = if has_log { self.is_of_this_quorum(member, &address, &members).await } else { Some(true) };
+            if belongs == Some(false) && self.strangers.lock().insert(member) {
+                tracing::error!(
+                    node_id = member.node_id,
+                    address,
+                    "a controller has a metadata log that no member of this quorum wrote, so it does not get this one's. If it belongs to this cluster, stop it, move its folder quorum/ to a safe place, and start it again"
+                );
+            }
+            if belongs != Some(true) {
                 continue;
             }
             tracing::info!(node_id = member.node_id, address, "a new voter gets the metadata log");
@@ -223,17 +222,24 @@ impl Members {
     }
 
     /// Whether a node's log was written by a member of this quorum. A leader that was deposed may have taken it up, so that this one has never heard of it. But two
-    /// quorums can also have the same cluster id, and then one of them would overwrite the other's log.
-    async fn is_of_this_quorum(&self, member: MemberId, address: &str, members: &BTreeSet<MemberId>) -> bool {
+    /// quorums can also have the same cluster id, and then one of them would overwrite the other's log. `None` if the node does not
+    /// answer as this member.
+    async fn is_of_this_quorum(&self, member: MemberId, address: &str, members: &BTreeSet<MemberId>) -> Option<bool> {
         let is_only_voter = self.membership().0.len() == 1;
         match self.network.ask(member.node_id, address, Some(member), Request::Canvass).await {
-            Ok(Response::Canvass(standing)) => standing.last_log_id.is_none_or(|last| {
+            Ok(Response::Canvass(standing)) => Some(standing.last_log_id.is_none_or(|last| {
                 let writer = last.leader_id.node_id;
                 // Among several voters, the one that wrote it may have lost its folder since, and be another member now.
                 members.contains(&writer) || (!is_only_voter && members.iter().any(|one| one.node_id == writer.node_id))
-            }),
-            _ => false,
+            })),
+            _ => None,
         }
+    }
+
+    /// The controllers that were reported because they have the log of another quorum.
+    #[cfg(test)]
+    pub fn strangers(&self) -> BTreeSet<MemberId> {
+        self.strangers.lock().clone()
     }
 
     /// Whether somebody cannot lead this node or ask for its vote: this node is the only voter, and does not know him. He is of another quorum, whose log would

@@ -355,6 +355,11 @@ impl Quorum {
         self.directories.lock().insert(node, (*id, store.clone()));
     }
 
+    /// The next start of a node offers another directory id for the same store, as with `controller.quorum.voters`.
+    pub fn offer_new_id(&self, node: BrokerId) {
+        self.directories.lock().get_mut(&node).unwrap().0 = Uuid::new_v4();
+    }
+
     pub fn node(&self, node: BrokerId) -> Arc<Cluster> {
         self.wires.nodes.lock()[&node].clone()
     }

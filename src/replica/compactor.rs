@@ -259,7 +259,7 @@ impl Work {
             }
             CompactionError::Log(error) if error.is_damage() => {
                 known.is_damaged = true;
-                error!(%topic, partition = index, %error, "cannot compact a damaged partition; stop the broker and run `ottla store repair`");
+                error!(%topic, partition = index, %error, "cannot compact a damaged partition; if it has no other replica to copy from, stop the broker and run `ottla store repair`");
             }
             error => {
                 warn!(%topic, partition = index, %error, "cannot compact a partition; the broker tries again in a minute")

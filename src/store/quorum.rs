@@ -94,7 +94,7 @@ pub enum QuorumStoreError {
     #[error("the quorum store in {path} does not open: {what}")]
     Open { path: PathBuf, what: String },
     #[error(
-        "{file} is damaged at byte {at}, before entries that were written later. If the cluster has other controllers, delete the folder {path}: this node gets the metadata from them. If it has none, restore the folder from a backup"
+        "{file} is damaged at byte {at}, before entries that were written later. If the other controllers have a leader without this one, move the folder {path} to a safe place: this node then gets the metadata from them. If there are no others, restore the folder from a backup"
     )]
     DamagedLog { path: PathBuf, file: PathBuf, at: u64 },
     #[error("reading the quorum store in {path}: {what}")]

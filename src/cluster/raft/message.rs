@@ -147,7 +147,7 @@ pub enum Refusal {
     #[error("it does not understand the message ({what}): both nodes need the same version of ottla")]
     Unreadable { what: String },
     #[error(
-        "another process is node {node_id}, too, with a copy of the same folder, and runs already (at {address}): two machines cannot be the same node. Give this one an empty folder and a node.id of its own"
+        "another process is node {node_id}, too, and runs already (at {address}): two machines cannot be the same node. Stop one of them, or give it a node.id and a log.dirs of its own"
     )]
     Copy { node_id: BrokerId, address: String },
     #[error(

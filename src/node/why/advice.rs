@@ -77,7 +77,7 @@ fn kind(api_key: i16, error: ResponseError) -> (&'static str, &'static str) {
         }
         ResponseError::CorruptMessage if !is_produce => (
             "damaged_records",
-            "the disk has damaged these records: stop the broker and run `ottla store repair`, which removes them, or let the consumer seek behind them",
+            "the disk has damaged these records. If the partition has other replicas, start their brokers and wait: they have a copy. If it has none, let the consumer seek behind the records, or stop the broker and run `ottla store repair`, which removes them",
         ),
         ResponseError::CorruptMessage | ResponseError::InvalidRecord => (
             "bad_records",
@@ -107,7 +107,7 @@ fn kind(api_key: i16, error: ResponseError) -> (&'static str, &'static str) {
             "invalid_topic",
             "partitions can only be added, and there cannot be more replicas than brokers: also check num.partitions and default.replication.factor",
         ),
-        ResponseError::TopicAlreadyExists => ("topic_exists", "use the existing topic, or delete it first"),
+        ResponseError::TopicAlreadyExists => ("topic_exists", "use the existing topic, or choose another name"),
         ResponseError::TopicDeletionDisabled => {
             ("deletion_disabled", "set delete.topic.enable=true in the broker's configuration")
         }
