@@ -105,7 +105,7 @@ pub async fn handle(broker: Arc<Broker>, mut context: RequestContext, body: Byte
     context.memory = None;
     context.first_stage.end();
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let mut response = answer(&broker, &context, topics, timeout).await;
+    let mut response = answer(&broker, &context, topics, raw_acks == 1, timeout).await;
     let throttle_time_ms = broker.quotas.record(Used::Produced, &context, request_bytes as f64);
     if raw_acks == 0 {
         context.connection.mute(throttle_time_ms);
@@ -379,6 +379,7 @@ async fn answer(
     broker: &Arc<Broker>,
     context: &RequestContext,
     topics: Vec<TopicStage>,
+    acks_leader: bool,
     timeout: Duration,
 ) -> ProduceReply {
     let deadline = tokio::time::Instant::now() + timeout;
@@ -389,7 +390,14 @@ async fn answer(
             partitions.push(match stage {
                 Stage::Failed(failure) => failed(index, failure),
                 Stage::Appended { appended, log_append_time_ms, partition, wait } => {
-                    let error = acknowledge(context, &partition, wait, deadline).await.err().inspect(|error| {
+                    let mut done = acknowledge(context, &partition, wait, deadline).await;
+                    if acks_leader && done.is_ok() {
+                        done = match partition.confirm_written(appended.last_offset) {
+                            Ok(wait) => acknowledge(context, &partition, wait, deadline).await,
+                            Err(error) => Err(error.error()),
+                        };
+                    }
+                    let error = done.err().inspect(|error| {
                         context.refused(*error, &format!("{}-{index}", topic.name), error);
                     });
                     PartitionReply {

@@ -19,7 +19,7 @@ use super::record::BrokerState;
 use super::sessions::PULSES_COME_WITHIN;
 use super::voter::Voter;
 use super::{ApiError, Cluster, ClusterError, Decision, MetadataImage, Part};
-use crate::types::lease::{CATCH_UP, Lease};
+use crate::types::lease::Lease;
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// How long a leader is looked for.
@@ -36,6 +36,9 @@ const DUPLICATE_PAUSE: Duration = Duration::from_millis(500);
 
 /// Pause between the heartbeats of a broker that waits to be let in.
 const EAGER: Duration = Duration::from_millis(20);
+
+/// Pause between the heartbeats of a broker whose lease is over.
+const AFTER_LAPSE: Duration = Duration::from_millis(100);
 
 /// How long clients may wait for the new leaders after the end of a process. The quorum needs 150 to 250 ms.
 const LONGEST_HANDOVER: Duration = Duration::from_millis(500);
@@ -278,7 +281,7 @@ impl Cluster {
         let keep = async move {
             loop {
                 let told = publisher.acknowledged();
-                let pause = if lease.is_over() { CATCH_UP } else { heartbeat_interval };
+                let pause = if lease.is_over() { AFTER_LAPSE } else { heartbeat_interval };
                 tokio::select! {
                     () = sleep(pause) => {}
                     () = publisher.wait_leaver(told) => {}
@@ -393,10 +396,12 @@ impl Cluster {
     /// One heartbeat. Whether this broker is fenced.
     async fn beat(&self, epoch: i64, leaves: bool) -> Result<bool, ClusterError> {
         let heartbeat = Heartbeat { id: self.node_id, epoch, offset: self.publisher.acknowledged(), leaves };
-        let sent_at = Instant::now();
+        let (sent_at, leader, offset) = (Instant::now(), self.leader(), heartbeat.offset);
         match self.ask_leader(BrokerRequest::Heartbeat(heartbeat)).await? {
             BrokerAnswer::Heard { is_fenced } => {
-                self.lease.renew(sent_at);
+                if !self.lease.is_over() || (!leaves && self.has_newest_metadata(leader, offset).await) {
+                    self.lease.renew(sent_at);
+                }
                 Ok(is_fenced)
             }
             other => Err(refusal(other)),

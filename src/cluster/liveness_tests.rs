@@ -348,3 +348,57 @@ async fn all_partitions_are_led_again_two_seconds_after_a_tenth_of_the_brokers_d
     );
     assert!(took < Duration::from_secs(2), "{took:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_broker_that_was_fenced_gets_no_lease_before_it_knows_that() {
+    let quorum = three_brokers().await;
+    quorum.up_outside(7).await;
+    serve(&quorum, 7).await;
+    let outside = quorum.node(7);
+    // As a broker whose partitions are slow to follow the metadata.
+    let (image, slow) = outside.subscribe();
+    slow.acknowledge(image.offset());
+    quorum.isolate(7);
+    sleep(Duration::from_secs(14)).await;
+    assert!(outside.lease().is_over() && quorum.leader().await.image().broker(7).unwrap().fenced);
+    quorum.heal();
+    until_fenced(&quorum, 7, false).await;
+    sleep(Duration::from_secs(5)).await;
+    assert!(outside.lease().is_over(), "its partitions still believe that they lead");
+    drop(slow);
+    sleep(Duration::from_secs(3)).await;
+    assert!(!outside.lease().is_over());
+}
+
+#[tokio::test(start_paused = true)]
+async fn leases_begin_again_after_all_nodes_were_cut_off() {
+    let quorum = three_brokers().await;
+    quorum.ids.iter().for_each(|id| quorum.isolate(*id));
+    sleep(Duration::from_secs(14)).await;
+    assert!(quorum.running().iter().all(|node| node.lease().is_over()));
+    quorum.heal();
+    sleep(Duration::from_secs(8)).await;
+    assert!(quorum.running().iter().all(|node| !node.lease().is_over()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_restarts_is_not_taken_for_a_stranger() {
+    let quorum = three_brokers().await;
+    let leader = quorum.leader().await;
+    let Part::Voter(voter) = leader.part() else { panic!("it has no vote") };
+    let id = quorum.ids.iter().copied().find(|id| *id != leader.node_id()).unwrap();
+    let member = quorum.node(id).pulser.network.member;
+    quorum.down(id).await;
+    sleep(Duration::from_secs(5)).await;
+    // Older versions introduce themselves with an id that is new at each start.
+    let other = raft::MemberId::new(id, Uuid::new_v4());
+    let (address, voters) = (quorum.wires.address(id), voter.voters()());
+    let introduction = raft::message::Introduction { member: other, address, voters, has_log: true, objection: None };
+    assert_eq!(voter.members().meet(&introduction, None).await.objection, None);
+    quorum.offer_new_id(id);
+    quorum.up(id).await;
+    assert_eq!(quorum.node(id).pulser.network.member, member);
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(voter.members().strangers(), BTreeSet::new());
+    assert_eq!(voter.members().membership().1.len(), 3);
+}

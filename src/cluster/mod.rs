@@ -41,6 +41,7 @@ mod identity;
 pub mod image;
 #[cfg(test)]
 mod kill_tests;
+mod lapse;
 mod lifecycle;
 #[cfg(test)]
 mod liveness_tests;

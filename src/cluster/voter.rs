@@ -367,6 +367,13 @@ impl Voter {
         self.catch_up.is_done(&self.raft, || self.is_followed())
     }
 
+    /// The offset of the newest metadata, if a majority follows this node now. After a pause of the process, Raft's
+    /// metrics still say what was true before it.
+    pub async fn confirmed_offset(&self) -> Option<i64> {
+        self.raft.ensure_linearizable().await.ok()?;
+        Some(self.image().offset())
+    }
+
     pub fn has_quorum(&self) -> bool {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();

@@ -1,4 +1,4 @@
-//! A leader that is cut off does not learn that another broker leads. Its `acks=all` writes would wait until the clients give up, after 30 s or more. So it ends them with
+//! A leader that is cut off does not learn that another broker leads. Its writes would wait until the clients give up, after 30 s or more. So it ends them with
 //! an error, and the producers look for the new leader.
 
 use std::time::Duration;

@@ -230,10 +230,20 @@ impl Followers {
         follower.last_fetch = Some((now, end_offset));
     }
 
-    /// Whether other replicas are in sync, and none of them has fetched for this time.
+    /// Whether other replicas are in sync, and all of them have lacked records for this time without a fetch. A follower
+    /// that has everything does not name the partition in its fetches.
     pub fn are_silent(&self, time: Duration) -> bool {
+        let is_silent = |follower: &Follower| {
+            let heard_at = follower.last_fetch.map(|(at, _)| at).max(follower.caught_up_at);
+            follower.end_offset < self.end_offset && heard_at.is_none_or(|at| at.elapsed() > time)
+        };
         let mut others = self.followers.iter().filter(|follower| self.isr.contains(&follower.id)).peekable();
-        others.peek().is_some() && others.all(|follower| follower.last_fetch.is_none_or(|(at, _)| at.elapsed() > time))
+        others.peek().is_some() && others.all(is_silent)
+    }
+
+    /// Whether so few replicas are in sync that the high watermark stands still.
+    pub fn are_too_few(&self) -> bool {
+        self.isr.len() < self.min_in_sync
     }
 
     /// The smallest offset at which a log of these followers starts (Kafka's low watermark, without the leader).
@@ -429,8 +439,13 @@ mod tests {
         let second = Duration::from_secs(1);
         followers.fetched(&fetch(2, 10), 10, false);
         assert!(!followers.are_silent(second));
+        followers.appended(10, 1);
         tokio::time::advance(2 * second).await;
-        followers.fetched(&fetch(3, 10), 10, false);
+        assert!(!followers.are_silent(second), "2 has everything");
+        followers.appended(11, 1);
+        assert!(!followers.are_silent(second), "2 has had no time to fetch");
+        tokio::time::advance(2 * second).await;
+        followers.fetched(&fetch(3, 11), 11, false);
         assert!(followers.are_silent(second), "3 is not in sync");
         followers.update(ME, &next(&[1], 1));
         assert!(!followers.are_silent(second), "nobody else could lead");

@@ -4,9 +4,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// After a lapse, the newest metadata comes within this time. Only the answer after it renews the lease.
-pub const CATCH_UP: Duration = Duration::from_millis(100);
-
 const NEVER: u64 = 0;
 
 /// Times are in milliseconds since `began`, plus one, so that 0 is free.
@@ -17,8 +14,6 @@ pub struct Lease {
     began_awake_ms: u64,
     renewed_ms: AtomicU64,
     renewed_awake_ms: AtomicU64,
-    /// When the first answer after a lapse came.
-    returned_ms: AtomicU64,
 }
 
 /// Tokio's time stands still while the machine is suspended, and tests can pause it.
@@ -41,7 +36,6 @@ impl Lease {
             began_awake_ms: awake_ms(),
             renewed_ms: AtomicU64::new(NEVER),
             renewed_awake_ms: AtomicU64::new(NEVER),
-            returned_ms: AtomicU64::new(NEVER),
         }
     }
 
@@ -49,20 +43,10 @@ impl Lease {
         u64::try_from(at.saturating_duration_since(self.began).as_millis()).unwrap_or(u64::MAX - 1) + 1
     }
 
-    /// The quorum's leader has answered a heartbeat that was sent at this time.
+    /// The quorum's leader has answered a heartbeat that was sent at this time. After a lapse, the broker must have
+    /// followed the metadata up to that answer first.
     pub fn renew(&self, sent_at: Instant) {
         let (sent_ms, now) = (self.ms(sent_at), self.ms(Instant::now()));
-        if self.is_over() {
-            let returned = self.returned_ms.load(Ordering::Relaxed);
-            let catch_up = u64::try_from(CATCH_UP.as_millis()).unwrap_or(0);
-            if returned == NEVER || sent_ms < returned + catch_up {
-                if returned == NEVER {
-                    self.returned_ms.store(now, Ordering::Relaxed);
-                }
-                return;
-            }
-        }
-        self.returned_ms.store(NEVER, Ordering::Relaxed);
         self.renewed_ms.store(sent_ms, Ordering::Relaxed);
         // Tokio's time says how long the answer took.
         let awake = awake_ms().saturating_sub(self.began_awake_ms).saturating_sub(now.saturating_sub(sent_ms));
@@ -87,7 +71,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_lease_that_was_over_is_renewed_by_the_second_answer() {
+    async fn a_lease_counts_from_the_sending_of_the_heartbeat() {
         let lease = Lease::new(Duration::from_secs(9));
         tokio::time::advance(Duration::from_secs(10)).await;
         assert!(!lease.is_over(), "it has not begun");
@@ -97,9 +81,9 @@ mod tests {
         let sent_at = Instant::now();
         tokio::time::advance(Duration::from_millis(1)).await;
         assert!(lease.is_over());
+        tokio::time::advance(Duration::from_secs(9)).await;
         lease.renew(sent_at);
-        assert!(lease.is_over(), "the newest metadata may not be here yet");
-        tokio::time::advance(CATCH_UP).await;
+        assert!(lease.is_over(), "the answer took longer than a session");
         lease.renew(Instant::now());
         assert!(!lease.is_over());
     }

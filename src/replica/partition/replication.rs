@@ -91,13 +91,6 @@ impl Partition {
         }
     }
 
-    /// Ends writes that wait for followers, if none of these has fetched for this time. Another broker may lead, and the producers should ask for it.
-    pub fn end_hopeless_writes(&self, silence: Duration) {
-        if self.are_followers_silent(silence) {
-            self.progress.committed.interrupt(&self.not_leader());
-        }
-    }
-
     /// What always holds between two steps while the leader does not change. Debug builds check it.
     pub(super) fn invariants(&self, leadership: Leadership) {
         if !cfg!(debug_assertions) {
@@ -115,11 +108,6 @@ impl Partition {
                 followers.invariants(self.broker_id);
             }
         });
-    }
-
-    /// Whether other brokers could lead, and none of them has fetched for this time.
-    pub(super) fn are_followers_silent(&self, silence: Duration) -> bool {
-        self.progress.followers.lock().as_ref().is_some_and(|followers| followers.are_silent(silence))
     }
 
     /// What acks=all writes to this partition wait for besides this broker's disk. `None` if there is nothing, or if this broker does not lead.
