@@ -10,6 +10,7 @@ mod bootstrap;
 mod coordinators;
 mod disk_budget;
 mod doors;
+mod few_replicas;
 mod follow;
 mod gauges;
 mod http;

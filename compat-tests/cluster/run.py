@@ -21,6 +21,7 @@ import chance
 import connect
 import disks
 import doubt
+import everyday
 import exactly_once
 import folders
 import founding
@@ -231,6 +232,9 @@ def test_one_node_becomes_three_as_the_page_says() -> None:
     waits = "until ottla topics --bootstrap-server localhost:%s --list > /dev/null 2>&1; do sleep 0.05; done\n"
     ports = {"one": 19092, "two": 19192, "three": 19292}
     blocks = [block + "".join(waits % ports[name] for name in re.findall(r"ottla serve (\w+)", block)) for block in blocks]
+    # A group commits while there is one node.
+    commit = "ottla console-consumer --bootstrap-server localhost:19092 --topic letters --group readers --from-beginning --max-messages 1\n"
+    blocks = [block + commit if "console-producer" in block else block for block in blocks]
     script = "\n".join(["set -euo pipefail", f"cd {folder}", f"PATH={folder}/bin:$PATH", *blocks])
     with open(folder / "log", "wb") as log:
         shell = subprocess.Popen(["bash", "-c", script], stdout=log, stderr=log, start_new_session=True)
@@ -240,6 +244,8 @@ def test_one_node_becomes_three_as_the_page_says() -> None:
         assert shell.returncode == 0
         said = lambda: tool("topics", "--describe", "--topic", "letters", node=two)  # noqa: E731
         until("the topic has three replicas", lambda: len(re.findall(r"Isr: \d,\d,\d", said())) == 3)
+        offsets = lambda: tool("topics", "--describe", "--topic", "__consumer_offsets", node=two)  # noqa: E731
+        until("the offsets have three replicas", lambda: len(re.findall(r"Isr: \d,\d,\d", offsets())) == 50)
         subprocess.run(["pkill", "-9", "-g", str(shell.pid), "-f", "ottla serve one.properties"], check=True)
         until("the others lead", lambda: "Leader: 1" not in said() and "Leader: none" not in said())
         tool("topics", "--create", "--topic", "more", "--replication-factor", 2, node=three)
@@ -290,7 +296,7 @@ def test_controllers_that_want_a_vote_get_it() -> None:
 
 def main() -> None:
     wanted = sys.argv[1:]
-    modules = [replication, chance, losses, disks, full_disks, share, soak, connect, exactly_once, open_transactions, doubt, own_tools, folders, founding, backups]
+    modules = [replication, chance, losses, disks, full_disks, share, soak, connect, exactly_once, open_transactions, doubt, everyday, own_tools, folders, founding, backups]
     if releases.RELEASES.is_dir():
         modules.append(upgrade)
     else:

@@ -1,6 +1,7 @@
 //! Better leaders, while this node leads the quorum: preferred replicas lead again (`auto.leader.rebalance.enable`), and partitions that have lost all in-sync
 //! replicas get a leader that may lack records, if their topic allows it (`unclean.leader.election.enable`), or if the other replicas make up for what one has lost.
 //! Where the last leader is back but may lack records, the replica with most leads. The others have some time to return for that.
+//! Internal topics get the replicas that they lack (`decide/growth.rs`).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::decide::elections;
 use super::decide::ends::{Ends, Undecided};
+use super::decide::growth::{self, Hosts};
 use super::orphans::Orphans;
 use super::propose::Proposals;
 use super::publish::Publisher;
@@ -64,6 +66,7 @@ impl Balancer {
         let mut told = self.orphans.news();
         let mut seen = self.publisher.image().offset();
         let mut waits = HashMap::new();
+        let (mut hosts, mut must_retry) = (Hosts::default(), true);
         loop {
             let next_balance = balanced_at.checked_add(interval);
             tokio::select! {
@@ -71,7 +74,7 @@ impl Balancer {
                 // The sender lives as long as `self`.
                 _ = told.changed() => {}
                 () = sleep_until(next_balance.unwrap_or(balanced_at)), if next_balance.is_some() => {}
-                () = sleep(WARN_AFTER), if !waits.is_empty() => {}
+                () = sleep(WARN_AFTER), if !waits.is_empty() || must_retry => {}
             }
             let image = self.publisher.image();
             seen = image.offset();
@@ -92,7 +95,35 @@ impl Balancer {
                     self.repeat("preferred", |image| elections::balance(image, MOST_ELECTIONS)).await;
                 }
             }
+            // Every voter notes them, because it may lead next.
+            hosts.note(&image);
+            must_retry = !self.grow(&image, &hosts, leads).await;
             sleep(PAUSE).await;
+        }
+    }
+
+    /// Adds replicas to internal topics. Returns false if that has to be tried again: this node may become the quorum's
+    /// leader without any change of the metadata.
+    async fn grow(&self, image: &MetadataImage, hosts: &Hosts, leads: bool) -> bool {
+        let min_in_sync = usize::try_from(self.config.min_in_sync).unwrap_or(1);
+        if growth::grow(image, hosts, min_in_sync).records.is_empty() {
+            return true;
+        }
+        if !leads {
+            return false;
+        }
+        let hosts = hosts.clone();
+        match self.proposals.propose(move |image| growth::grow(image, &hosts, min_in_sync)).await {
+            Ok((grown, _)) => {
+                for (topic, partitions) in grown {
+                    tracing::info!(%topic, partitions, "an internal topic gets more replicas");
+                }
+                true
+            }
+            Err(error) => {
+                tracing::debug!(%error, "internal topics stay as they are for now");
+                false
+            }
         }
     }
 

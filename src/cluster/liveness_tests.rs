@@ -402,3 +402,29 @@ async fn a_voter_that_restarts_is_not_taken_for_a_stranger() {
     assert_eq!(voter.members().strangers(), BTreeSet::new());
     assert_eq!(voter.members().membership().1.len(), 3);
 }
+
+/// Controllers of their own change no metadata when they start, or when another one leads.
+#[tokio::test(start_paused = true)]
+async fn internal_topics_grow_after_a_restart_of_the_only_controller() {
+    let quorum = Quorum::start(1).await;
+    let old = quorum.leader().await;
+    let target = decide::growth::Target { replicas: 2, min_in_sync: None };
+    let mut records = Vec::new();
+    for id in [101, 102] {
+        let mut state = record::BrokerState { fenced: false, ..broker(id) };
+        state.features.extend([target.feature("internal")]);
+        records.push(record::Record::BrokerRegistered(state));
+    }
+    let only = || [101].into_iter().collect();
+    let partitions = vec![PartitionState::new(only(), only()).unwrap()];
+    records.push(record::Record::TopicCreated { id: Uuid::from_u128(7), name: "internal".into(), partitions });
+    // As an older version, which adds no replicas.
+    old.tasks.lock().abort_all();
+    old.propose(|_| Decision { records, reply: () }).await.unwrap();
+    let replicas = || quorum.node(1).image().topic("internal").unwrap().replication_factor();
+    assert_eq!(replicas(), 1);
+    quorum.down(1).await;
+    quorum.up(1).await;
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(replicas(), 2);
+}

@@ -5,6 +5,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::protocol::StrBytes;
 
 use crate::cluster::Cluster;
+use crate::cluster::decide::growth::Target;
 use crate::config::BrokerConfig;
 use crate::config::key::Value;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
@@ -45,8 +46,22 @@ pub fn partition_count(config: &BrokerConfig, name: &str) -> i32 {
     value.and_then(|text| text.parse().ok()).unwrap_or(1)
 }
 
+/// Each internal topic's name, the broker key for its number of replicas, and what it grows to when brokers come.
+pub fn targets(config: &BrokerConfig) -> impl Iterator<Item = (&'static str, &'static str, Target)> + '_ {
+    let count = move |key: &str| config.value(key).and_then(Value::to_text).and_then(|text| text.parse::<usize>().ok());
+    TOPICS.iter().map(move |topic| {
+        let min_in_sync = topic.settings.iter().find_map(|(_, setting)| match setting {
+            Setting::InSync(broker_key) => count(broker_key),
+            Setting::Is(_) | Setting::As(_) => None,
+        });
+        let target = Target { replicas: count(topic.replication_factor).unwrap_or(1), min_in_sync };
+        (topic.name, topic.replication_factor, target)
+    })
+}
+
 /// An internal topic: the broker keys for its size, and its configuration.
 struct InternalTopic {
+    name: &'static str,
     partitions: &'static str,
     replication_factor: &'static str,
     settings: &'static [(&'static str, Setting)],
@@ -60,10 +75,16 @@ enum Setting {
     InSync(&'static str),
 }
 
-fn internal_topic(name: &str) -> Option<InternalTopic> {
+fn internal_topic(name: &str) -> Option<&'static InternalTopic> {
+    TOPICS.iter().find(|topic| topic.name == name)
+}
+
+/// A topic in this list is created with these settings, and gets more replicas when brokers come.
+const TOPICS: &[InternalTopic] = {
     use Setting::{As, InSync, Is};
-    match name {
-        GROUP_METADATA_TOPIC => Some(InternalTopic {
+    &[
+        InternalTopic {
+            name: GROUP_METADATA_TOPIC,
             partitions: "offsets.topic.num.partitions",
             replication_factor: "offsets.topic.replication.factor",
             settings: &[
@@ -71,8 +92,9 @@ fn internal_topic(name: &str) -> Option<InternalTopic> {
                 ("compression.type", Is("producer")),
                 ("segment.bytes", As("offsets.topic.segment.bytes")),
             ],
-        }),
-        TRANSACTION_STATE_TOPIC => Some(InternalTopic {
+        },
+        InternalTopic {
+            name: TRANSACTION_STATE_TOPIC,
             partitions: "transaction.state.log.num.partitions",
             replication_factor: "transaction.state.log.replication.factor",
             settings: &[
@@ -82,8 +104,9 @@ fn internal_topic(name: &str) -> Option<InternalTopic> {
                 ("min.insync.replicas", InSync("transaction.state.log.min.isr")),
                 ("segment.bytes", As("transaction.state.log.segment.bytes")),
             ],
-        }),
-        SHARE_GROUP_STATE_TOPIC => Some(InternalTopic {
+        },
+        InternalTopic {
+            name: SHARE_GROUP_STATE_TOPIC,
             partitions: "share.coordinator.state.topic.num.partitions",
             replication_factor: "share.coordinator.state.topic.replication.factor",
             settings: &[
@@ -92,10 +115,9 @@ fn internal_topic(name: &str) -> Option<InternalTopic> {
                 ("segment.bytes", As("share.coordinator.state.topic.segment.bytes")),
                 ("retention.ms", Is("-1")),
             ],
-        }),
-        _ => None,
-    }
-}
+        },
+    ]
+};
 
 /// The maximum number of replicas: the number of brokers. When nodes that are voters and brokers start together, those that are not registered yet count, too. A
 /// single node can only have one replica. Kafka would refuse to create the topic then, and the node would never have a group coordinator.
@@ -125,6 +147,18 @@ mod tests {
         };
         assert_eq!(size("orders"), (6, 3), "as in Kafka, too few brokers are an error");
         assert_eq!(size(GROUP_METADATA_TOPIC), (5, 2));
+    }
+
+    #[test]
+    fn each_topic_grows_to_what_its_keys_say() {
+        let config = broker(&[("offsets.topic.replication.factor", "4")]).unwrap();
+        let found: Vec<_> = targets(&config).map(|(name, _, one)| (name, one.replicas, one.min_in_sync)).collect();
+        let expected = [
+            (GROUP_METADATA_TOPIC, 4, None),
+            (TRANSACTION_STATE_TOPIC, 3, Some(2)),
+            (SHARE_GROUP_STATE_TOPIC, 3, None),
+        ];
+        assert_eq!(found, expected);
     }
 
     #[test]

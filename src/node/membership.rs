@@ -28,6 +28,7 @@ use crate::config::first_features;
 use crate::config::listener::{HostPort, Listener};
 use crate::config::meta_properties::{self, MetaError, MetaProperties, Metadata};
 use crate::config::{BrokerConfig, DeclaredUser};
+use crate::coordinator::internal_topic;
 use crate::peers::PeerTransport;
 use crate::peers::leader::Caller;
 use crate::peers::link::Links;
@@ -335,6 +336,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     if config.starts_cordoned() {
         features.insert(CORDONED.into(), (1, 1));
     }
+    features.extend(internal_topic::targets(&config).map(|(topic, _, target)| target.feature(topic)));
     let state = BrokerState {
         id: broker.id,
         epoch: 0,

@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 
 use super::disk_budget::{Danger, Loss, Losses};
 use super::lag::Lags;
-use super::membership;
+use super::{few_replicas, membership};
 use crate::api::Broker;
 use crate::api::connections::Closed;
 use crate::api::context::{Connection, api_name};
@@ -255,6 +255,8 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
         let advice = "make space in the log directories or repair them; the broker then creates the partitions by itself. Until then their clients get KAFKA_STORAGE_ERROR and retry";
         Finding::new("partitions_not_created", sentence, advice)
     }));
+    let short = few_replicas::sentences(&broker.config(), &broker.cluster.image());
+    findings.extend(short.into_iter().map(|sentence| Finding::new("few_replicas", sentence, few_replicas::ADVICE)));
     findings
 }
 

@@ -11,6 +11,9 @@ pub mod elections;
 mod elr_tests;
 pub mod ends;
 pub mod features;
+pub mod growth;
+#[cfg(test)]
+mod growth_tests;
 pub mod isr;
 #[cfg(test)]
 mod isr_tests;

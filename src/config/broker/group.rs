@@ -167,7 +167,7 @@ pub(super) const GROUP: &[ConfigKey] = keys! {
     "offsets.topic.num.partitions", Int, Is("50"), AtLeast(1.0), High, ReadOnly, Works:
         "Partitions of __consumer_offsets. Fixed once the topic exists.";
     "offsets.topic.replication.factor", Short, Is("3"), AtLeast(1.0), High, ReadOnly, Works:
-        "The number of replicas of __consumer_offsets. With fewer brokers, each broker has one.";
+        "The number of replicas of __consumer_offsets. With fewer brokers, each broker has one, and the topic grows when more come.";
     "offsets.topic.segment.bytes", Int, Is("104857600"), AtLeast(1.0), High, ReadOnly, Missing:
         "Segment size of __consumer_offsets.";
     "share.coordinator.append.linger.ms", Int, Is("-1"), AtLeast(-1.0), Medium, ReadOnly, Moot:
@@ -188,8 +188,8 @@ pub(super) const GROUP: &[ConfigKey] = keys! {
         "Partitions of __share_group_state.";
     "share.coordinator.state.topic.prune.interval.ms", Int, Is("300000"), AtLeast(1.0), Low, ReadOnly, Works internal:
         "How often old records of __share_group_state are dropped.";
-    "share.coordinator.state.topic.replication.factor", Short, Is("3"), AtLeast(1.0), High, ReadOnly, Moot:
-        "Replicas of __share_group_state.";
+    "share.coordinator.state.topic.replication.factor", Short, Is("3"), AtLeast(1.0), High, ReadOnly, Works:
+        "Replicas of __share_group_state. With fewer brokers, the topic grows when more come.";
     "share.coordinator.state.topic.segment.bytes", Int, Is("104857600"), AtLeast(1.0), High, ReadOnly, Moot:
         "Segment size of __share_group_state.";
     "share.coordinator.threads", Int, Is("1"), AtLeast(1.0), Medium, ReadOnly, Moot:
@@ -206,12 +206,12 @@ pub(super) const GROUP: &[ConfigKey] = keys! {
         "How often expired transactional ids are removed.";
     "transaction.state.log.load.buffer.size", Int, Is("5242880"), AtLeast(1.0), High, ReadOnly, Moot:
         "Bytes that Kafka reads at once when it loads transactions.";
-    "transaction.state.log.min.isr", Int, Is("2"), AtLeast(1.0), High, ReadOnly, Moot:
+    "transaction.state.log.min.isr", Int, Is("2"), AtLeast(1.0), High, ReadOnly, Works:
         "In-sync replicas that __transaction_state needs.";
     "transaction.state.log.num.partitions", Int, Is("50"), AtLeast(1.0), High, ReadOnly, Moot:
         "Partitions of __transaction_state.";
-    "transaction.state.log.replication.factor", Short, Is("3"), AtLeast(1.0), High, ReadOnly, Moot:
-        "Replicas of __transaction_state.";
+    "transaction.state.log.replication.factor", Short, Is("3"), AtLeast(1.0), High, ReadOnly, Works:
+        "Replicas of __transaction_state. With fewer brokers, the topic grows when more come.";
     "transaction.state.log.segment.bytes", Int, Is("104857600"), AtLeast(1.0), High, ReadOnly, Moot:
         "Segment size of __transaction_state.";
     "transaction.two.phase.commit.enable", Boolean, Is("false"), Any, Low, ReadOnly, Missing:
