@@ -8,6 +8,7 @@
 
 mod faults;
 mod full_disks;
+mod late_brokers;
 mod machine;
 mod network;
 mod transactions;
@@ -281,6 +282,16 @@ impl Producer {
 
 impl World {
     async fn new(seed: u64) -> Self {
+        let mut world = Self::switched_off(seed);
+        for id in BROKERS {
+            world.start(id).await;
+        }
+        world.topic_id = timeout(HEALS_WITHIN, world.create_topic(REPLICAS)).await.expect("the topic is not created");
+        world
+    }
+
+    /// No process runs yet.
+    fn switched_off(seed: u64) -> Self {
         // Each begins some seconds ahead of the one before.
         let clock = |id| Arc::new(JumpingClock(AtomicI64::new(1_700_000_000_000 + 7_000 * i64::from(id))));
         let clocks: BTreeMap<_, _> = BROKERS.into_iter().chain([LATECOMER]).map(|id| (id, clock(id))).collect();
@@ -291,7 +302,7 @@ impl World {
         quorum.min_in_sync = MIN_IN_SYNC;
         let mut random = Random::new(seed);
         let machines = BROKERS.map(|id| (id, Machine::new(&mut random)));
-        let mut world = Self {
+        Self {
             random,
             ids: BROKERS.to_vec(),
             quorum,
@@ -306,22 +317,17 @@ impl World {
             seen: Arc::default(),
             began: Instant::now(),
             topic_id: Uuid::nil(),
-        };
-        for id in BROKERS {
-            world.start(id).await;
         }
-        world.topic_id = timeout(HEALS_WITHIN, world.create_topic()).await.expect("the topic is not created");
-        world
     }
 
     /// Waits until there are enough brokers.
-    async fn create_topic(&self) -> Uuid {
+    async fn create_topic(&self, replicas: usize) -> Uuid {
         let config = Arc::new(BrokerConfig::new(Settings::default()).expect("defaults"));
         let name = TopicName(StrBytes::from_static_str(TOPIC));
         let topic = CreatableTopic::default()
             .with_name(name)
             .with_num_partitions(PARTITIONS)
-            .with_replication_factor(REPLICAS as i16);
+            .with_replication_factor(replicas as i16);
         loop {
             let leader = self.quorum.leader().await;
             let created = leader.create_topics(vec![topic.clone()], Arc::clone(&config), false, no_quota()).await;
@@ -379,7 +385,7 @@ impl World {
             broker_id: id,
             incarnation_id,
             stores,
-            resolve_config: Arc::new(move |_, _| Arc::clone(&defaults)),
+            resolve_config: Arc::new(move |image, _| late_brokers::topic_config(image, &defaults)),
             config: Arc::new(ArcSwap::from_pointee(config)),
             sync_sole_replica: true,
             lag_time_max: Duration::from_secs(30),
@@ -389,7 +395,7 @@ impl World {
         let state = BrokerState {
             incarnation_id,
             endpoints: vec![Endpoint { name: Arc::from(""), host, port: 1, security_protocol: 0 }],
-            features: features::supported(),
+            features: late_brokers::features(),
             fenced: true,
             log_dirs: found.0.iter().map(|directory| directory.id).collect(),
             ..broker(id, 0)
