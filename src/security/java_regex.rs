@@ -1,30 +1,35 @@
 //! Patterns and replacements as Java reads them, for rules that turn a long name into a user's name.
 
-use regex::Regex;
+mod class;
+mod machine;
+mod parser;
 
-/// # Errors
-/// The pattern is wrong, or needs something that Ottla's patterns do not have, such as a look ahead.
-pub fn pattern(pattern: &str) -> Result<Regex, String> {
-    compile(pattern, pattern)
+pub use machine::TooManySteps;
+
+use machine::{Matcher, Program};
+
+/// The crate `regex` has no look-ahead and reads many patterns differently, which would give a name to another user. So
+/// it only tells whether one character is in a class.
+pub struct Pattern {
+    program: Program,
+    /// The name of each group, if it has one. The first is the whole match.
+    groups: Vec<Option<String>>,
 }
 
-/// A pattern that must fit the whole text.
-///
-/// # Errors
-/// As [`pattern`].
-pub fn whole(pattern: &str) -> Result<Regex, String> {
-    compile(pattern, &format!(r"\A(?:{pattern})\z"))
+impl Pattern {
+    /// # Errors
+    /// The pattern is wrong, or needs something that Ottla's patterns do not have.
+    pub fn parse(pattern: &str) -> Result<Self, String> {
+        parser::parse(pattern).map_err(|why| format!("has the pattern {pattern:?}, which Ottla cannot use: {why}"))
+    }
+
+    /// Whether it fits the whole text.
+    pub fn matches(&self, text: &str) -> Result<bool, TooManySteps> {
+        Matcher::new(&self.program, text).matches()
+    }
 }
 
-fn compile(shown: &str, pattern: &str) -> Result<Regex, String> {
-    Regex::new(pattern).map_err(|error| {
-        let reason = error.to_string();
-        let reason = reason.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        format!("has the pattern {shown:?}, which Ottla cannot use: {reason}")
-    })
-}
-
-/// What takes the place of a match: `$1` is a group, a backslash makes the next character a text.
+/// What takes the place of a match: `$1` and `${name}` are groups, a backslash makes the next character a text.
 pub struct Replacement(Vec<Part>);
 
 enum Part {
@@ -35,14 +40,24 @@ enum Part {
 impl Replacement {
     /// # Errors
     /// Java would not take it, either.
-    pub fn parse(replacement: &str, pattern: &Regex) -> Result<Self, String> {
-        let groups = pattern.captures_len() - 1;
+    pub fn parse(replacement: &str, pattern: &Pattern) -> Result<Self, String> {
+        let groups = pattern.groups.len() - 1;
         let mut parts = Vec::new();
         let mut text = String::new();
         let mut rest = replacement.chars();
         while let Some(c) = rest.next() {
             match c {
                 '\\' => text.extend(rest.next()),
+                '$' if rest.as_str().starts_with('{') => {
+                    let (name, after) = rest.as_str()[1..].split_once('}').unwrap_or_default();
+                    let Some(group) = pattern.groups.iter().position(|own| own.as_deref() == Some(name)) else {
+                        return Err(format!(
+                            "has the replacement {replacement:?}, but its pattern has no group with the name {name:?}"
+                        ));
+                    };
+                    parts.extend([Part::Text(std::mem::take(&mut text)), Part::Group(group)]);
+                    rest = after.chars();
+                }
                 '$' => {
                     let digit =
                         |rest: &std::str::Chars<'_>| rest.clone().next()?.to_digit(10).map(|digit| digit as usize);
@@ -77,35 +92,35 @@ impl Replacement {
         Ok(Self(parts))
     }
 
-    pub fn replace_first(&self, pattern: &Regex, text: &str) -> String {
+    pub fn replace_first(&self, pattern: &Pattern, text: &str) -> Result<String, TooManySteps> {
         self.replace(pattern, text, 1)
     }
 
-    /// Unlike the one of `regex`, it finds the empty match behind another match, as Java does: with `.*`, the replacement
-    /// appears twice.
-    pub fn replace_all(&self, pattern: &Regex, text: &str) -> String {
+    /// It finds the empty match behind another match, as Java does: with `.*`, the replacement appears twice.
+    pub fn replace_all(&self, pattern: &Pattern, text: &str) -> Result<String, TooManySteps> {
         self.replace(pattern, text, usize::MAX)
     }
 
-    fn replace(&self, pattern: &Regex, text: &str, limit: usize) -> String {
+    fn replace(&self, pattern: &Pattern, text: &str, limit: usize) -> Result<String, TooManySteps> {
+        let mut matcher = Matcher::new(&pattern.program, text);
         let mut out = String::new();
-        let (mut copied, mut from, mut count) = (0, 0, 0);
-        while let Some(found) = (from <= text.len() && count < limit).then(|| pattern.captures_at(text, from)).flatten()
-        {
-            let Some(all) = found.get(0) else { break };
-            out.push_str(&text[copied..all.start()]);
+        let (mut copied, mut from) = (0, 0);
+        for _ in 0..limit {
+            let Some(all) = matcher.find(from)? else { break };
+            out.push_str(&text[copied..all.start]);
             for part in &self.0 {
                 match part {
                     Part::Text(text) => out.push_str(text),
-                    Part::Group(group) => out.push_str(found.get(*group).map_or("", |group| group.as_str())),
+                    Part::Group(group) => out.push_str(matcher.group(*group).unwrap_or_default()),
                 }
             }
-            copied = all.end();
-            let next_char = text[all.end()..].chars().next().map_or(1, char::len_utf8);
-            from = if all.is_empty() { all.end() + next_char } else { all.end() };
-            count += 1;
+            copied = all.end;
+            from = all.end + usize::from(all.is_empty());
         }
         out.push_str(&text[copied..]);
-        out
+        Ok(out)
     }
 }
+
+#[cfg(test)]
+mod tests;

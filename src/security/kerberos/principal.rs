@@ -1,7 +1,7 @@
 //! Names in Kerberos, and how they become names of users (`sasl.kerberos.principal.to.local.rules`).
 
 use super::der::{self, Element};
-use crate::security::java_regex::{self, Replacement};
+use crate::security::java_regex::{Pattern, Replacement};
 use regex::Regex;
 use std::fmt;
 use std::sync::LazyLock;
@@ -72,13 +72,13 @@ struct Format {
     parts: usize,
     /// With `$0` for the realm and `$1` for the first part.
     format: String,
-    pattern: Option<Regex>,
+    pattern: Option<Pattern>,
     substitution: Option<Substitution>,
     case: Option<Case>,
 }
 
 struct Substitution {
-    from: Regex,
+    from: Pattern,
     to: Replacement,
     is_repeated: bool,
 }
@@ -159,14 +159,14 @@ impl Format {
         let found = found.ok_or_else(wrong)?;
         let part = |number| found.get(number).map(|part| part.as_str());
         let substitution = |from: &str| {
-            let from = java_regex::pattern(from)?;
+            let from = Pattern::parse(from)?;
             let to = Replacement::parse(part(5).unwrap_or_default(), &from)?;
             Ok::<_, String>(Substitution { from, to, is_repeated: part(6).is_some() })
         };
         Ok(Self {
             parts: part(1).and_then(|parts| parts.parse().ok()).ok_or_else(wrong)?,
             format: part(2).unwrap_or_default().to_owned(),
-            pattern: part(3).map(java_regex::whole).transpose()?,
+            pattern: part(3).map(Pattern::parse).transpose()?,
             substitution: part(4).map(substitution).transpose()?,
             case: part(7).map(|case| if case == "L" { Case::Lower } else { Case::Upper }),
         })
@@ -177,13 +177,15 @@ impl Format {
             return Ok(None);
         }
         let name = self.formatted(principal)?;
-        if self.pattern.as_ref().is_some_and(|pattern| !pattern.is_match(&name)) {
+        if let Some(pattern) = &self.pattern
+            && !pattern.matches(&name)?
+        {
             return Ok(None);
         }
         Ok(Some(match &self.substitution {
             None => name,
-            Some(Substitution { from, to, is_repeated: true }) => to.replace_all(from, &name),
-            Some(Substitution { from, to, is_repeated: false }) => to.replace_first(from, &name),
+            Some(Substitution { from, to, is_repeated: true }) => to.replace_all(from, &name)?,
+            Some(Substitution { from, to, is_repeated: false }) => to.replace_first(from, &name)?,
         }))
     }
 

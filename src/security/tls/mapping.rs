@@ -2,8 +2,7 @@
 
 use super::TlsError;
 use super::inputs::Inputs;
-use crate::security::java_regex::{self, Replacement};
-use regex::Regex;
+use crate::security::java_regex::{Pattern, Replacement, TooManySteps};
 
 const KEY: &str = "ssl.principal.mapping.rules";
 
@@ -14,7 +13,7 @@ enum Rule {
     /// `DEFAULT`: the distinguished name as it is.
     Same,
     /// `RULE:pattern/replacement/[LU]`
-    Replace { whole: Regex, pattern: Regex, replacement: Replacement, case: Case },
+    Replace { pattern: Pattern, replacement: Replacement, case: Case },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,9 +51,9 @@ impl MappingRules {
         Ok(Self(rules))
     }
 
-    /// `None` if no rule fits.
+    /// `None` if no rule fits, or if one cannot tell: the next rule might give the name to another user.
     pub fn apply(&self, name: &str) -> Option<String> {
-        self.0.iter().find_map(|rule| rule.apply(name))
+        self.0.iter().find_map(|rule| rule.apply(name).transpose())?.ok()
     }
 }
 
@@ -69,22 +68,22 @@ impl Rule {
             Some(b'U') => (Case::Upper, &rest[1..]),
             _ => (Case::Same, rest),
         };
-        let (whole, regex) = (java_regex::whole(pattern)?, java_regex::pattern(pattern)?);
-        let replacement = Replacement::parse(replacement, &regex)?;
-        Ok((Rule::Replace { whole, pattern: regex, replacement, case }, rest))
+        let pattern = Pattern::parse(pattern)?;
+        let replacement = Replacement::parse(replacement, &pattern)?;
+        Ok((Rule::Replace { pattern, replacement, case }, rest))
     }
 
-    fn apply(&self, name: &str) -> Option<String> {
-        let Rule::Replace { whole, pattern, replacement, case } = self else { return Some(name.to_owned()) };
-        if !whole.is_match(name) {
-            return None;
+    fn apply(&self, name: &str) -> Result<Option<String>, TooManySteps> {
+        let Rule::Replace { pattern, replacement, case } = self else { return Ok(Some(name.to_owned())) };
+        if !pattern.matches(name)? {
+            return Ok(None);
         }
-        let replaced = replacement.replace_all(pattern, name);
-        Some(match case {
+        let replaced = replacement.replace_all(pattern, name)?;
+        Ok(Some(match case {
             Case::Same => replaced,
             Case::Lower => replaced.to_lowercase(),
             Case::Upper => replaced.to_uppercase(),
-        })
+        }))
     }
 }
 

@@ -39,13 +39,28 @@ fn replacements_are_those_of_java() {
 }
 
 #[test]
+fn rules_have_the_patterns_of_java() {
+    let rules = r"RULE:^CN=(?!admin,)(?<user>[\w-.]+),OU=(\p{Alnum}+),.*$/${user}@$2/L, DEFAULT";
+    assert_eq!(mapped(rules, "CN=a-b.c,OU=Sales2,O=x").unwrap(), "a-b.c@sales2");
+    for name in ["CN=admin,OU=a,O=x", "CN=Müller,OU=a,O=x"] {
+        assert_eq!(mapped(rules, name).unwrap(), name);
+    }
+}
+
+#[test]
+fn a_rule_that_takes_too_long_lets_nobody_in() {
+    assert_eq!(mapped("RULE:(a*)*(?=b)b/x/, DEFAULT", &"a".repeat(64)), None);
+}
+
+#[test]
 fn wrong_rules_are_explained() {
     for (rules, expected) in [
         ("RULE:a/b", "has an incomplete rule"),
         ("DEFAULTS", "has \"S\": expected DEFAULT or RULE:"),
         ("DEFAULT RULE:a/b/", "has \"RULE:a/b/\": expected DEFAULT or"),
         ("RULE:a/b/X", "has \"X\": expected"),
-        ("RULE:(?!a)b/c/", "has the pattern \"(?!a)b\", which Ottla cannot use: look-around"),
+        ("RULE:(a/c/", "has the pattern \"(a\", which Ottla cannot use: a group has no end"),
+        ("RULE:(?<a>b)/${c}/", "has the replacement \"${c}\", but its pattern has no group with the name"),
         ("RULE:a/$1/", "has the replacement \"$1\", but its pattern has no group in brackets"),
         ("RULE:a/$x/", "has the replacement \"$x\": write"),
     ] {
