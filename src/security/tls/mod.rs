@@ -2,7 +2,9 @@
 //!
 //! Knows no listener and opens no socket. Passwords and private keys never appear in its errors.
 
+mod ber;
 mod certificate;
+mod der;
 mod explain;
 mod inputs;
 mod jks;

@@ -1,23 +1,18 @@
 //! Reads PKCS12, the format of Java's `keytool` and of `openssl pkcs12`.
 
+use super::ber;
+use super::der::{self, OCTET_STRING, SEQUENCE, element};
 use super::store::{Contents, PrivateKey};
 use p12_keystore::error::Error;
 use p12_keystore::{CertificateBag, Pkcs12Archive, PrivateKeyBag};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use x509_parser::asn1_rs::{Any, FromDer};
 
-const SEQUENCE: u8 = 0x30;
-const OCTET_STRING: u8 = 0x04;
 /// `[0] EXPLICIT`
-const TAGGED: u8 = 0xa0;
+const TAGGED: u8 = der::nested_field(0);
 
 /// Without a password nothing checks whether the file is intact, as in Java.
 pub fn read(bytes: &[u8], password: Option<&str>) -> Result<Contents, String> {
-    let archive = match password {
-        Some(password) => Pkcs12Archive::from_pkcs12(bytes, password),
-        None => Pkcs12Archive::from_pkcs12(&without_checksum(bytes).ok_or(NOT_PKCS12)?, ""),
-    };
-    let archive = archive.map_err(|error| in_words(&error, password.is_some()))?;
+    let archive = open(bytes, password)?;
     let der = |bag: &CertificateBag| CertificateDer::from(bag.cert.as_der().to_vec());
     let all: Vec<_> = archive.certs.iter().map(der).collect();
     let key = |bag: &PrivateKeyBag| PrivateKey { key: pkcs8(bag.key.as_der()), chain: all.clone() };
@@ -28,6 +23,24 @@ pub fn read(bytes: &[u8], password: Option<&str>) -> Result<Contents, String> {
         |bag: &&CertificateBag| bag.trusted || bag.local_key_id.is_some() || (!has_mark && keys.is_empty());
     let trusted = archive.certs.iter().filter(is_trusted).map(der).collect();
     Ok(Contents { keys, trusted })
+}
+
+/// The library reads only DER, but the checksum is about the contents as they were written. So a file with contents in
+/// BER is opened twice: the library checks the checksum before it fails at them.
+fn open(bytes: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, String> {
+    if let Some(password) = password {
+        let file = ber::to_der(bytes, ber::Contents::Kept).ok_or(NOT_PKCS12)?;
+        match Pkcs12Archive::from_pkcs12(&file, password) {
+            Ok(archive) => return Ok(archive),
+            Err(Error::DerError(_)) => {}
+            // An empty password has two forms, and the library reports only the error of the first.
+            Err(_) if password.is_empty() => {}
+            Err(error) => return Err(in_words(&error, true)),
+        }
+    }
+    let file = ber::to_der(bytes, ber::Contents::Converted).and_then(|file| without_checksum(&file));
+    let archive = Pkcs12Archive::from_pkcs12(&file.ok_or(NOT_PKCS12)?, password.unwrap_or_default());
+    archive.map_err(|error| in_words(&error, password.is_some_and(|password| !password.is_empty())))
 }
 
 const NOT_PKCS12: &str = "is not a complete PKCS12 file";
@@ -74,27 +87,9 @@ fn file_with(encrypted_key: &[u8]) -> Vec<u8> {
     sequence(&[VERSION_3, &data(&sequence(&[&data(&bags)]))])
 }
 
-/// One element in DER.
-fn element(tag: u8, content: &[u8]) -> Vec<u8> {
-    let length = content.len().to_be_bytes();
-    let length = &length[length.iter().position(|byte| *byte != 0).unwrap_or(length.len() - 1)..];
-    let mut out = vec![tag];
-    match length {
-        [short] if *short < 0x80 => out.push(*short),
-        // A `usize` has at most 8 bytes.
-        _ => {
-            out.push(0x80 | length.len() as u8);
-            out.extend(length);
-        }
-    }
-    out.extend(content);
-    out
-}
-
 /// The file without the checksum at its end, which only somebody with the password can check.
 fn without_checksum(bytes: &[u8]) -> Option<Vec<u8>> {
-    let (_, file) = Any::from_der(bytes).ok()?;
-    let (rest, _version) = Any::from_der(file.data).ok()?;
-    let (rest, _contents) = Any::from_der(rest).ok()?;
-    Some(element(SEQUENCE, &file.data[..file.data.len() - rest.len()]))
+    let fields = der::sequence(bytes)?;
+    let [version, contents, ..] = fields[..] else { return None };
+    Some(element(SEQUENCE, &[version.whole, contents.whole].concat()))
 }
