@@ -60,7 +60,10 @@ mod tests {
     use crate::security::dial::Dialer;
     use crate::security::principal::Principal;
     use crate::security::sasl::{Mechanism, ServerSasl};
+    use crate::security::tls::ClientTls;
+    use rustls::AlertDescription;
     use std::time::Duration;
+    use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 
     /// Who a client with a certificate is after the handshake, or why it is refused.
@@ -89,6 +92,41 @@ mod tests {
             Ok(connection.principal())
         };
         tokio::join!(accept, dialer.connect("localhost", address.port())).0
+    }
+
+    #[tokio::test]
+    async fn a_client_without_a_certificate_gets_an_alert_of_its_version_of_tls() {
+        let fixture = |name| format!("{}/src/security/tls/fixtures/{name}", env!("CARGO_MANIFEST_DIR")).into();
+        for (version, expected) in
+            [("TLSv1.2", AlertDescription::HandshakeFailure), ("TLSv1.3", AlertDescription::CertificateRequired)]
+        {
+            let of_client = |key: &str| match key {
+                "ssl.truststore.location" => Some(fixture("ca.pem")),
+                "ssl.enabled.protocols" => Some(version.into()),
+                _ => None,
+            };
+            let of_server = |key: &str| match key {
+                "ssl.keystore.location" => Some(fixture("key-pkcs8.pem")),
+                "ssl.client.auth" => Some("required".into()),
+                _ => of_client(key),
+            };
+            let (server, client) = (Arc::new(ServerTls::new(&of_server).unwrap()), ClientTls::new(&of_client).unwrap());
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap();
+            let socket = TcpStream::connect(address).await.unwrap();
+            let (stream, from) = listener.accept().await.unwrap();
+            // Keeps the socket open. A reset could overtake the alert.
+            let stream = stream.into_std().unwrap();
+            let copy = TcpStream::from_std(stream.try_clone().unwrap()).unwrap();
+            let connection = Connection::new(1, "SECURE".into(), from, address);
+            let ask = async {
+                let name = client.server_name("localhost").unwrap();
+                client.connector().connect(name, socket).await?.read_u8().await
+            };
+            let error = tokio::join!(encrypt(copy, &connection, &server), ask).1.unwrap_err();
+            let alert = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+            assert_eq!(alert, Some(&rustls::Error::AlertReceived(expected)), "{version}");
+        }
     }
 
     #[tokio::test]

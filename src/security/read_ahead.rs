@@ -1,5 +1,6 @@
 //! The socket below TLS. rustls reads 4 KiB at a time, and a system call for each costs more than to decrypt them.
 
+use super::tls::alert;
 use bytes::{Buf, BytesMut};
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
@@ -51,7 +52,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(cx, bytes)
+        Pin::new(&mut self.socket).poll_write(cx, alert::replacement(bytes).unwrap_or(bytes))
     }
 
     fn poll_write_vectored(
@@ -59,7 +60,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(cx, slices)
+        match slices.first().and_then(|record| alert::replacement(record)) {
+            Some(record) => Pin::new(&mut self.socket).poll_write(cx, record),
+            None => Pin::new(&mut self.socket).poll_write_vectored(cx, slices),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -3,6 +3,7 @@
 //! Knows no listener and opens no socket. Passwords and private keys never appear in its errors.
 
 mod ber;
+pub mod alert;
 mod certificate;
 mod der;
 mod explain;
