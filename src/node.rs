@@ -286,6 +286,7 @@ impl Node {
     async fn open(beginning: Beginning) -> Result<Self, NodeError> {
         let Beginning { config, loggers, declared, identity, unusable, doors, server, metrics, progress, losses, lags } =
             beginning;
+        let doors = Arc::new(doors);
         let bound: HashMap<Arc<str>, SocketAddr> =
             server.listeners().iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect();
         let clock: SharedClock = Arc::new(SystemClock);
@@ -345,15 +346,16 @@ impl Node {
             bound,
             quorum_directory_id: identity.directory_id,
             logins: doors.logins.clone(),
+            key_stores: doors.clone(),
         }));
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
         providers.spawn(doors::watch_providers(doors.logins.values().cloned().collect()));
         providers.spawn(backups::tell_moments(stores));
-        let mut begun = Self::begin(Arc::clone(&broker), server, (progress, losses, lags), &declared).await;
+        let mut begun = Self::begin(Arc::clone(&broker), &doors, server, (progress, losses, lags), &declared).await;
         match &mut begun {
             Ok(node) => {
-                node.tasks.spawn(doors::watch(Arc::new(doors), broker));
+                node.tasks.spawn(doors::watch(doors, broker));
                 node.tasks.handles.append(&mut providers.handles);
             }
             Err(_) => {
@@ -367,6 +369,7 @@ impl Node {
     /// begins to serve clients.
     async fn begin(
         broker: Arc<Broker>,
+        doors: &Arc<Doors>,
         server: Server,
         (progress, losses, lags): (Arc<Progress>, Arc<Losses>, Arc<Lags>),
         declared: &[DeclaredTopic],
@@ -375,6 +378,8 @@ impl Node {
         let limits = server.limits();
         let dispatcher = Arc::new(Dispatcher::new(Arc::clone(&broker)));
         let failed = |source| NodeError::Io { what: "starting the listeners", source };
+        // The metadata on this node's disk may have another truststore than its file.
+        doors::follow(Arc::clone(doors), Arc::clone(&broker)).await;
         // Other nodes have to reach this one before any of them can go on.
         let [server, controllers] = server.split();
         let controllers = controllers.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
@@ -387,7 +392,7 @@ impl Node {
         if config.is_broker() {
             broker.replicas.wait_for_registration();
         }
-        let follower = Follower::start(Arc::clone(&broker), image, subscription, limits).await;
+        let follower = Follower::start(Arc::clone(&broker), Arc::clone(doors), image, subscription, limits).await;
         tasks.spawn(follower.run());
         let (replicas, cluster) = (Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
         let options = replicator_options(&config);
@@ -414,6 +419,9 @@ impl Node {
         }
         let workers = Arc::new(Workers::new());
         gauges::register(&broker, &workers, &lags);
+        // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
+        broker.cluster.wait_published(broker.cluster.image().offset()).await;
+        doors::end_start(Arc::clone(doors), Arc::clone(&broker)).await;
         let server = server.start(dispatcher, &broker.metrics).map_err(failed)?;
         progress.serves(&broker);
         upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));

@@ -33,10 +33,15 @@ pub async fn handle(
         Some(answer.responses.into_iter().map(|one| error_in(one.error_code, one.error_message)).collect())
     };
     let access = Access::of(broker, context);
-    let errors =
-        alter(broker, &access, &request.resources, alteration, prepare, ask_leader, move |image, rules, changes| {
-            configs::legacy_alter(image, rules, changes, validate_only)
-        });
+    let errors = alter(
+        broker,
+        &access,
+        &request.resources,
+        alteration,
+        (prepare, broker_configs),
+        ask_leader,
+        move |image, rules, changes| configs::legacy_alter(image, rules, changes, validate_only),
+    );
     let responses = request.resources.iter().zip(errors.await).map(|(resource, error)| {
         let (code, message) = code_and_message(error);
         AlterConfigsResourceResponse::default()
@@ -59,6 +64,12 @@ fn alteration(resource: &AlterConfigsResource) -> Alteration<'_> {
     }
 }
 
+/// The complete dynamic configuration that the broker would have.
+fn broker_configs(resource: &AlterConfigsResource) -> Result<BTreeMap<String, String>, ApiError> {
+    let text = |value: &Option<StrBytes>| value.as_ref().map(ToString::to_string).unwrap_or_default();
+    Ok(resource.configs.iter().map(|one| (one.name.to_string(), text(&one.value))).collect())
+}
+
 /// The change for the quorum. This API has no loggers.
 fn prepare(
     broker: &Broker,
@@ -66,9 +77,7 @@ fn prepare(
     resource: &AlterConfigsResource,
     alteration: &Alteration<'_>,
 ) -> Result<(ConfigResource, Wanted), ApiError> {
-    let text = |value: &Option<StrBytes>| value.as_ref().map(ToString::to_string).unwrap_or_default();
-    let after = || Ok(resource.configs.iter().map(|one| (one.name.to_string(), text(&one.value))).collect());
-    let stored = alteration.resource(broker, context, after)?;
+    let stored = alteration.resource(broker, context, || broker_configs(resource))?;
     let pair = |name: &StrBytes, value: &Option<StrBytes>| {
         (Arc::from(name.as_str()), value.as_ref().map(|value| Arc::from(value.as_str())))
     };

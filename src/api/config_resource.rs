@@ -3,6 +3,7 @@
 
 use kafka_protocol::ResponseError;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 use super::Broker;
 use super::access::{Access, Resource};
@@ -67,10 +68,30 @@ pub struct Alteration<'a> {
     pub without_value: Vec<&'a str>,
 }
 
+/// The key stores and truststores of this node's listeners.
+pub trait KeyStores: Send + Sync {
+    /// Whether they can be used if the `changed` keys make `stored` this node's dynamic configuration. Blocks.
+    fn check(&self, changed: &[String], stored: &BTreeMap<String, String>) -> Result<(), String>;
+}
+
+/// Refuses a key store that this node could not use. Nobody can check the files of another node.
+async fn check_key_stores(broker: &Broker, named: &[&str], after: BTreeMap<String, String>) -> Result<(), ApiError> {
+    let config = broker.config();
+    let removed = config.dynamic_broker().keys().filter(|name| !after.contains_key(*name)).cloned();
+    let changed: Vec<String> = named.iter().map(|name| (*name).to_owned()).chain(removed).collect();
+    let stores = Arc::clone(&broker.key_stores);
+    let checked = tokio::task::spawn_blocking(move || stores.check(&changed, &after)).await;
+    checked.unwrap_or_else(|error| Err(error.to_string())).map_err(|why| {
+        let refusal = dynamic::refusal(&format!("Validation of dynamic config update of SSLFactory failed: {why}"));
+        invalid_request(refusal.to_string())
+    })
+}
+
 /// Changes the resources of an AlterConfigs or IncrementalAlterConfigs request, each completely or not at all. Returns
 /// the error of each, in the same order.
 ///
-/// `prepare` returns the change of a resource for the quorum, if there is one. `ask_leader` passes the resources
+/// `prepare` returns the change of a resource for the quorum, if there is one. `after` returns the dynamic
+/// configuration that a broker would have. `ask_leader` passes the resources
 /// that have a change on to the quorum's leader, and returns the error of each, or `None` if this node is the leader.
 /// `decide` is the quorum's decision on the changes.
 pub async fn alter<R: Clone, C: Send + 'static, A: Future<Output = Option<Vec<Option<ApiError>>>>>(
@@ -78,7 +99,10 @@ pub async fn alter<R: Clone, C: Send + 'static, A: Future<Output = Option<Vec<Op
     access: &Access<'_>,
     resources: &[R],
     alteration: fn(&R) -> Alteration<'_>,
-    prepare: impl Fn(&R, &Alteration<'_>) -> Result<Option<(ConfigResource, C)>, ApiError>,
+    (prepare, after): (
+        impl Fn(&R, &Alteration<'_>) -> Result<Option<(ConfigResource, C)>, ApiError>,
+        impl Fn(&R) -> Result<BTreeMap<String, String>, ApiError>,
+    ),
     ask_leader: impl FnOnce(Vec<R>) -> A,
     decide: impl FnOnce(&MetadataImage, &TableRules, &[(ConfigResource, C)]) -> Decision<ConfigResults> + Send + 'static,
 ) -> Vec<Option<ApiError>> {
@@ -88,12 +112,16 @@ pub async fn alter<R: Clone, C: Send + 'static, A: Future<Output = Option<Vec<Op
     // Changes for the quorum, and the index of each change's resource.
     let (mut changes, mut indexes) = (Vec::new(), Vec::new());
     for (index, (resource, alteration)) in resources.iter().zip(&alterations).enumerate() {
-        let prepared = if repeated.contains(&index) {
+        let mut prepared = if repeated.contains(&index) {
             Err(invalid_request("Each resource must appear at most once."))
         } else {
             let allowed = alteration.check_keys().and_then(|()| alteration.check_access(access));
             allowed.and_then(|()| prepare(resource, alteration))
         };
+        let is_own = matches!(&prepared, Ok(Some((stored, _))) if *stored == ConfigResource::broker(broker.id));
+        if is_own && let Ok(after) = after(resource) {
+            prepared = check_key_stores(broker, &alteration.keys, after).await.and(prepared);
+        }
         errors.push(prepared.as_ref().err().cloned());
         if let Ok(Some(change)) = prepared {
             changes.push(change);

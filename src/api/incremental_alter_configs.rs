@@ -30,6 +30,7 @@ pub async fn handle(
     let prepare = |resource: &AlterConfigsResource, alteration: &Alteration<'_>| {
         prepare(broker, context, resource, alteration, validate_only)
     };
+    let after = |resource: &AlterConfigsResource| broker_configs(broker, resource);
     let ask_leader = async |resources| {
         let changes =
             IncrementalAlterConfigsRequest::default().with_resources(resources).with_validate_only(validate_only);
@@ -37,10 +38,15 @@ pub async fn handle(
         Some(answer.responses.into_iter().map(|one| error_in(one.error_code, one.error_message)).collect())
     };
     let access = Access::of(broker, context);
-    let errors =
-        alter(broker, &access, &request.resources, alteration, prepare, ask_leader, move |image, rules, changes| {
-            configs::incremental_alter(image, rules, changes, validate_only)
-        });
+    let errors = alter(
+        broker,
+        &access,
+        &request.resources,
+        alteration,
+        (prepare, after),
+        ask_leader,
+        move |image, rules, changes| configs::incremental_alter(image, rules, changes, validate_only),
+    );
     let responses = request.resources.iter().zip(errors.await).map(|(resource, error)| {
         let (code, message) = code_and_message(error);
         AlterConfigsResourceResponse::default()

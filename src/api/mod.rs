@@ -175,6 +175,7 @@ pub struct Broker {
     logins: HashMap<Arc<str>, Arc<login::Rules>>,
     /// `None` if there are no delegation tokens.
     token_secret: Option<TokenSecret>,
+    key_stores: Arc<dyn config_resource::KeyStores>,
 }
 
 /// The arguments of [`Broker::new`].
@@ -192,6 +193,7 @@ pub struct BrokerParts {
     pub quorum_directory_id: Uuid,
     /// The listeners with SASL, by name.
     pub logins: HashMap<Arc<str>, Arc<login::Rules>>,
+    pub key_stores: Arc<dyn config_resource::KeyStores>,
 }
 
 impl Broker {
@@ -208,6 +210,7 @@ impl Broker {
             bound,
             quorum_directory_id,
             logins,
+            key_stores,
         } = parts;
         let started_with = config.load_full();
         let authorizer = Authorizer::new(&started_with);
@@ -249,6 +252,7 @@ impl Broker {
             early_nodes: early_nodes::EarlyNodes::default(),
             logins,
             token_secret,
+            key_stores,
         }
     }
 

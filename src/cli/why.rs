@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::{FAILED, REFUSED, print};
 use crate::client::{ClientError, ClientProperties};
+use crate::config::java_options;
 use crate::config::listener::SecurityProtocol;
 use crate::security::dial::{Dialer, DialerError};
 use crate::security::sasl::{ClientSasl, SaslError, jaas};
@@ -78,7 +79,10 @@ fn fetch(asked: &Why) -> Result<String, WhyError> {
     let url = || asked.url.clone();
     let (is_https, host, port) = parts(&asked.url).ok_or_else(|| WhyError::Url(url()))?;
     let properties = asked.command_config.as_deref().map(ClientProperties::load).transpose()?.unwrap_or_default();
-    let keys = |key: &str| properties.get(key).map(Arc::from);
+    let keys = |key: &str| match key {
+        java_options::ALL => Some(java_options::gather(|name| std::env::var(name).ok()).into()),
+        _ => properties.get(key).map(Arc::from),
+    };
     let protocol = if is_https { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext };
     let dialer = Dialer::new(protocol, &keys)?;
     // Over plain HTTP, anybody on the way could read the password.

@@ -130,10 +130,11 @@ impl ClientProperties {
                 "Invalid value {name} for configuration security.protocol: (case insensitive) String must be one of: PLAINTEXT, SASL_PLAINTEXT, SASL_SSL, SSL"
             ))
         })?;
-        let options = std::env::var("KAFKA_OPTS").unwrap_or_default();
+        let options = java_options::gather(|name| std::env::var(name).ok());
         let section = if protocol.has_login() { login_of_java(&options)? } else { None };
         let dialer = Dialer::new(protocol, &|key| match key {
             jaas::CLIENT_SECTION => section.clone(),
+            java_options::ALL => Some(options.as_str().into()),
             java_options::KRB5_CONF => java_options::property(&options, key).map(Arc::from),
             _ => self.get(key).map(Arc::from),
         });

@@ -226,7 +226,7 @@ impl Settings {
         self.declared_users = declared_users;
         self.jaas_file = security::jaas_file(&reading);
         let options = reading.get("KAFKA_OPTS").unwrap_or_default();
-        self.java_options = options.to_owned();
+        self.java_options = java_options::gather(|name| reading.get(name));
         self.krb5_conf = java_options::property(options, java_options::KRB5_CONF).map(str::to_owned);
         let text = reading.variables.get("KAFKA_CREATE_TOPICS").cloned().unwrap_or_default();
         let separator = reading.variables.get("KAFKA_CREATE_TOPICS_SEPARATOR").map_or(",", String::as_str);
@@ -372,7 +372,7 @@ fn is_secret(name: &str) -> bool {
 /// Whether the broker itself reads the variable, even if all its keys come from a file: for users and their passwords.
 pub fn is_for_logins(variable: &str) -> bool {
     let base = variable.strip_suffix("_FILE").unwrap_or(variable);
-    base == "KAFKA_OPTS" || SECURITY.contains(&base)
+    java_options::VARIABLES.contains(&base) || SECURITY.contains(&base)
 }
 
 /// Whether the broker or a plug-in of Kafka has this key.

@@ -5,8 +5,9 @@ use super::key::{ConfigKey, FromValue, Update};
 use super::{ConfigError, Settings};
 use std::collections::BTreeMap;
 
-/// TLS keys that can be changed only for one listener (`SslConfigs.RECONFIGURABLE_CONFIGS`).
+/// TLS keys that can be changed only for one listener (`SslConfigs.RECONFIGURABLE_CONFIGS`), and Ottla's own.
 const SECURITY: &[&str] = &[
+    "ottla.ssl.crl.location",
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",
@@ -40,6 +41,18 @@ const THREAD_POOLS: &[&str] = &[
     "num.replica.fetchers",
     "num.network.threads",
 ];
+
+/// Whether the key is about a key store, a truststore or revocation lists. A running listener changes only these.
+pub fn is_of_key_stores(key: &str) -> bool {
+    SECURITY.contains(&key)
+}
+
+/// Whether a name is one of TLS or SASL that Kafka stores, but does not use.
+pub fn is_fixed_security_key(name: &str) -> bool {
+    let key = listener_base_name(name).unwrap_or(name);
+    let is_of_security = key.starts_with("ssl.") || key.contains("sasl.") || key.ends_with("connections.max.reauth.ms");
+    is_of_security && !is_of_key_stores(key)
+}
 
 /// The key in `listener.name.NAME.KEY`.
 pub fn listener_base_name(name: &str) -> Option<&str> {
@@ -151,16 +164,18 @@ pub fn validate<K: AsRef<str>, V: AsRef<str>>(
     check_step(current, &after)
 }
 
+/// A change that a running broker cannot make. Kafka wraps its message in the same way.
+pub fn refusal(message: &str) -> ConfigError {
+    ConfigError::Invalid {
+        name: "Invalid dynamic configuration".into(),
+        value: format!("org.apache.kafka.common.config.ConfigException: {message}"),
+        reason: String::new(),
+    }
+}
+
 /// Refuses changes that a running broker cannot make, or not in one step.
 fn check_step(current: &BrokerConfig, after: &BrokerConfig) -> Result<(), ConfigError> {
-    // Kafka wraps these messages in the same way.
-    let refuse = |message: String| {
-        Err(ConfigError::Invalid {
-            name: "Invalid dynamic configuration".into(),
-            value: format!("org.apache.kafka.common.config.ConfigException: {message}"),
-            reason: String::new(),
-        })
-    };
+    let refuse = |message: String| Err(refusal(&message));
     let number = |config: &BrokerConfig, name: &str| config.value(name).and_then(i32::from_value);
     for name in THREAD_POOLS {
         let (Some(old), Some(new)) = (number(current, name), number(after, name)) else { continue };

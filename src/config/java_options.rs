@@ -2,6 +2,27 @@
 
 use std::path::PathBuf;
 
+/// The name under which TLS asks a configuration for all options.
+pub const ALL: &str = "KAFKA_OPTS";
+
+/// The variables whose options reach Kafka's Java, in the order in which it reads them.
+pub const VARIABLES: &[&str] = &[
+    "JAVA_TOOL_OPTIONS",
+    "JDK_JAVA_OPTIONS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_OPTS",
+    "EXTRA_ARGS",
+    "_JAVA_OPTIONS",
+];
+
+/// The options of all [`VARIABLES`] in one text.
+pub fn gather<T: AsRef<str>>(variable: impl Fn(&str) -> Option<T>) -> String {
+    VARIABLES.iter().filter_map(|name| Some(variable(name)?.as_ref().to_owned())).collect::<Vec<_>>().join(" ")
+}
+
 /// The file with login modules, in the JAAS form.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
 

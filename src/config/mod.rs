@@ -95,7 +95,8 @@ fn unknown_name_notice(name: &str, origin: &Origin) -> Option<String> {
 fn works_for_listener(key: &str) -> bool {
     let of_mechanism = ["plain.", "scram-sha-256.", "scram-sha-512.", "oauthbearer.", "gssapi."];
     let bare = of_mechanism.iter().find_map(|mechanism| key.strip_prefix(mechanism)).unwrap_or(key);
-    let is_of_security = ["sasl.", "ssl.", "connections.max.reauth.ms"].iter().any(|start| bare.starts_with(start));
+    let is_of_security =
+        ["sasl.", "ssl.", "ottla.ssl.", "connections.max.reauth.ms"].iter().any(|start| bare.starts_with(start));
     let has_effect = || broker::broker_key(bare).is_some_and(|key| key.effect != key::Effect::Missing);
     LISTENER_LIMITS.contains(&key) || (is_of_security && has_effect())
 }

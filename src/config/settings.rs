@@ -44,7 +44,7 @@ pub struct Settings {
     pub(super) declared_users: Vec<DeclaredUser>,
     pub(super) jaas_file: Option<PathBuf>,
     pub(super) krb5_conf: Option<String>,
-    /// The value of `KAFKA_OPTS`.
+    /// Those of all `java_options::VARIABLES`.
     pub(super) java_options: String,
     /// Notices, mostly about variables and files that have no effect.
     pub(super) ignored: Vec<String>,
@@ -134,7 +134,7 @@ impl Settings {
         self.jaas_file.as_deref()
     }
 
-    /// The options for Java in `KAFKA_OPTS`.
+    /// The options for Java in `KAFKA_OPTS` and its kin.
     pub fn java_options(&self) -> &str {
         &self.java_options
     }

@@ -1,5 +1,10 @@
 //! What the configuration says about encryption and login: for each listener, and for this node's own connections to others.
 
+mod renewal;
+
+pub use renewal::{end_start, follow, watch};
+
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -7,16 +12,14 @@ use std::time::Duration;
 use thiserror::Error;
 
 use super::milliseconds;
-use crate::api::{Broker, login};
+use crate::api::login;
 use crate::config::key::FromValue;
 use crate::config::listener::Listener;
-use crate::config::{BrokerConfig, java_options};
+use crate::config::{BrokerConfig, dynamic, java_options};
 use crate::security::dial::{Dialer, DialerError};
 use crate::security::sasl::{Mechanism, SaslError, ServerSasl, jaas};
-use crate::security::tls::{ServerTls, TlsError};
-
-/// How often to look for new certificates.
-const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(5);
+use crate::security::tls::{Moment, ServerTls, TlsError};
+use renewal::{Renewals, Stored};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
@@ -34,7 +37,10 @@ pub enum DoorError {
 
 /// Reads the keys of one listener.
 pub struct Keys<'a> {
+    /// Without dynamic keys.
     config: &'a BrokerConfig,
+    /// As in Kafka, only the keys of key stores and truststores have an effect here.
+    stored: &'a Stored,
     listener: &'a str,
     /// The text of the JAAS file.
     jaas_file: Option<&'a str>,
@@ -47,6 +53,14 @@ impl Keys<'_> {
         }
         if key == java_options::KRB5_CONF {
             return self.config.static_settings().krb5_conf().map(Arc::from);
+        }
+        if key == java_options::ALL {
+            return Some(self.config.static_settings().java_options().into());
+        }
+        if dynamic::is_of_key_stores(key)
+            && let Some(value) = self.stored.get(&format!("listener.name.{}.{key}", self.listener.to_lowercase()))
+        {
+            return Some(value.as_str().into());
         }
         if key == CLIENT_AUTH && self.config.listeners.protocol_of(self.listener).has_login() {
             // As in Kafka: who logs in needs no certificate, unless this listener's own key asks for one.
@@ -94,6 +108,9 @@ pub struct Doors {
     /// To other controllers, at the first of `controller.listener.names`.
     pub to_controllers: Arc<Dialer>,
     jaas_file: Option<String>,
+    /// What the node has started with.
+    config: BrokerConfig,
+    renewals: Mutex<Renewals>,
 }
 
 impl Doors {
@@ -101,6 +118,8 @@ impl Doors {
     /// What cannot be honoured, with the key or file that causes it.
     pub fn new(config: &BrokerConfig) -> Result<Self, DoorError> {
         let mut doors = Self {
+            config: config.clone(),
+            renewals: Mutex::default(),
             tls: HashMap::new(),
             logins: HashMap::new(),
             to_brokers: Arc::default(),
@@ -149,7 +168,8 @@ impl Doors {
     }
 
     fn keys<'a>(&'a self, config: &'a BrokerConfig, listener: &'a str) -> Keys<'a> {
-        Keys { config, listener, jaas_file: self.jaas_file.as_deref() }
+        static NOTHING: Stored = Stored::new();
+        Keys { config, stored: &NOTHING, listener, jaas_file: self.jaas_file.as_deref() }
     }
 
     /// To other brokers, and to other controllers.
@@ -163,29 +183,6 @@ impl Doors {
             way(&config.listeners.inter_broker, "sasl.mechanism.inter.broker.protocol"),
             way(controllers, "sasl.mechanism.controller.protocol"),
         ]
-    }
-
-    fn has_certificates(&self) -> bool {
-        !self.tls.is_empty() || self.to_brokers.is_encrypted() || self.to_controllers.is_encrypted()
-    }
-
-    /// Reads changed certificates. Returns whether there are any, and why some cannot be used: there the old ones stay.
-    fn renew(&self, config: &BrokerConfig) -> (bool, Vec<DoorError>) {
-        let of_listeners = self.tls.iter().map(|(listener, tls)| {
-            let keys = self.keys(config, listener);
-            let renewed = tls.reload(&|key| keys.get(key));
-            renewed.map_err(|source| DoorError::Tls { listener: listener.clone(), source })
-        });
-        let dialers = [&self.to_brokers, &self.to_controllers];
-        let of_dialers = self.ways(config).into_iter().zip(dialers).map(|(way, dialer)| way.reload(dialer));
-        let (mut has_changed, mut errors) = (false, Vec::new());
-        for renewed in of_listeners.chain(of_dialers) {
-            match renewed {
-                Ok(is_new) => has_changed |= is_new,
-                Err(error) => errors.push(error),
-            }
-        }
-        (has_changed, errors)
     }
 }
 
@@ -203,8 +200,8 @@ impl Way<'_> {
         dialer.map(Arc::new).map_err(|source| self.error(source))
     }
 
-    fn reload(&self, dialer: &Dialer) -> Result<bool, DoorError> {
-        let reloaded = dialer.reload(&|key| self.keys.get_as_client(&self.mechanism, key));
+    fn reload(&self, dialer: &Dialer, moment: Moment) -> Result<bool, DoorError> {
+        let reloaded = dialer.reload(&|key| self.keys.get_as_client(&self.mechanism, key), moment);
         reloaded.map_err(|source| self.error(source))
     }
 
@@ -216,34 +213,6 @@ impl Way<'_> {
 /// Keeps the keys of OAUTHBEARER's identity providers fresh. Ends if there are none.
 pub async fn watch_providers(listeners: Vec<Arc<login::Rules>>) {
     futures_util::future::join_all(listeners.iter().map(|rules| rules.sasl.keep_fresh())).await;
-}
-
-/// Uses new certificates soon after their files or keys have changed.
-pub async fn watch(doors: Arc<Doors>, broker: Arc<Broker>) {
-    if !doors.has_certificates() {
-        return;
-    }
-    let mut last_errors = Vec::new();
-    loop {
-        tokio::time::sleep(CERTIFICATES_INTERVAL).await;
-        let (doors, config) = (Arc::clone(&doors), broker.config());
-        // Reading files may block.
-        let (has_changed, errors) = match tokio::task::spawn_blocking(move || doors.renew(&config)).await {
-            Ok(renewed) => renewed,
-            Err(error) => {
-                tracing::error!(%error, "looking for new certificates failed");
-                continue;
-            }
-        };
-        if has_changed {
-            tracing::info!("new connections use the new certificates");
-        }
-        let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        for error in errors.iter().filter(|error| !last_errors.contains(*error)) {
-            tracing::error!(error, "cannot use a new certificate; the old one stays in use");
-        }
-        last_errors = errors;
-    }
 }
 
 fn rules(config: &BrokerConfig, keys: &Keys<'_>) -> Result<login::Rules, SaslError> {

@@ -12,6 +12,7 @@ use tokio::task::JoinHandle;
 use tracing::{error, warn};
 use uuid::Uuid;
 
+use super::doors::{self, Doors};
 use super::{coordinators, started};
 use crate::api::Broker;
 use crate::cluster::quota::{QuotaEntity, QuotaKey};
@@ -30,6 +31,7 @@ const EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Follows the metadata for one broker.
 pub(super) struct Follower {
     broker: Arc<Broker>,
+    doors: Arc<Doors>,
     subscription: Subscription,
     /// The last image that was applied.
     image: Arc<MetadataImage>,
@@ -50,6 +52,7 @@ impl Follower {
     /// Applies the first image and acknowledges it.
     pub(super) async fn start(
         broker: Arc<Broker>,
+        doors: Arc<Doors>,
         image: Arc<MetadataImage>,
         subscription: Subscription,
         limits: [Arc<ConnectionLimits>; 2],
@@ -58,7 +61,7 @@ impl Follower {
         let nothing = Arc::new(MetadataImage::default());
         let delta = Arc::new(Delta::between(&nothing, &image));
         let unfinished = VecDeque::new();
-        let mut follower = Self { broker, subscription, image: nothing, unfinished, limits, unclean_elections };
+        let mut follower = Self { broker, doors, subscription, image: nothing, unfinished, limits, unclean_elections };
         follower.follow(Publication { image, delta });
         let offset = finished(&mut follower.unfinished).await;
         follower.subscription.acknowledge(offset);
@@ -91,6 +94,8 @@ impl Follower {
             follow_configuration(broker, &image);
             tokio::spawn(limit_connections(Arc::clone(broker), self.limits.clone()))
         });
+        let key_stores =
+            changes_brokers(&delta).then(|| tokio::spawn(doors::follow(Arc::clone(&self.doors), Arc::clone(broker))));
         let address_rates = delta.quotas_changed.then(|| {
             broker.quotas.follow(&image);
             tokio::spawn(limit_addresses(Arc::clone(broker), self.limits.clone()))
@@ -107,9 +112,9 @@ impl Follower {
         forget_offsets(broker, &delta);
         let effects = async move {
             partitions.await;
-            for limits in limits.into_iter().chain(address_rates) {
+            for task in limits.into_iter().chain(address_rates).chain(key_stores) {
                 // After a panic there is nothing to wait for either.
-                let _ = limits.await;
+                let _ = task.await;
             }
         };
         let offset = image.offset();
@@ -144,7 +149,7 @@ pub(super) fn resolver(config: Arc<ArcSwap<BrokerConfig>>) -> ResolveConfig {
     })
 }
 
-fn overrides(image: &MetadataImage, resource: &ConfigResource) -> BTreeMap<String, String> {
+pub(super) fn overrides(image: &MetadataImage, resource: &ConfigResource) -> BTreeMap<String, String> {
     let configs = image.configs(resource);
     configs
         .map(|configs| configs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect())

@@ -21,7 +21,7 @@ use tokio_rustls::client::TlsStream;
 
 use super::read_ahead::ReadAhead;
 use super::sasl::{ClientSasl, Lookup, SaslError};
-use super::tls::{self, ClientTls, TlsError};
+use super::tls::{self, ClientTls, Moment, TlsError};
 use crate::config::listener::SecurityProtocol;
 
 /// Before the login, nobody sends more than this.
@@ -82,14 +82,16 @@ impl Dialer {
     /// Reads the certificates again. If they have changed, new connections use them. Returns whether they have.
     ///
     /// # Errors
-    /// As [`Self::new`], and if the new certificate has another name. Then nothing changes.
-    pub fn reload(&self, keys: Lookup<'_>) -> Result<bool, DialerError> {
-        let old = self.0.load();
+    /// As [`tls::ServerTls::reload`].
+    pub fn reload(&self, keys: Lookup<'_>, moment: Moment) -> Result<bool, DialerError> {
+        let old = self.0.load_full();
         let Some(tls) = &old.tls else { return Ok(false) };
-        let Some(tls) = tls.reloaded(keys)? else { return Ok(false) };
-        let sasl = old.sasl.as_ref().map(|_| ClientSasl::new(keys)).transpose()?;
-        self.0.store(Arc::new(Way { tls: Some(tls), sasl }));
-        Ok(true)
+        let (tls, result) = tls.reloaded(keys, moment);
+        let has_changed = tls.is_some();
+        if has_changed {
+            self.0.store(Arc::new(Way { tls, sasl: old.sasl.clone() }));
+        }
+        Ok(result.map(|()| has_changed)?)
     }
 
     /// Connects to the first address of the host that answers.

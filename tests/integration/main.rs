@@ -15,6 +15,7 @@ mod clients;
 mod controllers;
 mod faults;
 mod first_features;
+mod key_stores;
 mod lag;
 mod logins;
 mod memory;

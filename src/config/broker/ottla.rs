@@ -24,6 +24,8 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run. Controllers read this.";
     "ottla.restore.without.nodes", List, Is(""), LIST, Low, ReadOnly, Works:
         "Ids of controllers for which this one does not wait when it starts from a backup. Metadata that only they have are lost, and they may only come back with empty folders.";
+    "ottla.ssl.crl.location", String, Null, Any, Medium, PerBroker, Works:
+        "A file with certificate revocation lists, in PEM or DER. If it is set, each CA above a client's or a server's certificate needs a current list there. Ottla reads the file again when it changes.";
     "ottla.store.direct.io", Boolean, Is("true"), Any, Low, ReadOnly, Works:
         "Whether record files are written and read with direct IO, without the page cache, if the file system supports it.";
     "ottla.store.index.memory.bytes", Long, Is("16777216"), AtLeast(1_048_576.0), Medium, ReadOnly, Works:

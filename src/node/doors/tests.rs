@@ -57,8 +57,8 @@ impl Files {
     }
 }
 
-fn renew(doors: &Doors, config: &BrokerConfig) -> (bool, Vec<String>) {
-    let (has_changed, errors) = doors.renew(config);
+fn renew(doors: &Doors) -> (bool, Vec<String>) {
+    let (has_changed, errors) = doors.renew(&Stored::new(), Moment::Running);
     (has_changed, errors.iter().map(ToString::to_string).collect())
 }
 
@@ -73,17 +73,17 @@ fn a_bad_certificate_does_not_keep_another_listener_from_its_new_one() {
     ]);
     let config = config.unwrap();
     let doors = Doors::new(&config).unwrap();
-    assert_eq!(renew(&doors, &config), (false, vec![]));
+    assert_eq!(renew(&doors), (false, vec![]));
     // Both ways round: the listeners have no order.
     for (bad, good, old) in [("one", "two", FORMS[0]), ("two", "one", FORMS[1])] {
         files.damage(bad);
         files.write(good, FORMS[1]);
-        let (has_changed, errors) = renew(&doors, &config);
+        let (has_changed, errors) = renew(&doors);
         assert!(has_changed, "{good} has a new certificate");
         let expected = format!("listener {}: ssl.keystore.location: ", bad.to_uppercase());
         assert!(errors.len() == 1 && errors[0].starts_with(&expected), "{errors:?}");
         files.write(bad, old);
-        assert_eq!(renew(&doors, &config), (false, vec![]), "{bad} has its old one again");
+        assert_eq!(renew(&doors), (false, vec![]), "{bad} has its old one again");
     }
 }
 
@@ -104,12 +104,12 @@ fn connections_to_controllers_get_their_own_new_certificate_as_soon_as_it_is_who
     let doors = Doors::new(&config).unwrap();
     assert!(doors.tls.is_empty() && doors.has_certificates());
     files.damage("own");
-    let (has_changed, errors) = renew(&doors, &config);
+    let (has_changed, errors) = renew(&doors);
     assert!(!has_changed && errors.len() == 1, "{errors:?}");
     assert!(errors[0].starts_with("connections to the listener CONTROLLER of other nodes: "), "{errors:?}");
     files.write("own", FORMS[1]);
-    assert_eq!(renew(&doors, &config), (true, vec![]));
-    assert_eq!(renew(&doors, &config), (false, vec![]));
+    assert_eq!(renew(&doors), (true, vec![]));
+    assert_eq!(renew(&doors), (false, vec![]));
 }
 
 #[test]

@@ -1,11 +1,13 @@
 //! Reads what a certificate says.
 
+use chrono::{DateTime, Utc};
 use rustls::CertificateError;
 use rustls::pki_types::{SubjectPublicKeyInfoDer, UnixTime};
 use std::time::Duration;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
+use x509_parser::time::ASN1Time;
 use x509_parser::x509::SubjectPublicKeyInfo;
 
 pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
@@ -15,12 +17,22 @@ pub fn parse(der: &[u8]) -> Result<X509Certificate<'_>, CertificateError> {
     }
 }
 
+/// Dates before 1970 count as 1970.
+pub fn time(date: ASN1Time) -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_secs(date.timestamp().try_into().unwrap_or(0)))
+}
+
+/// A time for people.
+pub fn date(time: UnixTime) -> String {
+    let date = i64::try_from(time.as_secs()).ok().and_then(|seconds| DateTime::<Utc>::from_timestamp(seconds, 0));
+    date.map_or_else(|| format!("second {}", time.as_secs()), |date| date.format("%Y-%m-%d %H:%M UTC").to_string())
+}
+
 pub fn check_dates(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    // Dates before 1970 count as 1970.
-    let time = |date: x509_parser::time::ASN1Time| {
-        UnixTime::since_unix_epoch(Duration::from_secs(date.timestamp().try_into().unwrap_or(0)))
-    };
-    let (not_before, not_after) = (time(certificate.validity().not_before), time(certificate.validity().not_after));
+    check_period(time(certificate.validity().not_before), time(certificate.validity().not_after), now)
+}
+
+pub fn check_period(not_before: UnixTime, not_after: UnixTime, now: UnixTime) -> Result<(), CertificateError> {
     if now < not_before {
         return Err(CertificateError::NotValidYetContext { time: now, not_before });
     }
@@ -58,7 +70,7 @@ pub fn alternative_names(certificate: &X509Certificate<'_>) -> Vec<String> {
     names.value.general_names.iter().map(text).collect()
 }
 
-fn ip_address(bytes: &[u8]) -> Option<std::net::IpAddr> {
+pub fn ip_address(bytes: &[u8]) -> Option<std::net::IpAddr> {
     let v4 = || <[u8; 4]>::try_from(bytes).map(Into::into);
     v4().or_else(|_| <[u8; 16]>::try_from(bytes).map(Into::into)).ok()
 }

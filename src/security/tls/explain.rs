@@ -1,7 +1,6 @@
 //! Says in words for people why a TLS handshake failed.
 
-use chrono::{DateTime, Utc};
-use rustls::pki_types::UnixTime;
+use super::certificate::date;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};
 use std::io::{self, ErrorKind};
 
@@ -51,10 +50,7 @@ pub fn in_words(error: &CertificateError) -> String {
         CertificateError::BadSignature => "has a wrong signature".into(),
         CertificateError::BadEncoding => "cannot be read: it is no X.509 certificate".into(),
         CertificateError::NotValidForNameContext { expected, presented } => {
-            // webpki writes a name as `DnsName("localhost")`.
-            let bare = |name: &String| name.replace("DnsName(", "").replace("IpAddress(", "").replace(['"', ')'], "");
-            let names: Vec<_> = presented.iter().map(bare).collect();
-            let names = if names.is_empty() { "no host".into() } else { names.join(", ") };
+            let names = if presented.is_empty() { "no host".into() } else { presented.join(", ") };
             format!("is for {names}, not for the host {}", expected.to_str())
         }
         CertificateError::NotValidForName => "is for another host".into(),
@@ -62,19 +58,10 @@ pub fn in_words(error: &CertificateError) -> String {
             "is not for this use: its extended key usage needs clientAuth for a client, and serverAuth for a server"
                 .into()
         }
-        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
-        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
-            "is signed in a way that is no longer safe, or unknown: RSA keys need 2048 bits or more, and hashes SHA-256 \
-             or better"
-                .into()
-        }
+        CertificateError::Revoked => "is revoked".into(),
+        CertificateError::Other(refusal) => refusal.0.to_string(),
         _ => format!("is refused: {error}"),
     }
-}
-
-fn date(time: UnixTime) -> String {
-    let date = i64::try_from(time.as_secs()).ok().and_then(|seconds| DateTime::<Utc>::from_timestamp(seconds, 0));
-    date.map_or_else(|| format!("second {}", time.as_secs()), |date| date.format("%Y-%m-%d %H:%M UTC").to_string())
 }
 
 fn incompatible(error: &PeerIncompatible) -> String {

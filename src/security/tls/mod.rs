@@ -2,26 +2,33 @@
 //!
 //! Knows no listener and opens no socket. Passwords and private keys never appear in its errors.
 
-mod ber;
 pub mod alert;
+mod ber;
 mod certificate;
 mod der;
 mod explain;
+mod host;
 mod inputs;
+mod java;
 mod jks;
 mod mapping;
 mod name;
 mod options;
 mod pem;
 mod pkcs12;
+mod pkix;
+mod renewal;
 mod store;
 mod verifier;
 
 pub use explain::explain;
+pub use java::key_for_provider;
+pub use renewal::Moment;
 
 use super::principal::Principal;
 use arc_swap::ArcSwap;
 use inputs::Inputs;
+use java::Side;
 use mapping::MappingRules;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -29,14 +36,14 @@ use rustls::{ClientConfig, ServerConfig};
 use std::sync::Arc;
 use store::OwnKeys;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
-use verifier::{ClientVerifier, ServerVerifier, Trust};
+use verifier::{ClientVerifier, ServerVerifier};
 use x509_parser::certificate::X509Certificate;
 
 /// Reads a configuration key by Kafka's name, such as `ssl.keystore.location`. The caller looks for `listener.name.X.`
 /// first.
 pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<Arc<str>>;
 
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("{key}: {problem}")]
     Key { key: &'static str, problem: String },
@@ -60,15 +67,14 @@ struct Current {
     web_config: Arc<ServerConfig>,
     keys: Arc<OwnKeys>,
     rules: MappingRules,
-    /// Tells whether keys or files have changed.
-    fingerprint: [u8; 32],
+    inputs: Inputs,
 }
 
 impl ServerTls {
     /// # Errors
     /// A key or file that cannot be used. The message says what to do.
     pub fn new(keys: Lookup<'_>) -> Result<Self, TlsError> {
-        Ok(Self { current: ArcSwap::from_pointee(Current::new(&Inputs::read(keys)?)?) })
+        Ok(Self { current: ArcSwap::from_pointee(Current::new(Inputs::read(keys))?) })
     }
 
     /// Uses the newest certificates.
@@ -85,17 +91,21 @@ impl ServerTls {
     ///
     /// # Errors
     /// Like [`Self::new`], and if the new certificate has another name (`ssl.allow.dn.changes`,
-    /// `ssl.allow.san.changes`). The old certificates stay.
-    pub fn reload(&self, keys: Lookup<'_>) -> Result<bool, TlsError> {
-        let inputs = Inputs::read(keys)?;
-        let old = self.current.load();
-        if inputs.fingerprint() == old.fingerprint {
-            return Ok(false);
-        }
-        let new = Current::new(&inputs)?;
-        new.keys.check_names(&old.keys, &inputs)?;
-        self.current.store(Arc::new(new));
-        Ok(true)
+    /// `ssl.allow.san.changes`). Of key store and truststore, the one without an error is used all the same.
+    pub fn reload(&self, keys: Lookup<'_>, moment: Moment) -> Result<bool, TlsError> {
+        let old = self.current.load_full();
+        let build = |inputs| old.successor(inputs, moment);
+        let (new, result) = renewal::renewed(&old.inputs, &Inputs::read(keys), moment, build);
+        let has_changed = new.map(|new| self.current.store(Arc::new(new))).is_some();
+        result.map(|()| has_changed)
+    }
+
+    /// Changes nothing.
+    ///
+    /// # Errors
+    /// Those that [`Self::reload`] would have on a running node.
+    pub fn check(&self, keys: Lookup<'_>) -> Result<(), TlsError> {
+        self.current.load_full().successor(Inputs::read(keys), Moment::Running).map(drop)
     }
 
     /// The client's name by `ssl.principal.mapping.rules`. A client without a certificate is anonymous.
@@ -132,12 +142,27 @@ fn valid<'a>(peer_certificates: Option<&'a [CertificateDer<'_>]>) -> Result<Opti
 }
 
 impl Current {
-    fn new(inputs: &Inputs) -> Result<Self, TlsError> {
-        let provider = Arc::new(options::provider(inputs)?);
-        let keys = Arc::new(OwnKeys::read(inputs)?.ok_or_else(|| TlsError::Key {
-            key: "ssl.keystore.location",
-            problem: "is missing: a listener with TLS needs a file with its private key and certificate".into(),
+    fn successor(&self, inputs: Inputs, moment: Moment) -> Result<Self, TlsError> {
+        let new = Self::new(inputs)?;
+        if moment == Moment::Running {
+            new.keys.check_names(&self.keys, &new.inputs)?;
+        }
+        Ok(new)
+    }
+
+    fn new(owned: Inputs) -> Result<Self, TlsError> {
+        let inputs = &owned;
+        let provider = Arc::new(options::provider(inputs, Side::Server)?);
+        let keys = Arc::new(OwnKeys::read(inputs)?.ok_or_else(|| {
+            let mut problem =
+                "is missing: a listener with TLS needs a file with its private key and certificate".to_owned();
+            if inputs.java.get(java::KEYSTORE).is_some() {
+                problem += &format!(". As in Kafka, {} is not for listeners", java::KEYSTORE);
+            }
+            TlsError::Key { key: inputs::KEYSTORE_LOCATION, problem }
         })?);
+        // A wrong path is an error also while nobody is asked for a certificate.
+        inputs.trust()?;
         let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_protocol_versions(&options::server_versions(inputs)?)?;
         // Has tickets of its own: with them, nobody must get past the check of certificates on the listener.
@@ -145,8 +170,8 @@ impl Current {
         let builder = match options::client_auth(inputs)? {
             options::ClientAuth::None => builder.with_no_client_auth(),
             auth => builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
-                Trust::read(inputs)?,
-                provider,
+                inputs,
+                &provider,
                 auth == options::ClientAuth::Required,
             )?)),
         };
@@ -161,7 +186,7 @@ impl Current {
             web_config: Arc::new(web_config),
             keys,
             rules: MappingRules::read(inputs)?,
-            fingerprint: inputs.fingerprint(),
+            inputs: owned,
         })
     }
 }
@@ -171,8 +196,7 @@ pub struct ClientTls {
     config: Arc<ClientConfig>,
     /// `None` without a certificate.
     keys: Option<Arc<OwnKeys>>,
-    /// Tells whether keys or files have changed.
-    fingerprint: [u8; 32],
+    inputs: Arc<Inputs>,
 }
 
 impl ClientTls {
@@ -181,12 +205,13 @@ impl ClientTls {
     /// # Errors
     /// A key or file that cannot be used. The message says what to do.
     pub fn new(keys: Lookup<'_>) -> Result<Self, TlsError> {
-        Self::of(&Inputs::read(keys)?)
+        Self::of(Inputs::read(keys))
     }
 
-    fn of(inputs: &Inputs) -> Result<Self, TlsError> {
-        let provider = Arc::new(options::provider(inputs)?);
-        let verifier = ServerVerifier::new(Trust::read(inputs)?, &provider, options::checks_host(inputs)?);
+    fn of(owned: Inputs) -> Result<Self, TlsError> {
+        let inputs = &owned;
+        let provider = Arc::new(options::provider(inputs, Side::Client)?);
+        let verifier = ServerVerifier::new(inputs, &provider, options::checks_host(inputs)?)?;
         let builder = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&options::client_versions(inputs)?)?
             .dangerous()
@@ -196,30 +221,25 @@ impl ClientTls {
             Some(keys) => builder.with_client_cert_resolver(Arc::clone(keys) as _),
             None => builder.with_no_client_auth(),
         };
-        Ok(Self { config: Arc::new(config), keys, fingerprint: inputs.fingerprint() })
+        Ok(Self { config: Arc::new(config), keys, inputs: Arc::new(owned) })
     }
 
-    /// Reads the files again. `None` if nothing has changed.
-    ///
-    /// # Errors
-    /// Like [`ServerTls::reload`].
-    pub fn reloaded(&self, keys: Lookup<'_>) -> Result<Option<Self>, TlsError> {
-        let inputs = Inputs::read(keys)?;
-        if inputs.fingerprint() == self.fingerprint {
-            return Ok(None);
-        }
-        let new = Self::of(&inputs)?;
-        if let (Some(new), Some(old)) = (&new.keys, &self.keys) {
-            new.check_names(old, &inputs)?;
-        }
-        Ok(Some(new))
+    /// Reads the files again. Returns its replacement if something has changed, and the error of [`ServerTls::reload`].
+    pub fn reloaded(&self, keys: Lookup<'_>, moment: Moment) -> (Option<Self>, Result<(), TlsError>) {
+        renewal::renewed(&self.inputs, &Inputs::read(keys), moment, |inputs| {
+            let new = Self::of(inputs)?;
+            if let (Some(keys), Some(old), Moment::Running) = (&new.keys, &self.keys, moment) {
+                keys.check_names(old, &new.inputs)?;
+            }
+            Ok(new)
+        })
     }
 
     /// The same for somebody who has no tickets from earlier connections.
     pub fn anew(&self) -> Self {
         let mut config = ClientConfig::clone(&self.config);
         config.resumption = Resumption::default();
-        Self { config: Arc::new(config), keys: self.keys.clone(), fingerprint: self.fingerprint }
+        Self { config: Arc::new(config), keys: self.keys.clone(), inputs: Arc::clone(&self.inputs) }
     }
 
     pub fn connector(&self) -> TlsConnector {

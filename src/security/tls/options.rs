@@ -2,6 +2,7 @@
 
 use super::TlsError;
 use super::inputs::Inputs;
+use super::java::{self, Side};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion, version};
 
@@ -25,7 +26,7 @@ pub enum ClientAuth {
 }
 
 /// The cipher suites, and refuses keys that only Java can honour.
-pub fn provider(inputs: &Inputs) -> Result<CryptoProvider, TlsError> {
+pub fn provider(inputs: &Inputs, side: Side) -> Result<CryptoProvider, TlsError> {
     if let Some(class) = inputs.get("ssl.engine.factory.class").filter(|class| !ENGINES.contains(class)) {
         let problem = format!("is the Java class {class}, which Ottla cannot run: remove the key");
         return Err(TlsError::Key { key: "ssl.engine.factory.class", problem });
@@ -37,14 +38,26 @@ pub fn provider(inputs: &Inputs) -> Result<CryptoProvider, TlsError> {
     let mut provider = aws_lc_rs::default_provider();
     // Clients guess a smaller group first. With another one, each handshake takes one more round, and twice the processor time.
     provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
-    let Some(wanted) = inputs.get(CIPHER_SUITES) else { return Ok(provider) };
+    inputs.java.check_algorithms(side)?;
+    if let Some(wanted) = inputs.java.get(java::NAMED_GROUPS) {
+        let name = |group: rustls::NamedGroup| format!("{group:?}");
+        let known: Vec<_> = provider.kx_groups.iter().map(|group| name(group.name())).collect();
+        provider.kx_groups.retain(|group| list(wanted).any(|one| one.eq_ignore_ascii_case(&name(group.name()))));
+        if provider.kx_groups.is_empty() {
+            let problem = format!("has no group that Ottla knows. It knows {}", known.join(", "));
+            return Err(TlsError::Key { key: java::NAMED_GROUPS, problem });
+        }
+    }
+    let of_java = || Some((side.cipher_suites(), inputs.java.get(side.cipher_suites())?));
+    let own = inputs.get(CIPHER_SUITES).map(|wanted| (CIPHER_SUITES, wanted));
+    let Some((key, wanted)) = own.or_else(of_java) else { return Ok(provider) };
     let known = std::mem::take(&mut provider.cipher_suites);
     provider.cipher_suites =
         list(wanted).filter_map(|name| known.iter().find(|suite| java_name(suite) == name).copied()).collect();
     if provider.cipher_suites.is_empty() {
         let names: Vec<_> = known.iter().map(java_name).collect();
         let problem = format!("has no cipher suite that Ottla knows. It knows {}", names.join(", "));
-        return Err(TlsError::Key { key: CIPHER_SUITES, problem });
+        return Err(TlsError::Key { key, problem });
     }
     Ok(provider)
 }

@@ -24,6 +24,19 @@ pub fn read(bytes: &[u8], password: Option<&str>) -> Result<Contents, String> {
     Ok(contents)
 }
 
+/// All blocks `X509 CRL` in DER, one behind the other.
+pub fn revocation_lists(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let text = crate::config::text::decode(bytes).map_err(|_| "is neither DER nor a text in PEM format")?;
+    let mut lists = Vec::new();
+    for block in Blocks(&text) {
+        let (label, body) = block?;
+        if label == "X509 CRL" {
+            lists.extend(decode(label, body)?);
+        }
+    }
+    Ok(lists)
+}
+
 /// Pairs of a label, such as `CERTIFICATE`, and what is between the lines with the label.
 struct Blocks<'a>(&'a str);
 

@@ -2,7 +2,7 @@
 
 use super::certificate::{self, key_of, parse};
 use super::inputs::{Blob, Inputs};
-use super::{TlsError, explain, jks, name, pem, pkcs12};
+use super::{TlsError, explain, jks, name, pem, pkcs12, pkix};
 use crate::config::text;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
@@ -67,9 +67,8 @@ pub struct OwnKeys(Vec<Arc<CertifiedKey>>);
 impl OwnKeys {
     /// `None` if no key store is configured.
     pub fn read(inputs: &Inputs) -> Result<Option<Self>, TlsError> {
-        let Some(blob) = &inputs.keystore else { return Ok(None) };
-        let (password, key_password) =
-            (inputs.get_even_empty("ssl.keystore.password"), inputs.get_even_empty("ssl.key.password"));
+        let Some(blob) = inputs.keystore()? else { return Ok(None) };
+        let (password, key_password) = (blob.password.as_deref(), blob.key_password.as_deref());
         let contents =
             read(&blob.bytes, password, key_password, Wanted::Keys).map_err(|problem| blob.error(problem))?;
         let certified = |entry: PrivateKey| {
@@ -160,25 +159,26 @@ fn certify(key: &PrivateKeyDer<'static>, candidates: &[CertificateDer<'static>])
     }
     let public = signing.public_key().ok_or("has a private key without a public part")?;
     let leaf = parsed.iter().find(|(_, certificate)| key_of(certificate) == certificate::key_bits(&public));
-    let (der, mut last) = leaf.map(|(der, leaf)| (*der, leaf)).ok_or("has no certificate for its private key")?;
-    let mut chain = vec![der.clone()];
-    let is_root = |certificate: &X509Certificate<'_>| certificate.issuer().as_raw() == certificate.subject().as_raw();
-    // The other side has the root itself.
+    let (der, leaf) = leaf.ok_or("has no certificate for its private key")?;
+    let (mut chain, mut wanted) = (vec![(*der).clone()], vec![leaf.issuer().as_raw()]);
+    // The other side has the root itself. A new key of a root, which the old key has signed, is no root.
+    let is_root = |der: &[u8], certificate: &X509Certificate<'_>| {
+        certificate.issuer().as_raw() == certificate.subject().as_raw() && !pkix::is_signed_by_another_key(der)
+    };
+    // A CA may have several certificates, and only the other side knows which of them it can use.
     while let Some((der, issuer)) = parsed.iter().find(|(der, issuer)| {
-        issuer.subject().as_raw() == last.issuer().as_raw() && !is_root(issuer) && !chain.contains(der)
+        wanted.contains(&issuer.subject().as_raw()) && !chain.contains(der) && !is_root(der, issuer)
     }) {
         chain.push((*der).clone());
-        last = issuer;
+        wanted.push(issuer.issuer().as_raw());
     }
     Ok(CertifiedKey::new(chain, signing))
 }
 
-/// The certificates in `ssl.truststore.*`. `None` if there is no trust store.
-pub fn trusted(inputs: &Inputs) -> Result<Option<(&Blob, Vec<CertificateDer<'static>>)>, TlsError> {
-    let Some(blob) = &inputs.truststore else { return Ok(None) };
-    let password = inputs.get_even_empty("ssl.truststore.password");
-    let contents = read(&blob.bytes, password, None, Wanted::TrustedCertificates);
-    Ok(Some((blob, contents.map_err(|problem| blob.error(problem))?.trusted)))
+/// The certificates of a truststore.
+pub fn trusted(blob: &Blob) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let contents = read(&blob.bytes, blob.password.as_deref(), None, Wanted::TrustedCertificates);
+    Ok(contents.map_err(|problem| blob.error(problem))?.trusted)
 }
 
 #[cfg(test)]
@@ -193,6 +193,7 @@ mod tests {
         include_bytes!("fixtures/key.jceks.jks"),
         include_bytes!("fixtures/trust-open.p12"),
         include_bytes!("fixtures/key-sec1.pem"),
+        include_bytes!("fixtures/trust-ber.p12"),
     ];
 
     proptest! {

@@ -1,3 +1,6 @@
+mod java_options;
+mod renewal;
+
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair};
 use std::collections::HashMap;
@@ -112,9 +115,10 @@ const KEY_STORES: &[&str] = &[
     "key-openssl.p12",
     "key-legacy.p12",
     "key-java.p12",
+    "key-ber.p12",
     "key.jks",
 ];
-const TRUST_STORES: &[&str] = &["ca.pem", "trust-openssl.p12", "trust-java.p12", "trust.jks"];
+const TRUST_STORES: &[&str] = &["ca.pem", "trust-openssl.p12", "trust-java.p12", "trust-ber.p12", "trust.jks"];
 
 #[tokio::test]
 async fn every_form_of_key_store_serves() {
@@ -157,7 +161,7 @@ fn errors_name_the_key_and_the_file_but_no_secret() {
         let keys = key_store(name).with(key, "wrong-secret");
         keys.server().err().unwrap_or_else(|| panic!("{name} took a wrong {key}")).to_string()
     };
-    for name in ["key-openssl.p12", "key-legacy.p12", "key-java.p12", "key.jks"] {
+    for name in ["key-openssl.p12", "key-legacy.p12", "key-java.p12", "key-ber.p12", "key.jks"] {
         let error = wrong(name, "ssl.keystore.password");
         let expected = format!("ssl.keystore.location: {} has another password, or is damaged", fixture(name));
         assert_eq!(error, expected);
@@ -228,6 +232,19 @@ async fn certificates_that_java_takes_are_taken() {
     for host in ["example.com", "a.b.example.com", "127.0.0.1"] {
         let error = connect(&server, &client, host).await.1.unwrap_err();
         assert!(error.ends_with(&format!("not for the host {host}")), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_certificate_that_webpki_cannot_read_signs_a_handshake() {
+    let ca = TestCa::new("CA");
+    let mut policies = rcgen::CustomExtension::from_oid_content(&[2, 5, 29, 32], vec![0x30, 6, 0x30, 4, 6, 2, 0x2a, 3]);
+    policies.set_criticality(true);
+    let own = ca.issue("broker", |params| params.custom_extensions.push(policies));
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let keys = both(&own, &ca.trusted()).with("ssl.client.auth", "required").with("ssl.enabled.protocols", version);
+        let handshake = connect(&keys.server().unwrap(), &keys.client().unwrap(), "broker").await;
+        assert_eq!(handshake, (Ok(Principal::user("CN=broker")), Ok(())), "{version}");
     }
 }
 
@@ -421,23 +438,28 @@ async fn new_certificates_are_used_and_bad_ones_are_not() {
     let keys = Keys::new(&[("ssl.keystore.location", file.to_str().unwrap())]);
     let server = keys.server().unwrap();
     let (client, new_client) = (ca.trusted().client().unwrap(), other.trusted().client().unwrap());
-    assert!(!keys.read(|keys| server.reload(keys)).unwrap());
+    assert!(!keys.read(|keys| server.reload(keys, Moment::Running)).unwrap());
 
     write(&other.issue("broker", |_| {}));
     assert_eq!(connect(&server, &client, "broker").await.1, Ok(()));
-    assert!(keys.read(|keys| server.reload(keys)).unwrap());
+    assert!(keys.read(|keys| server.reload(keys, Moment::Running)).unwrap());
     assert_eq!(connect(&server, &new_client, "broker").await.1, Ok(()));
 
     std::fs::write(&file, "half a file").unwrap();
-    assert!(keys.read(|keys| server.reload(keys)).is_err());
+    assert!(keys.read(|keys| server.reload(keys, Moment::Running)).is_err());
     write(&other.issue("imposter", |_| {}));
-    let error = keys.read(|keys| server.reload(keys)).unwrap_err().to_string();
+    let error = keys.read(|keys| server.reload(keys, Moment::Running)).unwrap_err().to_string();
     let expected = "ssl.allow.dn.changes: is not true, so the new certificate needs the name of the old: CN=broker, not CN=imposter";
     assert_eq!(error, expected);
     write(&other.issue("broker", |params| params.subject_alt_names.clear()));
-    assert!(keys.read(|keys| server.reload(keys)).unwrap_err().to_string().starts_with("ssl.allow.san.changes: is"));
+    assert!(
+        keys.read(|keys| server.reload(keys, Moment::Running))
+            .unwrap_err()
+            .to_string()
+            .starts_with("ssl.allow.san.changes: is")
+    );
     assert_eq!(connect(&server, &new_client, "broker").await.1, Ok(()));
-    assert!(keys.with("ssl.allow.san.changes", "true").read(|keys| server.reload(keys)).unwrap());
+    assert!(keys.with("ssl.allow.san.changes", "true").read(|keys| server.reload(keys, Moment::Running)).unwrap());
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use crate::security::sasl::jaas::Entry;
 use crate::security::sasl::{Lookup, Mechanism, SaslError, wrong};
-use crate::security::tls::{ClientTls, explain};
+use crate::security::tls::{ClientTls, explain, key_for_provider};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::Uri;
 use hyper::body::Bytes;
@@ -74,7 +74,7 @@ impl Web {
     /// The `ssl.*` options of the JAAS entry say whom to trust, as in Kafka. Without them, the system's CAs are trusted.
     pub fn new(entry: Option<&Entry>, keys: Lookup<'_>) -> Result<Self, SaslError> {
         let option = |key: &str| entry.and_then(|entry| entry.option(key)).map(|value| Arc::clone(&value.0));
-        let tls = ClientTls::new(&option);
+        let tls = ClientTls::new(&|key| key_for_provider(key, &option, keys));
         let timeout = |key: &str| match Mechanism::OauthBearer.value(keys, key).map(|text| text.trim().parse()) {
             None => Ok(Duration::from_secs(10)),
             Some(Ok(ms)) => Ok(Duration::from_millis(ms)),
