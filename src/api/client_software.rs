@@ -18,11 +18,6 @@ impl ClientSoftware {
     pub fn is_librdkafka(&self) -> bool {
         self.name.contains("rdkafka") || self.version.contains("rdkafka")
     }
-
-    /// Whether its consumer compares the checksum of each batch, unless somebody turns that off. librdkafka does not.
-    pub fn checks_batches(&self) -> bool {
-        ["apache-kafka-java", "kafka-python", "kgo", "ottla", "sarama"].contains(&&*self.name)
-    }
 }
 
 /// Number of different libraries counted separately. Clients may send any name, so all others count together.

@@ -113,11 +113,6 @@ impl Connection {
         self.software.read().as_ref().is_some_and(|(software, _)| software.is_librdkafka())
     }
 
-    /// See [`ClientSoftware::checks_batches`].
-    pub fn checks_batches(&self) -> bool {
-        self.software.read().as_ref().is_some_and(|(software, _)| software.checks_batches())
-    }
-
     /// Sets the client library, and counts it in `counts` while the connection is open.
     pub fn set_software(&self, software: ClientSoftware, counts: &Arc<SoftwareCounts>) {
         let mut place = self.software.write();

@@ -58,8 +58,6 @@ struct Params {
     leader_only: bool,
     /// Other brokers in the client's rack, if it should read from them (KIP-392).
     near: Vec<i32>,
-    /// The client compares the checksums of batches.
-    checks_batches: bool,
 }
 
 impl Params {
@@ -155,7 +153,6 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
         follower,
         leader_only: follower.is_some() || context.api_version < ANY_REPLICA_VERSION,
         near: if follower.is_some() { Vec::new() } else { near(&broker, &image, &request.rack_id) },
-        checks_batches: follower.is_none() && context.connection.checks_batches(),
     };
     if let Some((replica, _)) = follower.filter(|_| !poses) {
         drop(image);

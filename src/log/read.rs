@@ -12,7 +12,7 @@ use crate::protocol::batch_error::BatchError;
 use crate::protocol::compression::Compression;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches};
 use crate::protocol::records::{self, TimestampOffset};
-use crate::store::{BoxFuture, Cut, LocalId, ReadRequest, Run, RunInfo, Select, StoreError, Take};
+use crate::store::{BoxFuture, Cut, LocalId, ReadRequest, Run, RunInfo, Select, StoreError};
 use crate::types::budget::{Budget, Reservation};
 use crate::types::limits::{DECOMPRESSED_BATCH_MAX_BYTES, USUAL_COMPRESSION_RATIO};
 use crate::types::piece::Piece;
@@ -130,14 +130,12 @@ impl PartitionLog {
     /// [`Self::finish_read`].
     ///
     /// The pieces are not copied, however much of the store's memory they keep in use. Who keeps them for long calls [`Piece::unpin`].
-    ///
-    /// With `checks_batches`, the one who gets the records compares their checksums, so the store need not.
-    pub fn begin_read(&self, range: &ReadRange, checks_batches: bool) -> Reading {
+    pub fn begin_read(&self, range: &ReadRange) -> Reading {
         match self.read_memory(range, usize::MAX) {
             Some(done) => Reading::Done(done.map(Records::into)),
             None => {
                 let seen = Arc::<Seen>::default();
-                let wanted = Wanted { range: *range, checks_batches, bytes: 0, seen: Arc::clone(&seen) };
+                let wanted = Wanted { range: *range, bytes: 0, seen: Arc::clone(&seen) };
                 let place = self.place();
                 let parts = place.store.read_parts(request(place.local_id, range), Box::new(wanted));
                 Reading::Begun { parts, seen, place }
@@ -316,7 +314,6 @@ pub(super) async fn open<T>(
 /// Selects what a range wants, while the store reads run after run.
 struct Wanted {
     range: ReadRange,
-    checks_batches: bool,
     /// Bytes selected so far.
     bytes: usize,
     seen: Arc<Seen>,
@@ -331,28 +328,12 @@ impl Wanted {
 }
 
 impl Select for Wanted {
-    fn checks_batches(&self) -> bool {
-        self.checks_batches
-    }
-
-    fn take_whole(&mut self, run: &RunInfo) -> Take {
-        if run.base_offset < self.range.from_offset || run.last_offset >= self.range.end_offset {
-            return Take::Part;
-        }
-        let bytes = usize::try_from(run.length_bytes).ok().and_then(|length| self.bytes.checked_add(length));
-        match bytes.filter(|bytes| *bytes <= self.range.max_bytes) {
-            Some(bytes) => {
-                self.bytes = bytes;
-                self.seen.more.store(self.range.goes_on_after(run), Ordering::Release);
-                self.seen.end_offset.store(run.last_offset + 1, Ordering::Release);
-                Take::Whole
-            }
-            None if self.leaves_parts() => {
-                self.seen.more.store(true, Ordering::Release);
-                Take::Enough
-            }
-            None => Take::Part,
-        }
+    fn ends_before(&mut self, run: &RunInfo) -> bool {
+        let is_wanted = self.range.from_offset <= run.base_offset && run.last_offset < self.range.end_offset;
+        let fits = (self.bytes as u64).saturating_add(run.length_bytes) <= self.range.max_bytes as u64;
+        let ends = is_wanted && !fits && self.leaves_parts();
+        self.seen.more.fetch_or(ends, Ordering::AcqRel);
+        ends
     }
 
     fn cut(&mut self, run: &RunInfo, batches: &[u8]) -> Result<Cut, String> {

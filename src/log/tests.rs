@@ -386,7 +386,7 @@ async fn more_records_after_a_long_run_are_reported() {
         let read = async |end_offset| {
             let (max_bytes, most_bytes) = (2 * one.len(), usize::MAX);
             let range = ReadRange { from_offset: 2, end_offset, max_bytes, at_least_one: true, most_bytes };
-            let records = log.finish_read(log.begin_read(&range, false)).await.expect("read");
+            let records = log.finish_read(log.begin_read(&range)).await.expect("read");
             (records.bytes, records.more)
         };
         assert_eq!(read(3).await, (one.len(), false), "cold: {cold}");

@@ -126,10 +126,6 @@ impl Applier {
         self.files.range(..FIRST_MOVED_FILE).next_back().map_or(0, |(file_id, _)| *file_id)
     }
 
-    pub(super) fn highest_moved_file_id(&self) -> Option<u64> {
-        self.files.range(FIRST_MOVED_FILE..).next_back().map(|(file_id, _)| *file_id)
-    }
-
     /// Bytes of the live runs in all files.
     pub(super) fn live_bytes(&self) -> u64 {
         self.live_bytes

@@ -37,7 +37,6 @@ use super::spare;
 use super::spool::replay::replay;
 use super::spool::{Backlog, Spool};
 use super::table::Table;
-use super::trust::Trust;
 use super::writer::Writer;
 use super::{
     BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement, Retention, Run,
@@ -118,8 +117,7 @@ impl DiskStore {
         let next_local_id = applier.next_local_id();
         let backlog = Arc::<Backlog>::default();
         let spool = Spool::new(disk.clone(), properties.clone(), backlog.clone(), &options);
-        let trust = Trust::new(recovered.next_file_id, recovered.next_moved_file_id);
-        let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, trust, &options);
+        let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, &options);
         applier.seeds().for_each(|seed| reader.note_file(seed));
         reader.note_written(recovered.end.file_id, recovered.end.position);
         let shared = Shared::new(options, reserves, index, table, reader, next_local_id, recovered.damage.as_ref());
@@ -407,7 +405,6 @@ impl RecordStore for DiskStore {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Take;
     use super::super::conformance::{Subject, block_on, conformance_suite};
     use super::*;
     use crate::store::folder::PROPERTIES;
@@ -507,14 +504,10 @@ mod tests {
         assert_eq!(store.health(), Health::Writable);
     }
 
-    /// Wants every run. Takes runs with an odd base offset without looking at their batches.
+    /// Wants every run.
     struct All;
 
     impl Select for All {
-        fn take_whole(&mut self, run: &RunInfo) -> Take {
-            if run.base_offset % 2 == 1 { Take::Whole } else { Take::Part }
-        }
-
         fn cut(&mut self, _: &RunInfo, batches: &[u8]) -> Result<super::super::Cut, String> {
             Ok(super::super::Cut { range: Some(0..batches.len()), full: false })
         }
@@ -569,8 +562,7 @@ mod tests {
         drop(store);
         subject.restart();
         let store = subject.store();
-        // In the last round all runs are known to be correct.
-        for max_bytes in [1, 100_000, 1 << 20, 1 << 20] {
+        for max_bytes in [1, 100_000, 1 << 20] {
             for which in 0..ids.len() {
                 let mut at = 0;
                 while at < lengths[which].len() {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::checked::Effort;
+use super::loaded::Effort;
 use crate::types::piece::SendSource;
 
 /// Files are counted and dropped in **stretches** of this size.

@@ -14,7 +14,6 @@ pub mod backup;
 mod buffers;
 mod burst;
 pub mod check;
-mod checked;
 mod checksum;
 pub mod disk;
 mod drop_behind;
@@ -31,6 +30,7 @@ mod index_copy;
 pub(crate) mod io;
 mod io_pool;
 mod keys;
+mod loaded;
 mod maker;
 pub mod moment;
 #[cfg(test)]
@@ -54,7 +54,6 @@ pub mod spare;
 mod spool;
 mod table;
 pub mod telemetry;
-mod trust;
 mod values;
 mod victims;
 mod walk;
@@ -63,6 +62,8 @@ mod writer;
 
 #[cfg(test)]
 pub(crate) mod conformance;
+#[cfg(test)]
+mod damage_tests;
 #[cfg(test)]
 mod rebuild_tests;
 #[cfg(test)]
@@ -278,26 +279,12 @@ pub struct Cut {
     pub full: bool,
 }
 
-/// What a reader wants of a run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Take {
-    /// The whole run. It counts as read.
-    Whole,
-    /// It depends on the batches. The store calls [`Select::cut`] with them.
-    Part,
-    /// Neither this run nor anything after it.
-    Enough,
-}
-
 /// Decides for one run after the other what a reader wants.
 pub trait Select: Send {
-    /// Whether the reader compares the checksums of batches itself. Then the store may leave that out.
-    fn checks_batches(&self) -> bool {
+    /// Whether neither this run nor anything after it is wanted. Then the store need not read it.
+    fn ends_before(&mut self, _run: &RunInfo) -> bool {
         false
     }
-
-    /// Decides without looking at the batches. All batches of the run are live.
-    fn take_whole(&mut self, run: &RunInfo) -> Take;
 
     /// Decides by looking at the batches. The error says what is wrong with them.
     fn cut(&mut self, run: &RunInfo, batches: &[u8]) -> Result<Cut, String>;
@@ -432,8 +419,9 @@ pub trait RecordStore: Send + Sync + 'static {
     /// Reads the wanted runs on the store's own threads, and compares their checksums.
     fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>>;
 
-    /// Returns the parts that `select` wants. They may end before `max_bytes`. Long parts may stay in their file until they are sent. Checksums are compared as in [`Self::read`], but for each
-    /// run at most once a minute, and maybe not at all if [`Select::checks_batches`]. Reads may begin only when one of them is awaited, and then all together.
+    /// Returns the parts that `select` wants, after comparing their checksums. They may end before `max_bytes`. Long
+    /// parts may stay in their file until they are sent. Reads may begin only when one of them is awaited, and then all
+    /// together.
     fn read_parts(&self, request: ReadRequest, select: Box<dyn Select>) -> BoxFuture<Result<Vec<Piece>, StoreError>>;
 
     /// Lists up to `limit` runs without reading their batches. The first one holds `from_offset`, or follows it if that lies in a gap.

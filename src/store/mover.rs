@@ -51,8 +51,6 @@ struct Output {
 struct Copied {
     relocation: Relocation,
     entry: Entry,
-    /// Whether dead batches follow its last offset.
-    is_cut: bool,
 }
 
 pub(super) struct Mover {
@@ -229,7 +227,7 @@ impl Mover {
             state: Vec::new(),
         };
         self.copied_bytes += length_bytes;
-        self.copied.push(Copied { relocation, entry, is_cut: last.is_cut() });
+        self.copied.push(Copied { relocation, entry });
         Ok(length_bytes)
     }
 
@@ -279,16 +277,12 @@ impl Mover {
     /// Writes the copied runs as one group.
     fn write_copied(&mut self) -> Result<(), StoreError> {
         self.copied_bytes = 0;
-        let has_cut_run = self.copied.iter().any(|copied| copied.is_cut);
         let (mut relocations, entries): (Vec<_>, Vec<_>) =
             std::mem::take(&mut self.copied).into_iter().map(|copied| (copied.relocation, copied.entry)).unzip();
         if entries.is_empty() {
             return Ok(());
         }
         let rows = self.write_entries(entries)?;
-        if let Some((_, written)) = rows.first().filter(|_| has_cut_run) {
-            self.shared.reader.trust.end_with(written.file_id);
-        }
         for (relocation, (_, written)) in relocations.iter_mut().zip(rows) {
             for (_, row) in &mut relocation.new {
                 (row.file_id, row.position, row.crc) = (written.file_id, written.position, written.crc);

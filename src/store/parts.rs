@@ -13,9 +13,6 @@ pub(super) struct Parts {
     copied: BytesMut,
     /// Where the short parts end in `copied`.
     kept_bytes: usize,
-    pub has_unchecked: bool,
-    /// The end of the last run of which something is wanted.
-    pub end_offset: i64,
 }
 
 impl Parts {
@@ -73,7 +70,7 @@ mod tests {
     use crate::store::conformance::{append_of, block_on, content, create, write};
     use crate::store::disk::{DiskStore, StoreOptions};
     use crate::store::record_file::file_name;
-    use crate::store::{Cut, ReadRequest, RecordStore, RunInfo, Select, StoreError, Take, Write};
+    use crate::store::{Cut, ReadRequest, RecordStore, RunInfo, Select, StoreError, Write};
 
     #[test]
     fn only_what_is_kept_of_a_room_counts() {
@@ -95,10 +92,6 @@ mod tests {
     struct Rest;
 
     impl Select for Rest {
-        fn take_whole(&mut self, _: &RunInfo) -> Take {
-            Take::Part
-        }
-
         fn cut(&mut self, _: &RunInfo, batches: &[u8]) -> Result<Cut, String> {
             Ok(Cut { range: Some(1..batches.len()), full: false })
         }

@@ -1,5 +1,5 @@
-//! Reads from disk. Each run is compared with its checksum, unless its consumer does that ([`super::trust`]). The records of consumers come from the memory for scans
-//! ([`scanning`]), or are sent from the page cache.
+//! Reads from disk. Each read compares each run with its checksum, whoever the reader is: a batch's own checksum does not
+//! cover its offset. The records of consumers come from the memory for scans ([`scanning`]), or from the page cache.
 //!
 //! Nothing here changes the store. A run that cannot be read is an error, never an empty answer.
 
@@ -16,10 +16,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use self::scanning::Scanned;
-use super::checked::{Checked, CheckedFile, SHORTEST_BYTES};
 use super::drop_behind::DropBehind;
 use super::index::Index;
 use super::io::{Disk, DiskFile, Through};
+use super::loaded::{ReadFile, ReadFiles};
 use super::options::StoreOptions;
 use super::parts::Parts;
 use super::read_ahead::{ReadAhead, is_dense, span};
@@ -27,16 +27,15 @@ use super::record_file::{FIRST_MOVED_FILE, Seed, file_name};
 use super::scan::Scans;
 use super::spool::Backlog;
 use super::table::Table;
-use super::trust::Trust;
 use super::values::{PartitionValue, Row, RunValue, UNKNOWN_TIMESTAMP};
-use super::{LocalId, ReadRequest, Retention, Run, RunInfo, Select, StoreError, Take};
+use super::{LocalId, ReadRequest, Retention, Run, RunInfo, Select, StoreError};
 use crate::types::piece::{FileSlice, Piece, SendSource};
 
 /// This many record files stay open for reading.
 const OPEN_FILES: usize = 256;
 /// Parts of at least this length are sent from their file. Shorter ones are copied, because a packet for each would cost more. The full batches of Kafka's
 /// producer are a little shorter than 16 KiB.
-const SENT_FROM_FILE_BYTES: usize = SHORTEST_BYTES;
+const SENT_FROM_FILE_BYTES: usize = 8 * 1024;
 
 /// Reading ahead happens in steps of this size. Between steps, other readers of the same file get their turn.
 const AHEAD_STEP_BYTES: u64 = 2 * 1024 * 1024;
@@ -68,10 +67,9 @@ pub(super) struct Reader {
     salts: RwLock<HashMap<u64, u64>>,
     open: Mutex<HashMap<(u64, Through), Arc<dyn DiskFile>>>,
     ahead: ReadAhead,
-    checked: Checked,
+    read_files: ReadFiles,
     pub(super) drop_behind: DropBehind,
     pub(super) scans: Scans,
-    pub(super) trust: Trust,
     is_loading_ahead: AtomicBool,
     /// The id of the file that is being written, and how far it is written. Earlier files are complete.
     written: Mutex<(u64, u64)>,
@@ -85,7 +83,6 @@ impl Reader {
         index: Arc<Index>,
         table: Arc<Table>,
         backlog: Arc<Backlog>,
-        trust: Trust,
         options: &StoreOptions,
     ) -> Self {
         let scan_bytes = if disk.has_direct_io() { options.scan_bytes } else { 0 };
@@ -97,10 +94,9 @@ impl Reader {
             salts: RwLock::default(),
             open: Mutex::default(),
             ahead: ReadAhead::default(),
-            checked: Checked::default(),
+            read_files: ReadFiles::default(),
             drop_behind: DropBehind::new(options.fast_read_bytes_per_s),
             scans: Scans::new(options.scan_chunk_bytes, scan_bytes),
-            trust,
             is_loading_ahead: AtomicBool::new(false),
             written: Mutex::default(),
             followed: Mutex::default(),
@@ -128,7 +124,7 @@ impl Reader {
         open.remove(&(file_id, Through::Device));
         drop(open);
         self.ahead.forget_file(file_id);
-        self.checked.forget_file(file_id);
+        self.read_files.forget_file(file_id);
     }
 
     /// Notes that everything before this position is written. The writer calls this in order, before it applies the writes.
@@ -276,12 +272,7 @@ impl Reader {
     ) -> Result<(Vec<Piece>, Option<Ahead>), StoreError> {
         self.with_rows(request, true, |rows, filled| {
             self.note_follower(rows);
-            let offsets = request.from_offset..rows.last().map_or(0, |(_, run)| run.last_offset.saturating_add(1));
-            let may_trust = select.checks_batches() && self.trust.allows(request.local_id, &offsets);
-            let (parts, ahead) = self.parts_of_rows(request.local_id, rows, filled, select, may_trust)?;
-            if parts.has_unchecked {
-                self.trust.note_unchecked(request.local_id, request.from_offset..parts.end_offset);
-            }
+            let (parts, ahead) = self.parts_of_rows(request.local_id, rows, filled, select)?;
             Ok((parts.finish(), ahead))
         })
     }
@@ -292,7 +283,6 @@ impl Reader {
         rows: &[Row],
         filled: bool,
         select: &mut dyn Select,
-        may_trust: bool,
     ) -> Result<(Parts, Option<Ahead>), StoreError> {
         let short = rows.iter().map(|(_, run)| run).filter(|run| !is_long(run));
         let mut parts = Parts::with_room(short.map(|run| run.length_bytes as usize).sum());
@@ -301,10 +291,9 @@ impl Reader {
             let Some(file_id) = rows.first().map(|(_, run)| run.file_id) else { break };
             let places: Vec<Range<u64>> = rows.iter().map(|(_, run)| place_of(run)).collect();
             let Some(span) = span(&places) else { break };
-            let checked = self.checked_file(file_id);
             let wanted_bytes = places.iter().map(|place| place.end - place.start).sum();
-            let neighbours_follow = checked.as_ref().is_some_and(|checked| checked.want(wanted_bytes));
-            let scanned = self.scan(local_id, rows, may_trust);
+            let neighbours_follow = self.read_file(file_id).is_some_and(|file| file.want(wanted_bytes));
+            let scanned = self.scan(local_id, rows);
             let is_loaded =
                 scanned.is_some() || (is_dense(&places, neighbours_follow) && self.load(file_id, span.clone()));
             if !is_loaded {
@@ -318,10 +307,7 @@ impl Reader {
                     self.take_runs(&At { scanned: Some(scanned), ..At::default() }, rows, select, &mut parts)?
                 }
                 None => {
-                    // The connection's thread sends from the file, and must not wait for the disk.
-                    let is_trusted =
-                        may_trust && self.trust.has_file(file_id) && (is_loaded || self.load_long_runs(rows));
-                    let at = At { checked, is_trusted, ..self.in_page_cache(file_id, &span) };
+                    let at = self.in_page_cache(file_id, &span);
                     let taken = self.take_runs(&at, rows, select, &mut parts)?;
                     self.drop_behind.note_sent(file_id, places.get(..taken).unwrap_or_default());
                     taken
@@ -377,26 +363,14 @@ impl Reader {
         select: &mut dyn Select,
         parts: &mut Parts,
     ) -> Result<bool, StoreError> {
+        let info = run.info(base_offset);
+        if select.ends_before(&info) {
+            return Ok(false);
+        }
         if let Some(scanned) = &at.scanned
             && let Some(taken) = self.take_scanned(scanned, base_offset, run, select, parts)
         {
             return taken;
-        }
-        let info = run.info(base_offset);
-        let is_checked = at.checked.as_ref().is_some_and(|checked| checked.is_whole(run));
-        if let Some(source) = &at.source
-            && (is_checked || (at.is_trusted && is_long(run)))
-        {
-            match select.take_whole(&info) {
-                Take::Whole => {
-                    parts.has_unchecked |= !is_checked;
-                    parts.end_offset = run.last_offset.saturating_add(1);
-                    parts.push(FileSlice::new(source.clone(), run.position, run.length_bytes as usize));
-                    return Ok(true);
-                }
-                Take::Enough => return Ok(false),
-                Take::Part => {}
-            }
         }
         let mut cut = |batches: &[u8]| select.cut(&info, batches).map_err(|what| self.damaged(base_offset, run, &what));
         if !is_long(run)
@@ -404,7 +378,6 @@ impl Reader {
         {
             let cut = cut(batches)?;
             if let Some(wanted) = cut.range {
-                parts.end_offset = run.last_offset.saturating_add(1);
                 parts.keep(wanted);
             }
             return Ok(!cut.full);
@@ -412,13 +385,9 @@ impl Reader {
         let (batches, lies_in_cache) = self.read_run(base_offset, run)?;
         let cut = cut(&batches)?;
         if let Some(wanted) = cut.range {
-            parts.end_offset = run.last_offset.saturating_add(1);
             let is_long = lies_in_cache && wanted.len() >= SENT_FROM_FILE_BYTES;
             match at.source.as_ref().filter(|_| is_long) {
                 Some(source) => {
-                    if let Some(checked) = at.checked.as_ref().filter(|_| wanted == (0..batches.len())) {
-                        checked.note(run.position, batches.len(), run.crc, run.last_offset);
-                    }
                     parts.push(FileSlice::new(source.clone(), run.position + wanted.start as u64, wanted.len()));
                 }
                 None => parts.copy(batches.get(wanted).unwrap_or_default()),
@@ -431,16 +400,8 @@ impl Reader {
         self.file(file_id, Through::Cache).and_then(|file| file.len()).ok()
     }
 
-    fn checked_file(&self, file_id: u64) -> Option<Arc<CheckedFile>> {
-        self.checked.known(file_id).or_else(|| Some(self.checked.file(file_id, self.length_of(file_id)?)))
-    }
-
-    /// Loads the long runs among these, which lie far apart in one file. Returns false if that is impossible.
-    fn load_long_runs(&self, rows: &[Row]) -> bool {
-        let Some(file_id) = rows.first().map(|(_, run)| run.file_id) else { return false };
-        let Ok(file) = self.file(file_id, Through::Cache) else { return false };
-        let mut long = rows.iter().map(|(_, run)| run).filter(|run| is_long(run));
-        self.written_to(file_id) == u64::MAX && long.all(|run| file.load(run.position, run.length_bytes.into()).is_ok())
+    fn read_file(&self, file_id: u64) -> Option<Arc<ReadFile>> {
+        self.read_files.known(file_id).or_else(|| Some(self.read_files.file(file_id, self.length_of(file_id)?)))
     }
 
     /// Loads a part of a full file into the page cache. Returns false if that is impossible.
@@ -449,16 +410,16 @@ impl Reader {
         if self.written_to(file_id) != u64::MAX {
             return false;
         }
-        let Some(checked) = self.checked_file(file_id) else { return false };
-        if checked.loaded.has(&part) {
+        let Some(file) = self.read_file(file_id) else { return false };
+        if file.loaded.has(&part) {
             return true;
         }
         let Some(length) = self.length_of(file_id) else { return false };
         let part = part.start..part.end.min(length);
         let open = || self.disk.open_for_read(&file_name(file_id), Through::Cache);
-        let Ok(effort) = checked.loaded.load(part.clone(), open) else { return false };
+        let Ok(effort) = file.loaded.load(part.clone(), open) else { return false };
         if part.end == length {
-            checked.loaded.close();
+            file.loaded.close();
         }
         self.drop_behind.note_load(file_id, part, length, effort);
         true
@@ -497,8 +458,8 @@ impl Reader {
     }
 
     fn unload(&self, file_id: u64, part: &Range<u64>) {
-        if let Some(checked) = self.checked.known(file_id) {
-            checked.forget(part);
+        if let Some(file) = self.read_files.known(file_id) {
+            file.loaded.forget(part);
         }
         if self.is_alive(file_id)
             && let Ok(file) = self.file(file_id, Through::Cache)
@@ -571,7 +532,6 @@ impl Reader {
     }
 
     fn damaged(&self, base_offset: i64, run: &RunValue, what: &str) -> StoreError {
-        self.trust.end_with(run.file_id);
         let (file, position) = (file_name(run.file_id), run.position);
         StoreError::BrokenRun { run: run.info(base_offset), file, position, what: what.to_owned() }
     }
@@ -691,9 +651,6 @@ struct At {
     /// Runs after this position may be only in the spool.
     written_to: u64,
     source: Option<Arc<dyn SendSource>>,
-    checked: Option<Arc<CheckedFile>>,
-    /// Whether its long runs may be sent unchecked.
-    is_trusted: bool,
 }
 
 impl At {

@@ -5,25 +5,15 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 use super::conformance::block_on;
-use super::{Cut, ReadRequest, RecordStore, Run, RunInfo, Select, StoreError, Take};
+use super::{Cut, ReadRequest, RecordStore, Run, RunInfo, Select, StoreError};
 use crate::types::piece::Piece;
 
 /// Wants all of each run, and notes which it has got.
 struct Consumer {
-    checks_batches: bool,
     taken: Arc<Mutex<Vec<RunInfo>>>,
 }
 
 impl Select for Consumer {
-    fn checks_batches(&self) -> bool {
-        self.checks_batches
-    }
-
-    fn take_whole(&mut self, run: &RunInfo) -> Take {
-        self.taken.lock().push(*run);
-        Take::Whole
-    }
-
     fn cut(&mut self, run: &RunInfo, batches: &[u8]) -> Result<Cut, String> {
         self.taken.lock().push(*run);
         Ok(Cut { range: Some(0..batches.len()), full: false })
@@ -54,13 +44,9 @@ impl Answer {
     }
 }
 
-pub(crate) fn consume(
-    store: &dyn RecordStore,
-    request: ReadRequest,
-    checks_batches: bool,
-) -> Result<Answer, StoreError> {
+pub(crate) fn consume(store: &dyn RecordStore, request: ReadRequest) -> Result<Answer, StoreError> {
     let taken = Arc::default();
-    let pieces = block_on(store.read_parts(request, Box::new(Consumer { checks_batches, taken: Arc::clone(&taken) })))?;
+    let pieces = block_on(store.read_parts(request, Box::new(Consumer { taken: Arc::clone(&taken) })))?;
     let taken = taken.lock().clone();
     Ok(Answer { pieces, taken })
 }
@@ -69,7 +55,7 @@ pub(crate) fn consume(
 pub(crate) fn consume_all(store: &dyn RecordStore, mut request: ReadRequest) -> Result<Vec<Run>, StoreError> {
     let mut runs: Vec<Run> = Vec::new();
     loop {
-        let more = consume(store, request, true)?.runs();
+        let more = consume(store, request)?.runs();
         let Some(last) = more.last() else { return Ok(runs) };
         request.from_offset = last.info.last_offset + 1;
         runs.extend(more);

@@ -498,10 +498,6 @@ impl Writer {
         if !entries.iter().all(|entry| self.applier.can_apply(entry)) {
             self.finish_checkpoint(true)?;
         }
-        if entries.iter().any(|entry| matches!(entry.change, Change::Truncate(_))) {
-            let newest_moved = self.applier.highest_moved_file_id();
-            newest_moved.into_iter().chain([file_id]).for_each(|file_id| self.shared.reader.trust.end_with(file_id));
-        }
         self.applier.apply(file_id, entries, &laid_out.positions)?;
         self.end = LogEnd { sequence: place.sequence + 1, group_crc: laid_out.header_crc, file_id, position };
         self.publish(entries, laid_out, place.position);

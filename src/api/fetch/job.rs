@@ -437,7 +437,7 @@ fn begin_one(
     };
     let is_at_end = range.from_offset == range.end_offset && range.from_offset >= read.log_start_offset;
     let wants_some = !is_at_end && (range.max_bytes > 0 || range.at_least_one);
-    let reading = wants_some.then(|| partition.log().begin_read(&range, params.checks_batches));
+    let reading = wants_some.then(|| partition.log().begin_read(&range));
     Ok(Begun { read, reading: reading.map(|reading| (range, reading)) })
 }
 

@@ -126,7 +126,7 @@ fn a_store_reads_again_from_the_device_what_it_has_dropped() {
             for from_offset in 0..RUNS {
                 let request =
                     ReadRequest { local_id, from_offset, end_offset: RUNS, max_bytes: 1, most_bytes: usize::MAX };
-                let answer = consume(&store, request, false).expect("read");
+                let answer = consume(&store, request).expect("read");
                 assert!(answer.bytes() == content(local_id, from_offset, RUN_BYTES), "pass {pass}");
             }
         }

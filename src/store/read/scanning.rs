@@ -5,13 +5,13 @@ use std::ops::Range;
 use std::time::Instant;
 
 use super::{Reader, end_of, is_long, place_of};
-use crate::store::checked::Effort;
 use crate::store::io::{BLOCK_BYTES, Through};
+use crate::store::loaded::Effort;
 use crate::store::parts::Parts;
-use crate::store::record_file::{FIRST_MOVED_FILE, Seed};
+use crate::store::record_file::Seed;
 use crate::store::scan::{Scan, Shape, Window};
 use crate::store::values::{Row, RunValue};
-use crate::store::{LocalId, Select, StoreError, Take};
+use crate::store::{LocalId, Select, StoreError};
 
 /// The part of a file that a scan is at.
 pub(super) struct Scanned {
@@ -19,8 +19,6 @@ pub(super) struct Scanned {
     /// Whether the next reads are expected to be scans, too.
     pub goes_on: bool,
     seed: Seed,
-    /// Whether its long runs may be sent unchecked.
-    is_trusted: bool,
 }
 
 /// The runs that a read has found so far in its latest file.
@@ -64,7 +62,7 @@ impl Reader {
     }
 
     /// Gets these runs of one file into the memory for scans. `None` if they must come through the page cache.
-    pub(super) fn scan(&self, local_id: LocalId, rows: &[Row], may_trust: bool) -> Option<Scanned> {
+    pub(super) fn scan(&self, local_id: LocalId, rows: &[Row]) -> Option<Scanned> {
         let ((_, first), others) = rows.split_first()?;
         let (file_id, mut shape, now) = (first.file_id, Shape::of(&place_of(first)), Instant::now());
         others.iter().for_each(|(_, run)| shape.add(&place_of(run)));
@@ -74,9 +72,7 @@ impl Reader {
         }
         let seed = Seed { file_id, salt: self.salt(file_id)? };
         let window = self.with_scan(local_id, file_id, |scan| self.scans.window(scan, &shape, goes_on, now))??;
-        // A file with moved runs may still be written. So its runs are always checked, and one that a chunk lacks is then read on its own.
-        let is_trusted = may_trust && file_id < FIRST_MOVED_FILE && self.trust.has_file(file_id);
-        Some(Scanned { window, goes_on, seed, is_trusted })
+        Some(Scanned { window, goes_on, seed })
     }
 
     pub(super) fn scan_ahead(&self, local_id: LocalId, file_id: u64, part: &Range<u64>) {
@@ -118,18 +114,6 @@ impl Reader {
         parts: &mut Parts,
     ) -> Option<Result<bool, StoreError>> {
         let (info, window) = (run.info(base_offset), &scanned.window);
-        if scanned.is_trusted && is_long(run) {
-            match select.take_whole(&info) {
-                Take::Whole => {
-                    parts.has_unchecked = true;
-                    parts.end_offset = run.last_offset.saturating_add(1);
-                    window.slices(place_of(run)).for_each(|slice| parts.push(slice));
-                    return Some(Ok(true));
-                }
-                Take::Enough => return Some(Ok(false)),
-                Take::Part => {}
-            }
-        }
         let batches = window.bytes(place_of(run))?;
         if scanned.seed.checksum(run.position, &batches) != run.crc {
             return None;
@@ -139,7 +123,6 @@ impl Reader {
             Err(what) => return Some(Err(self.damaged(base_offset, run, &what))),
         };
         if let Some(wanted) = cut.range {
-            parts.end_offset = run.last_offset.saturating_add(1);
             if is_long(run) {
                 let part = run.position + wanted.start as u64..run.position + wanted.end as u64;
                 window.slices(part).for_each(|slice| parts.push(slice));

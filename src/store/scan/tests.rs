@@ -238,20 +238,16 @@ fn filled(path: &Path, fast_read_bytes_per_s: u64) -> (DiskStore, LocalId) {
     (store, local_id)
 }
 
-fn read(store: &DiskStore, local_id: LocalId, from_offset: i64, checks_batches: bool) -> Result<Answer, StoreError> {
+fn read(store: &DiskStore, local_id: LocalId, from_offset: i64) -> Result<Answer, StoreError> {
     let end_offset = from_offset + RUNS_PER_READ;
-    consume(
-        store,
-        ReadRequest { local_id, from_offset, end_offset, max_bytes: 1_000_000, most_bytes: usize::MAX },
-        checks_batches,
-    )
+    consume(store, ReadRequest { local_id, from_offset, end_offset, max_bytes: 1_000_000, most_bytes: usize::MAX })
 }
 
 /// Reads everything. Returns the share of the bytes that came from the memory for scans.
-fn scanned_share(store: &DiskStore, local_id: LocalId, checks_batches: bool) -> f64 {
+fn scanned_share(store: &DiskStore, local_id: LocalId) -> f64 {
     let (mut scanned_bytes, mut all_bytes, mut offset) = (0, 0, 0);
     while offset < RUNS {
-        let answer = read(store, local_id, offset, checks_batches).expect("read");
+        let answer = read(store, local_id, offset).expect("read");
         for run in answer.runs() {
             assert!(run.pieces.concat() == run_at(local_id, offset), "offset {offset}");
             offset += 1;
@@ -268,8 +264,8 @@ fn a_store_keeps_in_the_page_cache_only_what_a_slow_device_has_delivered() {
     for (fast_read_bytes_per_s, is_kept) in [(0, false), (u64::MAX, true)] {
         let folder = tempfile::tempdir().expect("a folder");
         let (store, local_id) = filled(folder.path(), fast_read_bytes_per_s);
-        for checks_batches in [true, false] {
-            let share = scanned_share(&store, local_id, checks_batches);
+        for _ in 0..2 {
+            let share = scanned_share(&store, local_id);
             assert!(share > 0.9, "{share}: has the temporary folder direct IO?");
         }
         let (_, run) = store.reader().live_runs(local_id).expect("runs").flatten().next().expect("a run");
@@ -297,12 +293,12 @@ fn the_partitions_of_a_large_topic_end_their_reads_at_the_same_place() {
         most_bytes: 1 << 20,
     };
     for local_id in &ids {
-        let answer = consume(&store, request(*local_id), true).expect("read");
+        let answer = consume(&store, request(*local_id)).expect("read");
         assert!((4..=6).contains(&answer.runs().len()), "a section has about 512 KiB");
         assert!(answer.pieces.iter().all(|piece| piece.in_memory().is_some()), "it was no scan");
     }
     let read_from = |local_id, from_offset| {
-        let runs = consume(&store, ReadRequest { from_offset, ..request(local_id) }, true).expect("read").runs();
+        let runs = consume(&store, ReadRequest { from_offset, ..request(local_id) }).expect("read").runs();
         runs.last().expect("runs").info.last_offset + 1
     };
     let ahead = (0..2).fold(0, |from_offset, _| read_from(ids[0], from_offset));
@@ -313,19 +309,19 @@ fn the_partitions_of_a_large_topic_end_their_reads_at_the_same_place() {
 
 #[test]
 fn a_scan_ends_before_a_damaged_run() {
-    // Short runs are checked even for consumers that check.
-    for (damaged, checks_batches) in [(46, false), (47, true)] {
+    // A short run, and a long one.
+    for damaged in [46, 47] {
         let folder = tempfile::tempdir().expect("a folder");
         let (store, local_id) = filled(folder.path(), 0);
         let (_, run) = store.reader().live_runs(local_id).expect("runs").flatten().nth(damaged).expect("a run");
         let file =
             std::fs::File::options().write(true).open(folder.path().join("records").join(file_name(run.file_id)));
         file.expect("a file").write_all_at(b"wrong", run.position + 500).expect("write");
-        let answer = read(&store, local_id, 40, checks_batches).expect("the runs before it");
+        let answer = read(&store, local_id, 40).expect("the runs before it");
         assert!(answer.pieces.iter().all(|piece| piece.in_memory().is_some()), "it was no scan");
         assert!(
             answer.bytes() == (40..damaged as i64).map(|offset| run_at(local_id, offset)).collect::<Vec<_>>().concat()
         );
-        assert!(matches!(read(&store, local_id, damaged as i64, checks_batches), Err(StoreError::BrokenRun { .. })));
+        assert!(matches!(read(&store, local_id, damaged as i64), Err(StoreError::BrokenRun { .. })));
     }
 }

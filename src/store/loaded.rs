@@ -1,7 +1,6 @@
-//! Remembers which runs had a correct checksum a short while ago, and which parts of files were loaded into the page cache. So a second consumer does not cause
-//! the same work again.
+//! Remembers which parts of files were loaded into the page cache, so that a second consumer does not load them again.
 //!
-//! It remembers a bounded number, and only for a while: the page cache drops old pages, and the device may return something else later.
+//! It remembers a bounded number, and only for a while: the page cache drops old pages.
 
 use ahash::HashMap;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -12,26 +11,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use super::io::DiskFile;
-use super::values::RunValue;
-use crate::types::limits::RUN_TARGET_BYTES;
 
-/// How long a result counts. After a longer time the page cache may have dropped the run. Then `sendfile` would read it from the device and block a network
-/// thread.
+/// After a longer time the page cache may have dropped what was loaded.
 const COUNTS_FOR: Duration = Duration::from_secs(60);
-/// Shorter runs are not remembered. So each slot of this many bytes has at most one run that begins in it.
-pub(super) const SHORTEST_BYTES: usize = 8 * 1024;
-/// Limit for files. Files of the smallest size (16 MiB) then take all of the slots below.
 const MOST_FILES: usize = 512;
-/// Slots of all files together. They take 8 MiB and cover 8 GiB of records.
-const MOST_SLOTS: usize = 1024 * 1024;
 /// Parts of one file that are remembered as loaded. Readers usually share a few. Beyond this number the oldest is forgotten and loaded again.
 const MOST_PARTS: usize = 64;
 
 /// What is known about one file.
-pub(super) struct CheckedFile {
+pub(super) struct ReadFile {
     since: Instant,
-    /// One slot for each [`SHORTEST_BYTES`] of the file: the correct run that begins there; see [`mark_of`].
-    slots: Box<[AtomicU64]>,
     pub(super) loaded: Loaded,
     length_bytes: u64,
     /// How many of its bytes readers have wanted.
@@ -103,7 +92,8 @@ impl Loaded {
         parts.push(part);
     }
 
-    fn forget(&self, gone: &Range<u64>) {
+    /// Forgets a part that leaves the page cache.
+    pub(super) fn forget(&self, gone: &Range<u64>) {
         let around =
             |known: &Range<u64>| [known.start..known.end.min(gone.start), known.start.max(gone.end)..known.end];
         let mut parts = self.parts.lock();
@@ -118,21 +108,14 @@ impl Loaded {
 }
 
 #[derive(Default)]
-pub(super) struct Checked {
-    files: RwLock<HashMap<u64, Arc<CheckedFile>>>,
+pub(super) struct ReadFiles {
+    files: RwLock<HashMap<u64, Arc<ReadFile>>>,
 }
 
-/// Identifies one of the runs that may begin at the same place: by its checksum and its last offset (a truncation lowers that). Never 0.
-fn mark_of(crc: u32, last_offset: i64) -> u64 {
-    u64::from(crc) << 32 | (last_offset as u64 & 0x7fff_ffff) << 1 | 1
-}
-
-impl CheckedFile {
+impl ReadFile {
     fn new(length_bytes: u64, neighbours_follow: bool) -> Self {
-        let slots = (length_bytes / SHORTEST_BYTES as u64 + 1).min(MOST_SLOTS as u64);
         Self {
             since: Instant::now(),
-            slots: (0..slots).map(|_| AtomicU64::new(0)).collect(),
             loaded: Loaded::default(),
             length_bytes,
             wanted_bytes: AtomicU64::new(0),
@@ -146,48 +129,19 @@ impl CheckedFile {
         self.neighbours_follow
     }
 
-    fn slot(&self, position: u64, length_bytes: usize) -> Option<&AtomicU64> {
-        if length_bytes < SHORTEST_BYTES {
-            return None;
-        }
-        self.slots.get(usize::try_from(position / SHORTEST_BYTES as u64).ok()?)
-    }
-
-    /// Notes that the page cache has this run as it was written, up to `last_offset`.
-    pub(super) fn note(&self, position: u64, length_bytes: usize, crc: u32, last_offset: i64) {
-        if let Some(slot) = self.slot(position, length_bytes) {
-            slot.store(mark_of(crc, last_offset), Ordering::Relaxed);
-        }
-    }
-
-    /// Whether the run was correct, and no truncation has changed it since.
-    pub(super) fn is_whole(&self, run: &RunValue) -> bool {
-        let slot = self.slot(run.position, run.length_bytes as usize);
-        slot.is_some_and(|slot| slot.load(Ordering::Relaxed) == mark_of(run.crc, run.last_offset))
-    }
-
-    /// Forgets everything about a part that leaves the page cache, and about the runs that may reach into it.
-    pub(super) fn forget(&self, part: &Range<u64>) {
-        let slot_of = |position: u64| usize::try_from(position / SHORTEST_BYTES as u64).unwrap_or(usize::MAX);
-        let slots =
-            self.slots.iter().take(slot_of(part.end)).skip(slot_of(part.start.saturating_sub(RUN_TARGET_BYTES as u64)));
-        slots.for_each(|slot| slot.store(0, Ordering::Relaxed));
-        self.loaded.forget(part);
-    }
-
     fn counts(&self) -> bool {
         self.since.elapsed() < COUNTS_FOR
     }
 }
 
-impl Checked {
+impl ReadFiles {
     /// What is known about a file, if that is recent.
-    pub(super) fn known(&self, file_id: u64) -> Option<Arc<CheckedFile>> {
+    pub(super) fn known(&self, file_id: u64) -> Option<Arc<ReadFile>> {
         self.files.read().get(&file_id).filter(|file| file.counts()).cloned()
     }
 
     /// Like [`Self::known`], but adds the file if it is missing.
-    pub(super) fn file(&self, file_id: u64, length_bytes: u64) -> Arc<CheckedFile> {
+    pub(super) fn file(&self, file_id: u64, length_bytes: u64) -> Arc<ReadFile> {
         if let Some(known) = self.known(file_id) {
             return known;
         }
@@ -202,13 +156,13 @@ impl Checked {
             wanted_bytes += file.wanted_bytes.load(Ordering::Relaxed).min(file.length_bytes);
             all_bytes += file.length_bytes;
         }
-        let new = Arc::new(CheckedFile::new(length_bytes, wanted_bytes > all_bytes / 2));
-        let mut slots: usize = files.values().map(|file| file.slots.len()).sum();
+        let new = Arc::new(ReadFile::new(length_bytes, wanted_bytes > all_bytes / 2));
         // Each may keep its file open.
         let most_files = crate::types::open_files::cache_files(MOST_FILES);
-        while files.len() >= most_files || slots + new.slots.len() > MOST_SLOTS {
-            let Some(oldest) = files.iter().min_by_key(|(_, file)| file.since).map(|(id, _)| *id) else { break };
-            slots -= files.remove(&oldest).map_or(0, |file| file.slots.len());
+        while files.len() >= most_files
+            && let Some(oldest) = files.iter().min_by_key(|(_, file)| file.since).map(|(id, _)| *id)
+        {
+            files.remove(&oldest);
         }
         files.insert(file_id, Arc::clone(&new));
         new
@@ -223,46 +177,19 @@ impl Checked {
 mod tests {
     use super::*;
 
-    const LONG: u32 = SHORTEST_BYTES as u32;
-
-    fn run(position: u64, length_bytes: u32, last_offset: i64, crc: u32) -> RunValue {
-        RunValue {
-            last_offset,
-            max_timestamp_ms: 0,
-            file_id: 1,
-            position,
-            length_bytes,
-            crc,
-            max_timestamp_so_far_ms: 0,
-        }
-    }
-
     #[test]
-    fn a_checked_run_is_remembered_for_a_while() {
-        let checked = Checked::default();
-        let file = checked.file(1, 1 << 20);
-        file.note(4096, SHORTEST_BYTES, 5, 9);
-        assert!(file.is_whole(&run(4096, LONG, 9, 5)));
-        // Not whole: a truncated run, other bytes, a run that is too short to be remembered, an unknown place.
-        assert!(!file.is_whole(&run(4096, LONG, 7, 5)) && !file.is_whole(&run(4096, LONG, 9, 6)));
-        file.note(40_000, SHORTEST_BYTES - 1, 5, 9);
-        assert!(!file.is_whole(&run(40_000, LONG - 1, 9, 5)) && !file.is_whole(&run(60_000, LONG, 9, 5)));
-        // Beyond the length that the file had at first.
-        file.note(1 << 30, SHORTEST_BYTES, 5, 9);
-        assert!(!file.is_whole(&run(1 << 30, LONG, 9, 5)));
-        // The page cache drops the end of the run.
-        file.forget(&(LONG.into()..32_768));
-        assert!(!file.is_whole(&run(4096, LONG, 9, 5)));
-        file.note(4096, SHORTEST_BYTES, 5, 9);
-        drop(file);
-        if let Some(file) = checked.files.write().get_mut(&1).and_then(Arc::get_mut) {
+    fn a_file_is_remembered_for_a_while() {
+        let known = ReadFiles::default();
+        known.file(1, 1 << 20).loaded.add(0..100);
+        assert!(known.file(1, 1 << 20).loaded.has(&(0..100)));
+        if let Some(file) = known.files.write().get_mut(&1).and_then(Arc::get_mut) {
             file.since = file.since.checked_sub(COUNTS_FOR).expect("a clock that has run for a while");
         }
-        assert!(checked.known(1).is_none());
-        assert!(!checked.file(1, 1 << 20).is_whole(&run(4096, LONG, 9, 5)));
-        assert!(checked.known(1).is_some() && checked.known(2).is_none());
-        checked.forget_file(1);
-        assert!(checked.known(1).is_none());
+        assert!(known.known(1).is_none());
+        assert!(!known.file(1, 1 << 20).loaded.has(&(0..100)));
+        assert!(known.known(1).is_some() && known.known(2).is_none());
+        known.forget_file(1);
+        assert!(known.known(1).is_none());
     }
 
     #[test]
@@ -301,31 +228,23 @@ mod tests {
 
     #[test]
     fn readers_of_most_of_a_file_are_expected_in_the_next_one() {
-        let checked = Checked::default();
-        let first = checked.file(1, 1 << 20);
+        let known = ReadFiles::default();
+        let first = known.file(1, 1 << 20);
         assert!(!first.want(100_000), "nothing is known yet");
-        assert!(!checked.file(2, 1 << 20).want(1));
+        assert!(!known.file(2, 1 << 20).want(1));
         for _ in 0..10 {
             first.want(100_000);
         }
-        checked.file(2, 1 << 20).want(100_000);
-        assert!(checked.file(3, 1 << 20).want(1));
+        known.file(2, 1 << 20).want(100_000);
+        assert!(known.file(3, 1 << 20).want(1));
     }
 
     #[test]
     fn the_memory_of_files_is_bounded() {
-        let checked = Checked::default();
+        let known = ReadFiles::default();
         for file_id in 0..3 * MOST_FILES as u64 {
-            checked.file(file_id, 1 << 20);
+            known.file(file_id, 1 << 20);
         }
-        assert_eq!(checked.files.read().len(), MOST_FILES);
-        for file_id in 1000..1100 {
-            checked.file(file_id, 1 << 30);
-        }
-        let slots: usize = checked.files.read().values().map(|file| file.slots.len()).sum();
-        assert!(slots <= MOST_SLOTS, "{slots}");
-        // The newest one is always kept, whatever its length.
-        assert!(checked.known(1099).is_some());
-        assert!(checked.file(2000, u64::MAX).slots.len() <= MOST_SLOTS);
+        assert_eq!(known.files.read().len(), MOST_FILES);
     }
 }
