@@ -32,6 +32,7 @@ impl ErrorCode for StoreError {
             | Self::LowSpace { .. }
             | Self::ReadOnly { .. }
             | Self::Damaged { .. }
+            | Self::UnreadableRun { .. }
             | Self::Io { .. }
             | Self::LongRun { .. }
             | Self::Closed

@@ -3,6 +3,7 @@
 
 mod followers;
 mod job;
+mod mending;
 mod rights;
 
 pub use followers::FollowerSessions;
@@ -27,6 +28,7 @@ use crate::log::read::Records;
 use crate::protocol::fetch_request::{self, FetchRequest};
 use crate::protocol::fetch_response::{self, FetchReply, NodeEndpoint, PartitionReply, TopicReply};
 use crate::replica::Partition;
+use crate::replica::mender::MENDER_ID;
 use crate::replica::partition::ReplicaError;
 use crate::security::acl::Operation;
 use crate::types::piece::Piece;
@@ -158,6 +160,11 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
         drop(image);
         // In a box, so that the fetches of consumers need no space for it.
         return Box::pin(followers::handle(&broker, &context, request, &params, replica)).await;
+    }
+    let is_mender = request.replica_id == MENDER_ID && request.replica_epoch >= 0;
+    if is_mender && access.allows(Operation::ClusterAction, Resource::Cluster) {
+        drop(image);
+        return Box::pin(mending::handle(&broker, &context, request, &params)).await;
     }
     let session = SessionRequest {
         session_id: request.session_id,

@@ -162,10 +162,11 @@ async fn find(
         LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(Found { timestamp_ms: -1, offset: -1, leader_epoch: Some(-1) }),
         timestamp => {
             let found = if timestamp == MAX_TIMESTAMP {
-                log.offset_of_max_timestamp(memory).await?.filter(|found| found.offset < end_offset)
+                log.offset_of_max_timestamp(memory).await.map(|found| found.filter(|found| found.offset < end_offset))
             } else {
-                log.offset_for_timestamp(timestamp, end_offset, memory).await?
+                log.offset_for_timestamp(timestamp, end_offset, memory).await
             };
+            let found = found.map_err(|error| partition.error_for_reader(error))?;
             let Some(found) = found else { return Ok(NOT_FOUND) };
             let leader_epoch = log.epoch_at(found.offset)?;
             Ok(Found { timestamp_ms: found.timestamp_ms, offset: found.offset, leader_epoch })

@@ -99,7 +99,8 @@ pub async fn find(
             ShareBegin::Ago(age_ms) => {
                 let memory = SearchMemory { runs: &broker.search_memory, opened: &broker.open_memory };
                 let since_ms = broker.clock.wall_ms().saturating_sub(age_ms);
-                let found = log.offset_for_timestamp(since_ms, end, &memory).await.map_err(|error| error.error())?;
+                let found = log.offset_for_timestamp(since_ms, end, &memory).await;
+                let found = found.map_err(|error| partition.error_for_reader(error).error())?;
                 found.map_or(end, |found| found.offset)
             }
         })

@@ -4,10 +4,12 @@ use clap::{Args, Subcommand};
 use std::io::{BufRead, IsTerminal, Write as _};
 use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use super::{FAILED, REFUSED};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError};
+use crate::log::repair::remove_damaged;
 use crate::replica::rows;
 use crate::store::check::Broken;
 use crate::store::disk::{self, DiskStore, StoreOptions};
@@ -287,7 +289,7 @@ fn repair(path: &Path, yes: bool) -> Result<u8, String> {
         }
         false => store,
     };
-    finish(path, &store, &broken, lost_writes)
+    finish(path, store, &broken, lost_writes)
 }
 
 /// Repairs a log directory that does not open, because something is missing that cannot be made again.
@@ -303,16 +305,19 @@ fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
     let store = open(path, true)?;
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
-    finish(path, &store, &broken, true)
+    finish(path, store, &broken, true)
 }
 
 /// Removes what is broken, and notes what is missing.
-fn finish(path: &Path, store: &DiskStore, broken: &[Broken], lost_writes: bool) -> Result<u8, String> {
+fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -> Result<u8, String> {
     if lost_writes {
         block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
     }
-    let removed = block_on(store.remove_broken(broken))?.map_err(|error| error.to_string())?;
-    close(store)?;
+    store.mark_repaired().map_err(|error| error.to_string())?;
+    let store: Arc<dyn RecordStore> = Arc::new(store);
+    let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
+    let removed = block_on(remove_damaged(&store, &places))?.map_err(|error| error.to_string())?;
+    block_on(store.close())?.map_err(|error| error.to_string())?;
     let records: i64 = broken.iter().map(|found| found.last_offset - found.base_offset + 1).sum();
     if removed > 0 {
         println!("{}: removed {removed} damaged parts with up to {records} records.", path.display());

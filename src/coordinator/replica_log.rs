@@ -188,6 +188,9 @@ async fn load_chunk(
     if from_offset >= end_offset {
         return Ok(LoadChunk::default());
     }
+    if partition.checked_end(end_offset) < end_offset {
+        return Err(LoadError::Damaged("other replicas are asked for the records that a repair has removed".into()));
+    }
     let mut range =
         ReadRange { from_offset, end_offset, max_bytes: LOAD_BYTES, at_least_one: true, most_bytes: 2 * LOAD_BYTES };
     let (records, memory) = loop {
@@ -199,7 +202,7 @@ async fn load_chunk(
             }
             Err(LogError::Store(error @ StoreError::BrokenRun { run, .. })) => {
                 // Without these records some groups lack their last commits, and would read again what they have read.
-                if partition.leadership().replicas > 1 {
+                if partition.leadership().replicas > 1 && !partition.is_lost(run.last_offset) {
                     partition.read_failed(&LogError::Store(error.clone()));
                     return Err(LoadError::Damaged(error.to_string()));
                 }
@@ -211,6 +214,7 @@ async fn load_chunk(
             }
             Err(error) => match error.long_run_bytes().filter(|needed| *needed > range.most_bytes) {
                 Some(needed) => range.most_bytes = needed,
+                None if partition.read_failed(&error) => return Err(LoadError::Damaged(error.to_string())),
                 None => return Err(LoadError::Storage(error.to_string())),
             },
         }

@@ -8,9 +8,11 @@ pub mod compaction;
 pub mod epochs;
 mod guards;
 pub mod partition_log;
+pub mod patch;
 pub mod producers;
 pub mod read;
 mod refused;
+pub mod repair;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod transactions;

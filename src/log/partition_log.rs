@@ -16,6 +16,7 @@ mod future;
 mod place;
 mod replicated;
 
+pub(super) use future::Unheard;
 pub use future::{Content, FutureLog};
 pub use place::{Place, Standing};
 
@@ -34,7 +35,7 @@ use super::unstable::Unstable;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::stamp;
 use crate::store::{
-    Append, Done, Durability, PartitionRow, RecordStore, Retention, StateKind, StateRow, StoreError, Write,
+    Append, Done, Durability, PartitionRow, RecordStore, Retention, RunInfo, StateKind, StateRow, StoreError, Write,
 };
 use crate::types::blocking::SlowMutex;
 use crate::types::budget::Reservation;
@@ -78,6 +79,14 @@ impl LogError {
             Self::Batch(_) | Self::DamagedState { .. } | Self::DamagedRecords { .. } => true,
             Self::Store(error) => matches!(error, StoreError::Damaged { .. } | StoreError::BrokenRun { .. }),
             Self::Producer(_) | Self::OffsetOutOfRange { .. } | Self::Truncating(_) => false,
+        }
+    }
+
+    /// The run that could not be read, unless the cause will pass.
+    pub fn failed_run(&self) -> Option<RunInfo> {
+        match self {
+            Self::Store(StoreError::BrokenRun { run, .. } | StoreError::UnreadableRun { run, .. }) => Some(*run),
+            _ => None,
         }
     }
 
@@ -517,6 +526,11 @@ impl PartitionLog {
     pub fn producers(&self) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
         let mut state = self.state.lock();
         Ok(self.loaded(&mut state)?.producers.iter().map(|(id, entry)| (id, entry.clone())).collect())
+    }
+
+    pub(super) fn producer(&self, producer_id: i64) -> Result<Option<ProducerEntry>, LogError> {
+        let mut state = self.state.lock();
+        Ok(self.loaded(&mut state)?.producers.get(producer_id).cloned())
     }
 
     /// The last stable offset if no transaction were above the high watermark. Blocks if the rows were never loaded.

@@ -1,6 +1,7 @@
 //! Tests of the log with a store in memory: offsets, retries, epochs, reads and restarts.
 
 mod compaction;
+mod damage;
 mod transactions;
 
 use bytes::BytesMut;

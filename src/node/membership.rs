@@ -364,7 +364,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     })?;
     broker.replicas.create_missing(broker.cluster.image().offset());
     // The start need not wait for the disk.
-    let has_gaps = broker.replicas.partitions().iter().any(|partition| partition.gap().is_some());
+    let has_gaps = broker.replicas.partitions().iter().any(|partition| partition.was_repaired());
     let stores = broker.replicas.stores().to_vec();
     tokio::task::spawn_blocking(move || {
         for directory in &directories {

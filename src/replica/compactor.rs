@@ -203,7 +203,8 @@ impl Work {
             }
             return Ok(None);
         }
-        if matches!(health, Health::ReadOnly { .. }) || log.is_moving() || known.rests_until > Instant::now() {
+        let is_held = log.is_moving() || partition.gap().is_some();
+        if matches!(health, Health::ReadOnly { .. }) || is_held || known.rests_until > Instant::now() {
             return Ok(None);
         }
         known.dirt.update(log, partition.last_stable_offset(), rules, now_ms).await?;
@@ -254,9 +255,9 @@ impl Work {
             // The topic was deleted.
             CompactionError::Log(LogError::Store(StoreError::UnknownPartition(_))) => {}
             // It is copied again from another replica.
-            CompactionError::Log(error) if error.is_damage() && partition.leadership().replicas > 1 => {
-                partition.read_failed(error);
-            }
+            CompactionError::Log(error) if partition.read_failed(error) => {}
+            // The mender has said why it cannot.
+            CompactionError::Log(error) if error.is_damage() && partition.leadership().replicas > 1 => {}
             CompactionError::Log(error) if error.is_damage() => {
                 known.is_damaged = true;
                 error!(%topic, partition = index, %error, "cannot compact a damaged partition; if it has no other replica to copy from, stop the broker and run `ottla store repair`");

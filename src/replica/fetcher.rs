@@ -18,7 +18,7 @@ use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 use super::leaders::LeaderError;
-use super::partition::{Cut, LeaderLog, Location, Partition, ReplicaError};
+use super::partition::{LeaderLog, Location, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::waiters::OffsetWait;
 use crate::log::LogError;
@@ -82,6 +82,8 @@ struct Followed {
     leader_epoch: LeaderEpoch,
     /// The offset in the last request. The leader believes that this replica has everything before it.
     asked_from: i64,
+    /// The log had a gap at the last request or its answer. Then only the mender changes the log.
+    has_gap: bool,
     pause: Duration,
     /// After an error, the session goes on without the partition until this time.
     rests_until: Option<Instant>,
@@ -221,6 +223,7 @@ impl Session {
                 leader_epoch: partition.leadership().leader_epoch,
                 partition: Arc::clone(partition),
                 asked_from: 0,
+                has_gap: false,
                 pause: FIRST_PAUSE,
                 rests_until: None,
                 is_in_session: false,
@@ -320,11 +323,12 @@ impl Session {
                     }
                 };
                 // Where records are missing, this replica has only what is before.
-                let end_offset = log.end_offset();
-                let has_until = partition.gap().map_or(end_offset, |gap| gap.max(log.start_offset()).min(end_offset));
-                (followed.is_in_session, followed.asked_from) = (true, has_until);
+                let (end_offset, gap) = (log.end_offset(), partition.gap());
+                let has_until = gap.map_or(end_offset, |gap| gap.max(log.start_offset()).min(end_offset));
+                (followed.is_in_session, followed.asked_from, followed.has_gap) = (true, has_until, gap.is_some());
                 followed.is_refused = followed.is_refused && log.place().store.health() != Health::Writable;
-                let max_bytes = if followed.is_refused { TRIAL_BYTES } else { options.fetch_max_bytes };
+                let max_bytes =
+                    if followed.is_refused || gap.is_some() { TRIAL_BYTES } else { options.fetch_max_bytes };
                 topics.entry(id.topic_id).or_default().push(
                     FetchPartition::default()
                         .with_partition(id.partition)
@@ -392,9 +396,10 @@ impl Session {
         // All records are queued before the first wait, so that the store writes them together.
         for (topic_id, mut data) in answers {
             let id = TopicIdPartition { topic_id, partition: data.partition_index };
-            let Some(followed) = self.followed.get(&id) else { continue };
+            let Some(followed) = self.followed.get_mut(&id) else { continue };
+            followed.has_gap |= followed.partition.gap().is_some();
             let mut records = data.records.take().filter(|records| !records.is_empty() && data.error_code == 0);
-            if followed.partition.gap().is_some() {
+            if followed.has_gap {
                 records = None;
             }
             let is_outdated = |records: &mut Bytes| followed.partition.is_outdated(records, data.log_start_offset);
@@ -466,16 +471,10 @@ impl Followed {
     /// Takes over what an answer says about the leader's log.
     async fn follow(&self, data: &PartitionData) -> Result<Next, ReplicaError> {
         let gap = self.partition.gap().map(|gap| gap.max(self.partition.log().start_offset()));
-        if gap.is_some_and(|gap| gap < self.asked_from) {
-            // The leader must hear of the gap first, or it could count this replica as in sync again while it copies the rest.
-            return Ok(Next::Fetch);
-        }
-        if data.error_code == 0 {
-            match self.partition.cut_at_gap(self.leader_epoch, data.high_watermark).await? {
-                Cut::Needless => {}
-                Cut::TooEarly => return Ok(Next::Rest),
-                Cut::Done => return Ok(Next::Fetch),
-            }
+        if self.has_gap || gap.is_some() {
+            self.partition.follow_with_gap(data.high_watermark);
+            // The leader must hear of a new gap at once, or it could count this replica as in sync.
+            return Ok(if gap.is_none_or(|gap| gap < self.asked_from) { Next::Fetch } else { Next::Rest });
         }
         let location = match ResponseError::try_from_code(data.error_code) {
             None if data.diverging_epoch.epoch >= 0 => {

@@ -11,6 +11,7 @@ mod in_sync;
 pub mod leaders;
 mod leaving;
 pub mod manager;
+pub mod mender;
 mod orphans;
 pub mod partition;
 pub mod produced;

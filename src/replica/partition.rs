@@ -13,8 +13,8 @@ mod listeners;
 mod replication;
 mod transactions;
 
-pub use damage::Cut;
 use damage::Gap;
+pub use damage::{Offer, Outcome};
 pub use replication::{LeaderLog, Location};
 
 use arc_swap::ArcSwap;

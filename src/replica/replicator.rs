@@ -11,6 +11,7 @@ use super::in_sync;
 use super::leaders::Leaders;
 use super::leaving;
 use super::manager::ReplicaManager;
+use super::mender;
 use super::orphans;
 use super::partition::Partition;
 use crate::cluster::{Cluster, NO_LEADER};
@@ -45,6 +46,7 @@ impl Replicator {
             in_sync::keep(&replicator),
             leaving::keep(&replicator),
             leaving::confess(&replicator),
+            mender::keep(&replicator),
             cut_off::keep(&replicator),
             orphans::tell(&replicator)
         );

@@ -13,6 +13,8 @@ pub struct Wishes {
     pub leave: Gathered<TopicIdPartition>,
     /// This broker may have lost some of their records.
     pub lost: Gathered<TopicIdPartition>,
-    /// Grows when damaged records are found here. Then the leaders must hear from where on they are copied again.
+    /// Some of their records are damaged here ([`super::mender`]).
+    pub mend: Gathered<TopicIdPartition>,
+    /// Grows when damaged records are found here, or mended. Then the leaders must hear how much this broker has.
     pub gaps: AtomicU64,
 }

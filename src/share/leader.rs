@@ -274,10 +274,10 @@ impl ShareLeaders {
                 }
                 delivery.next_offset()
             };
-            let end_offset = led.end_offset(limits);
+            let end_offset = led.partition.checked_end(led.end_offset(limits));
             let max_bytes = max_bytes.min(led.bytes_for(wish.max_records));
             let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: memory_bytes };
-            let records = log.read(&range).await?;
+            let records = log.read(&range).await.map_err(|error| led.partition.error_for_reader(error))?;
             let aborted = if limits.read_committed { aborted_batches(log, from_offset, &records)? } else { Vec::new() };
             let (spans, now_ms) = (spans(&records), self.now_ms());
             led.note_size(&records, &spans);

@@ -6,6 +6,7 @@
 //! accepts new ones, and all replicas are in sync and equal. Some histories end with a power failure of all machines that takes acknowledged records: what any disk has
 //! kept of them must stay.
 
+mod damage;
 mod faults;
 mod full_disks;
 mod late_brokers;
@@ -43,7 +44,7 @@ use crate::log::read::ReadRange;
 use crate::log::tests::{build, plain};
 use crate::metrics::Registry;
 use crate::node::last_run;
-use crate::protocol::record_batch::{BatchView, Batches};
+use crate::protocol::record_batch::{BatchView, Batches, NO_TIMESTAMP};
 use crate::replica::manager::ReplicaOptions;
 use crate::replica::partition::Acks;
 use crate::replica::replicator::{Replicator, ReplicatorOptions};
@@ -155,7 +156,10 @@ fn values(partition: &Partition, to: i64) -> BTreeMap<i64, i64> {
         };
         for batch in records.pieces.iter().flat_map(|piece| Batches::new(piece)) {
             let header = batch.expect("batch").header;
-            values.insert(header.base_offset, header.max_timestamp_ms);
+            // What a repair puts in the place of a lost batch has no time, and no records for consumers.
+            if header.max_timestamp_ms != NO_TIMESTAMP {
+                values.insert(header.base_offset, header.max_timestamp_ms);
+            }
             from_offset = header.last_offset() + 1;
         }
     }
@@ -208,7 +212,7 @@ async fn serve(
             sleep(Duration::from_millis(500)).await;
         }
         stock.create_missing(cluster.image().offset());
-        let has_gaps = stock.partitions().iter().any(|partition| partition.gap().is_some());
+        let has_gaps = stock.partitions().iter().any(|partition| partition.was_repaired());
         if let Some(machine) = machines.lock().get_mut(&state.id) {
             machine.registered(state.incarnation_id, has_gaps);
         }

@@ -4,9 +4,13 @@
 //! [`MemoryStore::hold`], [`MemoryStore::fail_writes`], [`MemoryStore::set_low_space`] and [`MemoryStore::set_cold`]. With [`MemoryStore::after_next_submit`]
 //! they let another thread run at a critical moment. [`MemoryStore::simulated`] has no thread: its writes take simulated time.
 
+mod damage;
+
+pub use damage::Fault;
+
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, RwLock};
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,8 +37,8 @@ struct Partition {
     log_end_offset: i64,
     /// The live runs, by base offset.
     runs: BTreeMap<i64, Run>,
-    /// The runs whose bytes have changed on the disk.
-    broken: BTreeSet<i64>,
+    /// The runs that cannot be read.
+    broken: BTreeMap<i64, Fault>,
     state: BTreeMap<(StateKind, Bytes), Bytes>,
 }
 
@@ -45,7 +49,7 @@ impl Partition {
             log_start_offset: 0,
             log_end_offset: 0,
             runs: BTreeMap::new(),
-            broken: BTreeSet::new(),
+            broken: BTreeMap::new(),
             state: BTreeMap::new(),
         }
     }
@@ -112,7 +116,7 @@ impl Partition {
 
     fn replace(&mut self, replacement: Replacement) -> bool {
         let is_current = |info: &RunInfo| self.runs.get(&info.base_offset).is_some_and(|run| run.info == *info);
-        if !replacement.replaced.iter().all(is_current) {
+        if !replacement.replaced.iter().all(is_current) || !self.has_room(&replacement) {
             return false;
         }
         replacement.replaced.iter().for_each(|info| {
@@ -149,10 +153,9 @@ impl Partition {
             if run.info.base_offset >= request.end_offset || bytes >= request.max_bytes {
                 break;
             }
-            if self.broken.contains(&run.info.base_offset) {
+            if self.broken.contains_key(&run.info.base_offset) {
                 if runs.is_empty() {
-                    let (run, file, what) = (run.info, "memory".into(), "a flipped bit".into());
-                    return Err(StoreError::BrokenRun { run, file, position: 0, what });
+                    return Err(damage::broken(run));
                 }
                 break;
             }
@@ -191,6 +194,7 @@ struct Queue {
 #[derive(Default)]
 struct Faults {
     cold: bool,
+    lacks_descriptors: bool,
     refuses_partitions: bool,
     after_next_submit: Option<Box<dyn FnOnce() + Send>>,
 }
@@ -324,31 +328,6 @@ impl MemoryStore {
     /// Whether new partitions are refused.
     pub fn refuse_partitions(&self, refuses: bool) {
         self.shared.faults.lock().refuses_partitions = refuses;
-    }
-
-    /// Damages the runs that begin at this offset.
-    pub fn break_run(&self, base_offset: i64) {
-        let mut synced = self.shared.synced.lock();
-        let on_disk = synced.iter_mut().flat_map(HashMap::values_mut);
-        for partition in self.shared.partitions.write().values_mut().chain(on_disk) {
-            if partition.runs.contains_key(&base_offset) {
-                partition.broken.insert(base_offset);
-            }
-        }
-    }
-
-    /// The offsets at which runs begin, in any partition.
-    pub fn run_starts(&self) -> BTreeSet<i64> {
-        self.shared.partitions.read().values().flat_map(|partition| partition.runs.keys().copied()).collect()
-    }
-
-    /// What `ottla store check` finds.
-    pub fn broken(&self) -> Vec<(LocalId, i64)> {
-        let partitions = self.shared.partitions.read();
-        let of = |(id, partition): (&LocalId, &Partition)| {
-            partition.broken.iter().map(|base_offset| (*id, *base_offset)).collect::<Vec<_>>()
-        };
-        partitions.iter().flat_map(of).collect()
     }
 
     /// Completes all queued writes of a store without a thread.
@@ -538,7 +517,7 @@ impl RecordStore for MemoryStore {
     }
 
     fn read_cached(&self, request: &ReadRequest) -> Option<Vec<Run>> {
-        if self.shared.faults.lock().cold {
+        if self.shared.faults.lock().cold || self.check_descriptors().is_err() {
             return None;
         }
         let read = |partition: &Partition| partition.read(request, usize::MAX);
@@ -548,7 +527,18 @@ impl RecordStore for MemoryStore {
     fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>> {
         let runs =
             self.shared.with_partition(request.local_id, |partition| partition.read(&request, request.most_bytes));
+        let runs = self.check_descriptors().and(runs);
         Box::pin(async move { runs.and_then(|runs| runs) })
+    }
+
+    fn read_remains(&self, local_id: LocalId, base_offset: i64) -> BoxFuture<Result<Bytes, StoreError>> {
+        let remains = self.shared.with_partition(local_id, |partition| partition.remains(base_offset));
+        Box::pin(async move { remains })
+    }
+
+    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
+        let missing = self.missing();
+        Box::pin(async move { Ok(missing) })
     }
 
     fn read_parts(

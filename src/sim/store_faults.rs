@@ -516,7 +516,7 @@ fn missing_files_are_reported_and_foreign_ones_ignored() {
             assert_eq!(runs[0].info.base_offset, *offset);
             false
         }
-        Err(StoreError::Io { file, .. }) => {
+        Err(StoreError::BrokenRun { file, .. }) => {
             assert_eq!(file, middle);
             true
         }

@@ -1,4 +1,4 @@
-//! Finds and removes damaged records, for `ottla store`.
+//! Finds damaged records, and notes where a repair removes them (`log/repair.rs`), for `ottla store`.
 //!
 //! A repaired partition lacks records that other replicas may have. So a repair notes the first missing offset in the partition ([`GAP`]), and leaves the file
 //! [`REPAIRED`] in the log directory. The broker reads both at its next start.
@@ -10,21 +10,21 @@ use std::io::{self, Write as _};
 use std::path::Path;
 
 use super::disk::DiskStore;
-use super::io::{Through, sync_folder};
-use super::record_file::file_name;
-use super::values::RunValue;
-use super::{Durability, LocalId, NewRun, RecordStore, Replacement, StateKind, StateRow, StoreError, Write};
+use super::io::sync_folder;
+use super::{Durability, LocalId, RecordStore, StateKind, StateRow, StoreError, Write};
 use crate::config::meta_properties::REPAIRED;
 use crate::types::TopicIdPartition;
 
 /// The state row ([`StateKind::Partition`]) with the first offset that a repair found missing, as an `i64` with the highest byte first. Records from there on may be
 /// incomplete.
 pub const GAP: &[u8] = b"gap";
+/// A state row like [`GAP`], with the end of a log that may have been longer.
+pub const LOST_END: &[u8] = b"lost-end";
 
 /// Records that nobody can read any more.
 #[derive(Clone, Debug)]
 pub struct Broken {
-    local_id: LocalId,
+    pub local_id: LocalId,
     pub id: TopicIdPartition,
     pub base_offset: i64,
     pub last_offset: i64,
@@ -46,7 +46,7 @@ impl DiskStore {
                 let (base_offset, run) = run?;
                 read_bytes += u64::from(run.length_bytes);
                 if let Err(error) = self.reader().read_run(base_offset, &run) {
-                    if matches!(error, StoreError::Io { .. }) && !self.is_lost(&run) {
+                    if !matches!(error, StoreError::BrokenRun { .. }) {
                         return Err(error);
                     }
                     let length_bytes = u64::from(run.length_bytes);
@@ -59,75 +59,52 @@ impl DiskStore {
         Ok(broken)
     }
 
-    /// Whether a run that could not be read is gone for good: its file is missing, or the device cannot read it.
-    fn is_lost(&self, run: &RunValue) -> bool {
-        let file = self.disk().open_for_read(&file_name(run.file_id), Through::Cache);
-        match file.and_then(|file| file.read_at(run.position, run.length_bytes as usize)) {
-            Ok(_) => false,
-            Err(error) => {
-                let device_error = rustix::io::Errno::IO.raw_os_error();
-                error.kind() == io::ErrorKind::NotFound || error.raw_os_error() == Some(device_error)
-            }
-        }
-    }
-
-    /// Removes damaged records and leaves gaps in the offsets. Returns how many parts it removed.
-    ///
-    /// # Errors
-    /// When the store cannot be written.
-    pub async fn remove_broken(&self, broken: &[Broken]) -> Result<usize, StoreError> {
-        self.mark_repaired()?;
-        let places: Vec<(LocalId, i64)> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
-        cut_out(self, &places).await
-    }
-
     /// Notes that any partition may have lost its newest records.
     ///
     /// # Errors
     /// When the store cannot be written.
     pub async fn note_lost_ends(&self) -> Result<(), StoreError> {
         self.mark_repaired()?;
-        let ends = self.partitions()?.into_iter().map(|row| (row.local_id, row.log_end_offset));
-        note_gaps(self, ends.collect()).await
+        let ends: Vec<_> = self.partitions()?.into_iter().map(|row| (row.local_id, row.log_end_offset)).collect();
+        note_lowest(self, LOST_END, &ends).await?;
+        note_gaps(self, &ends).await
     }
 
-    fn mark_repaired(&self) -> Result<(), StoreError> {
+    /// Tells the next start to look for [`GAP`]. Call it before anything is removed.
+    ///
+    /// # Errors
+    /// When the log directory cannot be written.
+    pub fn mark_repaired(&self) -> Result<(), StoreError> {
         mark_repaired(self.path()).map_err(|error| StoreError::Io { file: REPAIRED.into(), what: error.to_string() })
     }
 }
 
-/// Removes the runs that begin at these offsets, and notes where the partitions lack them. Returns how many it removed.
+/// Notes in each of these partitions from which offset on it may lack records.
 ///
 /// # Errors
 /// When the store cannot be written.
-pub async fn cut_out(store: &dyn RecordStore, broken: &[(LocalId, i64)]) -> Result<usize, StoreError> {
-    let mut first_missing: BTreeMap<LocalId, i64> = BTreeMap::new();
-    for (local_id, base_offset) in broken {
-        let first = first_missing.entry(*local_id).or_insert(*base_offset);
-        *first = (*first).min(*base_offset);
-    }
-    // First the notes: after a crash between the two, a partition may seem to lack records that are there, but never the other way round.
-    note_gaps(store, first_missing).await?;
-    let mut removed = 0;
-    for (local_id, base_offset) in broken {
-        let found = store.list_runs(*local_id, *base_offset, 1).await?;
-        let Some(run) = found.into_iter().find(|run| run.base_offset == *base_offset) else { continue };
-        let runs: Vec<NewRun> = Vec::new();
-        let replacement = Replacement { local_id: *local_id, replaced: vec![run], runs, state: Vec::new() };
-        removed += usize::from(store.replace(replacement).await?);
-    }
-    Ok(removed)
+pub async fn note_gaps(store: &dyn RecordStore, missing: &[(LocalId, i64)]) -> Result<(), StoreError> {
+    note_lowest(store, GAP, missing).await
 }
 
-/// Notes in each partition from which offset on it may lack records. An earlier note of a lower offset stays.
-async fn note_gaps(store: &dyn RecordStore, first_missing: BTreeMap<LocalId, i64>) -> Result<(), StoreError> {
+/// Stores the lowest of each partition's offsets in a row. An earlier note of a lower offset stays.
+async fn note_lowest(
+    store: &dyn RecordStore,
+    name: &'static [u8],
+    offsets: &[(LocalId, i64)],
+) -> Result<(), StoreError> {
+    let mut lowest: BTreeMap<LocalId, i64> = BTreeMap::new();
+    for (local_id, offset) in offsets {
+        let known = lowest.entry(*local_id).or_insert(*offset);
+        *known = (*known).min(*offset);
+    }
     let mut writes = Vec::new();
-    for (local_id, offset) in first_missing {
+    for (local_id, offset) in lowest {
         let rows = store.state(local_id, StateKind::Partition)?;
-        let noted = rows.iter().find(|(key, _)| **key == *GAP).and_then(|(_, value)| value.as_ref().try_into().ok());
+        let noted = rows.iter().find(|(key, _)| **key == *name).and_then(|(_, value)| value.as_ref().try_into().ok());
         let offset = noted.map_or(offset, |noted| i64::from_be_bytes(noted).min(offset));
         let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
-        let row = StateRow { kind: StateKind::Partition, key: Bytes::from_static(GAP), value };
+        let row = StateRow { kind: StateKind::Partition, key: Bytes::from_static(name), value };
         writes.push(Write::State { local_id, state: vec![row] });
     }
     if writes.is_empty() {
@@ -191,12 +168,14 @@ mod tests {
             broken.iter().for_each(|base| break_run(*base));
             let found = store.check(|_, _| ()).expect("check");
             assert_eq!(found.iter().map(|one| one.base_offset).collect::<Vec<_>>(), broken);
-            assert_eq!(block_on(store.remove_broken(&found)).expect("repair"), broken.len());
+            let places: Vec<_> = found.iter().map(|one| (one.local_id, one.base_offset)).collect();
+            block_on(note_gaps(&store, &places)).expect("note");
+            found.iter().for_each(|one| super::super::damage_tests::remove(&store, one));
             assert_eq!((gap(&store, damaged), gap(&store, whole)), (Some(noted), None));
         }
-        assert!(folder.path().join(REPAIRED).is_file());
         assert!(store.check(|_, _| ()).expect("check").is_empty());
         block_on(store.note_lost_ends()).expect("note");
         assert_eq!((gap(&store, damaged), gap(&store, whole)), (Some(2), Some(6)));
+        assert!(folder.path().join(REPAIRED).is_file());
     }
 }

@@ -50,7 +50,6 @@ pub use super::options::StoreOptions;
 /// [`RecordStore`] in a folder. If it is dropped without [`RecordStore::close`], it completes the queued writes, and the next start recovers as after a crash.
 pub struct DiskStore {
     shared: Arc<Shared>,
-    disk: Arc<dyn Disk>,
     pool: IoPool,
     writer: Mutex<Option<JoinHandle<()>>>,
     _lock: File,
@@ -117,7 +116,9 @@ impl DiskStore {
         let next_local_id = applier.next_local_id();
         let backlog = Arc::<Backlog>::default();
         let spool = Spool::new(disk.clone(), properties.clone(), backlog.clone(), &options);
-        let reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, &options);
+        let mut reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, &options);
+        let full_files = applier.full_files(recovered.end.file_id);
+        reader.first_files = full_files.map(|(file_id, file)| (file_id, file.length_bytes)).collect();
         applier.seeds().for_each(|seed| reader.note_file(seed));
         reader.note_written(recovered.end.file_id, recovered.end.position);
         let shared = Shared::new(options, reserves, index, table, reader, next_local_id, recovered.damage.as_ref());
@@ -164,7 +165,7 @@ impl DiskStore {
         pool.start(Box::new(|| {})).map_err(refused)?;
         let write = move || writer.run();
         let writer = std::thread::Builder::new().name("store-writer".into()).spawn(write).map_err(failed)?;
-        Ok(DiskStore { shared, disk, pool, writer: Mutex::new(Some(writer)), _lock: lock })
+        Ok(DiskStore { shared, pool, writer: Mutex::new(Some(writer)), _lock: lock })
     }
 
     pub(super) fn reader(&self) -> &Reader {
@@ -182,8 +183,9 @@ impl DiskStore {
         self.shared.reader.backlog.clone()
     }
 
+    #[cfg(test)]
     pub(super) fn disk(&self) -> &dyn Disk {
-        &*self.disk
+        &*self.shared.reader.disk
     }
 
     fn stop(&self) {
@@ -271,6 +273,16 @@ impl RecordStore for DiskStore {
             }
             Err(error) => (Err(error), None),
         })
+    }
+
+    fn read_remains(&self, local_id: LocalId, base_offset: i64) -> BoxFuture<Result<Bytes, StoreError>> {
+        let shared = self.shared.clone();
+        self.pool.run(move || shared.reader.read_remains(local_id, base_offset))
+    }
+
+    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
+        let shared = self.shared.clone();
+        self.pool.run(move || shared.reader.find_missing())
     }
 
     fn list_runs(

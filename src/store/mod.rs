@@ -204,13 +204,13 @@ impl Write {
     }
 }
 
-/// New content for adjacent runs: what is left of them after compaction.
+/// New content for adjacent runs: what is left of them after compaction, or a copy of damaged ones.
 #[derive(Clone, Debug)]
 pub struct Replacement {
     pub local_id: LocalId,
     /// The runs as they were when they were read.
     pub replaced: Vec<RunInfo>,
-    /// The new runs, in order, within the offsets of the old ones. Gaps are allowed. If this is empty, the old runs are removed.
+    /// The new runs, in order. They may fill gaps beside the old ones, and may leave gaps. If this is empty, the old runs are removed.
     pub runs: Vec<NewRun>,
     /// State rows that change together with the runs. If a crash brings back the old runs, it brings back the old rows too. A [`Write`] must not change the
     /// same rows.
@@ -377,6 +377,9 @@ pub enum StoreError {
         run.base_offset, run.last_offset, run.length_bytes
     )]
     BrokenRun { run: RunInfo, file: String, position: u64, what: String },
+    /// The bytes may be intact, but this process cannot get them, for example for lack of a permission.
+    #[error("cannot read the records at offsets {} to {} from {file}: {what}", run.base_offset, run.last_offset)]
+    UnreadableRun { run: RunInfo, file: String, what: String },
     #[error("reading {file}: {what}")]
     Io { file: String, what: String },
     #[error("a run of {length_bytes} bytes where at most {most_bytes} may be read")]
@@ -423,6 +426,17 @@ pub trait RecordStore: Send + Sync + 'static {
     /// parts may stay in their file until they are sent. Reads may begin only when one of them is awaited, and then all
     /// together.
     fn read_parts(&self, request: ReadRequest, select: Box<dyn Select>) -> BoxFuture<Result<Vec<Piece>, StoreError>>;
+
+    /// What is left of a run that cannot be read, unchecked. Parts that the device does not deliver are zeros, or missing
+    /// at the end.
+    fn read_remains(&self, _local_id: LocalId, _base_offset: i64) -> BoxFuture<Result<Bytes, StoreError>> {
+        Box::pin(async { Ok(Bytes::new()) })
+    }
+
+    /// The partitions with records in files that are missing or too short, each with the error for the first such run.
+    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
 
     /// Lists up to `limit` runs without reading their batches. The first one holds `from_offset`, or follows it if that lies in a gap.
     fn list_runs(

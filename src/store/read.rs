@@ -4,6 +4,7 @@
 //! Nothing here changes the store. A run that cannot be read is an error, never an empty answer.
 
 mod scanning;
+pub(super) mod unreadable;
 
 use ahash::HashMap;
 use bytes::Bytes;
@@ -59,13 +60,15 @@ pub(super) struct Ahead {
 
 /// What the store needs for reads.
 pub(super) struct Reader {
-    disk: Arc<dyn Disk>,
+    pub(super) disk: Arc<dyn Disk>,
     index: Arc<Index>,
     table: Arc<Table>,
     pub(super) backlog: Arc<Backlog>,
     /// The salt of every record file that has a row in the index.
     salts: RwLock<HashMap<u64, u64>>,
     open: Mutex<HashMap<(u64, Through), Arc<dyn DiskFile>>>,
+    /// The full files that the index knew at the start, with their lengths.
+    pub(super) first_files: Vec<(u64, u64)>,
     ahead: ReadAhead,
     read_files: ReadFiles,
     pub(super) drop_behind: DropBehind,
@@ -93,6 +96,7 @@ impl Reader {
             backlog,
             salts: RwLock::default(),
             open: Mutex::default(),
+            first_files: Vec::new(),
             ahead: ReadAhead::default(),
             read_files: ReadFiles::default(),
             drop_behind: DropBehind::new(options.fast_read_bytes_per_s),
@@ -521,7 +525,7 @@ impl Reader {
         {
             return Ok((found, true));
         }
-        let found = read(Through::Device).map_err(|error| failed(error.to_string()))?;
+        let found = read(Through::Device).map_err(|error| self.unreadable(base_offset, run, &error))?;
         if found.len() < run.length_bytes as usize {
             return Err(self.damaged(base_offset, run, "the file ends within the run"));
         }

@@ -4,7 +4,7 @@
 //! crash the index has either the old rows with the old files, or the new rows with the new ones.
 
 use super::apply::Applier;
-use super::index::Batch;
+use super::index::{Batch, Index};
 use super::keys::RunKey;
 use super::record_file::Seed;
 use super::values::RunValue;
@@ -16,12 +16,31 @@ pub(super) struct Relocation {
     pub local_id: LocalId,
     /// The rows when the runs were read, in order. If one of them has changed since, nothing happens.
     pub old: Vec<(i64, RunValue)>,
-    /// The new rows, within the offsets of the old ones.
+    /// The new rows. They may fill gaps beside the old ones.
     pub new: Vec<(i64, RunValue)>,
     /// Whether the records have changed too.
     pub changes_content: bool,
     /// State rows that change together with the runs.
     pub state: Vec<StateRow>,
+}
+
+impl Relocation {
+    /// Whether the new runs lie within the log, and share no offsets with runs that stay.
+    fn has_room(&self, index: &Index, log_end_offset: i64) -> Result<bool, StoreError> {
+        let (Some((first_offset, _)), Some((_, last))) = (self.new.first(), self.new.last()) else { return Ok(true) };
+        let from =
+            index.run_before(self.local_id, *first_offset)?.map_or(*first_offset, |(base_offset, _)| base_offset);
+        for row in index.runs_from(self.local_id, from)? {
+            let (base_offset, run) = row?;
+            if base_offset > last.last_offset {
+                break;
+            }
+            if run.last_offset >= *first_offset && self.old.iter().all(|(old, _)| *old != base_offset) {
+                return Ok(false);
+            }
+        }
+        Ok(last.last_offset < log_end_offset)
+    }
 }
 
 /// Relocations in order, and whom to tell about them.
@@ -61,6 +80,10 @@ impl Applier {
             if !current.into_iter().eq(relocation.old.iter().map(|(_, run)| Some(*run))) {
                 continue;
             }
+            let log_end_offset = slot.lock().value.log_end_offset;
+            if relocation.changes_content && !relocation.has_room(&index, log_end_offset)? {
+                continue;
+            }
             let (mut old_bytes, mut new_bytes) = (0, 0);
             for (base_offset, run) in &relocation.old {
                 batch.delete_run(RunKey { local_id, base_offset: *base_offset });
@@ -79,6 +102,10 @@ impl Applier {
         for (slot, relocation, old_bytes, new_bytes) in &happened {
             let mut slot = slot.lock();
             slot.value.size_bytes = slot.value.size_bytes.saturating_sub(*old_bytes) + new_bytes;
+            if let Some((base_offset, _)) = relocation.new.first() {
+                // A run in a gap at the beginning of the log must be found when it dies.
+                slot.value.reaped_offset = slot.value.reaped_offset.min(*base_offset);
+            }
             if let Some((_, last)) = relocation.old.last().filter(|_| relocation.changes_content) {
                 slot.drop_tail_through(last.last_offset);
             }

@@ -152,7 +152,7 @@ fn a_damaged_record_is_found_and_removed_and_the_others_stay() {
     let store = open(folder.path());
     let broken = store.check(|_, _| {}).expect("check");
     assert_eq!(broken.iter().map(|found| (found.base_offset, found.last_offset)).collect::<Vec<_>>(), [(2, 2)]);
-    assert_eq!(super::conformance::block_on(store.remove_broken(&broken)), Ok(1));
+    super::damage_tests::remove(&store, &broken[0]);
     assert!(store.check(|_, _| {}).expect("check").is_empty());
     let offsets: Vec<i64> = read(&store, id, 0).iter().map(|run| run.info.base_offset).collect();
     assert_eq!(offsets, [0, 1, 3, 4]);

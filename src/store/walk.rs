@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::StoreError;
 use super::io::{BLOCK_BYTES, DiskFile};
+use super::read::unreadable::is_loss;
 use super::record_file::{
     ENTRY_HEADER_BYTES, EntryHeader, GROUP_HEADER_BYTES, GroupHeader, PADDING, Seed, decode_rows, file_name, padded,
 };
@@ -19,6 +20,8 @@ pub(super) struct Walked {
     pub file: Arc<dyn DiskFile>,
     pub seed: Seed,
     pub length: u64,
+    /// Whether a read has failed because the bytes are gone for good.
+    pub has_lost_part: bool,
     window: Bytes,
     window_start: u64,
 }
@@ -58,7 +61,7 @@ pub(super) fn follows(header: &GroupHeader, cursor: &Cursor) -> bool {
 impl Walked {
     pub(super) fn new(file: Arc<dyn DiskFile>, seed: Seed) -> Result<Self, StoreError> {
         let length = file.len().map_err(|error| failed(seed.file_id, &error))?;
-        Ok(Walked { file, seed, length, window: Bytes::new(), window_start: 0 })
+        Ok(Walked { file, seed, length, has_lost_part: false, window: Bytes::new(), window_start: 0 })
     }
 
     fn failed(&self, error: &io::Error) -> StoreError {
@@ -75,6 +78,7 @@ impl Walked {
             self.window = Bytes::new();
             self.window_start = position;
             let read = self.file.read_at(position, available as usize);
+            self.has_lost_part |= read.as_ref().is_err_and(is_loss);
             self.window = read.map_err(|error| failed(self.seed.file_id, &error))?;
         }
         let start = ((position - self.window_start) as usize).min(self.window.len());

@@ -209,11 +209,10 @@ impl Job<'_> {
     }
 
     fn refused(&self, partition: &Arc<Partition>, wanted: &FetchPartition, error: &ReplicaError) -> Read {
-        if let ReplicaError::Log(error) = error {
-            partition.read_failed(error);
-        }
-        let code = error.error();
-        if code == ResponseError::KafkaStorageError {
+        let is_mended = matches!(error, ReplicaError::Log(error) if partition.read_failed(error));
+        // A client gives up on corrupt records. After a storage error it looks for the leader, and tries again.
+        let code = if is_mended { ResponseError::KafkaStorageError } else { error.error() };
+        if code == ResponseError::KafkaStorageError && !is_mended {
             tracing::error!(topic = %partition.topic(), partition = wanted.partition, %error, "fetch failed");
         }
         if self.params.follower.is_none() {
@@ -430,7 +429,7 @@ fn begin_one(
     };
     let range = ReadRange {
         from_offset: wanted.fetch_offset,
-        end_offset: read.end_offset,
+        end_offset: partition.checked_end(read.end_offset),
         max_bytes: wants.min(params.max_bytes.min(have_bytes).saturating_sub(others)),
         at_least_one: others == 0,
         most_bytes: have_bytes.saturating_sub(others),

@@ -53,7 +53,7 @@ pub struct Copied {
 }
 
 impl PartitionLog {
-    /// For a compaction. `None` if the log is moving.
+    /// For a compaction or a patch. `None` if the log is moving.
     pub fn keep_content(&self) -> Option<Content> {
         let content = Arc::clone(&self.content).try_lock_owned().ok().map(Content);
         content.filter(|_| !self.is_moving())
@@ -384,7 +384,7 @@ async fn submit(store: &Arc<dyn RecordStore>, writes: Vec<Write>, durability: Du
 
 /// For a log that is only read.
 #[derive(Default)]
-struct Unheard(Unstable);
+pub(in crate::log) struct Unheard(Unstable);
 
 impl LogListener for Unheard {
     fn written(&self, _: i64, _: usize) {}

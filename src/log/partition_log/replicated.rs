@@ -49,6 +49,11 @@ impl PartitionLog {
         self.truncations.load(Ordering::Acquire)
     }
 
+    /// Compaction must begin anew, as after a truncation.
+    pub(in crate::log) fn note_rewritten(&self) {
+        self.truncations.fetch_add(1, Ordering::AcqRel);
+    }
+
     /// The newest leader epoch of the log.
     pub fn latest_epoch(&self) -> Result<Option<EpochEntry>, LogError> {
         let mut state = self.state.lock();

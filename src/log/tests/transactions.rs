@@ -56,7 +56,7 @@ fn with_transactions() -> Fixture {
 const ABORTED: AbortedTransaction =
     AbortedTransaction { producer_id: 7, first_offset: 0, last_offset: 6, last_stable_offset: 2 };
 
-async fn copy(from: &PartitionLog, to: &Arc<PartitionLog>) {
+pub async fn copy(from: &PartitionLog, to: &Arc<PartitionLog>) {
     let (from_offset, end_offset) = (to.end_offset(), from.end_offset());
     let range = ReadRange { from_offset, end_offset, max_bytes: 1 << 20, at_least_one: true, most_bytes: 1 << 20 };
     let records = from.read(&range).await.expect("read").pieces.concat().into();

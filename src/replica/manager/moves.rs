@@ -133,6 +133,7 @@ impl Shared {
             Some(Err(LogError::Store(StoreError::Closed))) => {}
             Some(Err(error)) if !partition.is_gone() => {
                 future.discard();
+                partition.read_failed(&error);
                 error!(%topic, partition = id.partition, %to, %error, "cannot move a replica to another log directory; it stays where it is");
             }
             None | Some(Err(_)) => {

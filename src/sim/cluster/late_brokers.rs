@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    fn producer(&self) -> Producer {
+    pub(super) fn producer(&self) -> Producer {
         let (processes, seen) = (Arc::clone(&self.processes), Arc::clone(&self.seen));
         Producer { processes, seen, began: self.began, topic_id: self.topic_id }
     }

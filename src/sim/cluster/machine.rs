@@ -4,11 +4,11 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::cluster::decide::losses::FoundDirectory;
+use crate::log::repair::remove_damaged;
 use crate::sim::Random;
 use crate::sim::memory_store::MemoryStore;
 use crate::sim::old_bugs::OldBug;
 use crate::store::RecordStore;
-use crate::store::check::cut_out;
 
 const DIRECTORIES: usize = 2;
 
@@ -68,6 +68,10 @@ impl Machine {
 
     pub fn stores(&self) -> Vec<Arc<dyn RecordStore>> {
         self.directories.iter().map(|one| Arc::<MemoryStore>::clone(&one.disk) as Arc<dyn RecordStore>).collect()
+    }
+
+    pub fn disks(&self) -> Vec<Arc<MemoryStore>> {
+        self.directories.iter().map(|directory| Arc::clone(&directory.disk)).collect()
     }
 
     /// Its process was killed. Some of its tasks may still run, but their writes reach no disk.
@@ -156,7 +160,8 @@ impl Machine {
             if !broken.is_empty() {
                 directory.is_repaired = true;
                 self.is_changed = true;
-                cut_out(&*directory.disk, &broken).await.expect("in memory");
+                let store: Arc<dyn RecordStore> = directory.disk.clone();
+                remove_damaged(&store, &broken).await.expect("in memory");
             }
         }
     }

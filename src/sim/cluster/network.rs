@@ -2,7 +2,9 @@
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
-use kafka_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::fetch_response::{
+    AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
+};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -18,6 +20,7 @@ use crate::cluster::quorum_world::Wires;
 use crate::log::read::ReadRange;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
+use crate::replica::mender::MENDER_ID;
 use crate::replica::partition::{Location, ReplicaError};
 use crate::types::BrokerId;
 
@@ -102,6 +105,9 @@ impl Leaders for Network {
 impl LeaderConnection for Link {
     fn fetch<'a>(&'a self, request: &'a FetchRequest) -> LeaderFuture<'a, FetchResponse> {
         Box::pin(async move {
+            if request.replica_state.replica_id.0 == MENDER_ID {
+                return self.ask_for_offer(request).await;
+            }
             {
                 let mut last = self.last.lock();
                 *last = (Some(request.clone()), last.1 + 1);
@@ -148,6 +154,18 @@ impl Drop for Link {
 }
 
 impl Link {
+    async fn ask_for_offer(&self, request: &FetchRequest) -> Result<FetchResponse, LeaderError> {
+        self.network.carry(self.network.from(), self.to).await?;
+        if !self.network.processes.lock().get(&self.to).is_some_and(|now| Arc::ptr_eq(now, &self.process)) {
+            return Err(ended(self.to, "its process has ended"));
+        }
+        let topic = &request.topics[0];
+        let offered = self.process.life.run(offer(&self.process, topic.topic_id, &topic.partitions[0])).await;
+        let data = offered.unwrap_or_else(|error| PartitionData::default().with_error_code(error.code()));
+        self.network.carry(self.to, self.network.from()).await?;
+        Ok(FetchResponse::default().with_responses(vec![FetchableTopicResponse::default().with_partitions(vec![data])]))
+    }
+
     fn update(&self, request: &FetchRequest) {
         let mut session = self.session.lock();
         if request.session_id == 0 {
@@ -198,6 +216,23 @@ impl Link {
     }
 }
 
+/// As `api/fetch/mending.rs`.
+async fn offer(process: &Process, topic_id: Uuid, wanted: &FetchPartition) -> Result<PartitionData, ReplicaError> {
+    let partition = process.replicas.hosted(topic_id, wanted.partition)?;
+    let offer = partition.offer(wanted.fetch_offset, wanted.last_fetched_epoch, wanted.current_leader_epoch).await?;
+    let (epoch, end_offset) = offer.diverging.unwrap_or((-1, -1));
+    let aborted = offer.aborted.iter().map(|(producer_id, first_offset)| {
+        AbortedTransaction::default().with_producer_id((*producer_id).into()).with_first_offset(*first_offset)
+    });
+    Ok(PartitionData::default()
+        .with_error_code(if offer.is_partial { ResponseError::CorruptMessage.code() } else { 0 })
+        .with_high_watermark(partition.high_watermark())
+        .with_log_start_offset(partition.log().start_offset())
+        .with_diverging_epoch(EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset))
+        .with_aborted_transactions(Some(aborted.collect()))
+        .with_records(Some(offer.batches.concat().into())))
+}
+
 fn read(
     process: &Process,
     from: BrokerId,
@@ -222,12 +257,12 @@ fn read(
         Location::Continues => {
             let range = ReadRange {
                 from_offset: wanted.fetch_offset,
-                end_offset: log.end_offset(),
+                end_offset: partition.checked_end(log.end_offset()),
                 max_bytes: 1000,
                 at_least_one: true,
                 most_bytes: 1 << 30,
             };
-            let records = now(log.read(&range)).inspect_err(|error| partition.read_failed(error))?;
+            let records = now(log.read(&range)).map_err(|error| partition.error_for_reader(error))?;
             data.with_records(Some(records.pieces.concat().into()))
         }
         Location::Diverges { epoch, end_offset } => {

@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::store::io::Through;
 use crate::store::queue::Shared;
+use crate::store::read::unreadable::is_loss;
 use crate::store::record_file::{FILE_HEADER_BYTES, Seed, file_name};
 use crate::store::values::RunValue;
 use crate::store::walk::{Walked, failed};
@@ -76,7 +77,10 @@ impl Source {
     pub(super) fn open(shared: &Shared, file_id: u64) -> Result<Option<Self>, StoreError> {
         let Some(salt) = shared.reader.salt(file_id) else { return Ok(None) };
         let open = |through| {
-            let file = shared.reader.file(file_id, through).map_err(|error| failed(file_id, &error))?;
+            let file = shared.reader.file(file_id, through).map_err(|error| match is_loss(&error) {
+                true => StoreError::Damaged { file: file_name(file_id), position: 0, what: error.to_string() },
+                false => failed(file_id, &error),
+            })?;
             Walked::new(file, Seed { file_id, salt })
         };
         // The file will be deleted, so it is not worth new pages of the page cache.
@@ -89,7 +93,13 @@ impl Source {
     pub(super) fn fill(&mut self, shared: &Shared, round: &mut Round, most_bytes: usize) -> Result<bool, StoreError> {
         let mut found = Vec::new();
         while self.position < self.walked.length && round.memory_bytes <= most_bytes {
-            self.read_group(shared, round, &mut found)?;
+            match self.read_group(shared, round, &mut found) {
+                // Another attempt would fail too, and would keep other files from being emptied.
+                Err(StoreError::Io { file, what }) if self.walked.has_lost_part => {
+                    return Err(StoreError::Damaged { file, position: self.position, what });
+                }
+                read => read?,
+            }
         }
         found.sort_unstable_by_key(|run| (run.local_id, run.base_offset, run.position));
         let follows = |one: &Found, next: &Found| {

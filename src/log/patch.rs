@@ -1,0 +1,361 @@
+//! Puts a damaged part of a log together again, in its place.
+//!
+//! A patch begins with the batches that this log still has of some offsets. Batches of other replicas are added, and none
+//! is ever dropped. Then the store replaces the old runs in one step, after the new ones are on the disk. Offsets stay
+//! as they are, so what the log knows of producers, transactions and epochs stays right.
+//!
+//! A **stand-in** is a batch that was made here in the place of a lost one: a marker, or an empty batch. It has no
+//! timestamp, and it gives way to the real batch.
+
+mod remains;
+
+use bytes::Bytes;
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::compaction::clean_end_row;
+use super::partition_log::Place;
+use super::transactions::AbortedTransaction;
+use super::{LogError, PartitionLog};
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, NO_TIMESTAMP, TimestampType, empty_batch, stamp};
+use crate::store::{NewRun, ReadRequest, Replacement, Run, RunInfo};
+use crate::types::limits::RUN_TARGET_BYTES;
+
+/// A patch begins with about this much of its own log.
+pub const PATCH_BYTES: usize = RUN_TARGET_BYTES;
+/// The most runs that the store replaces at once. Appends wait while it does that.
+pub const PATCH_RUNS: usize = 256;
+
+pub struct Patch {
+    /// The offsets that it is about.
+    pub offsets: Range<i64>,
+    /// Why its runs cannot be read. Either all of them can, or none.
+    pub damage: Option<LogError>,
+    place: Arc<Place>,
+    runs: Vec<RunInfo>,
+    /// By base offset. They do not overlap.
+    batches: BTreeMap<i64, Batch>,
+    aborted: Vec<AbortedTransaction>,
+    added_bytes: usize,
+    truncations: usize,
+}
+
+#[derive(Clone)]
+pub(super) struct Batch {
+    pub header: BatchHeader,
+    bytes: Bytes,
+}
+
+/// What [`Patch::add`] has seen.
+pub struct Added {
+    /// The offset after the last batch. `None` if there was none.
+    pub end_offset: Option<i64>,
+    /// Some batches were of another leader epoch than this log has there.
+    pub differs: bool,
+}
+
+impl Batch {
+    fn of(view: &BatchView<'_>, all: &Bytes) -> Self {
+        Batch { header: view.header, bytes: all.slice_ref(view.bytes) }
+    }
+
+    fn parse(bytes: Bytes) -> Result<Self, LogError> {
+        Ok(Batch { header: BatchView::parse(&bytes)?.header, bytes })
+    }
+
+    fn is_stand_in(&self) -> bool {
+        self.header.max_timestamp_ms == NO_TIMESTAMP && (self.header.attributes.is_control() || self.is_filler())
+    }
+
+    fn is_filler(&self) -> bool {
+        self.header.record_count == 0 && !self.header.has_producer_id()
+    }
+
+    fn marker(&self) -> Option<EndMarker> {
+        EndMarker::parse(&BatchView::parse(&self.bytes).ok()?)
+    }
+
+    /// Of two batches for the same offset, the one with the higher rank stays. Compaction may have left less of one.
+    fn rank(&self) -> (bool, i32) {
+        (!self.is_stand_in(), self.header.record_count)
+    }
+}
+
+impl PartitionLog {
+    /// Reads what this log has from the first of these offsets on. The patch may end before or behind the last one.
+    pub async fn begin_patch(&self, offsets: Range<i64>, most_runs: usize) -> Result<Patch, LogError> {
+        let mut patch = Patch {
+            offsets: offsets.clone(),
+            damage: None,
+            place: self.place(),
+            runs: Vec::new(),
+            batches: BTreeMap::new(),
+            aborted: Vec::new(),
+            added_bytes: 0,
+            truncations: self.truncations(),
+        };
+        match read_runs(&patch.place, offsets.clone(), PATCH_BYTES).await {
+            Ok(runs) => patch.take_intact(self, runs.iter().take(most_runs)),
+            Err(error) => patch.take_damaged(self, error, most_runs).await?,
+        }
+        if let Some(last) = patch.runs.last() {
+            patch.offsets.end = last.last_offset + 1;
+        }
+        patch.aborted = self.aborted_between(patch.offsets.start, patch.offsets.end)?;
+        Ok(patch)
+    }
+
+    fn filler(&self, offset: i64) -> Result<Batch, LogError> {
+        // For one offset only, so that no truncation falls into it.
+        Batch::parse(empty_batch(offset, offset, self.epoch_at(offset)?.unwrap_or(0)))
+    }
+}
+
+async fn read_runs(place: &Place, offsets: Range<i64>, max_bytes: usize) -> Result<Vec<Run>, LogError> {
+    let (local_id, from_offset, end_offset) = (place.local_id, offsets.start, offsets.end);
+    let request = ReadRequest { local_id, from_offset, end_offset, max_bytes, most_bytes: usize::MAX };
+    Ok(place.store.read(request).await?)
+}
+
+impl Patch {
+    fn take_intact<'a>(&mut self, log: &PartitionLog, runs: impl Iterator<Item = &'a Run>) {
+        for run in runs {
+            let of = |piece: &'a Bytes| Batches::new(piece).map(move |view| view.map(|view| Batch::of(&view, piece)));
+            match run.pieces.iter().flat_map(of).collect::<Result<Vec<Batch>, _>>() {
+                Ok(batches) => {
+                    // A truncation leaves dead batches in a run.
+                    let live = batches.into_iter().filter(|batch| batch.header.base_offset <= run.info.last_offset);
+                    self.batches.extend(live.map(|batch| (batch.header.base_offset, batch)));
+                    self.runs.push(run.info);
+                }
+                Err(error) if self.runs.is_empty() => {
+                    let (id, offset) = (log.id(), run.info.base_offset);
+                    self.damage = Some(LogError::DamagedRecords { id, offset, what: error.to_string() });
+                    return self.runs.push(run.info);
+                }
+                Err(_) => return,
+            }
+        }
+    }
+
+    /// Takes the run that `error` names, and the next ones as long as they cannot be read either.
+    async fn take_damaged(&mut self, log: &PartitionLog, error: LogError, most_runs: usize) -> Result<(), LogError> {
+        let Some(mut run) = error.failed_run() else { return Err(error) };
+        if run.base_offset > self.offsets.start {
+            // The offsets without records before it are a patch of their own.
+            self.offsets.end = run.base_offset;
+            return Ok(());
+        }
+        self.offsets.start = run.base_offset.max(log.start_offset()).min(self.offsets.start);
+        self.damage = Some(error);
+        let mut bytes = 0;
+        loop {
+            let remains = self.place.store.read_remains(self.place.local_id, run.base_offset).await?;
+            for batch in remains::intact_batches(&remains, &run) {
+                if log.has_epoch_of(&batch.header)? {
+                    self.batches.insert(batch.header.base_offset, batch);
+                }
+            }
+            self.runs.push(run);
+            bytes += run.length_bytes;
+            let rest = run.last_offset + 1..self.offsets.end;
+            if rest.is_empty() || self.runs.len() >= most_runs || bytes >= PATCH_BYTES as u64 {
+                return Ok(());
+            }
+            match read_runs(&self.place, rest, 1).await.err().and_then(|error| error.failed_run()) {
+                Some(next) => run = next,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    pub fn run_count(&self) -> usize {
+        self.runs.len()
+    }
+
+    /// How much it has got from other replicas.
+    pub fn added_bytes(&self) -> usize {
+        self.added_bytes
+    }
+
+    pub(super) fn batches(&self) -> impl Iterator<Item = &Batch> {
+        self.batches.values()
+    }
+
+    /// The first of its offsets from `offset` on for which it has no real batch.
+    pub fn first_missing(&self, mut offset: i64) -> Option<i64> {
+        let from = self.batches.range(..=offset).next_back().map_or(offset, |(base_offset, _)| *base_offset);
+        for batch in self.batches.range(from..).map(|(_, batch)| batch) {
+            if batch.header.base_offset > offset || (batch.is_stand_in() && batch.header.last_offset() >= offset) {
+                break;
+            }
+            offset = offset.max(batch.header.last_offset() + 1);
+        }
+        (offset < self.offsets.end).then_some(offset)
+    }
+
+    /// Adds what is new among the batches of another replica. `aborted` is the list that came with them: producers, and
+    /// the first offsets of their transactions.
+    pub fn add(&mut self, log: &PartitionLog, records: &Bytes, aborted: &[(i64, i64)]) -> Result<Added, LogError> {
+        let mut added = Added { end_offset: None, differs: false };
+        let mut later = aborted.to_vec();
+        later.sort_unstable_by_key(|(_, first_offset)| std::cmp::Reverse(*first_offset));
+        let mut aborting = HashSet::new();
+        for view in Batches::new(records) {
+            let view = view?;
+            view.check_crc()?;
+            let (header, batch) = (view.header, Batch::of(&view, records));
+            added.end_offset = Some(header.last_offset() + 1);
+            while let Some((producer_id, _)) = later.pop_if(|(_, first_offset)| *first_offset <= header.last_offset()) {
+                aborting.insert(producer_id);
+            }
+            if batch.marker().is_some_and(|marker| !marker.committed) {
+                aborting.remove(&header.producer_id);
+            }
+            if batch.is_filler() || !self.offsets.contains(&header.last_offset()) {
+                continue;
+            }
+            // One leader writes each offset only once. So the same epoch means the same batch.
+            if !log.has_epoch_of(&header)? {
+                added.differs = true;
+                continue;
+            }
+            let is_data = header.attributes.is_transactional() && !header.attributes.is_control();
+            // Compaction has removed this transaction here, and nothing would hide its records.
+            let is_forgotten = is_data && aborting.contains(&header.producer_id) && !self.is_aborted(&header);
+            if !is_forgotten && self.put(batch) {
+                self.added_bytes += header.size_bytes();
+            }
+        }
+        Ok(added)
+    }
+
+    fn is_aborted(&self, header: &BatchHeader) -> bool {
+        let holds = |one: &AbortedTransaction| (one.first_offset..one.last_offset).contains(&header.base_offset);
+        self.aborted.iter().any(|one| one.producer_id == header.producer_id && holds(one))
+    }
+
+    /// Returns false if it has these offsets already.
+    fn put(&mut self, batch: Batch) -> bool {
+        let before = self.batches.range(..=batch.header.last_offset()).rev().map(|(_, other)| other);
+        let overlapping: Vec<&Batch> =
+            before.take_while(|other| other.header.last_offset() >= batch.header.base_offset).collect();
+        if overlapping.iter().any(|other| other.rank() >= batch.rank()) {
+            return false;
+        }
+        let replaced: Vec<i64> = overlapping.iter().map(|other| other.header.base_offset).collect();
+        replaced.iter().for_each(|base_offset| drop(self.batches.remove(base_offset)));
+        self.batches.insert(batch.header.base_offset, batch);
+        true
+    }
+
+    /// Puts a stand-in for a marker at an offset where it has no records.
+    pub(super) fn put_marker(
+        &mut self,
+        log: &PartitionLog,
+        offset: i64,
+        producer_id: i64,
+        committed: bool,
+    ) -> Result<(), LogError> {
+        let known = log.producer(producer_id)?;
+        let (producer_epoch, coordinator_epoch) =
+            known.map_or((0, 0), |known| (known.producer_epoch.max(0), known.coordinator_epoch));
+        let mut bytes = EndMarker { producer_id, producer_epoch, coordinator_epoch, committed }.encode(NO_TIMESTAMP)?;
+        stamp(&mut bytes, offset, log.epoch_at(offset)?.unwrap_or(0), TimestampType::CreateTime, NO_TIMESTAMP)?;
+        // Another replica's compaction may have left the header of the marker.
+        if self.batches.get(&offset).is_some_and(|other| other.header.last_offset() == offset) {
+            self.batches.remove(&offset);
+        }
+        self.put(Batch::parse(bytes.freeze())?);
+        Ok(())
+    }
+
+    /// A consumer leaves out the records of a producer until it sees the marker of the aborted transaction. Without the
+    /// marker, it would leave out all later transactions too.
+    fn put_abort_markers(&mut self, log: &PartitionLog) -> Result<(), LogError> {
+        for AbortedTransaction { producer_id, last_offset, .. } in self.aborted.clone() {
+            let marker = self.batches.get(&last_offset).and_then(Batch::marker);
+            if self.offsets.contains(&last_offset) && marker.is_none_or(|marker| marker.committed) {
+                self.put_marker(log, last_offset, producer_id, false)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Without a batch at the last offset, a reader would never get there.
+    fn put_end(&mut self, log: &PartitionLog) -> Result<(), LogError> {
+        self.put(log.filler(self.offsets.end - 1)?);
+        Ok(())
+    }
+
+    /// Its batches for another replica, and the aborted transactions among them.
+    pub fn offer(mut self, log: &PartitionLog) -> Result<(Vec<Bytes>, Vec<AbortedTransaction>), LogError> {
+        self.put_abort_markers(log)?;
+        self.put_end(log)?;
+        let wanted = self.batches.into_values().filter(|batch| batch.header.last_offset() >= self.offsets.start);
+        Ok((wanted.map(|batch| batch.bytes).collect(), self.aborted))
+    }
+
+    /// Puts its batches in the place of its runs. Returns false, and changes nothing, if the log has changed there.
+    /// Nobody may compact or move the log meanwhile.
+    pub async fn apply(mut self, log: &PartitionLog) -> Result<bool, LogError> {
+        if self.damage.is_none() && self.added_bytes == 0 {
+            return Ok(true);
+        }
+        self.put_abort_markers(log)?;
+        // A stand-in may lie within the offsets of a real batch. If a run ended there, no later patch could take that batch.
+        let ends_with_stand_in = self.batches.values().next_back().is_some_and(Batch::is_stand_in);
+        if self.offsets.end >= log.end_offset() || ends_with_stand_in {
+            self.put_end(log)?;
+        }
+        if log.truncations() != self.truncations {
+            return Ok(false);
+        }
+        // Old values may have come back. They must go again before their tombstones do.
+        let is_dirty_again = self.added_bytes > 0 && self.offsets.start < log.clean_end()?;
+        let state = is_dirty_again.then(|| clean_end_row(None)).into_iter().collect();
+        let runs = self.new_runs();
+        let replacement = Replacement { local_id: self.place.local_id, replaced: self.runs, runs, state };
+        let is_replaced = self.place.store.replace(replacement).await?;
+        if is_dirty_again {
+            log.note_rewritten();
+        }
+        Ok(is_replaced)
+    }
+
+    fn new_runs(&self) -> Vec<NewRun> {
+        let batches: Vec<&Batch> = self.batches.values().collect();
+        let mut bytes = 0;
+        let fits = |last: &&Batch, next: &&Batch| {
+            bytes += last.bytes.len();
+            let fits = bytes + next.bytes.len() <= RUN_TARGET_BYTES || last.is_stand_in();
+            if !fits {
+                bytes = 0;
+            }
+            fits
+        };
+        // Retention needs a time for a run that has only stand-ins.
+        let old_ms = self.runs.iter().map(|run| run.max_timestamp_ms).max().unwrap_or(NO_TIMESTAMP);
+        let run = |batches: &[&Batch]| {
+            let timestamps = batches.iter().map(|batch| batch.header.max_timestamp_ms);
+            Some(NewRun {
+                base_offset: batches.first()?.header.base_offset,
+                last_offset: batches.last()?.header.last_offset(),
+                max_timestamp_ms: timestamps.max().filter(|newest_ms| *newest_ms >= 0).unwrap_or(old_ms),
+                batches: batches.iter().map(|batch| &batch.bytes[..]).collect::<Vec<_>>().concat().into(),
+            })
+        };
+        batches.chunk_by(fits).filter_map(run).collect()
+    }
+}
+
+impl PartitionLog {
+    /// Whether this log has the same leader epoch at the batch's offsets.
+    fn has_epoch_of(&self, header: &BatchHeader) -> Result<bool, LogError> {
+        // The log knows no epochs before its start, which may lie within a batch.
+        let is_deleted = header.last_offset() < self.start_offset();
+        Ok(!is_deleted && self.epoch_at(header.last_offset())? == Some(header.leader_epoch))
+    }
+}

@@ -1,0 +1,163 @@
+//! Logs with damaged runs: what a repair leaves, and what a patch takes from another replica.
+
+use bytes::Bytes;
+use std::collections::{BTreeSet, HashSet};
+
+use super::transactions::{copy, end, produce};
+use super::*;
+use crate::log::patch::PATCH_RUNS;
+use crate::log::repair::remove_damaged;
+use crate::log::transactions::removed;
+use crate::protocol::end_marker::EndMarker;
+use crate::sim::memory_store::Fault;
+use crate::store::Replacement;
+
+async fn all_batches(log: &PartitionLog) -> Bytes {
+    let (from_offset, end_offset) = (log.start_offset(), log.end_offset());
+    let range = ReadRange { from_offset, end_offset, max_bytes: 1 << 20, at_least_one: true, most_bytes: 1 << 20 };
+    log.read(&range).await.expect("read").pieces.concat().into()
+}
+
+/// The first offsets of the batches that Kafka's consumer hands out with `read_committed`.
+async fn visible(log: &PartitionLog) -> BTreeSet<i64> {
+    let stable_offset = log.last_stable_offset(log.end_offset()).expect("rows");
+    let mut later = log.aborted_between(0, stable_offset).expect("rows");
+    let (mut aborting, mut visible) = (HashSet::new(), BTreeSet::new());
+    let records = all_batches(log).await;
+    for batch in Batches::new(&records).flatten().filter(|batch| batch.header.base_offset < stable_offset) {
+        let begun = later.extract_if(.., |one| one.first_offset <= batch.header.last_offset());
+        aborting.extend(begun.map(|one| one.producer_id));
+        match EndMarker::parse(&batch) {
+            Some(marker) if !marker.committed => drop(aborting.remove(&marker.producer_id)),
+            None if batch.header.record_count > 0 && !aborting.contains(&batch.header.producer_id) => {
+                visible.insert(batch.header.base_offset);
+            }
+            _ => {}
+        }
+    }
+    visible
+}
+
+/// Two producers with committed and aborted transactions, each batch in a run of its own. Also returns where the
+/// committed batches begin.
+fn with_transactions() -> (Fixture, BTreeSet<i64>) {
+    let leader = fixture();
+    let (log, mut committed) = (&leader.log, BTreeSet::new());
+    committed.extend([produce(log, 7, 0, 0), produce(log, 8, 0, 0)]);
+    end(log, 7, 1, true);
+    end(log, 8, 1, true);
+    produce(log, 7, 1, 0);
+    produce(log, 7, 1, 2);
+    end(log, 7, 2, false);
+    committed.insert(produce(log, 7, 2, 0));
+    end(log, 7, 3, true);
+    (leader, committed)
+}
+
+async fn repaired(damaged: Fixture) -> Fixture {
+    let store: Arc<dyn RecordStore> = damaged.store.clone();
+    let broken = damaged.store.broken();
+    assert_eq!(remove_damaged(&store, &broken).await, Ok(broken.len()));
+    reopened(damaged.store)
+}
+
+#[tokio::test]
+async fn transactions_end_as_they_did_whichever_batches_a_repair_removes() {
+    let starts = with_transactions().0.store.run_starts();
+    for chosen in 1..1_u32 << starts.len() {
+        let (leader, committed) = with_transactions();
+        let lost: BTreeSet<i64> =
+            (0..).zip(&starts).filter(|(bit, _)| chosen >> bit & 1 == 1).map(|(_, at)| *at).collect();
+        lost.iter().for_each(|base_offset| leader.store.break_run(*base_offset));
+        let (leader, follower) = (repaired(leader).await, fixture());
+        // A new follower knows only what the batches say.
+        copy(&leader.log, &follower.log).await;
+        for log in [&leader.log, &follower.log] {
+            assert_eq!(visible(log).await, &committed - &lost, "without {lost:?}");
+            assert_eq!(log.last_stable_offset(log.end_offset()), Ok(log.end_offset()), "without {lost:?}");
+        }
+        let next = produce(&leader.log, 7, 3, 0);
+        end(&leader.log, 7, 4, true);
+        assert!(visible(&leader.log).await.contains(&next), "without {lost:?}");
+    }
+}
+
+#[tokio::test]
+async fn an_open_transaction_without_its_first_batch_can_still_be_aborted() {
+    let leader = fixture();
+    produce(&leader.log, 7, 0, 0);
+    end(&leader.log, 7, 1, true);
+    let first = produce(&leader.log, 7, 1, 0);
+    produce(&leader.log, 7, 1, 2);
+    [first - 1, first].into_iter().for_each(|base_offset| leader.store.break_run(base_offset));
+    let (leader, follower) = (repaired(leader).await, fixture());
+    assert_eq!(leader.log.last_stable_offset(leader.log.end_offset()), Ok(first));
+    end(&leader.log, 7, 2, false);
+    copy(&leader.log, &follower.log).await;
+    for log in [&leader.log, &follower.log] {
+        assert_eq!(visible(log).await, [0].into());
+        assert_eq!(log.last_stable_offset(log.end_offset()), Ok(log.end_offset()));
+    }
+}
+
+/// Adds to `log` what `source` has, and returns whether nothing is missing then.
+async fn mend(log: &PartitionLog, source: &PartitionLog) -> bool {
+    let (mut at, mut is_whole) = (0, true);
+    while at < log.end_offset() {
+        let mut patch = log.begin_patch(at..log.end_offset(), PATCH_RUNS).await.expect("a patch");
+        while at < patch.offsets.end {
+            let offer = source.begin_patch(at..source.end_offset(), PATCH_RUNS).await.expect("a patch");
+            let (batches, aborted) = offer.offer(source).expect("an offer");
+            let aborted: Vec<_> = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
+            at = patch.add(log, &batches.concat().into(), &aborted).expect("batches").end_offset.expect("an end");
+        }
+        is_whole &= patch.first_missing(patch.offsets.start).is_none();
+        at = patch.offsets.end;
+        assert_eq!(patch.apply(log).await, Ok(true));
+    }
+    is_whole
+}
+
+#[tokio::test]
+async fn two_replicas_with_bad_bytes_in_one_run_have_all_batches_together() {
+    let (leader, _) = with_transactions();
+    let whole = all_batches(&leader.log).await;
+    let replicas = [fixture(), fixture()];
+    for (replica, position) in replicas.iter().zip([70, whole.len() - 90]) {
+        copy(&leader.log, &replica.log).await;
+        assert_eq!(replica.store.run_starts().len(), 1);
+        replica.store.spoil(replica.log.place().local_id, 0, Fault::Byte(position));
+    }
+    assert!(mend(&replicas[0].log, &replicas[1].log).await);
+    assert_eq!(all_batches(&replicas[0].log).await, whole);
+}
+
+#[tokio::test]
+async fn real_batches_take_the_place_of_stand_ins() {
+    let ((damaged, _), (source, _)) = (with_transactions(), with_transactions());
+    damaged.store.run_starts().into_iter().skip(2).for_each(|base_offset| damaged.store.break_run(base_offset));
+    let damaged = repaired(damaged).await;
+    assert!(mend(&damaged.log, &source.log).await);
+    assert_eq!(all_batches(&damaged.log).await, all_batches(&source.log).await);
+}
+
+#[tokio::test]
+async fn a_patch_takes_no_batch_of_another_leader() {
+    let (damaged, diverged) = (fixture(), fixture());
+    append_in_epoch(&damaged.log, &plain(&[1]), 1).expect("append");
+    append_in_epoch(&diverged.log, &plain(&[2]), 2).expect("append");
+    damaged.store.break_run(0);
+    assert!(!mend(&damaged.log, &diverged.log).await);
+}
+
+#[tokio::test]
+async fn aborted_records_that_compaction_has_removed_do_not_come_back() {
+    let ((compacted, committed), (source, _)) = (with_transactions(), with_transactions());
+    let local_id = compacted.log.place().local_id;
+    let aborted = compacted.log.aborted_between(0, i64::MAX).expect("rows")[0];
+    let replaced = compacted.store.list_runs(local_id, aborted.first_offset, 3).await.expect("runs");
+    let removal = Replacement { local_id, replaced, runs: Vec::new(), state: vec![removed(aborted.last_offset)] };
+    assert_eq!(compacted.store.replace(removal).await, Ok(true));
+    mend(&compacted.log, &source.log).await;
+    assert_eq!(visible(&compacted.log).await, committed);
+}

@@ -1,0 +1,99 @@
+//! Runs that cannot be read: why not, what is left of them, and which ones lie in files that are gone.
+
+use bytes::Bytes;
+use rustix::io::Errno;
+use std::collections::BTreeMap;
+use std::io;
+
+use super::{Reader, end_of};
+use crate::store::io::{BLOCK_BYTES, Through};
+use crate::store::record_file::file_name;
+use crate::store::values::RunValue;
+use crate::store::{LocalId, StoreError};
+
+/// What devices and file systems say of bad sectors and wrong checksums.
+const LOSSES: [Errno; 4] = [Errno::IO, Errno::BADMSG, Errno::NODATA, Errno::ILSEQ];
+/// What XFS and ext4 say of their own damaged structures (`EUCLEAN`).
+const DAMAGED_FILE_SYSTEM: i32 = 117;
+const SHORTAGES: [Errno; 6] = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::AGAIN, Errno::INTR];
+
+/// Whether the bytes are gone for good.
+pub(in crate::store) fn is_loss(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::NotFound
+        || error.raw_os_error() == Some(DAMAGED_FILE_SYSTEM)
+        || Errno::from_io_error(error).is_some_and(|errno| LOSSES.contains(&errno))
+}
+
+/// Whether the error says nothing about the file, and passes by itself.
+fn is_shortage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::OutOfMemory
+        || Errno::from_io_error(error).is_some_and(|errno| SHORTAGES.contains(&errno))
+}
+
+impl Reader {
+    /// The error for a run that the device has not delivered.
+    pub(in crate::store) fn unreadable(&self, base_offset: i64, run: &RunValue, error: &io::Error) -> StoreError {
+        let (file, what) = (file_name(run.file_id), error.to_string());
+        // A file may go during the read, because its records were deleted.
+        if is_shortage(error) || !self.is_alive(run.file_id) {
+            return StoreError::Io { file, what };
+        }
+        match error.kind() {
+            io::ErrorKind::NotFound => self.damaged(base_offset, run, "the file is missing"),
+            _ if is_loss(error) => self.damaged(base_offset, run, &what),
+            _ => StoreError::UnreadableRun { run: run.info(base_offset), file, what },
+        }
+    }
+
+    /// See [`crate::store::RecordStore::read_remains`]. Blocks.
+    pub(in crate::store) fn read_remains(&self, local_id: LocalId, base_offset: i64) -> Result<Bytes, StoreError> {
+        let Some(run) = self.index.run(local_id, base_offset)? else { return Ok(Bytes::new()) };
+        let failed = |error: &io::Error| StoreError::Io { file: file_name(run.file_id), what: error.to_string() };
+        let file = match self.file(run.file_id, Through::Cache) {
+            Ok(file) => file,
+            Err(error) if is_shortage(&error) => return Err(failed(&error)),
+            Err(_) => return Ok(Bytes::new()),
+        };
+        let (mut remains, mut position) = (Vec::with_capacity(run.length_bytes as usize), run.position);
+        // Block by block, so that a bad sector takes nothing else with it.
+        while position < end_of(&run) {
+            let end = (position + 1).next_multiple_of(BLOCK_BYTES as u64).min(end_of(&run));
+            match file.read_at(position, (end - position) as usize) {
+                Ok(block) => remains.extend_from_slice(&block),
+                Err(error) if is_shortage(&error) => return Err(failed(&error)),
+                Err(_) => {}
+            }
+            remains.resize((end - run.position) as usize, 0);
+            position = end;
+        }
+        Ok(remains.into())
+    }
+
+    /// See [`crate::store::RecordStore::find_missing`]. Blocks.
+    pub(in crate::store) fn find_missing(&self) -> Result<Vec<(LocalId, StoreError)>, StoreError> {
+        let short = |&(file_id, length_bytes): &(u64, u64)| {
+            let file = self.disk.open_for_read(&file_name(file_id), Through::Cache);
+            let found_bytes = file.and_then(|file| file.len()).unwrap_or(0);
+            (found_bytes < length_bytes && self.is_alive(file_id)).then_some((file_id, found_bytes))
+        };
+        let short: BTreeMap<u64, u64> = self.first_files.iter().filter_map(short).collect();
+        let mut missing = Vec::new();
+        if short.is_empty() {
+            return Ok(missing);
+        }
+        for (local_id, _) in self.table.values() {
+            let rows = match self.live_runs(local_id) {
+                Err(StoreError::UnknownPartition(_)) => continue,
+                rows => rows?,
+            };
+            for row in rows {
+                let (base_offset, run) = row?;
+                if short.get(&run.file_id).is_some_and(|found_bytes| end_of(&run) > *found_bytes) {
+                    missing.extend(self.read_run(base_offset, &run).err().map(|error| (local_id, error)));
+                    break;
+                }
+            }
+        }
+        Ok(missing)
+    }
+}
