@@ -19,6 +19,7 @@ import traceback
 import backups
 import chance
 import connect
+import damage
 import disks
 import doubt
 import everyday
@@ -296,7 +297,7 @@ def test_controllers_that_want_a_vote_get_it() -> None:
 
 def main() -> None:
     wanted = sys.argv[1:]
-    modules = [replication, chance, losses, disks, full_disks, share, soak, connect, exactly_once, open_transactions, doubt, everyday, own_tools, folders, founding, backups]
+    modules = [replication, chance, losses, disks, damage, full_disks, share, soak, connect, exactly_once, open_transactions, doubt, everyday, own_tools, folders, founding, backups]
     if releases.RELEASES.is_dir():
         modules.append(upgrade)
     else:
