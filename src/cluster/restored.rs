@@ -115,6 +115,8 @@ pub(super) fn conclude(
     let mut writes = Vec::new();
     if backup.last != floor {
         writes.extend([QuorumWrite::Clear, QuorumWrite::Slot(QuorumSlot::Member, encode(&member).map_err(failed)?)]);
+        let birth = store.slot(QuorumSlot::Birth).map_err(failed)?;
+        writes.extend(birth.map(|birth| QuorumWrite::Slot(QuorumSlot::Birth, birth)));
     }
     if let (Some(voters), Some(last)) = (voters, floor) {
         let membership = openraft::Membership::new(vec![voters.keys().copied().collect()], voters);

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 
 use super::index::{PREALLOCATED_BYTES, tells_of_shortage};
@@ -58,6 +58,8 @@ pub enum QuorumSlot {
     SecondQuorum = 5,
     /// Exists if the store is from a backup. Empty until the member has compared itself with the others.
     Restored = 6,
+    /// When the store's folder was made, by the file system. A copy has another time.
+    Birth = 7,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.
@@ -258,6 +260,26 @@ impl DiskQuorumStore {
                 opened => return opened.map(|opened| *db = Some(opened)),
             }
         }
+    }
+
+    /// Marks the store as restored if its folder is a copy, made by any program: the original may have gone on. Returns whether it is one. A file system that
+    /// does not say when a folder was made hides that, and so does a snapshot of the whole disk.
+    ///
+    /// # Errors
+    /// When the store cannot be read or written.
+    pub fn notice_copy(&self) -> Result<bool, QuorumStoreError> {
+        let made = std::fs::metadata(&self.path).and_then(|folder| folder.created()).ok();
+        let Some(made) = made.and_then(|made| made.duration_since(UNIX_EPOCH).ok()) else { return Ok(false) };
+        let birth = made.as_nanos().to_be_bytes().to_vec();
+        let is_copy = match self.slot(QuorumSlot::Birth)? {
+            Some(known) if known == birth => return Ok(false),
+            known => known.is_some(),
+        };
+        if is_copy {
+            self.mark_restored()?;
+        }
+        // If a crash takes this back, the next start does the same.
+        self.write(vec![QuorumWrite::Slot(QuorumSlot::Birth, birth)], Durability::Written).map(|()| is_copy)
     }
 
     fn read_error(&self, error: rocksdb::Error) -> QuorumStoreError {
@@ -562,6 +584,22 @@ mod tests {
     fn disk_conforms_and_keeps() {
         let folder = tempfile::tempdir().unwrap();
         conformance(&|| Box::new(DiskQuorumStore::open(folder.path()).unwrap()), true);
+    }
+
+    #[test]
+    fn a_copy_of_the_folder_counts_as_restored() {
+        let folder = tempfile::tempdir().unwrap();
+        let [original, moved, copy] = ["original", "moved", "copy"].map(|name| folder.path().join(name));
+        let is_copy = |path: &Path| DiskQuorumStore::open(path).unwrap().notice_copy().unwrap();
+        assert!(!is_copy(&original));
+        std::fs::rename(&original, &moved).unwrap();
+        assert!(!is_copy(&moved));
+        // The file system's clock is coarse.
+        std::thread::sleep(std::time::Duration::from_millis(20));
+        assert!(std::process::Command::new("cp").arg("-a").args([&moved, &copy]).status().unwrap().success());
+        let has_times = std::fs::metadata(&copy).unwrap().created().is_ok();
+        assert_eq!([is_copy(&copy), is_copy(&copy)], [has_times, false]);
+        assert_eq!(DiskQuorumStore::open(&copy).unwrap().slot(QuorumSlot::Restored).unwrap().is_some(), has_times);
     }
 
     #[test]
