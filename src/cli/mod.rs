@@ -177,7 +177,7 @@ pub fn run<E: Display>(
         Some(Command::Completions { shell }) => return print_completions(&shell),
         Some(Command::Man { tool }) => return print_man(tool.as_deref()),
         Some(Command::Why(asked)) => return why::run(&asked),
-        Some(Command::Store(command)) => return command.run(|| configuration(command.config_file(), environment, &[])),
+        Some(Command::Store(command)) => return command.run(|| folders_only(command.config_file(), environment)),
         Some(Command::Bench(workload)) => {
             return match bench::run(&workload) {
                 Ok(text) => print(&text),
@@ -297,14 +297,24 @@ fn configuration(
     configuration_of(file, environment, overrides, Secure::default())
 }
 
-/// Reads all sources, weakest first, and checks the result.
-fn configuration_of(
+/// A configuration with nothing but the folders. The rest may be incomplete without `--secure`, which would write new files beside a running broker.
+fn folders_only(file: Option<PathBuf>, environment: Vec<(String, String)>) -> Result<BrokerConfig, ConfigError> {
+    let (mut given, mut folders) = (settings_of(file, environment, &[])?, Settings::default());
+    given.resolve()?;
+    for (key, value, origin) in given.entries() {
+        if ["log.dirs", "log.dir", "metadata.log.dir"].contains(&key) {
+            folders.set(key, value, origin);
+        }
+    }
+    BrokerConfig::new(folders)
+}
+
+/// Reads all sources, weakest first.
+fn settings_of(
     file: Option<PathBuf>,
     environment: Vec<(String, String)>,
     overrides: &[String],
-    secure: Secure,
-) -> Result<BrokerConfig, ConfigError> {
-    let secure = secure.or_variables(&environment)?;
+) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
     let data_folder = data_folder::of(&environment);
     match file {
@@ -327,6 +337,18 @@ fn configuration_of(
             }
         }
     }
+    Ok(settings)
+}
+
+/// Reads all sources, and checks the result.
+fn configuration_of(
+    file: Option<PathBuf>,
+    environment: Vec<(String, String)>,
+    overrides: &[String],
+    secure: Secure,
+) -> Result<BrokerConfig, ConfigError> {
+    let secure = secure.or_variables(&environment)?;
+    let mut settings = settings_of(file, environment, overrides)?;
     if secure.secure {
         let folder = secure::data_folder(&settings);
         let given =
