@@ -162,7 +162,8 @@ def test_a_cluster_is_restored_as_the_page_says() -> None:
         for topic in "abc":
             until("all are in sync", lambda topic=topic: in_sync(first, topic) == [3], 60)
             assert read(first, topic, "saved") == RECORDS
-        assert [topics(node) for node in nodes] == [set("abc")] * 3
+        known = [topics(node) - {"__consumer_offsets"} for node in nodes]
+        assert known == [set("abc")] * 3, known
 
         # Only one backup is left, and no other machine.
         for node in nodes:
@@ -261,8 +262,18 @@ def test_closed_nodes_that_have_lost_their_disks_come_back_with_their_ids() -> N
         for lost in (third, first):
             lost.kill()
             shutil.rmtree(lost.data)
-            lost.within = join
-            lost.run()
+            if lost is first:
+                assert "it was in a cluster before" in lost.refusal()
+                # Nobody tells it of the cluster, but the token does.
+                for other in (second, third):
+                    other.kill()
+                lost.within = join
+                lost.start()
+                until("it waits", lambda: "the cluster whose token this node has" in first.new_log, 60)
+                second.start(), third.start()
+                until("all are ready", lambda: all(node.is_ready() for node in nodes), 60)
+            else:
+                lost.run()
             assert ids() == before
             until("it has its vote again, and nobody else has one", is_whole, 60, 0.2)
             until("it is in sync", lambda: re.search(r"Isr: \d+,\d+,\d+", tool("topics", "--describe", *login, node=second)), 60, 0.2)

@@ -137,18 +137,21 @@ pub fn look_for_former_self(settings: &Settings, folder: &Path, token: Option<&s
         let seeker = listener.and_then(|listener| lost_disk::seeker(&listener).ok().flatten());
         return seeker.map_or(Ok(()), |seeker| Err(SecureError::WasInCluster(seeker)));
     };
+    let note = |path: PathBuf, text: &str| {
+        let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&secure);
+        made.and_then(|()| write(&path, text)).map_err(|source| SecureError::Folder { path, source })
+    };
+    let secrets = decode(token).map_err(SecureError::Token)?;
+    note(folder.join(meta_properties::JOINED), "")?;
     if is_set(&given, "node.id") {
         return Ok(());
     }
     let own = address(&given, &listeners, CONTROLLERS.0, &host_name())?;
     // The start reports an address that makes no sense.
     let Some(own) = parse_list("listeners", &own).ok().and_then(|mut own| own.pop()) else { return Ok(()) };
-    let cluster = cluster_of(&decode(token).map_err(SecureError::Token)?, &given).map_err(SecureError::Token)?;
-    let noted = cluster.node_id_at(&own, new_node_id).and_then(|id| {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&secure)?;
-        write(&secure.join("node.id"), &format!("{id}\n"))
-    });
-    noted.map_err(|source| SecureError::Folder { path: secure, source })
+    let id = cluster_of(&secrets, &given).map_err(SecureError::Token)?.node_id_at(&own, new_node_id);
+    let id = id.map_err(|source| SecureError::Folder { path: secure.clone(), source })?;
+    note(secure.join("node.id"), &format!("{id}\n"))
 }
 
 fn cluster_of(secrets: &Secrets, given: &Settings) -> Result<lost_disk::Cluster, String> {

@@ -67,6 +67,8 @@ pub struct Founder {
     pub is_alone: bool,
     /// Whether the cluster's id was not configured, but made up at this node's first start.
     pub is_id_made_up: bool,
+    /// Whether this node was told to join a cluster that exists.
+    pub joins: bool,
     pub formation: watch::Sender<Formation>,
 }
 
@@ -149,6 +151,9 @@ impl Founder {
                 None if former.is_some() => former.unwrap_or_default(),
                 None if !is_listed => {
                     "a metadata quorum: this node cannot begin one, because controller.quorum.bootstrap.servers does not name it".to_owned()
+                }
+                None if self.is_alone && self.joins => {
+                    "the other nodes of the cluster whose token this node has: start them. To begin a new cluster, start this node with an empty folder and without the token".to_owned()
                 }
                 None if !has_listened => "other controllers, which may know this node".to_owned(),
                 None => {

@@ -152,6 +152,8 @@ pub struct Founding {
     pub listens: bool,
     /// Whether nobody has configured the cluster's id.
     pub is_id_made_up: bool,
+    /// Whether this node was told to join a cluster that exists. Then it never begins one alone.
+    pub joins: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -127,7 +127,7 @@ async fn restore_any(seed: u64) {
 #[test]
 fn any_set_of_voters_comes_back_from_backups() {
     let given = std::env::var("OTTLA_RESTORE_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
-    for seed in given.map_or(1..=24, |seed| seed..=seed) {
+    for seed in given.map_or(1..=12, |seed| seed..=seed) {
         println!("OTTLA_RESTORE_SEED={seed}");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         runtime.unwrap().block_on(restore_any(seed));

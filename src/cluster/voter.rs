@@ -211,6 +211,7 @@ impl Voter {
             voters: told,
             is_alone,
             is_id_made_up: founding.is_id_made_up,
+            joins: founding.joins,
             formation: formation.clone(),
         };
         tasks.spawn(founder.run());

@@ -245,6 +245,7 @@ pub(super) async fn open_cluster(
             // A single node with `controller.quorum.voters` must be ready at once, because tests start many of them. Others cannot have a longer list than this node.
             listens: !config.listeners.controller.is_empty() && (config.voters.is_empty() || !config.is_broker()),
             is_id_made_up: config.cluster_id().is_none(),
+            joins: config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),
         },
         restores_without: backups::left_out(config)?,
         transport,
