@@ -20,7 +20,7 @@ use crate::api::Broker;
 use crate::log::LogError;
 use crate::metrics::table;
 use crate::replica::Partition;
-use crate::store::{RecordStore, Retention};
+use crate::store::{Health, RecordStore, Retention};
 use claim::{Claim, Inherited};
 use survey::Survey;
 
@@ -180,10 +180,16 @@ impl Budget {
         let there_bytes = store.limit_to(share);
         let live_bytes = store.live_bytes();
         let Some((pace, claim, inherited)) = self.paces.get_mut(number) else { return false };
-        let changed_bytes = pace.look(live_bytes);
+        let mut changed_bytes = pace.look(live_bytes);
+        let needed_bytes = live_bytes / LIVE_PERCENT * 100;
+        if matches!(store.health(), Health::LowSpace { .. }) && !store.awaits_space() {
+            // Records are refused, so only coordinators write. Old records do not make room for that.
+            changed_bytes = 0;
+            claim.shrink_to(needed_bytes);
+        }
         let bytes_per_s = pace.bytes_per_s;
         let soon_bytes = live_bytes + (pace.latest_bytes_per_s * SOON_S) as u64;
-        let limit_bytes = claim.limit(share, there_bytes, live_bytes / LIVE_PERCENT * 100, changed_bytes);
+        let limit_bytes = claim.limit(share, there_bytes, needed_bytes, changed_bytes);
         let written_meanwhile = ((bytes_per_s * RECLAIMED_AFTER_S) as u64).min(limit_bytes / 4);
         // To delete some more old records is cheaper than to copy live ones, which would take the disk from producers.
         let trapped_bytes = store.trapped_bytes().min(limit_bytes / 100 * MOST_TRAPPED_PERCENT);
@@ -214,8 +220,10 @@ impl Budget {
         }
         // Delete a little more, so that this is not needed again after every new record.
         let too_much_bytes = live_bytes - allowed_bytes + limit_bytes / 100;
-        // For the files of other programs, replicated partitions lose nothing: other replicas lead until this disk has space again.
-        let gives_way = |partition: &Partition| !is_taken || partition.leadership().replicas <= 1;
+        // When other programs have taken the space, only a budget deletes more. And replicated partitions lose nothing:
+        // other replicas lead until this disk has space again.
+        let is_over_budget = share == Some(limit_bytes);
+        let gives_way = |partition: &Partition| !is_taken || (is_over_budget && partition.leadership().replicas <= 1);
         let may_go = |partition: &Arc<Partition>| may_lose_records(partition) && gives_way(partition);
         let deletable: Vec<_> = partitions.into_iter().filter(may_go).collect();
         let mut deleted_bytes = self.delete_oldest(&deletable, too_much_bytes, Needed::ByNobody).await;

@@ -35,6 +35,11 @@ impl Claim {
         self.is_told = is_taken;
         if is_taken { claimed.min(budget_bytes) } else { there_bytes }
     }
+
+    /// Gives up the claim for deleted records, but keeps the quarter that other programs may have got.
+    pub fn shrink_to(&mut self, needed_bytes: u64) {
+        self.bytes = self.bytes.map(|bytes| bytes.min(needed_bytes / 3 * 4));
+    }
 }
 
 /// Records from before the start that need more than their share, because an earlier version left less room. The start itself deletes none of them. They go as clients
@@ -107,6 +112,16 @@ mod tests {
         assert_eq!(claim.limit(None, 1000, 1000, 0), 1000);
         assert_eq!(claim.limit(None, 100, 10, 990), 100);
         assert_eq!(claim.limit(None, 100, 110, 100), 100);
+    }
+
+    #[test]
+    fn what_clients_delete_on_a_full_disk_is_not_claimed() {
+        let mut claim = Claim::default();
+        assert_eq!(claim.limit(None, 100, 1000, 0), 1000);
+        claim.shrink_to(900);
+        assert_eq!(claim.limit(None, 100, 900, 0), 1000);
+        claim.shrink_to(60);
+        assert_eq!(claim.limit(None, 100, 60, 0), 100);
     }
 
     #[test]
