@@ -9,6 +9,8 @@ use tracing::warn;
 #[derive(Default)]
 pub struct Claim {
     bytes: Option<u64>,
+    /// What budget and disk had for records at the last call.
+    there_bytes: u64,
     is_told: bool,
 }
 
@@ -22,7 +24,9 @@ impl Claim {
             return budget_bytes;
         }
         let before = self.bytes.map_or(needed_bytes, |bytes| bytes.saturating_sub(2 * changed_bytes));
-        let claimed = before.max(needed_bytes.min(there_bytes));
+        // The newest records were taken while there was still space for them.
+        let earlier_there_bytes = std::mem::replace(&mut self.there_bytes, there_bytes);
+        let claimed = before.max(needed_bytes.min(there_bytes.max(earlier_there_bytes)));
         self.bytes = Some(claimed);
         let is_taken = there_bytes < claimed / 4 * 3;
         if is_taken && needed_bytes > there_bytes && !self.is_told {
@@ -122,6 +126,13 @@ mod tests {
         assert_eq!(claim.limit(None, 100, 900, 0), 1000);
         claim.shrink_to(60);
         assert_eq!(claim.limit(None, 100, 60, 0), 100);
+    }
+
+    #[test]
+    fn records_from_just_before_the_disk_was_filled_are_claimed() {
+        let mut claim = Claim::default();
+        assert_eq!(claim.limit(None, 1000, 0, 0), 1000);
+        assert_eq!(claim.limit(None, 0, 500, 400), 500);
     }
 
     #[test]
