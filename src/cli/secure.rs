@@ -91,13 +91,15 @@ struct Secrets {
     first_node: Option<String>,
 }
 
-/// The first log directory.
+/// The log directory that has the secrets of an earlier start, or else the first one. People change their order.
 pub fn data_folder(settings: &Settings) -> PathBuf {
     let mut resolved = settings.clone();
     // The start reports what cannot be resolved.
     let settings = if resolved.resolve().is_ok() { &resolved } else { settings };
     let folders = settings.get("log.dirs").or_else(|| settings.get("log.dir")).unwrap_or_default();
-    absolute(folders.split(',').next().unwrap_or_default().trim())
+    let mut all = folders.split(',').map(|folder| absolute(folder.trim()));
+    let known = all.clone().find(|folder| folder.join("secure/token").exists());
+    known.or_else(|| all.next()).unwrap_or_default()
 }
 
 /// A broker that was closed must not become open because somebody has forgotten the switch.
@@ -183,7 +185,7 @@ fn address(given: &Settings, listeners: &str, listener: &str, otherwise: &str) -
     Ok(format!("{}:{port}", if is_wildcard(host) { otherwise } else { host }))
 }
 
-/// Chooses everything that makes a broker closed. `folder` is the first log directory.
+/// Chooses everything that makes a broker closed. `folder` is from [`data_folder`].
 ///
 /// # Errors
 /// [`SecureError`].
@@ -242,7 +244,11 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     let certificate = certificate(&secrets, names(&listeners, advertised, &host), &host)?;
     let file = |name: &str, text: &str| -> Result<String, SecureError> {
         let path = folder.join(name);
-        write(&path, text).map_err(wrong(&path))?;
+        match write(&path, text) {
+            // The file of the last start has the same secrets. At worst its certificate lacks a new name.
+            Err(error) if is_disk_full(&error) && path.is_file() => {}
+            written => written.map_err(wrong(&path))?,
+        }
         Ok(path.to_string_lossy().into_owned())
     };
     let token_file = file("token", &encode(&secrets)?)?;
@@ -449,6 +455,10 @@ fn client_properties(secrets: &Secrets) -> String {
     )
 }
 
+fn is_disk_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Replaces a file that only this user can read.
 fn write(path: &Path, text: &str) -> io::Result<()> {
     let new = path.with_extension("new");
@@ -540,6 +550,15 @@ mod tests {
             ("log.dirs", &format!("${{dir:{}:place}}/one,/two", folder.path().display())),
         ]);
         assert_eq!(data_folder(&given), Path::new("/records/one"));
+    }
+
+    #[test]
+    fn the_secrets_are_found_after_the_order_of_log_directories_has_changed() {
+        let [first, second] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let given = settings(&[("log.dirs", &format!("{}, {}", second.path().display(), first.path().display()))]);
+        assert_eq!(data_folder(&given), second.path());
+        apply(&mut Settings::default(), first.path(), None).unwrap();
+        assert_eq!(data_folder(&given), first.path());
     }
 
     #[test]
