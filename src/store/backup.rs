@@ -20,6 +20,7 @@ use super::io::{Disk, Folder, Through, sync_folder};
 use super::moment::{self, End};
 use super::quorum::{DiskQuorumStore, QuorumStorage};
 use super::record_file::{FILE_HEADER_BYTES, FIRST_MOVED_FILE, FileHeader, file_id_of, file_name};
+use super::spare;
 use super::spool::replay;
 use super::walk::{Cursor, Walked};
 
@@ -39,6 +40,9 @@ const QUIET_LOOKS: usize = 10;
 /// How much of a file is in memory at once.
 const PIECE_BYTES: usize = 1024 * 1024;
 
+/// What a folder with links to all record files may take.
+const LINKS_BYTES: u64 = 512 * 1024;
+
 /// The folder with the metadata quorum (`store/quorum.rs`).
 const QUORUM: &str = "quorum";
 
@@ -54,7 +58,7 @@ impl Place {
     }
 
     fn failed(&self, error: &io::Error) -> io::Error {
-        io::Error::new(error.kind(), format!("{}: {error}", self.from.display()))
+        io::Error::new(error.kind(), format!("from {} to {}: {error}", self.from.display(), self.to.display()))
     }
 }
 
@@ -209,6 +213,10 @@ impl<'a> Records<'a> {
             Ok(()) => fs::remove_file(to.join("link.probe")).map(|()| None)?,
             Err(_) => Some(from.join("backup.unfinished")),
         };
+        if held.is_some() {
+            // A volume that is full needs its backup most. The broker takes this space back.
+            spare::release(from, LINKS_BYTES);
+        }
         Ok(Some(Self { place, store_id, held }))
     }
 

@@ -172,7 +172,8 @@ fn gather(stream: impl Read + Send + 'static, output: Arc<Mutex<String>>, wants_
     std::thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
             if wants_ready && line.contains(" ready ") {
-                let address = line.split("\"PLAINTEXT\": ").nth(1).and_then(|rest| rest.split(['}', ',']).next());
+                let behind = ["\"PLAINTEXT\": ", "\"SASL_SSL\": "].iter().find_map(|name| line.split(name).nth(1));
+                let address = behind.and_then(|rest| rest.split(['}', ',']).next());
                 if let Some(address) = address {
                     let _ = send.send(address.trim().to_owned());
                 }

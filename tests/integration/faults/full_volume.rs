@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::disk::SmallDisk;
 use super::kills::{commit, committed};
-use crate::broker::Process;
+use crate::broker::{Process, command, free_port, serve};
 use crate::client::{PLAIN, batch, batch_at};
 use crate::eventually;
 
@@ -82,6 +82,31 @@ fn a_broker_starts_again_and_again_while_another_program_takes_all_free_space() 
     assert_eq!(committed(&mut broker.client(), "group", "kept", 0), 1);
     fill(volume);
     deleting_helps(&broker, volume);
+}
+
+#[test]
+fn a_closed_broker_starts_on_a_full_volume_and_is_backed_up_from_there() {
+    let Some(disk) = SmallDisk::mount(256) else {
+        println!("NOT RUN: this test of a full volume needs root, to mount a tmpfs");
+        return;
+    };
+    let data = disk.path().join("data");
+    let listeners = format!("SASL_SSL://127.0.0.1:{},CONTROLLER://127.0.0.1:{}", free_port(), free_port());
+    let start = || {
+        let mut command = serve(&data, &[("listeners", &listeners)]);
+        command.arg("--secure");
+        Process::try_spawn(command).unwrap()
+    };
+    assert_eq!(start().terminate().0.code(), Some(0));
+    fill(disk.path());
+    assert_eq!(start().terminate().0.code(), Some(0));
+
+    fill(disk.path());
+    let elsewhere = tempfile::tempdir().unwrap();
+    let backup = elsewhere.path().join("backup");
+    let output = command(&["store", "backup", backup.to_str().unwrap(), data.to_str().unwrap()]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(fs::read(backup.join("secure/token")).unwrap(), fs::read(data.join("secure/token")).unwrap());
 }
 
 /// As an older version leaves its folder.
