@@ -264,7 +264,7 @@ fn repair(path: &Path, yes: bool) -> Result<u8, String> {
     if !broken.is_empty() {
         show(path, &broken, &before);
         println!(
-            "These records are lost already. If you remove them, consumers can continue with the records behind them."
+            "This folder has lost these records already; other replicas may have them. If you remove them, consumers can continue with the records behind them."
         );
     }
     if lost_writes {
@@ -328,6 +328,12 @@ fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -
     println!(
         "Start the broker now. If other brokers have replicas of these partitions, it copies the missing records from them."
     );
+    if removed > 0 || lost_writes {
+        // Only the metadata know which topic id is that of `__transaction_state`.
+        println!(
+            "If they have none and you use transactions, the coordinator may have forgotten an open one. Before producers start, look for it with `ottla transactions find-hanging --max-transaction-timeout 0`, and end it with `ottla transactions abort`."
+        );
+    }
     Ok(0)
 }
 
