@@ -37,6 +37,7 @@ const ROOMS: &[&str] = &[
     "share",
     "store",
     "transaction",
+    "types",
 ];
 
 /// Loggers that are no modules.
