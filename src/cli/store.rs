@@ -13,6 +13,7 @@ use crate::log::repair::remove_damaged;
 use crate::replica::rows;
 use crate::store::check::Broken;
 use crate::store::disk::{self, DiskStore, StoreOptions};
+use crate::store::spare;
 use crate::store::{Durability, Health, PartitionRow, RecordStore, StoreError, Write, backup};
 use crate::tools::progress::Progress;
 use crate::types::id::uuid_text;
@@ -188,6 +189,7 @@ fn open(path: &Path, cut_damage: bool) -> Result<DiskStore, String> {
     if !path.join("store.properties").is_file() && !disk::has_records(path) {
         return Err(format!("{} is not a log directory of Ottla: it has no store.properties", path.display()));
     }
+    spare::prepare_start(path);
     let options = StoreOptions { cut_damage, ..StoreOptions::new(path) };
     DiskStore::open(options).map_err(|error| error.to_string())
 }

@@ -85,7 +85,7 @@ fn a_broker_starts_again_and_again_while_another_program_takes_all_free_space() 
 }
 
 #[test]
-fn a_closed_broker_starts_on_a_full_volume_and_is_backed_up_from_there() {
+fn a_closed_broker_starts_on_a_full_volume_and_the_store_commands_work_there() {
     let Some(disk) = SmallDisk::mount(256) else {
         println!("NOT RUN: this test of a full volume needs root, to mount a tmpfs");
         return;
@@ -107,6 +107,10 @@ fn a_closed_broker_starts_on_a_full_volume_and_is_backed_up_from_there() {
     let output = command(&["store", "backup", backup.to_str().unwrap(), data.to_str().unwrap()]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(fs::read(backup.join("secure/token")).unwrap(), fs::read(data.join("secure/token")).unwrap());
+
+    fill(disk.path());
+    let output = command(&["store", "repair", "--yes", data.to_str().unwrap()]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// As an older version leaves its folder.
