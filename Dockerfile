@@ -1,6 +1,6 @@
 # One image that replaces apache/kafka, confluentinc/cp-kafka, bitnami/kafka and wurstmeister/kafka. See docs/containers.md.
 #
-#   docker build -t ottla .          compiles Ottla and RocksDB, which takes a quarter of an hour on two cores
+#   docker build -t ottla .          compiles Ottla and RocksDB, which takes as long as README's first build
 #   scripts/image.sh [-t NAME]       uses an existing binary (--build-arg BINARY=given, with the binary as `ottla` in the context)
 #
 # BuildKit builds only the stages that the last one needs.

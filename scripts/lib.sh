@@ -107,7 +107,7 @@ need_build_tools() {
 }
 
 # CPU time of a first build in minutes.
-FIRST_BUILD_CPU_MINUTES=39
+FIRST_BUILD_CPU_MINUTES=48
 # More cores do not help below this: few of them can work on Ottla's own code, which is compiled last.
 FIRST_BUILD_LEAST_MINUTES=7
 
