@@ -36,9 +36,12 @@ pub(super) async fn handle(
         }
         Err(error) => Read::failed(error),
     };
-    let aborted_transactions = Some(read.aborted.clone());
+    let aborted = read.aborted.clone();
     let mut answer = partition_reply(context, wanted, params, read);
-    answer.aborted_transactions = aborted_transactions;
+    // A mender needs them at any isolation level. Without any, the answer is Kafka's.
+    if !aborted.is_empty() {
+        answer.aborted_transactions = Some(aborted);
+    }
     let topic = TopicReply { topic: Arc::clone(&wanted.topic), topic_id: wanted.topic_id, partitions: vec![answer] };
     let answer = FetchReply { topics: vec![topic], ..FetchReply::default() };
     reply(context, answer, true).map(|reply| reply.map(|reply| Reply { memory: Some(memory), ..reply }))
