@@ -24,6 +24,7 @@ import org.apache.kafka.common.GroupState;
 import org.apache.kafka.common.GroupType;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
+import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.parallel.Execution;
 import org.junit.jupiter.api.parallel.ExecutionMode;
 import org.junit.jupiter.params.ParameterizedTest;
@@ -34,6 +35,8 @@ import org.junit.jupiter.params.provider.CsvSource;
 class StreamsTest {
     private static final int PARTITIONS = 3;
 
+    // Its four cases start many JVMs at once.
+    @Timeout(240)
     @ParameterizedTest
     @CsvSource({"classic,at_least_once", "streams,at_least_once", "classic,exactly_once_v2", "streams,exactly_once_v2"})
     void wordsAreCountedAlthoughInstancesAndTheBrokerAreKilled(String protocol, String guarantee) throws Exception {
