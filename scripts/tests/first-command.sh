@@ -45,7 +45,9 @@ start() {
     ADDRESS="127.0.0.1:$(free_port)"
     : >log
     set -m
-    env -u CI -u CARGO_TARGET_DIR PATH="$WORK/bin:$PATH" HOME="$PWD" CARGO_HOME="$PWD/cargo" BUILD="$1" LOG="$PWD/log" \
+    # If this test runs in the background, it ignores Ctrl-C, and run.sh would inherit that.
+    env --default-signal=INT -u CI -u CARGO_TARGET_DIR \
+        PATH="$WORK/bin:$PATH" HOME="$PWD" CARGO_HOME="$PWD/cargo" BUILD="$1" LOG="$PWD/log" \
         scripts/run.sh --override "listeners=PLAINTEXT://$ADDRESS" --override "log.dirs=$PWD/data" \
         --override metrics.address= >>log 2>&1 &
     RUN=$!
