@@ -27,7 +27,7 @@ pub enum Given {
 }
 
 impl Given {
-    /// `folder` is the first log directory.
+    /// `folder` is the log directory for the secrets of `--secure`.
     ///
     /// # Errors
     /// The file cannot be read, and this node has not joined yet.

@@ -30,7 +30,7 @@ pub const LAST_RUN: &str = "last.run";
 pub const BACKUP: &str = "copied";
 pub const OLDER_BACKUP: &str = "backup";
 
-/// Exists in the first log directory of a node that came with a token (`cli/secure.rs`). Its cluster exists, so it never begins one alone.
+/// Exists beside the secrets of a node that came with a token (`cli/secure.rs`). Its cluster exists, so it never begins one alone.
 pub const JOINED: &str = "secure/joined";
 
 /// Names the broker's last registration (`node/last_run.rs`).
