@@ -134,7 +134,10 @@ run() {
     esac
     case "$part" in
         format) check format cargo fmt --check ;;
-        scripts) lint_scripts ;;
+        scripts)
+            check links scripts/tests/links.py
+            lint_scripts
+            ;;
         lints) check lints cargo clippy --release --locked --all-targets -- -D warnings ;;
         dependencies) check dependencies cargo deny --locked check licenses bans sources ;;
         advisories)
