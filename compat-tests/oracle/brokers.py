@@ -10,6 +10,8 @@ It must never end a process that it did not start.
 import argparse
 import base64
 import contextlib
+import fcntl
+import functools
 import hashlib
 import os
 import pathlib
@@ -21,7 +23,6 @@ import struct
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import uuid
 
@@ -58,8 +59,15 @@ class BrokerError(Exception):
     """A broker did not start or stop. The message has the end of its log."""
 
 
+@functools.cache
+def port_locks():
+    """A file with one byte for each port. A process locks the bytes of its ports until it ends."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    return os.open(CACHE / "ports.lock", os.O_WRONLY | os.O_CREAT)
+
+
 def free_port():
-    """A free port of 127.0.0.1, by chance, so that two test runs get different ones.
+    """A free port of 127.0.0.1. No other test process gets it while this one runs, not even while its broker is down.
 
     The system gives the ports from 32768 on to outgoing connections, and keeps each for 60 s after its connection has ended. A broker that starts again could
     not have such a port back. Compose files for Kafka use some from 29092 on.
@@ -68,6 +76,7 @@ def free_port():
         port = random.randrange(20000, 29000)
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
+            fcntl.lockf(port_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
             return port
 
 
@@ -88,15 +97,21 @@ def serves(port, timeout_s=1.0, host="127.0.0.1"):
         return False
 
 
-# Two threads of a process may ask for the same class path at the same time.
-RESOLVING = threading.Lock()
+@contextlib.contextmanager
+def locked(name):
+    """Lets in one thread of one process at a time."""
+    CACHE.mkdir(parents=True, exist_ok=True)
+    with open(CACHE / f"{name}.lock", "w") as file:
+        fcntl.flock(file, fcntl.LOCK_EX)
+        yield
 
 
 def class_path(pom, name):
     """The class path for a pom.xml. Maven resolves it once, and it is stored below CACHE/name until the pom.xml changes."""
     wanted = hashlib.sha256(pom.read_bytes()).hexdigest()[:16]
     kept = CACHE / name / f"classpath-{wanted}"
-    with RESOLVING:
+    # Two Mavens that download the same jar can spoil it.
+    with locked("maven"):
         if kept.exists():
             found = kept.read_text()
             if all(os.path.exists(jar) for jar in found.split(os.pathsep)):
