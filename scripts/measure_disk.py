@@ -1,4 +1,4 @@
-"""Measures how much disk space records take, and how a full disk recovers. docs/operating.md has the results.
+"""Measures how much disk space records take, and how a full disk recovers.
 
 `scripts/measure.sh --disk` runs everything in about 20 minutes, in folders below TMPDIR. The test of a full disk uses a small tmpfs, which needs root.
 """

@@ -1,4 +1,4 @@
-"""The commands for backups in docs/operating.md, on an open node, a closed node and a cluster. And closed nodes that lose their disks."""
+"""The commands for backups in docs/disks.md, on an open node, a closed node and a cluster. And closed nodes that lose their disks."""
 
 import contextlib
 import itertools
@@ -18,7 +18,7 @@ from losses import RECORDS, read, write
 from nodes import CLUSTER_ID, OTTLA, ROOT, Cluster, Node, free_ports, tool, until
 from replication import in_sync
 
-SECTION = (ROOT / "docs" / "operating.md").read_text().split("\n## Backups\n")[1].split("\n## ")[0]
+SECTION = (ROOT / "docs" / "disks.md").read_text().split("\n## Backups\n")[1].split("\n## ")[0]
 BACK_UP, RESTORE, RESTORE_SEVERAL = re.findall(r"```sh\n(.*?)```", SECTION, re.DOTALL)
 
 
