@@ -1,0 +1,22 @@
+#!/usr/bin/env bash
+# Runs cargo with the settings of the checked build, which all tests use: Ottla's own crates have assertions and compile
+# quickly (scripts/tests/checked.toml). It shares the compiled dependencies with the release build.
+#
+#   scripts/cargo.sh test -p ottla-store --lib FILTER    some unit tests of one crate
+#   scripts/cargo.sh clippy --workspace --all-targets
+#   scripts/cargo.sh build                               writes target/checked/release/ottla
+set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+
+[ $# -gt 0 ] || die "name a command of cargo, for example: $0 test -p ottla-store --lib"
+has cargo || need_rust || die "Rust is missing"
+command="$1"
+shift
+case "$command" in
+    b | bench | build | c | check | clippy | d | doc | fix | r | run | rustc | rustdoc | t | test)
+        # Only the programs get a folder of their own, so that they do not replace those of the release build.
+        export CARGO_BUILD_BUILD_DIR="$TARGET_DIR" CARGO_TARGET_DIR="$CHECKED_DIR"
+        set -- --profile release --config "$ROOT/scripts/tests/checked.toml" "$@"
+        ;;
+esac
+exec cargo "$command" "$@"
