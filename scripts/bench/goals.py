@@ -20,11 +20,6 @@ class Goal:
     sources: tuple
     floor: tuple[str, str] | None = None
 
-    @property
-    def subject(self) -> str:
-        """The title without the names of the two sides."""
-        return self.title.rpartition(", ")[0] or self.title
-
 
 GOALS = (
     Goal("produce, nothing synced: CPU per GB, Kafka / Ottla", 3, 5, (("produce-6", "cpu"),), ("full speed", "cpu")),

@@ -1,5 +1,6 @@
 """Writes the results as Markdown tables, for the documentation. Does no IO."""
 
+from collections.abc import Iterator
 from typing import Any
 
 from . import contenders, figures, goals
@@ -17,15 +18,17 @@ def table(results: dict[str, Any]) -> str:
         f"{ottla}, Apache Kafka {versions.get('kafka', '(not measured)')}; `{results['command']}`, {rounds}"
         + (", interrupted." if results["interrupted"] else "."),
         "",
-        "| in short | Kafka | Ottla | ratio | floor |",
-        "|---|---|---|---|---|",
+        "| workload | main figure | Kafka | Ottla | ratio | floor |",
+        "|---|---|---|---|---|---|",
     ]
-    for v in goals.verdicts(results):
-        if v.figure is not None and v.goal is not goals.NOTHING_BELOW:
-            lines.append(f"| {v.goal.subject} | {v.kafka} | {v.ottla} | {v.figure:.2f} | {goals.floor(results, v.goal)} |")
-    lines += ["", "| workload | figure | Kafka | Ottla | ratio |", "|---|---|---|---|---|", warm_up(results)]
+    # The main figures are those that have a goal. Each figure stands in only one of the tables.
+    floors = {source: goals.floor(results, goal) for goal in goals.GOALS for source in goal.sources}
+    others = ["", "| workload | other figure | Kafka | Ottla | ratio |", "|---|---|---|---|---|", warm_up(results)]
     for workload in results["workloads"]:
-        lines += rows(workload)
+        measured = [((workload["name"], key), cells) for key, cells in compared(workload)]
+        lines += rows(workload, [[*cells, floors[source]] for source, cells in measured if source in floors])
+        others += rows(workload, [cells for source, cells in measured if source not in floors] + failures(workload))
+    lines += others
     return "\n".join(lines)
 
 
@@ -35,9 +38,8 @@ def warm_up(results: dict[str, Any]) -> str:
     return f"| load before the first measurement | until CPU per GB was steady, s | {cells[0]} | {cells[1]} | - |"
 
 
-def rows(workload: dict[str, Any]) -> list[str]:
-    title = cell(f"{workload['title']} ({contenders.GUARANTEES[workload['guarantee']]['title']})")
-    found = []
+def compared(workload: dict[str, Any]) -> Iterator[tuple[str, list[str]]]:
+    """The key of each measured figure, and its cells: label, Kafka, Ottla and ratio."""
     for figure in workload["figures"]:
         if figure["better"] is None:
             continue
@@ -45,11 +47,19 @@ def rows(workload: dict[str, Any]) -> list[str]:
         if kafka is None and ottla is None:
             continue
         medians = [figures.shown(side.median) if side else "-" for side in (kafka, ottla)]
-        found.append(f"| {'' if found else title} | {cell(figure['label'])}, {figure['unit']} | {medians[0]} | {medians[1]} | {f'{ratio:.2f}' if ratio is not None else '-'} |")
+        label = f"{cell(figure['label'])}, {figure['unit']}"
+        yield figure["key"], [label, *medians, f"{ratio:.2f}" if ratio is not None else "-"]
+
+
+def failures(workload: dict[str, Any]) -> list[list[str]]:
     failed = sum(1 for run in workload["runs"] if run["failed"])
-    if failed:
-        found.append(f"| {'' if found else title} | {failed} of {len(workload['runs'])} runs failed | | | |")
-    return found
+    return [[f"{failed} of {len(workload['runs'])} runs failed", "", "", ""]] if failed else []
+
+
+def rows(workload: dict[str, Any], cells_of_rows: list[list[str]]) -> list[str]:
+    """Only the first row names the workload."""
+    title = cell(f"{workload['title']} ({contenders.GUARANTEES[workload['guarantee']]['title']})")
+    return [f"| {'' if number else title} | {' | '.join(cells)} |" for number, cells in enumerate(cells_of_rows)]
 
 
 def cell(text: str) -> str:

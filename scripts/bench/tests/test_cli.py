@@ -46,7 +46,7 @@ class CommandLine(unittest.TestCase):
         self.assertIn("produce-6: 1 KiB records", out)
         code, out, _ = self.bench("--readme", f"{self.folder}/r.json")
         self.assertEqual(code, 0)
-        self.assertIn("| in short | Kafka | Ottla | ratio |", out)
+        self.assertIn("| workload | main figure | Kafka | Ottla | ratio |", out)
         self.assertNotIn("missed", out)
 
     def test_ends_with_1_when_a_run_failed(self) -> None:

@@ -111,12 +111,12 @@ class Reports(unittest.TestCase):
         self.fail("keyed-50", "kafka", 1, "it broke")
         self.results["floors"] = {"cold": {"cpu": 0.123}}
         text = markdown.table(self.results)
-        self.assertRegex(text, r"cold cache: CPU per GB .* 0\.123 \|")
+        self.assertRegex(text, r"cold cache: broker CPU, .* 0\.123 \|")
         for part in text.split("\n\n")[1:]:
             self.assertEqual(len({len(re.findall(r"(?<!\\)\|", line)) for line in part.splitlines()}), 1)
         self.assertIn("2026-01-02, 2 cores (a processor), 4.0 GiB", text)
         self.assertIn("1 of 4 runs failed", text)
-        self.assertIn("| memory under load | ", text)
+        self.assertEqual(text.count("| from disk, cold cache: broker CPU, "), 1)
 
     def test_page_is_whole_and_loads_nothing(self):
         text = page.page(self.results)
