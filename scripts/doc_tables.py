@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes the generated tables in docs/. Each table has markers around it.
 
-    scripts/test.sh | tee run.txt; scripts/doc_tables.py clients run.txt    from the output of a test run; a client that did not run keeps its row
+    scripts/test.sh --all | scripts/doc_tables.py clients -                 from the output of a test run; a client that did not run keeps its row
     scripts/doc_tables.py differences                                       from compat-tests/oracle/permitted.toml
     scripts/doc_tables.py bench FILE.json                                   from the results of scripts/bench.sh
     scripts/doc_tables.py ... --check                                       writes nothing; fails if the table is out of date
