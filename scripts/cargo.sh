@@ -13,6 +13,7 @@ has cargo || need_rust || die "Rust is missing"
 command="$1"
 shift
 case "$command" in
+    t | test) choose_seed ;;&
     b | bench | build | c | check | clippy | d | doc | fix | r | run | rustc | rustdoc | t | test)
         # Only the programs get a folder of their own, so that they do not replace those of the release build.
         export CARGO_BUILD_BUILD_DIR="$TARGET_DIR" CARGO_TARGET_DIR="$CHECKED_DIR"

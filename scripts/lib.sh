@@ -4,10 +4,6 @@
 ROOT="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
 . "$ROOT/scripts/report-errors.sh"
 
-# Compiling RocksDB takes long. If CI is set, the target folder is outside the clone, so that each machine compiles it only once.
-if [ -n "${CI:-}" ]; then
-    export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$HOME/.cache/ottla/target}"
-fi
 TARGET_DIR="$(realpath -m "${CARGO_TARGET_DIR:-$ROOT/target}")"
 # Where scripts/cargo.sh puts its programs.
 # shellcheck disable=SC2034
@@ -17,20 +13,39 @@ say() { printf '\n== %s\n' "$*"; }
 die() { printf '%s: %s\n' "$0" "$*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null 2>&1; }
 
+# Whether the version $2 is $1 or later.
+is_at_least() { [ -n "$2" ] && [ "$(printf '%s\n' "$1" "$2" | sort -V | head -n 1)" = "$1" ]; }
+rust_version() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml"; }
+
+# Sets the seed of all random tests, and prints it. The same commit always has the same seed, and so have sources without git.
+choose_seed() {
+    local commit
+    if [ -z "${OTTLA_SEED:-}" ]; then
+        commit="$(git -C "$ROOT" rev-parse HEAD 2>/dev/null)" || commit="$(sha256sum <"$ROOT/Cargo.lock")"
+        OTTLA_SEED=$((16#${commit:0:7}))
+    fi
+    [[ "$OTTLA_SEED" =~ ^[0-9]{1,18}$ ]] || die "OTTLA_SEED is '$OTTLA_SEED', but must be a number of up to 18 digits"
+    export OTTLA_SEED PROPTEST_RNG_SEED="${PROPTEST_RNG_SEED:-$OTTLA_SEED}"
+    echo "OTTLA_SEED=$OTTLA_SEED" >&2
+}
+
+# Runs a command as root. sudo asks for a password only if somebody is there to type it.
+as_root() {
+    if [ "$(id -u)" -eq 0 ]; then "$@"; elif [ -t 0 ]; then sudo "$@"; else sudo -n "$@"; fi
+}
+
+apt_update() {
+    [ -n "${APT_UPDATED:-}" ] || as_root apt-get update -qq >/dev/null || return
+    APT_UPDATED=1
+}
+
 # Installs Debian packages, if this is possible.
 apt_install() {
     has apt-get || { echo "cannot install $* without apt-get"; return 1; }
-    local as_root=()
-    if [ "$(id -u)" -ne 0 ]; then
-        has sudo && sudo -n true 2>/dev/null || { echo "installing $* needs root: run 'sudo apt-get install $*'"; return 1; }
-        as_root=(sudo -n)
-    fi
-    if [ -z "${APT_UPDATED:-}" ]; then
-        "${as_root[@]}" apt-get update -qq >/dev/null || { echo "cannot install $*: 'apt-get update' failed"; return 1; }
-        APT_UPDATED=1
-    fi
     say "installing $*"
-    "${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+    as_root true 2>/dev/null || { echo "installing $* needs root: run 'sudo apt-get install $*'"; return 1; }
+    apt_update || { echo "cannot install $*: 'apt-get update' failed"; return 1; }
+    as_root env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
 # Installs a tool from the first of these packages that is available.
@@ -76,9 +91,9 @@ need_rust() {
     [ -f "$HOME/.cargo/env" ] && . "$HOME/.cargo/env"
     if has cargo && cargo --version >/dev/null 2>&1; then
         local wanted have
-        wanted="$(sed -n 's/^rust-version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")"
+        wanted="$(rust_version)"
         have="$(cargo --version | cut -d' ' -f2)"
-        [ "$(printf '%s\n' "$wanted" "$have" | sort -V | head -n 1)" = "$wanted" ] && return 0
+        is_at_least "$wanted" "$have" && return 0
         has rustup || { echo "cargo $have is older than $wanted, and rustup is missing, which could update it"; return 1; }
         rustup update stable && rustup default stable
         return
@@ -114,21 +129,34 @@ FIRST_BUILD_CPU_MINUTES=48
 # More cores do not help below this: few of them can work on Ottla's own code, which is compiled last.
 FIRST_BUILD_LEAST_MINUTES=7
 
-# Builds the program as users get it. Says so if that fails.
+# Builds the program as users get it.
 build_ottla() {
-    local watcher='' status=0
-    if [ -x "$TARGET_DIR/release/ottla" ]; then
+    compile "$TARGET_DIR/release/ottla" cargo build --release --locked --manifest-path "$ROOT/Cargo.toml"
+}
+
+# Runs a command that builds the program $1. Says so if that fails.
+compile() {
+    local status=0
+    with_progress "$@" || status=$?
+    if [ "$status" -ne 0 ]; then
+        echo "$0: the build failed, and cargo says why above. 'SIGKILL' there means too little memory: it needs 5 GB" >&2
+    fi
+    return "$status"
+}
+
+# Runs a command that compiles. If the program $1 does not exist yet, this takes long, so it shows the progress.
+with_progress() {
+    local program="$1" watcher='' status=0
+    shift
+    if [ -x "$program" ]; then
         say "building"
     else
         say "building: the first time takes about $(first_build_minutes) minutes on this machine"
         show_build_progress &
         watcher=$!
     fi
-    cargo build --release --locked --manifest-path "$ROOT/Cargo.toml" || status=$?
+    "$@" || status=$?
     [ -z "$watcher" ] || kill "$watcher" 2>/dev/null || true
-    if [ "$status" -ne 0 ]; then
-        echo "$0: the build failed, and cargo says why above. 'SIGKILL' there means too little memory: it needs 5 GB" >&2
-    fi
     return "$status"
 }
 

@@ -1,48 +1,46 @@
 #!/usr/bin/env bash
-# Runs Ottla's tests: format, lints, dependencies, Rust tests, and the test suite of each client with a broker of its own in a temporary folder. First installs
-# missing tools. The last lines list each part with its duration, and the parts that could not run. If CI is set, a part that could not run is a failure. The
-# very last line is "N passed, N failed".
+# Runs Ottla's tests. First installs missing tools on Debian and Ubuntu, and only that needs root.
 #
-#   scripts/test.sh                 every part
+#   scripts/test.sh                 format, lints, the Rust tests, kafka-python and the Java client
+#   scripts/test.sh --all           everything: all clients, clusters, the comparison with Kafka, containers
 #   scripts/test.sh rust go python  these parts; `scripts/test.sh --list` names them
 #
+# The last lines list each part with its time, the tests that were repeated after a time limit, and what could not run.
+# If CI is set, a part that could not run is a failure. The very last line is "N passed, N failed".
+#
 # Variables:
-#   OTTLA_BIN=PATH        test this binary with the clients, instead of building one
-#   OTTLA_TEST_JOBS=N     run N parts at a time (2) and show the output of each at its end. With 1, the output appears at once
-#   OTTLA_TEST_LONG=1     longer tests: more random histories, Kafka compared with itself, and a new installation of Rust on the fresh machine
+#   OTTLA_BIN=PATH        test this program with the clients, instead of the checked build (scripts/cargo.sh)
+#   OTTLA_SEED=N          the seed of random tests. By default it comes from the commit
+#   OTTLA_TEST_JOBS=N     run N parts at a time. By default, as many as keep the cores busy
+#   OTTLA_TEST_LONG=1     longer tests: more random histories, Kafka compared with itself, Rust installed anew
+#   OTTLA_CACHE=FOLDER    where downloaded tools and clients go (~/.cache/ottla)
 set -uo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+. "$ROOT/scripts/tests/tools.sh"
+[ -z "${OTTLA_BIN:-}" ] || OTTLA_BIN="$(realpath -ms "$OTTLA_BIN")"
 cd "$ROOT" || exit 1
 
-case "${1:-}" in
-    --list) exec scripts/tests/part.sh --list ;;
-    -h | --help)
-        sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' "${BASH_SOURCE[0]}"
-        exit
-        ;;
+names() { awk '/^[a-z]/ { print $1 }'; }
+mapfile -t KNOWN < <(names <scripts/tests/parts.txt)
+case "$*" in
+    '') PARTS=(format lints rust kafka-python java) ;;
+    # run.py adds the build if a part needs it.
+    --all) mapfile -t PARTS < <(grep -vwE '^build|subset' scripts/tests/parts.txt | names) ;;
+    --list) exec printf '%s\n' "${KNOWN[@]}" ;;
+    -h | --help) exec sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' scripts/test.sh ;;
+    *) PARTS=("$@") ;;
 esac
-mapfile -t ALL < <(scripts/tests/part.sh --list)
-[ $# -gt 0 ] || set -- "${ALL[@]}"
-for part; do
-    [[ " ${ALL[*]} " == *" $part "* ]] || die "there is no part $part; there are: ${ALL[*]}"
+for part in "${PARTS[@]}"; do
+    [[ " ${KNOWN[*]} " == *" $part "* ]] || die "there is no part $part; there are: ${KNOWN[*]}"
 done
+[ -z "${OTTLA_BIN:-}" ] || [ -x "$OTTLA_BIN" ] || die "OTTLA_BIN is $OTTLA_BIN, which is no program"
+choose_seed
 
-BEGUN=$SECONDS
 say "tools"
 if ! need_build_tools || ! need python3 python3; then
     echo "some build tools are missing"
     echo "0 passed, 1 failed"
     exit 1
 fi
-scripts/tests/part.sh --install "$@"
-if [ -z "${OTTLA_BIN:-}" ] && scripts/tests/part.sh --need-binary "$@"; then
-    if ! build_ottla; then
-        echo "0 passed, 1 failed"
-        exit 1
-    fi
-    # The Rust tests replace the program by one without optimisation.
-    OTTLA_BIN="$TARGET_DIR/release/ottla-tested"
-    cp "$TARGET_DIR/release/ottla" "$OTTLA_BIN"
-fi
-export OTTLA_BIN
-exec python3 scripts/tests/run.py --before "$((SECONDS - BEGUN))" "$@"
+install_tools "${PARTS[@]}"
+exec python3 scripts/tests/run.py --before "$SECONDS" --builds "$CHECKED_DIR/tested/ottla" "${PARTS[@]}"

@@ -221,9 +221,10 @@ def main(arguments=None):
     parser.add_argument("--list", action="store_true", help="name the paths")
     parser.add_argument("--file", type=pathlib.Path, default=COUNTS, help="the file with the stored counts (benches/counts.json)")
     parser.add_argument("--config", action="append", default=[], metavar="KEY=VALUE", help="a setting for cargo, which builds the benchmark")
+    parser.add_argument("--program", help="count this build of the benchmark, instead of building one")
     options = parser.parse_args(arguments)
     try:
-        program = built(options.config)
+        program = options.program or built(options.config)
         with tempfile.TemporaryDirectory(prefix="bench-paths-") as folder:
             counter = Counter(program, folder)
             names = [name for name in counter.names() if not options.only or any(part in name for part in options.only)]

@@ -1,11 +1,14 @@
 """Runs parts of scripts/test.sh, several at a time, and adds up their results. The last line is "N passed, N failed".
 
-Each part is a process `part.sh NAME`. It can print anything, and writes its results to the file in RESULTS. A line there has three fields, separated by tabs: a
-label and the numbers of passed and failed tests, or a label, "missing" and the reason. This program must never end a process that no part has started.
+parts.txt says when a part may start. Each part is a process `part.sh NAME`, which writes its results to the file in
+RESULTS. A line there has three fields, separated by tabs: a label and the numbers of passed and failed tests, or a label,
+"missing" and the reason. A part can print anything. Its lines "REPEATED test: reason" and "NOT RUN test: reason" go into
+the summary. This program must never end a process that no part has started.
 """
 
 import argparse
 import contextlib
+import dataclasses
 import os
 import pathlib
 import re
@@ -17,59 +20,101 @@ import threading
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
-# The Rust tests may have to compile everything first, including RocksDB.
+BUILD = "build"
+# A first build on a small machine, with RocksDB, takes most of an hour.
 TIMEOUT_S = 3600
-# Only one of these runs at a time. Cargo locks the target folder, so another one would only wait.
-USE_CARGO = {"lints", "rust", "bench"}
+CARGO_TIMEOUT_S = 3 * 3600
 # Results that may be missing even if CI is set.
 MAY_BE_MISSING = {
     "advisories": "the advisory database is a download of its own, which some networks refuse",
     "mounted-disk": "containers may refuse it to root, too",
+    "workflows": "actionlint is not in Debian",
+    "counted-paths": "valgrind does not exist for every processor",
     **dict.fromkeys(["compose", "testcontainers", "fresh-machine", "package"], "it needs a container engine, which not every machine has"),
 }
 # Pauses in a part's output of at least this length appear in the summary. Each part gets at most this many such lines.
-LONG_STEP_S = 10
-STEPS_SHOWN = 3
+LONG_STEP_S = 30
+STEPS_SHOWN = 2
 # How the suites begin a line that names a failed test: Ottla's own and pytest, then Go, Node, Maven and Rust. The reason is in this line or in the next two.
-FAILURE = re.compile(r"FAIL|ERROR |--- FAIL|not ok |✖ |\[ERROR\] {3}\S|thread '.* panicked at|test .* FAILED$")
+FAILURE = re.compile(r"FAIL|ERROR |--- FAIL|not ok |✖ |\[ERROR\] {3}\S|thread '.* panicked at|test .* FAILED$|error(\[E\d+\])?: ")
 FAILURES_SHOWN = 4
 FAILURE_LETTERS = 400
 
 
-class Part:
-    """A running part, with its output lines and their times."""
+@dataclasses.dataclass(frozen=True)
+class Plan:
+    """A row of parts.txt."""
 
-    def __init__(self, name: str, results: pathlib.Path, live: bool) -> None:
-        self.name, self.results, self.live = name, results, live
+    name: str
+    cores: float
+    needs_build: bool
+    locks: frozenset[str]
+
+
+def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan]:
+    """The plans of these parts, in their order. The build comes before the first part that needs it."""
+    known = {}
+    for name, cores, *marks in (line.split() for line in table.read_text().splitlines() if line[:1].isalpha()):
+        needs_build = "build" in marks or ("program" in marks and not has_program)
+        known[name] = Plan(name, float(cores), needs_build, frozenset(marks) - {"build", "program", "subset"})
+    chosen = []
+    for name in names:
+        chosen += [BUILD, name] if known[name].needs_build else [name]
+    return [known[name] for name in dict.fromkeys(chosen)]
+
+
+def next_plan(waiting: list[Plan], running: list[Plan], cores: int, jobs: int | None) -> Plan | None:
+    """The part that starts now, if any. It may want more cores than are left, or else small parts could keep it waiting."""
+    if len(running) >= jobs if jobs else sum(plan.cores for plan in running) >= cores:
+        return None
+    is_built = all(plan.name != BUILD for plan in waiting + running)
+    taken = {lock for plan in running for lock in plan.locks}
+    return next((plan for plan in waiting if (is_built or not plan.needs_build) and not plan.locks & taken), None)
+
+
+@dataclasses.dataclass(frozen=True)
+class Result:
+    label: str
+    passed: int = 0
+    failed: int = 0
+    why_not_run: str | None = None
+
+
+class Part:
+    """A part that has started, with its output lines and their times."""
+
+    def __init__(self, plan: Plan, script: pathlib.Path, folder: str) -> None:
+        self.plan, self.name, self.results_file = plan, plan.name, pathlib.Path(folder, plan.name)
+        self.timeout_s = CARGO_TIMEOUT_S if "cargo" in plan.locks else TIMEOUT_S
         self.begun, self.is_too_long = time.monotonic(), False
-        self.lines: list[tuple[float, str]] = []
-        if live:
-            print(f"\n== {name}", flush=True)
+        self.took_s = self.processor_s = 0.0
+        self.lines = [(self.begun, f"\n== {self.name}\n")]
+        self.shown = 0
+        self.results: list[Result] = []
         # The part gets a session of its own, so that all of its processes can be ended together.
         self.process = subprocess.Popen(
-            [HERE / "part.sh", name], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
-            env=dict(os.environ, RESULTS=str(results)),
+            [script, self.name], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
+            env=dict(os.environ, RESULTS=str(self.results_file)),
         )
         self.reader = threading.Thread(target=self.read, daemon=True)
         self.reader.start()
 
     def read(self) -> None:
-        for line in self.process.stdout:
-            text = line.decode(errors="replace")
-            self.lines.append((time.monotonic(), text))
-            if self.live:
-                print(text, end="", flush=True)
+        for line in self.process.stdout or ():
+            self.lines.append((time.monotonic(), line.decode(errors="replace")))
 
     def has_ended(self) -> bool:
-        """Whether the part has ended. If so, stores its duration and CPU time."""
+        """Whether the part has ended. If so, stores its times and results."""
         pid, status, usage = os.wait4(self.process.pid, os.WNOHANG)
         if pid:
             self.process.returncode = os.waitstatus_to_exitcode(status)
-            self.took = f"({time.monotonic() - self.begun:.0f} s, {usage.ru_utime + usage.ru_stime:.0f} s of CPU)"
+            self.took_s, self.processor_s = time.monotonic() - self.begun, usage.ru_utime + usage.ru_stime
             self.end_processes()
             self.reader.join(10)
-        elif time.monotonic() - self.begun > TIMEOUT_S and not self.is_too_long:
+            self.results = self.read_results()
+        elif time.monotonic() - self.begun > self.timeout_s and not self.is_too_long:
             self.is_too_long = True
+            self.lines.append((time.monotonic(), f"FAIL {self.name} was stopped, because it took longer than {self.timeout_s} s\n"))
             self.end_processes()
         return pid != 0
 
@@ -78,17 +123,25 @@ class Part:
             os.killpg(self.process.pid, signal.SIGTERM)
 
     def show(self) -> None:
-        if not self.live:
-            print(f"\n== {self.name}")
-            sys.stdout.writelines(text for _, text in self.lines)
-        if self.is_too_long:
-            print(f"{self.name} was stopped, because it took longer than {TIMEOUT_S} s")
-        sys.stdout.flush()
+        """Prints the lines that have come since the last call."""
+        new = self.lines[self.shown :]
+        self.shown += len(new)
+        print("".join(text for _, text in new), end="", flush=True)
 
-    def outcomes(self) -> list[tuple[str, ...]]:
-        """(label, passed or "missing", failed or the reason) for each result of the part."""
-        found = [tuple(line.split("\t")) for line in self.results.read_text().splitlines()] if self.results.exists() else []
-        return found if found and not self.is_too_long else [*found, (self.name, "0", "1")]
+    def read_results(self) -> list[Result]:
+        rows = [line.split("\t") for line in self.results_file.read_text().splitlines()] if self.results_file.exists() else []
+        found = [Result(label, why_not_run=last) if first == "missing" else Result(label, int(first), int(last)) for label, first, last in rows]
+        if not found or self.process.returncode != 0:
+            found.append(Result(self.name, failed=1))
+        return found + [Result(test, why_not_run=reason) for test, reason in self.marked("NOT RUN")]
+
+    def has_failed(self) -> bool:
+        return any(result.failed for result in self.results)
+
+    def marked(self, mark: str) -> list[tuple[str, str]]:
+        """The test and the reason of each line "MARK test: reason"."""
+        found = (re.match(rf"\s*{mark} (.+?): (.*)", text) for _, text in self.lines)
+        return list(dict.fromkeys((match[1], match[2].strip()) for match in found if match))
 
     def failures(self) -> list[str]:
         """What the output says about the first failed tests, a line for each."""
@@ -98,70 +151,89 @@ class Part:
 
     def long_steps(self) -> list[tuple[float, str]]:
         """The longest pauses between two output lines, each with the line that followed. During a pause, the part computed or waited."""
-        times = [self.begun, *(at for at, _ in self.lines)]
-        steps = [(at - before, text.strip()) for before, (at, text) in zip(times, self.lines, strict=False)]
+        steps = [(at - before, text.strip()) for (before, _), (at, text) in zip(self.lines, self.lines[1:], strict=False)]
         return sorted((step for step in steps if step[0] >= LONG_STEP_S), reverse=True)[:STEPS_SHOWN]
 
 
-def run(names: list[str], jobs: int) -> list[tuple[Part, list[tuple[str, ...]]]]:
-    """Runs the parts, `jobs` at a time. Returns them in the order in which they ended."""
-    waiting, running, ended = list(names), [], []
+def run(waiting: list[Plan], script: pathlib.Path, jobs: int | None) -> list[Part]:
+    """Runs the parts, and returns those that have started. After a failed build, those that need it do not start."""
+    started: list[Part] = []
+    running: list[Part] = []
+    # The output of the first of these appears at once, and that of the others when it is their turn.
+    unshown: list[Part] = []
     with tempfile.TemporaryDirectory(prefix="ottla-tests-") as folder:
         try:
             while waiting or running:
-                cargo_is_busy = any(part.name in USE_CARGO for part in running)
-                free = [name for name in waiting if not (cargo_is_busy and name in USE_CARGO)]
-                if free and len(running) < jobs:
-                    waiting.remove(free[0])
-                    running.append(Part(free[0], pathlib.Path(folder, free[0]), live=jobs == 1))
-                    continue
+                while plan := next_plan(waiting, [part.plan for part in running], len(os.sched_getaffinity(0)), jobs):
+                    waiting = [other for other in waiting if other != plan]
+                    part = Part(plan, script, folder)
+                    for parts in (started, running, unshown):
+                        parts.append(part)
+                time.sleep(0.1)
                 for part in [part for part in running if part.has_ended()]:
                     running.remove(part)
-                    part.show()
-                    ended.append((part, part.outcomes()))
-                time.sleep(0.1)
+                    if part.name == BUILD and part.has_failed():
+                        waiting = [other for other in waiting if not other.needs_build]
+                while unshown:
+                    unshown[0].show()
+                    if unshown[0] in running:
+                        break
+                    unshown.pop(0)
         finally:
             for part in running:
-                part.show()
                 part.end_processes()
-    return ended
+            for part in unshown:
+                part.show()
+    return started
 
 
-def summary(ended: list[tuple[Part, list[tuple[str, ...]]]]) -> tuple[list[str], int]:
-    """Returns the lines of the summary, and the number of failures."""
+def summary(parts: list[Part]) -> tuple[list[str], int, int]:
+    """Returns the lines of the summary, and the numbers of passed and failed tests."""
     passed = failed = 0
-    lines, missing, failures = [], [], []
-    for part, outcomes in ended:
-        if any(first != "missing" and int(second) for _, first, second in outcomes):
+    lines, repeated, not_run, failures = [], [], [], []
+    for part in parts:
+        # The first result of a part carries its times.
+        times = f"{part.took_s:5.0f} s, {part.processor_s:4.0f} s of CPU"
+        for result in part.results:
+            if result.why_not_run is not None:
+                not_run.append(f"not run: {result.label}: {result.why_not_run}")
+                failed += bool(os.environ.get("CI")) and result.label not in MAY_BE_MISSING
+                continue
+            passed, failed = passed + result.passed, failed + result.failed
+            counts = f"{result.passed:4} passed, {result.failed} failed" if result.passed or result.failed else ""
+            lines.append(f"{result.label:<22} {counts:<22} {times}".rstrip())
+            times = ""
+        lines += [f"{'':<24} {took:.0f} s until: {line[:90]}" for took, line in part.long_steps()]
+        repeated += [f"REPEATED {part.name}, {test}: {reason}" for test, reason in part.marked("REPEATED")]
+        if part.has_failed():
             failures += [f"{part.name}: {failure}" for failure in part.failures() or ["its output names no failed test"]]
-        for label, first, second in outcomes:
-            if first == "missing":
-                missing.append(f"{label} did not run: {second}")
-                failed += bool(os.environ.get("CI")) and label not in MAY_BE_MISSING
-            else:
-                passed, failed = passed + int(first), failed + int(second)
-                lines.append(f"{label:<17} {first} passed, {second} failed {part.took}")
-        lines += [f"{'':<17} {took:.0f} s until: {line[:110]}" for took, line in part.long_steps()]
     # The reasons come last, because some machines show only the end of a long output.
-    return [*lines, *missing, *failures, f"{passed} passed, {failed} failed"], failed
+    return [*lines, *repeated, *not_run, *failures], passed, failed
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="+")
-    parser.add_argument("--before", type=int, default=0, metavar="SECONDS", help="the duration of installing tools and building, for the summary")
+    parser.add_argument("--builds", required=True, metavar="PATH", help="where the part `build` puts the program")
+    parser.add_argument("--before", type=int, default=0, metavar="SECONDS", help="the duration of installing tools, for the summary")
+    parser.add_argument("--folder", type=pathlib.Path, default=HERE, help="the folder of parts.txt and part.sh")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    jobs = min(int(os.environ.get("OTTLA_TEST_JOBS") or 2), len(args.parts))
+    chosen = plans(args.folder / "parts.txt", args.parts, has_program=bool(os.environ.get("OTTLA_BIN")))
+    os.environ["OTTLA_BIN"] = os.environ.get("OTTLA_BIN") or args.builds
     begun = time.monotonic()
     try:
-        ended = run(args.parts, jobs)
+        parts = run(chosen, args.folder / "part.sh", int(os.environ.get("OTTLA_TEST_JOBS") or 0) or None)
     except KeyboardInterrupt:
         return 130
-    lines, failed = summary(ended)
-    print("\n== summary")
-    print(f"{'tools and build':<17} {args.before} s, then all parts {time.monotonic() - begun:.0f} s")
-    print("\n".join(lines))
+    lines, passed, failed = summary(parts)
+    print("\n== summary", *lines, sep="\n")
+    if left := [plan.name for plan in chosen if all(part.plan != plan for part in parts)]:
+        print(f"not run, because the build failed: {' '.join(left)}")
+    processor_s = sum(part.processor_s for part in parts)
+    print(f"{args.before} s for the tools, then {time.monotonic() - begun:.0f} s for the parts, with {processor_s:.0f} s of CPU")
+    print(f"OTTLA_SEED={os.environ.get('OTTLA_SEED', '')} repeats the random tests")
+    print(f"{passed} passed, {failed} failed")
     return 1 if failed else 0
 
 
