@@ -14,9 +14,11 @@ from collections.abc import Iterator
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from founding import makes_topic, topics
+from load import flush
 from losses import RECORDS, read, write
-from nodes import CLUSTER_ID, OTTLA, ROOT, Cluster, Node, free_ports, tool, until
+from nodes import CLUSTER_ID, OTTLA, ROOT, Cluster, Node, eventually, free_ports, tool, until
 from replication import in_sync
+from runner import Schedule
 
 SECTION = (ROOT / "docs" / "disks.md").read_text().split("\n## Backups\n")[1].split("\n## ")[0]
 BACK_UP, RESTORE, RESTORE_SEVERAL = re.findall(r"```sh\n(.*?)```", SECTION, re.DOTALL)
@@ -174,7 +176,7 @@ def test_a_cluster_is_restored_as_the_page_says() -> None:
         third.run()
         tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=third)
         tool("configs", "--alter", "--entity-type", "topics", "--entity-name", "c", "--add-config", "min.insync.replicas=1", node=third)
-        until("it leads", lambda: f"c:0:{RECORDS}" in tool("get-offsets", "--topic", "c", node=third, check=False), 60)
+        eventually("it leads", lambda: f"c:0:{RECORDS}" in tool("get-offsets", "--topic", "c", node=third, check=False))
         assert read(third, "c", "saved") == RECORDS
 
 
@@ -197,7 +199,7 @@ def test_a_backup_of_two_disks_has_no_half_transaction() -> None:
         producer = Producer({"bootstrap.servers": node.bootstrap, "log_level": 0})
         for partition in range(partitions):
             producer.produce("ledger", "end", partition=partition)
-        assert producer.flush(60) == 0
+        flush(producer)
         settings = {"bootstrap.servers": node.bootstrap, "group.id": "none", "isolation.level": "read_committed", "enable.auto.commit": False, "log_level": 0}
         seen = Counter()
         with contextlib.closing(Consumer(settings)) as consumer:
@@ -209,7 +211,7 @@ def test_a_backup_of_two_disks_has_no_half_transaction() -> None:
                 seen.update(record.value().decode() for record in records if not record.error())
                 return seen["end"] == partitions
 
-            until("no transaction hangs", has_all, 60)
+            eventually("no transaction hangs", has_all)
         return seen
 
     with Cluster(voters=1, kind=TwoDisks, settings={"transaction.state.log.num.partitions": 2}) as cluster:
@@ -237,6 +239,7 @@ def test_a_backup_of_two_disks_has_no_half_transaction() -> None:
         assert before <= set(seen) and set(seen.values()) == {partitions}, {name: count for name, count in seen.items() if count != partitions}
 
 
+@Schedule(seconds=15)
 def test_closed_nodes_that_have_lost_their_disks_come_back_with_their_ids() -> None:
     with closed_nodes(3) as nodes:
         first, second, third = nodes

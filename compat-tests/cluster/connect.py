@@ -7,8 +7,11 @@ import subprocess
 import urllib.request
 
 from confluent_kafka import Consumer, Producer, TopicPartition
-from nodes import ROOT, Cluster, brokers, free_ports, tool, until
+from load import flush
+from nodes import JVM_OPTIONS, ROOT, Cluster, brokers, eventually, free_ports, tool, until
+from outcomes import require
 from replication import bootstrap
+from runner import Schedule
 
 POM = pathlib.Path(__file__).with_suffix(".xml")
 FILES = "org.apache.kafka.connect.file.FileStream"
@@ -26,8 +29,7 @@ class Java:
         properties = folder / f"{main.rpartition('.')[2]}.properties"
         # Without these, it searches every class for plugins, which takes seconds. MirrorMaker does so twice.
         properties.write_text(f"{settings}plugin.discovery=service_load\nottla.plugin.discovery=service_load\n")
-        # It has to start quickly, not to run fast.
-        options = ("-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
+        options = (*JVM_OPTIONS, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
         self.command = ["java", *options, "-cp", class_path or brokers.class_path(POM, "connect"), main, str(properties)]
         self.log = folder / f"{properties.stem}.log"
 
@@ -76,7 +78,9 @@ def end_offset(node, topic):
     return found and int(found.group(1))
 
 
+@Schedule(seconds=35)
 def test_connectors_copy_every_line_while_a_broker_and_the_worker_are_killed():
+    require("java", "mvn")
     with Cluster() as cluster:
         given, taken = cluster.folder / "given", cluster.folder / "taken"
         address = f"http://127.0.0.1:{free_ports(1)[0]}"
@@ -102,20 +106,20 @@ def test_connectors_copy_every_line_while_a_broker_and_the_worker_are_killed():
             source = {"connector.class": f"{FILES}SourceConnector", "file": str(given), "topic": "lines"}
             sink = {"connector.class": f"{FILES}SinkConnector", "file": str(taken), "topics": "lines"}
             for name, config in (("source", source), ("sink", sink)):
-                until(f"the {name} is configured", lambda: ask("PUT", f"{address}/connectors/{name}/config", config), 60, 0.2)
-            until("the first lines are copied", has_all, 60, 0.05)
+                until(f"the {name} is configured", lambda: ask("PUT", f"{address}/connectors/{name}/config", config), 180, 0.2)
+            eventually("the first lines are copied", has_all)
             cluster.nodes[1].kill()
             write(1000)
-            until("all lines are copied without a broker", has_all, 60, 0.05)
+            eventually("all lines are copied without a broker", has_all)
             cluster.restart(cluster.nodes[1])
-            until("the source's position is stored", lambda: stored_offset(address, "source") == [given.stat().st_size], 60, 0.05)
+            eventually("the source's position is stored", lambda: stored_offset(address, "source") == [given.stat().st_size])
             end = end_offset(cluster.nodes[1], "lines")
-            until("the sink's offset is stored", lambda: stored_offset(address, "sink") == [end], 60, 0.05)
+            eventually("the sink's offset is stored", lambda: stored_offset(address, "sink") == [end])
             copies = taken.read_text().count("\n")
             connect.kill()
             write(1000)
             connect.start()
-            _, took = until("all lines are copied after the worker's restart", has_all, 60, 0.05)
+            _, took = eventually("all lines are copied after the worker's restart", has_all)
         print(f"  {len(lines)} lines, {copies - 2000} of them more than once; {took:.1f} s after the worker's start")
         assert taken.read_text().count("\n") == copies + 1000
 
@@ -130,8 +134,10 @@ def settings_of_the_page(**addresses):
     return settings
 
 
+@Schedule(seconds=25)
 def test_mirrormaker_moves_topics_and_groups_from_kafka():
-    with brokers.Kafka() as kafka, Cluster(voters=1) as cluster:
+    require("java", "mvn")
+    with brokers.Kafka(ready_within_s=180) as kafka, Cluster(voters=1) as cluster:
         node = cluster.nodes[1]
         tool("topics", "--create", "--topic", "letters", "--partitions", 1, "--config", "retention.ms=-1", node=kafka)
         tool("console-producer", "--topic", "letters", node=kafka, given="".join(f"{number}\n" for number in range(1000)))
@@ -141,19 +147,19 @@ def test_mirrormaker_moves_topics_and_groups_from_kafka():
         # More than a producer sends by default, and more than Kafka stores without compression.
         large = Producer({"bootstrap.servers": kafka.bootstrap, "message.max.bytes": 10_000_000, "compression.type": "zstd"})
         large.produce("letters", b"x" * 3_000_000, partition=0)
-        assert large.flush(30) == 0
+        flush(large)
         tool("topics", "--create", "--topic", "the-end", "--partitions", 1, node=kafka)
         mirror = Java("org.apache.kafka.connect.mirror.MirrorMaker", cluster.folder, settings_of_the_page(kafka=kafka.bootstrap, ottla=node.bootstrap))
         with mirror:
-            until("the records are copied", lambda: end_offset(node, "letters") == 1001, 90, 0.5)
+            eventually("the records are copied", lambda: end_offset(node, "letters") == 1001)
             tool("console-producer", "--topic", "the-end", node=kafka, given="done\n")
-            until("the last record is copied", lambda: end_offset(node, "the-end") == 1, 60, 0.5)
+            eventually("the last record is copied", lambda: end_offset(node, "the-end") == 1)
 
             def group():
                 said = tool("consumer-groups", "--describe", "--group", "readers", node=node, check=False)
                 return re.search(r"readers +letters +0 +(\d+)", said)
 
-            found, _ = until("the group has its offset", group, 60, 0.5)
+            found, _ = eventually("the group has its offset", group)
         print(f"  the group had read 600 records, and goes on at {found.group(1)}")
         assert 0 < int(found.group(1)) <= 600
         others = set(tool("topics", "--list", node=node).split()) - {"letters", "the-end", "__consumer_offsets"}

@@ -6,7 +6,7 @@ from confluent_kafka import Producer
 from disks import store
 from load import read_all
 from losses import RECORDS, create, damage, log_dirs, write
-from nodes import Cluster, Node, tool, until
+from nodes import Cluster, Node, eventually, tool
 from replication import until_in_sync
 
 PARTS = 4
@@ -65,7 +65,7 @@ def test_a_follower_copies_a_missing_record_file_before_anybody_reads_it() -> No
         assert follower.stop() == 0
         next(path for path in record_files(follower) if b"old-17" in path.read_bytes()).unlink()
         cluster.restart(follower)
-        until("it is mended", lambda: "has all records again" in follower.log, 60)
+        eventually("it is mended", lambda: "has all records again" in follower.log)
         until_in_sync(cluster, 2, "records")
         assert leader.stop() == 0
         assert follower.stop() == 0
@@ -85,7 +85,7 @@ def test_a_repair_keeps_the_end_of_an_aborted_transaction() -> None:
             producer.produce("records", value)
             producer.flush(60)
             (producer.abort_transaction if value == "aborted" else producer.commit_transaction)(60)
-        until("the last marker is there", lambda: ":6" in tool("get-offsets", "--topic", "records", node=node), 60)
+        eventually("the last marker is there", lambda: ":6" in tool("get-offsets", "--topic", "records", node=node))
         assert node.stop() == 0
         damage(node, abort_marker)
         assert "removed 1 damaged" in store(node, "repair", "--yes")

@@ -6,7 +6,7 @@ import time
 
 from confluent_kafka import Consumer, KafkaException, TopicPartition
 from load import consumer
-from nodes import Cluster, Node, pause, resume, tool, until
+from nodes import Cluster, Node, eventually, pause, resume, tool, until
 from replication import SHORT_SESSIONS, bootstrap, until_in_sync
 
 GROUPS = [f"readers-{number}" for number in range(8)]
@@ -107,7 +107,7 @@ def test_a_consumer_begins_to_read_although_its_coordinator_has_moved() -> None:
         until("the preferred one is back", lambda: coordinator(cluster, "billing") is preferred)
         tool("console-producer", "--topic", "orders", node=old, given="a\n")
         client.assign([TopicPartition("orders", 0)])
-        read, took = until("the consumer reads", lambda: [message for message in client.consume(1, 0.1) if message.error() is None], 20)
+        read, took = eventually("the consumer reads", lambda: [message for message in client.consume(1, 0.1) if message.error() is None], 40)
         assert read[0].value() == b"a"
         print(f"  it began to read after {1000 * took:.0f} ms")
         client.close()

@@ -7,7 +7,8 @@ import urllib.request
 from typing import Any
 
 from confluent_kafka import Consumer, KafkaError, Message, Producer, TopicPartition
-from nodes import Cluster, Node, free_ports, pause, resume, tool, until
+from load import flush
+from nodes import Cluster, Node, eventually, free_ports, pause, resume, tool, until
 
 INTERNAL = ("__consumer_offsets", "__transaction_state")
 SMALL = {"offsets.topic.num.partitions": 2, "transaction.state.log.num.partitions": 2}
@@ -68,7 +69,7 @@ def test_internal_topics_grow_when_brokers_come_late() -> None:
             topics = [topic for group in page(first, "lag")["groups"] for topic in group["topics"]]
             return [(one["high_watermark"], one["lag"]) for topic in topics for one in topic["partitions"]]
 
-        until("one record is left", lambda: end_and_lag() == [(6, 1)], 60, 0.2)
+        eventually("one record is left", lambda: end_and_lag() == [(6, 1)])
 
 
 def test_a_leader_that_wakes_up_acknowledges_nothing_that_is_lost() -> None:
@@ -88,7 +89,7 @@ def test_a_leader_that_wakes_up_acknowledges_nothing_that_is_lost() -> None:
             producer.produce("orders", value.encode(), on_delivery=delivered)
 
         send("before")
-        assert producer.flush(30) == 0
+        flush(producer)
         pause(leader)
         try:
             # Several requests, so that some are read after the fetches.
@@ -98,7 +99,7 @@ def test_a_leader_that_wakes_up_acknowledges_nothing_that_is_lost() -> None:
             until("another broker leads", lambda: re.search(r"Leader: [13]", describe(other, "orders")), 60, 0.1)
         finally:
             resume(leader)
-        assert producer.flush(60) == 0
+        flush(producer)
         during = acknowledged - {"before"}
         assert len(during) == 50, during
         until("all are in sync", lambda: re.search(r"Isr: \d,\d,\d", describe(other, "orders")), 60, 0.1)
@@ -110,5 +111,5 @@ def test_a_leader_that_wakes_up_acknowledges_nothing_that_is_lost() -> None:
             read.update(message.value().decode() for message in consumer.consume(100, 0.1) if message.error() is None)
             return during <= read
 
-        until("every acknowledged record is there", has_all)
+        eventually("every acknowledged record is there", has_all)
         consumer.close()

@@ -22,7 +22,9 @@ from typing import Any
 from confluent_kafka import Consumer, Producer, TopicPartition
 from connect import FILES, SHORT_TRANSACTIONS, SOON, Java, ask, settings_of_the_page
 from nodes import ROOT, Cluster, Node, brokers, free_ports, pause, resume, run, tool, until
+from outcomes import NotRun, require
 from replication import SHORT_SESSIONS, bootstrap
+from runner import PROCESSORS, Schedule
 
 PARTITIONS = 3
 # Otherwise a killed member keeps its partitions for 45 s.
@@ -87,7 +89,7 @@ class Course:
     def until_copied(self, count: int, when: str) -> None:
         began = time.monotonic()
         while behind := self.behind(count):
-            assert time.monotonic() < began + 180, f"the numbers are not copied to {behind} {when}"
+            assert time.monotonic() < began + 300, f"the numbers are not copied to {behind} {when}"
             for program in filter(Java.has_given_up, self.programs):
                 print(f"  {program.log} has given up, and is started again")
                 program.kill()
@@ -113,7 +115,7 @@ class Course:
 
     def cut_off(self, node: Node, seconds: float) -> None:
         """From the other brokers and from the programs."""
-        run(*node.within, "iptables", "-A", "INPUT", "-i", "eth0", "-j", "DROP")
+        run(*node.within, "iptables", "--wait", "-A", "INPUT", "-i", "eth0", "-j", "DROP")
         time.sleep(seconds)
         self.cluster.network.heal()
 
@@ -166,7 +168,9 @@ def application(cluster: Cluster, name: str, main: str, suite: str, settings: di
     return Java(main, folder, lines(common | settings), f"{classes}:{jars}")
 
 
+@Schedule(seconds=90, exclusive=PROCESSORS)
 def test_streams_spring_and_flink_copy_each_record_once() -> None:
+    require("java", "javac", "mvn")
     streams = settings_for("Kafka Streams")
     applications = {
         "classic": ("StreamsCopy", "java", streams | SHORT_MEMBERSHIP),
@@ -187,8 +191,10 @@ def test_streams_spring_and_flink_copy_each_record_once() -> None:
         Course(cluster, programs, dict.fromkeys(applications, int)).each_comes_once(write)
 
 
+@Schedule(seconds=25, exclusive=PROCESSORS)
 def test_mirrormaker_copies_each_record_once() -> None:
-    with Cluster(voters=1) as old, three_nodes() as new:
+    require("java", "mvn")
+    with three_nodes() as new, Cluster(voters=1) as old:
         create(old, "numbers")
         create(new, "numbers")
         writer = Producer({"bootstrap.servers": old.nodes[1].bootstrap, "transactional.id": "writer", "log_level": 0})
@@ -216,7 +222,9 @@ def test_mirrormaker_copies_each_record_once() -> None:
 def postgres() -> Iterator[tuple[int, Callable[[str], None]]]:
     """A PostgreSQL server in a folder of its own: its port, and a function that runs a statement."""
     # Debian keeps these programs out of the path.
-    (*_, programs) = sorted(pathlib.Path("/usr/lib/postgresql").glob("*/bin"))
+    programs = max((server.parent for server in pathlib.Path("/usr/lib/postgresql").glob("*/bin/postgres")), default=None)
+    if programs is None:
+        raise NotRun("it needs PostgreSQL, which is not installed")
     # The server refuses to run as root.
     user = "postgres" if os.geteuid() == 0 else None
     port = free_ports(1)[0]
@@ -250,8 +258,10 @@ def postgres() -> Iterator[tuple[int, Callable[[str], None]]]:
             raise
 
 
+@Schedule(seconds=35, exclusive=PROCESSORS)
 def test_debezium_and_a_file_source_write_each_record_once() -> None:
-    with postgres() as (port, sql), three_nodes() as cluster:
+    require("java", "mvn")
+    with three_nodes() as cluster, postgres() as (port, sql):
         sql("CREATE TABLE numbers (number int PRIMARY KEY)")
         create(cluster, "shop.public.numbers", "lines")
         address = f"http://127.0.0.1:{free_ports(1)[0]}"

@@ -14,7 +14,8 @@ import time
 from collections.abc import Callable
 
 import releases
-from nodes import CLUSTER_ID, ROOT, Cluster, Node, brokers, until
+from nodes import CLUSTER_ID, JVM_OPTIONS, ROOT, Cluster, Node, brokers, eventually, until
+from outcomes import require
 from wire import records
 from wire.connection import Connection
 
@@ -196,7 +197,7 @@ def write_transactions(clients: Clients) -> None:
         end = {**producer, "Committed": commits}
         ended = clients.until_done("the transaction ends", lambda end=end: clients.ask("EndTxn", 5, end, clients.coordinator("clerk", TRANSACTION)))
         producer["ProducerEpoch"] = ended["ProducerEpoch"]
-    until("the last marker is written", lambda: committed_records(clients)["stable"] == 6)
+    eventually("the last marker is written", lambda: committed_records(clients)["stable"] == 6)
 
 
 def committed_records(clients: Clients) -> dict:
@@ -345,10 +346,11 @@ def test_folders_of_every_release_open() -> None:
 
 
 def test_kafkas_own_tool_turns_on_what_an_old_folder_lacks() -> None:
+    require("java", "mvn")
     class_path = brokers.class_path(ROOT / "compat-tests" / "tools" / "pom.xml", "tools-suite")
     with opened("a3b8f0e") as cluster:
         node = cluster.nodes[1]
-        command = ["java", "-Xmx200m", "-XX:+UseSerialGC", "-cp", class_path, "org.apache.kafka.tools.FeatureCommand"]
+        command = ["java", *JVM_OPTIONS, "-cp", class_path, "org.apache.kafka.tools.FeatureCommand"]
         ran = subprocess.run([*command, "--bootstrap-server", node.bootstrap, "upgrade", "--release-version", "4.4"], capture_output=True, text=True, timeout=120, check=False)
         assert ran.returncode == 0, ran.stdout + ran.stderr
         clients = Clients([node])

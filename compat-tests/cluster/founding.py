@@ -11,6 +11,7 @@ import time
 from collections.abc import Iterator
 
 from nodes import CLUSTER_ID, OTTLA, Cluster, Node, free_ports, tool, until
+from runner import Schedule
 
 
 class Machines:
@@ -205,6 +206,7 @@ def test_the_quorum_log_survives_a_power_failure() -> None:
         assert "the last write to the quorum's log was incomplete" in node.log
 
 
+@Schedule(seconds=15)
 def test_a_copied_machine_is_kept_out() -> None:
     with machines(4) as made:
         made.grow()
@@ -238,10 +240,9 @@ def test_every_controller_answers_tools() -> None:
 
         def ask(number: int, name: str, *arguments: str) -> str:
             command = [OTTLA, name, "--bootstrap-controller", f"127.0.0.1:{made.controllers[number]}", *arguments]
-            began = time.monotonic()
-            ran = subprocess.run(command, capture_output=True, text=True, timeout=60)
+            # Less than request.timeout.ms: a tool that gets its answer only with a second try does not pass.
+            ran = subprocess.run(command, capture_output=True, text=True, timeout=25)
             assert ran.returncode == 0, ran.stdout + ran.stderr
-            assert time.monotonic() - began < 20
             return ran.stdout
 
         for number in (1, 2, 3):

@@ -3,7 +3,7 @@
 from confluent_kafka import KafkaError, Message, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient
 from doubt import commit
-from load import consumer
+from load import consumer, flush
 from nodes import Cluster, tool, until
 from replication import bootstrap, until_in_sync
 
@@ -25,7 +25,7 @@ def test_groups_commit_and_transactions_end_while_all_disks_are_full() -> None:
         transaction.init_transactions(60)
         transaction.begin_transaction()
         transaction.produce("orders", b"open")
-        assert transaction.flush(60) == 0
+        flush(transaction)
         producer = Producer({**common, "acks": "all", "linger.ms": 0, "message.timeout.ms": 2000})
         offsets: list[int] = []
 
@@ -39,7 +39,7 @@ def test_groups_commit_and_transactions_end_while_all_disks_are_full() -> None:
             producer.flush(60)
             return len(offsets) > before
 
-        until("there are records", lambda: is_taken() and len(offsets) >= RECORDS, 120)
+        until("there are records", lambda: is_taken() and len(offsets) >= RECORDS, 120, 0)
         budget = ("--alter", "--add-config", f"ottla.disk.budget.bytes={BUDGET_BYTES}")
         for node in cluster.nodes.values():
             # So the disks that are full first lack records.

@@ -6,7 +6,8 @@ import time
 
 from confluent_kafka import KafkaException, TopicPartition
 from load import consumer
-from nodes import until
+from nodes import eventually, until
+from outcomes import TimeLimit
 
 # Records that a member handles before it commits.
 BATCH = 500
@@ -36,17 +37,17 @@ class Group:
             what = f"the group {self.name} has handled every record"
             try:
                 _, took = until(what, lambda: acked <= self.handled, 30, 0.2)
-            except AssertionError:
+            except TimeLimit:
                 # If a broker closes the connection on which librdkafka asks for offsets, and the assignment changes before the answer, it never asks again
                 # (docs/compatibility.md). Only a new consumer helps, and it must get everything.
                 self.explain(acked - self.handled)
                 for _ in range(len(self.members)):
                     self.replace_member()
-                _, took = until(what, lambda: acked <= self.handled, 60, 0.2)
+                _, took = eventually(what, lambda: acked <= self.handled)
             print(f"  the group had handled every record after {took:.1f} s")
         for member in self.members:
             member.stop()
-        assert kind is not None or not self.forgotten, self.forgotten[:5]
+        assert not self.forgotten, self.forgotten[:5]
 
     def explain(self, missing: set[tuple[int, int]]) -> None:
         """Prints what is missing, and what each member's client last said of itself."""

@@ -4,6 +4,7 @@ A history is what producers were told and what readers read. `anomalies` returns
 """
 
 import collections
+import itertools
 
 Acked = collections.namedtuple("Acked", "partition offset value")
 Read = collections.namedtuple("Read", "partition offset value")
@@ -45,6 +46,22 @@ def anomalies(acked, sent, reads, final, once=True):
     return found
 
 
+def contradictions(acked, reads):
+    """The anomalies that show without the final log: an offset with two values, a reader that goes back, and a reader
+    that has passed an acknowledged record without seeing it."""
+    found, values = [], {}
+    known = [ack for ack in acked if ack.offset is not None]
+    for partition, offset, value in itertools.chain(known, *reads):
+        if values.setdefault((partition, offset), value) != value:
+            found.append(f"{partition}@{offset} had both {values[partition, offset]} and {value}")
+    for number, seen in enumerate(reads):
+        found += disorder(f"reader {number}", seen)
+        places, last = {read[:2] for read in seen}, {read.partition: read.offset for read in seen}
+        passed = [ack for ack in known if ack.offset < last.get(ack.partition, -1) and ack[:2] not in places]
+        found += [f"reader {number} did not get {value} at {partition}@{offset}" for partition, offset, value in passed]
+    return found
+
+
 def disorder(who, log):
     """Offsets of a partition that do not rise."""
     found, last = [], {}
@@ -74,6 +91,9 @@ def test_planted_errors_are_found():
     assert any("but other has" in line for line in check(other=log[:2] + [Read(0, 2, "x"), log[3]], acked=[])), "replicas that differ"
     assert any("reader 0 saw" in line for line in check(reads=([Read(0, 2, "v9")],))), "a read that was undone"
     assert any("comes after" in line for line in check(reads=([log[1], log[0]],))), "a reader that goes back"
+    assert contradictions(acked, [log[:2]]) == []
+    assert any("had both" in line for line in contradictions([*acked, Acked(0, 3, "x")], [])), "an offset that was given twice"
+    assert any("did not get v1" in line for line in contradictions(acked, [[log[0], log[2]]])), "a gap"
 
 
 if __name__ == "__main__":

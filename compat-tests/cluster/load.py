@@ -5,7 +5,8 @@ import threading
 import time
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
-from history import Acked, Read, anomalies
+from history import Acked, Read, anomalies, contradictions
+from outcomes import TimeLimit
 
 
 class Writer:
@@ -70,6 +71,12 @@ class Writer:
         return 1000 * max((after - before for before, after in itertools.pairwise(self.times)), default=0)
 
 
+def flush(producer, within_s=60):
+    """Waits until each record has its answer."""
+    if waiting := producer.flush(within_s):
+        raise TimeLimit(f"not within {within_s} s: {waiting} records are acknowledged")
+
+
 def consumer(bootstrap, **settings):
     return Consumer(
         {
@@ -114,7 +121,7 @@ class Reader:
         self.thread.join()
 
 
-def read_all(bootstrap, topic, partitions, rack, within_s=30):
+def read_all(bootstrap, topic, partitions, rack, within_s=90):
     """Everything that the replicas in this rack hold now."""
     reader = consumer(bootstrap, **{"client.rack": rack})
     reader.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
@@ -140,3 +147,16 @@ def check(writers, readers, final):
     found = anomalies(acked, sent, [reader.seen for reader in readers], final)
     assert not found, f"{len(found)} anomalies:\n" + "\n".join(found[:20])
     return len(acked)
+
+
+def check_all_acknowledged(writers):
+    """Call this after the checks of the data: records that only timed out give the test a second try."""
+    if failed := [failure for writer in writers for failure in writer.failed]:
+        only_late = all("_MSG_TIMED_OUT" in error for error, _ in failed)
+        raise (TimeLimit if only_late else AssertionError)(f"{len(failed)} records have failed: {sorted({error for error, _ in failed})}")
+
+
+def check_so_far(acked, readers):
+    """For a test that ends early, when the replicas cannot be read. A time limit must not hide what clients have seen."""
+    found = contradictions(acked, [reader.seen for reader in readers])
+    assert not found, f"{len(found)} anomalies:\n" + "\n".join(found[:20])

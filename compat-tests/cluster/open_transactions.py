@@ -12,10 +12,11 @@ from collections.abc import Iterable
 
 from confluent_kafka import KafkaError, KafkaException, Producer, TopicPartition
 from history import Acked, anomalies
-from load import Reader, consumer, read_all
+from load import Reader, check_so_far, consumer, flush, read_all
 from losses import log_dirs
-from nodes import OTTLA, Cluster, Node, free_ports, pause, resume, tool, until
+from nodes import OTTLA, Cluster, Node, eventually, free_ports, pause, resume, tool, until
 from replication import SHORT_SESSIONS, bootstrap, until_in_sync
+from runner import Schedule
 
 TOPIC, PARTITIONS = "orders", 2
 
@@ -43,7 +44,7 @@ class Transactional:
 
         for partition in [*range(PARTITIONS)] * records:
             self.producer.produce(self.topic, f"{self.name}-{next(self.numbers)}", partition=partition, on_delivery=delivered)
-        assert self.producer.flush(60) == 0
+        flush(self.producer)
 
     def end(self, commit: bool) -> None:
         sent, self.sent = self.sent, []
@@ -102,22 +103,25 @@ class Transactions:
         return self
 
     def __exit__(self, kind: type | None, *_: object) -> None:
-        if kind is None:
-            for long in (self.kept, self.dropped):
-                long.write()
-                long.end(commit=long is self.kept)
-        self.stopping.set()
-        self.thread.join()
-        if kind is None and not self.failure:
-            self.check()
-        self.reader.stop()
+        try:
+            if kind is None:
+                for long in (self.kept, self.dropped):
+                    long.write()
+                    long.end(commit=long is self.kept)
+            self.stopping.set()
+            self.thread.join()
+            if kind is None and not self.failure:
+                self.check()
+        finally:
+            self.reader.stop()
+            check_so_far([*self.short.committed, *self.kept.committed], [self.reader])
         if self.failure:
             raise self.failure
 
     def check(self) -> None:
         until_in_sync(self.cluster, topic=TOPIC)
         committed = [*self.short.committed, *self.kept.committed]
-        until("the reader is at the end", lambda: len(self.reader.seen) >= len(committed), 30)
+        eventually("the reader is at the end", lambda: len(self.reader.seen) >= len(committed))
         # Each reader is in another rack, so it reads from another replica. It stops at the last stable offset, and must reach the end of the log.
         replicas = {node.node_id: read_all(bootstrap(self.cluster), TOPIC, PARTITIONS, f"rack-{node.node_id}") for node in self.cluster.running()}
         found = anomalies(committed, {one.value for one in committed}, [self.reader.seen], replicas)
@@ -171,6 +175,7 @@ def test_an_emptied_node_gets_open_transactions_and_leads_again() -> None:
         until("it is the preferred leader again", leads, 30, 0.2)
 
 
+@Schedule(seconds=15)
 def test_transactions_stay_whole_while_brokers_are_killed_frozen_and_cut_off() -> None:
     with Cluster(settings=SHORT_SESSIONS, has_network=True) as cluster, Transactions(cluster, "1:2:3") as transactions:
         killed, frozen, _ = cluster.nodes.values()
@@ -207,7 +212,7 @@ def visible(servers: str, topic: str, level: str = "read_committed") -> list[tup
             found.append((record.key().decode(), record.value().decode()))
         return False
 
-    until("the end", is_at_end)
+    eventually("the end", is_at_end)
     reader.close()
     return found
 
@@ -217,7 +222,7 @@ def transact(producer: Producer, topic: str, records: Iterable[tuple[str, str]],
     producer.begin_transaction()
     for key, value in records:
         producer.produce(topic, value, key, partition=0, timestamp=int(1000 * (time.time() - age_s)))
-    assert producer.flush(30) == 0
+    flush(producer)
     if commit is not None:
         (producer.commit_transaction if commit else producer.abort_transaction)(30)
 
@@ -247,16 +252,16 @@ def test_compaction_keeps_what_an_open_transaction_may_replace() -> None:
         def all_there() -> list[tuple[str, str]]:
             return visible(bootstrap(cluster), "prices", "read_uncommitted")
 
-        until("compaction reaches the open transactions", lambda: all_there() == before + held, 30)
+        eventually("compaction reaches the open transactions", lambda: all_there() == before + held)
         assert visible(bootstrap(cluster), "prices") == before
         kept.commit_transaction(30)
         dropped.abort_transaction(30)
         # The newest record stays uncompacted.
         transact(short, "prices", [("end", "end")])
         left = [(keys[2], "2"), (keys[3], "2"), (keys[0], "kept"), (keys[1], "kept"), (keys[4], "last"), (keys[5], "last"), ("end", "end")]
-        until("the rest is compacted", lambda: all_there() == left, 30)
+        eventually("the rest is compacted", lambda: all_there() == left)
         # A commit returns before its markers are written.
-        until("all of it is committed", lambda: visible(bootstrap(cluster), "prices") == left)
+        eventually("all of it is committed", lambda: visible(bootstrap(cluster), "prices") == left)
 
 
 def test_retention_cuts_open_transactions() -> None:
@@ -271,17 +276,17 @@ def test_retention_cuts_open_transactions() -> None:
         transact(short, "events", [("short", "old")], age_s=7200)
         for producer, name in ((kept, "kept"), (dropped, "dropped")):
             producer.produce("events", "new", name, partition=0)
-            assert producer.flush(30) == 0
+            flush(producer)
         transact(short, "events", [("short", "new")])
         assert visible(bootstrap(cluster), "events") == []
         tool("configs", "--alter", "--entity-type", "topics", "--entity-name", "events", "--add-config", "retention.ms=3600000", node=node)
-        until("the old records are gone", lambda: ("short", "old") not in visible(bootstrap(cluster), "events", "read_uncommitted"))
+        eventually("the old records are gone", lambda: ("short", "old") not in visible(bootstrap(cluster), "events", "read_uncommitted"))
         assert visible(bootstrap(cluster), "events") == []
         dropped.abort_transaction(30)
         assert visible(bootstrap(cluster), "events") == []
         kept.commit_transaction(30)
         # A commit returns before its markers are written.
-        until("only the committed records are read", lambda: visible(bootstrap(cluster), "events") == [("kept", "new"), ("short", "new")])
+        eventually("only the committed records are read", lambda: visible(bootstrap(cluster), "events") == [("kept", "new"), ("short", "new")])
 
 
 def test_the_page_says_who_holds_consumers_back_and_which_command_helps() -> None:
@@ -314,14 +319,15 @@ def test_the_page_says_who_holds_consumers_back_and_which_command_helps() -> Non
         found, _ = until("the page names the transaction", finding)
         sentence = found["sentence"]
         assert re.search(r"producer \d+ \(transactional.id shop\) with epoch \d+ has had a transaction open in orders-0 for 30 min", sentence), sentence
-        until("two records and a marker are held back", lambda: (metric(late), metric(lag)) == (1, 3))
+        eventually("two records and a marker are held back", lambda: (metric(late), metric(lag)) == (1, 3))
         for name in ("transaction_coordinator_metrics_partition_load_time_max", "addpartitionstotxnmanager_verificationtimems_count"):
             assert metric(f"kafka_server_{name}") is not None, name
         (command,) = re.findall("`(kafka-transactions .*?)`", found["advice"])
         # The package installs this name.
         (cluster.folder / "kafka-transactions").symlink_to(OTTLA)
         subprocess.run(command, shell=True, check=True, timeout=30, env={**os.environ, "PATH": f"{cluster.folder}:{os.environ['PATH']}"})
-        (record, _) = until("the consumer goes on", lambda: next((one for one in [reader.poll(0.1)] if one and not one.error()), None))
+        # Before transaction.timeout.ms, which would end the transaction without the command.
+        (record, _) = eventually("the consumer goes on", lambda: next((one for one in [reader.poll(0.1)] if one and not one.error()), None), 40)
         assert record.value() == b"paid"
         until("nothing is late", lambda: (metric(late), metric(lag)) == (0, 0))
         reader.close()

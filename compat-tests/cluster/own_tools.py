@@ -4,7 +4,7 @@ import subprocess
 import urllib.request
 
 from doubt import coordinator
-from nodes import OTTLA, Cluster, free_ports, pause, tool, until
+from nodes import OTTLA, Cluster, eventually, free_ports, pause, tool, until
 from replication import SHORT_SESSIONS, until_in_sync
 
 
@@ -21,7 +21,7 @@ def test_the_console_consumer_outlives_the_only_broker_that_it_was_given() -> No
         def write_and_see_committed(offset: int) -> None:
             tool("console-producer", "--topic", "orders", "--message-send-max-retries", 100, node=other, given="a\n")
             describe = ["consumer-groups", "--describe", "--group", "billing"]
-            until(f"offset {offset} is committed", lambda: f"orders 0 {offset} " in " ".join(tool(*describe, node=other, check=False).split()), 30, 0.1)
+            eventually(f"offset {offset} is committed", lambda: f"orders 0 {offset} " in " ".join(tool(*describe, node=other, check=False).split()))
 
         often = ["--command-property", "auto.commit.interval.ms=100", "--command-property", "heartbeat.interval.ms=100"]
         with subprocess.Popen([OTTLA, "console-consumer", "--bootstrap-server", given.bootstrap, *group, *often], stdout=subprocess.DEVNULL) as reader:

@@ -8,7 +8,8 @@ import time
 
 import founding
 from confluent_kafka.admin import AdminClient
-from nodes import CLUSTER_ID, Cluster, Node, free_ports, pause, resume, tool, until
+from nodes import CLUSTER_ID, Cluster, Node, eventually, free_ports, pause, resume, tool, until
+from runner import Schedule
 
 # The first member of a group does not wait 3 s for others.
 AT_ONCE = {"group.initial.rebalance.delay.ms": 0}
@@ -73,7 +74,7 @@ def test_quotas_hold_on_every_node() -> None:
         users = ["--entity-type", "users", "--entity-default"]
         tool("configs", "--alter", *users, "--add-config", "controller_mutation_rate=0.01", node=first)
         for node in cluster.nodes.values():
-            until("the node knows the quota", lambda node=node: "controller_mutation_rate=0.01" in tool("configs", "--describe", *users, node=node))
+            eventually("the node knows the quota", lambda node=node: "controller_mutation_rate=0.01" in tool("configs", "--describe", *users, node=node))
         tool("topics", "--create", "--topic", "within", "--partitions", 3, node=second)
         refused = tool("topics", "--create", "--topic", "above", "--partitions", 1, node=third, check=False)
         assert "throttling quota" in refused, refused
@@ -97,7 +98,7 @@ def test_metadata_survives_the_death_of_any_leader() -> None:
             cluster.restart(victim)
             until("it is back in Metadata", lambda: brokers_seen(asked) == [1, 2, 3])
             for node in cluster.nodes.values():
-                until(f"node {node.node_id} has all topics", lambda: made <= topics(node))
+                eventually(f"node {node.node_id} has all topics", lambda: made <= topics(node))
 
 
 def test_librdkafka_hears_of_new_leaders_before_it_hears_of_the_old_ones_end() -> None:
@@ -119,7 +120,7 @@ def test_a_paused_leader_is_replaced_and_follows() -> None:
         others = [node for node in cluster.running() if node is not paused]
         tool("topics", "--create", "--topic", "meanwhile", node=others[0])
         resume(paused)
-        until("it has what was made meanwhile", lambda: "meanwhile" in topics(paused))
+        eventually("it has what was made meanwhile", lambda: "meanwhile" in topics(paused))
         assert leader(cluster) is not paused
 
 
@@ -130,12 +131,12 @@ def test_a_node_with_an_emptied_folder_comes_back() -> None:
         emptied.kill()
         emptied.empty()
         cluster.restart(emptied)
-        until("it has the topic", lambda: "kept" in topics(emptied))
+        eventually("it has the topic", lambda: "kept" in topics(emptied))
         other = next(node for node in cluster.running() if node is not emptied)
         # The old node stays a voter that does not answer, until the leader has replaced it.
         until("it is a voter again", lambda: quorum(emptied)["MaxFollowerLag"].strip() == "0")
         other.kill()
-        until("two go on", lambda: "kept" in topics(emptied))
+        eventually("two go on", lambda: "kept" in topics(emptied))
         tool("topics", "--create", "--topic", "more", node=emptied)
 
 
@@ -159,6 +160,7 @@ def test_brokers_outside_the_quorum_serve() -> None:
         until("it is back", lambda: brokers_seen(cluster.nodes[1]) == [1, 2, 3])
 
 
+@Schedule(seconds=15)
 def test_wrong_neighbours_are_told_what_to_do() -> None:
     with Cluster() as cluster:
         taken = cluster.nodes[2]

@@ -1,12 +1,19 @@
-"""Released programs, for tests of upgrades. Their files are in OTTLA_RELEASES, by default in the folder `shared/releases` beside the sources."""
+"""Released programs, for tests of upgrades. A release has the name of its commit.
 
+A program comes from its packed file in OTTLA_RELEASES, by default the folder `shared/releases` beside the sources.
+Without that file, it is built from the commit. Either way the cache keeps it.
+"""
+
+import contextlib
 import os
 import pathlib
-import stat
+import platform
+import shutil
 import subprocess
 
 import zstandard
 from nodes import ROOT, Node, brokers
+from outcomes import NotRun, require
 
 RELEASES = pathlib.Path(os.environ.get("OTTLA_RELEASES", ROOT.parent / "shared" / "releases"))
 
@@ -16,18 +23,53 @@ LAST = "1d3ea90"
 OLDER_FORMAT = "3264c0c"
 
 
-def released(name: str) -> str:
+def released(name: str, repository: pathlib.Path = ROOT, cache: pathlib.Path = brokers.CACHE / "releases") -> str:
     """The path of a released program."""
-    packed = RELEASES / f"ottla-{name}-x86_64.zst"
-    program = brokers.CACHE / "releases" / f"ottla-{name}"
-    if not program.exists():
-        program.parent.mkdir(parents=True, exist_ok=True)
-        fresh = program.with_suffix(f".{os.getpid()}")
-        with open(packed, "rb") as source, open(fresh, "wb") as target:
-            zstandard.ZstdDecompressor().copy_stream(source, target)
-        fresh.chmod(fresh.stat().st_mode | stat.S_IXUSR)
-        fresh.rename(program)
+    program = cache / f"ottla-{name}"
+    if program.exists():
+        return str(program)
+    cache.mkdir(parents=True, exist_ok=True)
+    with brokers.locked("releases"):
+        # Another process may have made it meanwhile.
+        if not program.exists():
+            packed, fresh = RELEASES / f"ottla-{name}-{platform.machine()}.zst", cache / "fresh"
+            if packed.exists():
+                with open(packed, "rb") as source, open(fresh, "wb") as target:
+                    zstandard.ZstdDecompressor().copy_stream(source, target)
+            else:
+                shutil.copy(build(name, repository, cache), fresh)
+            fresh.chmod(0o755)
+            fresh.rename(program)
     return str(program)
+
+
+def build(commit: str, repository: pathlib.Path, cache: pathlib.Path) -> pathlib.Path:
+    """Returns the program. All releases use one folder of sources and one target folder, so they share what is equal.
+
+    The target folder of the tested program is not used: the release would replace that program.
+    """
+    require("git", "cargo")
+    git = ["git", "-C", str(repository)]
+    if subprocess.run([*git, "cat-file", "-e", f"{commit}^{{commit}}"], capture_output=True).returncode != 0:
+        shallow = subprocess.run([*git, "rev-parse", "--is-shallow-repository"], capture_output=True, text=True)
+        way_out = "the clone is shallow: run `git fetch --unshallow`" if "true" in shallow.stdout else "use a full git clone"
+        raise NotRun(f"it builds the release {commit}, but {repository} lacks that commit; {way_out}, or set OTTLA_RELEASES")
+    sources, target = cache.resolve() / "sources", cache.resolve() / "target"
+    print(f"building the release {commit} in {sources}, which takes as long as a first build of Ottla", flush=True)
+    sources.mkdir(exist_ok=True)
+    # With an index of its own, git leaves the clone alone, and writes only the files that differ from the last build.
+    own_index = {**os.environ, "GIT_INDEX_FILE": f"{sources}.index"}
+    subprocess.run([*git, "--work-tree", sources, "read-tree", "--reset", "-u", commit], env=own_index, check=True)
+    subprocess.run(["cargo", "build", "--release", "--locked", "--bin", "ottla", "--target-dir", target], cwd=sources, check=True)
+    return target / "release" / "ottla"
+
+
+def prepare() -> None:
+    """Gets the programs before the tests start, so that a build does not count against a test's time."""
+    for name in (OLDER_FORMAT, LAST):
+        # The tests meet the same error, and report it.
+        with contextlib.suppress(NotRun, subprocess.CalledProcessError):
+            released(name)
 
 
 class AnyNode(Node):

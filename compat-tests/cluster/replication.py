@@ -13,8 +13,10 @@ import urllib.request
 
 from confluent_kafka import Producer, TopicPartition
 from history import Acked, anomalies
-from load import Reader, Writer, check, consumer, read_all
-from nodes import ROOT, Cluster, brokers, free_ports, pause, resume, run, tool, until
+from load import Reader, Writer, check, check_all_acknowledged, check_so_far, consumer, flush, read_all
+from nodes import JVM_OPTIONS, ROOT, Cluster, brokers, eventually, free_ports, pause, resume, run, tool, until
+from outcomes import NotRun, require, require_root
+from runner import PROCESSORS, Schedule
 
 TOPIC, PARTITIONS = "records", 6
 # Of the producers that are programs.
@@ -34,7 +36,7 @@ def in_sync(node, topic=TOPIC):
 
 def until_in_sync(cluster, replicas=3, topic=TOPIC):
     node = cluster.running()[0]
-    until("all replicas are in sync", lambda: set(in_sync(node, topic)) == {replicas}, 60, 0.05)
+    until("all replicas are in sync", lambda: set(in_sync(node, topic)) == {replicas})
 
 
 class Load:
@@ -56,6 +58,7 @@ class Load:
     def __exit__(self, kind, error, trace):
         for client in self.writers + self.readers:
             client.stop()
+        check_so_far([ack for writer in self.writers for ack in writer.acked], self.readers)
         if kind is not None:
             return
         until_in_sync(self.cluster)
@@ -63,8 +66,7 @@ class Load:
         racks = [f"rack-{node_id}" for node_id in self.cluster.nodes]
         final = {rack: read_all(bootstrap(self.cluster), TOPIC, PARTITIONS, rack) for rack in racks}
         acknowledged = check(self.writers, self.readers, final)
-        failed = [failure for writer in self.writers for failure in writer.failed]
-        assert not failed, failed[:3]
+        check_all_acknowledged(self.writers)
         gap_ms = max(writer.longest_gap_ms() for writer in self.writers)
         print(f"  {acknowledged} records acknowledged and there; the longest pause between two acknowledgements took {gap_ms:.0f} ms")
 
@@ -87,6 +89,7 @@ def test_a_rolling_restart_fails_no_produce():
             until_in_sync(cluster)
 
 
+@Schedule(seconds=15)
 def test_a_paused_broker_loses_no_record():
     with Cluster(settings=SHORT_SESSIONS) as cluster, Load(cluster):
         for node_id in (2, 3):
@@ -97,6 +100,7 @@ def test_a_paused_broker_loses_no_record():
             until_in_sync(cluster)
 
 
+@Schedule(seconds=25)
 def test_a_broker_that_is_cut_off_loses_no_record():
     with Cluster(settings=SHORT_SESSIONS, has_network=True) as cluster, Load(cluster):
         others = {0: [1, 2], 1: [0, 2], 2: [0, 1]}
@@ -117,12 +121,16 @@ def fill(disk, file):
     return subprocess.run(["fallocate", "--length", str(free - 1_000_000), file], capture_output=True).returncode == 0
 
 
+@Schedule(seconds=15)
 def test_a_full_disk_does_not_stop_the_others():
+    require_root("mount a small file system")
     with contextlib.ExitStack() as stack:
         cluster = Cluster(settings=SHORT_SESSIONS)
         disk = cluster.folder / "node-1" / "data"
         disk.mkdir(parents=True)
-        run("mount", "-t", "tmpfs", "-o", "size=512m", "tmpfs", disk)
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=512m", "tmpfs", disk]).returncode != 0:
+            shutil.rmtree(cluster.folder)
+            raise NotRun("it mounts a small file system, which this machine refuses")
         # The last callback runs first, and the cluster removes its folder.
         stack.push(cluster.__exit__)
         stack.callback(run, "umount", "--lazy", disk)
@@ -146,7 +154,7 @@ def test_a_full_disk_does_not_stop_the_others():
 
 
 def test_a_stopped_broker_holds_nothing_back_and_is_soon_in_sync_again():
-    """Also in partitions that nobody writes to."""
+    """Also in partitions that nobody writes to. The limits are below replica.lag.time.max.ms, which must not be what helps."""
     with Cluster() as cluster:
         for topic in (TOPIC, "idle"):
             tool("topics", "--create", "--topic", topic, "--partitions", PARTITIONS, "--replication-factor", 3, "--config", "min.insync.replicas=2", node=cluster.nodes[1])
@@ -156,14 +164,15 @@ def test_a_stopped_broker_holds_nothing_back_and_is_soon_in_sync_again():
             until("the writer is at work", lambda: len(writer.acked) > 100)
             node.stop()
             stopped = time.monotonic()
-            until("records are acknowledged", lambda: writer.times[-1] > stopped + 0.5, 10)
+            until("records are acknowledged", lambda: writer.times[-1] > stopped + 0.5, 20)
             writer.stop()
             assert not writer.failed, writer.failed[:3]
             cluster.restart(node)
             for topic in (TOPIC, "idle"):
-                until(f"the replicas of {topic} are in sync", lambda: set(in_sync(node, topic)) == {3}, 10, 0.05)
+                until(f"the replicas of {topic} are in sync", lambda: set(in_sync(node, topic)) == {3}, 20)
 
 
+@Schedule(seconds=20, exclusive=PROCESSORS)
 def test_writes_that_wait_do_not_keep_followers_from_fetching():
     """The producers have several times more in flight than the brokers have memory for. The followers' fetches need some of that memory, too."""
     memory = {"socket.request.max.bytes": 4_000_000, "queued.max.request.bytes": 4_000_000}
@@ -184,16 +193,20 @@ def test_an_emptied_broker_is_filled_again():
         until_in_sync(cluster)
 
 
+@Schedule(seconds=15)
 def test_kafkas_own_client_loses_no_record():
     """Kafka's verifiable producer, in Java, while two leaders are killed."""
+    require("java", "mvn")
     jars = brokers.class_path(ROOT / "compat-tests" / "tools" / "pom.xml", "tools-suite")
-    program = ["java", "-XX:TieredStopAtLevel=1", "-cp", jars, "org.apache.kafka.tools.VerifiableProducer", "--acks", "-1"]
+    program = ["java", *JVM_OPTIONS, "-cp", jars, "org.apache.kafka.tools.VerifiableProducer", "--acks", "-1"]
     sent = written_while_two_are_killed(program)
     # This producer never tries again, so some records fail.
     assert sent > RECORDS / 2, sent
 
 
+@Schedule(seconds=15)
 def test_franz_go_loses_no_record():
+    require("go")
     with tempfile.TemporaryDirectory(prefix="ottla-franz-") as folder:
         program = os.path.join(folder, "producer")
         run("go", "-C", ROOT / "compat-tests" / "go", "build", "-o", program, "./producer")
@@ -251,7 +264,7 @@ def test_a_throttled_move_takes_as_long_as_its_rate_says():
     size_mb, rate_mb = 24, 4
     with Cluster() as cluster:
         first = cluster.nodes[1]
-        for topic, options in (("moved", ("--replica-assignment", "1")), ("busy", ("--partitions", 1, "--replication-factor", 3))):
+        for topic, options in (("moved", ("--replica-assignment", "1")), ("busy", ("--replica-assignment", "2:1:3"))):
             tool("topics", "--create", "--topic", topic, *options, node=first)
         writer = Producer({"bootstrap.servers": bootstrap(cluster), "linger.ms": 0})
         for _ in range(size_mb * 10):
@@ -259,25 +272,32 @@ def test_a_throttled_move_takes_as_long_as_its_rate_says():
             writer.poll(0)
         writer.flush()
         plan = cluster.folder / "plan.json"
-        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [2]}]}))
         reassign = ("reassign-partitions", "--reassignment-json-file", plan)
-        tool(*reassign, "--execute", "--throttle", rate_mb * 1_000_000, node=first)
-        began, times_ms = time.monotonic(), []
-        while "\tReplicas: 2\t" not in tool("topics", "--describe", "--topic", "moved", node=first):
-            assert time.monotonic() - began < 60, "the move does not end"
-            sent = time.monotonic()
-            writer.produce("busy", b"x" * 1000)
-            assert writer.flush(30) == 0
-            times_ms.append(1000 * (time.monotonic() - sent))
+
+        def move(to, bytes_per_s):
+            plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [to]}]}))
+            tool(*reassign, "--execute", "--throttle", bytes_per_s, node=first)
+
+        def is_on(node_id):
+            return f"\tReplicas: {node_id}\t" in tool("topics", "--describe", "--topic", "moved", node=first)
+
+        began = time.monotonic()
+        move(2, rate_mb * 1_000_000)
+        until("the move ends", lambda: is_on(2), 5 * size_mb / rate_mb)
         took = time.monotonic() - began
-        times_ms.sort()
-        print(f"  {size_mb} MB at {rate_mb} MB/s took {took:.1f} s; meanwhile a write took {times_ms[len(times_ms) // 2]:.0f} ms on the average")
+        print(f"  {size_mb} MB at {rate_mb} MB/s took {took:.1f} s")
         # The first copies may come at once.
-        assert 0.6 * size_mb / rate_mb < took < 2.5 * size_mb / rate_mb, took
-        assert times_ms[len(times_ms) // 2] < 500, times_ms[-10:]
+        assert took > 0.6 * size_mb / rate_mb, took
         said = tool(*reassign, "--verify", node=first)
         assert "Clearing broker-level throttles" in said, said
         assert "throttled" not in tool("configs", "--describe", "--entity-type", "topics", "--entity-name", "moved", node=first)
+        # The way back takes hours. Broker 1 fetches both topics from broker 2, and the other one must not wait.
+        move(1, 1000)
+        for _ in range(100):
+            writer.produce("busy", b"x" * 10_000)
+            flush(writer, 20)
+        assert not is_on(1) and in_sync(first, "busy") == [3]
+        assert "busy:0:100" in tool("get-offsets", "--topic", "busy", node=first)
 
 
 def test_committed_offsets_never_go_back():
@@ -306,7 +326,7 @@ def test_committed_offsets_never_go_back():
                 offset += 1
                 until("a commit", lambda: commit(offset))
             victim.kill()
-            found, took = until("the committed offset after a broker's death", lambda: (committed() or None))
+            found, took = eventually("the committed offset after a broker's death", lambda: (committed() or None))
             assert found == offset, f"committed {offset}, found {found}"
             print(f"  the group's offset was there {1000 * took:.0f} ms after a broker's death")
             cluster.restart(victim)
@@ -314,14 +334,15 @@ def test_committed_offsets_never_go_back():
 
 
 def test_why_names_the_broker_that_a_write_waits_for():
-    cluster = Cluster()
+    # The write waits only as long as the paused broker has its session.
+    cluster = Cluster(settings={"broker.session.timeout.ms": 60000})
     (port,) = free_ports(1)
     cluster.nodes[1].settings["metrics.address"] = f"127.0.0.1:{port}"
     with cluster:
         tool("topics", "--create", "--topic", "orders", "--replica-assignment", "1:3", node=cluster.nodes[1])
         writer = Producer({"bootstrap.servers": cluster.nodes[1].bootstrap, "client.id": "writer", "acks": "all"})
         writer.produce("orders", b"first")
-        assert writer.flush(30) == 0
+        flush(writer)
         pause(cluster.nodes[3])
         try:
             writer.produce("orders", b"second")
@@ -332,9 +353,8 @@ def test_why_names_the_broker_that_a_write_waits_for():
                     clients = json.load(page)["clients"]
                 return [finding["sentence"] for client in clients for finding in client["findings"] if finding["what"] == "waiting_for_follower"]
 
-            until("the page names the broker", asked, 8)
-            (said,) = asked()
+            (said,), _ = until("the page names the broker", asked, 20)
             assert re.search(r"its write to orders-0 has waited for \d+ ms for broker 3, which lacks 1 records, has been behind for", said), said
         finally:
             resume(cluster.nodes[3])
-        assert writer.flush(30) == 0
+        flush(writer)

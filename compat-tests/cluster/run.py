@@ -3,62 +3,48 @@
 
 Needs confluent-kafka, so run it with the Python of compat-tests/python/venv.sh.
 run.py [NAME...] runs only the tests whose names contain one of these. The last line is "N passed, N failed".
+OTTLA_CLUSTER_JOBS says how many tests run at a time.
 """
 
+import importlib
+import math
+import os
+import pathlib
+import signal
 import sys
-import time
-import traceback
 
-import backups
-import chance
-import cluster_page
-import connect
-import damage
-import disks
-import doubt
-import everyday
-import exactly_once
-import folders
-import founding
-import full_disks
-import losses
-import open_transactions
-import own_tools
-import quorum
 import releases
-import replication
-import share
-import soak
+import runner
 import upgrade
-from history import test_planted_errors_are_found  # noqa: F401
+
+# Most tests wait more than they compute.
+JOBS = 3
+# A test that takes longer than this hangs.
+LIMIT_S = 900
 
 
-def main() -> None:
-    wanted = sys.argv[1:]
-    modules = [replication, chance, losses, disks, damage, full_disks, share, soak, connect, exactly_once, open_transactions, doubt, everyday, own_tools, folders, founding, backups, quorum, cluster_page]
-    if releases.RELEASES.is_dir():
-        modules.append(upgrade)
-    else:
-        print(f"upgrades are not tested: {releases.RELEASES} (OTTLA_RELEASES) does not exist")
-    named = {name: value for module in modules for name, value in vars(module).items()} | globals()
-    tests = {name: test for name, test in named.items() if name.startswith("test_")}
-    passed = failed = 0
-    for name, test in tests.items():
-        if wanted and not any(word in name for word in wanted):
-            continue
-        print(name, flush=True)
-        began = time.monotonic()
-        try:
-            test()
-            passed += 1
-            print(f"  passed in {time.monotonic() - began:.1f} s", flush=True)
-        except Exception as error:
-            failed += 1
-            traceback.print_exc()
-            print(f"FAIL {name} after {time.monotonic() - began:.0f} s: {error}", flush=True)
-    print(f"{passed} passed, {failed} failed")
-    sys.exit(1 if failed or not passed else 0)
+def all_tests() -> dict[str, runner.Test]:
+    """The functions `test_*` of all files in this folder."""
+    tests: dict[str, runner.Test] = {}
+    for file in sorted(pathlib.Path(__file__).parent.glob("*.py")):
+        for name, test in vars(importlib.import_module(file.stem)).items():
+            if name.startswith("test_"):
+                assert tests.setdefault(name, test) is test, f"two tests have the name {name}"
+    return tests
+
+
+def main() -> int:
+    # Debian has iptables in this folder, which not every user has in the path.
+    os.environ["PATH"] += ":/usr/sbin"
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    words = sys.argv[1:] or [""]
+    tests = {name: test for name, test in all_tests().items() if any(word in name for word in words)}
+    if any(test.__module__ == upgrade.__name__ for test in tests.values()):
+        releases.prepare()
+    jobs = max(1, int(os.environ.get("OTTLA_CLUSTER_JOBS") or JOBS))
+    is_long = os.environ.get("OTTLA_TEST_LONG") or os.environ.get("OTTLA_TEST_SECONDS")
+    return runner.report(runner.run(tests, jobs, math.inf if is_long else LIMIT_S))
 
 
 if __name__ == "__main__":
-    main()
+    sys.exit(main())

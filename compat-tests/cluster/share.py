@@ -4,7 +4,8 @@ import threading
 import time
 
 from confluent_kafka import KafkaError, Producer, ShareConsumer
-from nodes import Cluster, Node, tool, until
+from load import flush
+from nodes import Cluster, Node, eventually, tool, until
 from replication import bootstrap, in_sync
 
 TOPIC, GROUP = "jobs", "workers"
@@ -63,11 +64,11 @@ def test_a_share_group_handles_every_record_while_brokers_are_killed() -> None:
             cluster.restart(victim)
             node = victim
             until("all replicas are in sync", lambda: set(in_sync(node, TOPIC)) == {3}, 60, 0.05)
-        assert producer.flush(60) == 0
-        _, took = until("every record is handled", lambda: len(set(handled)) == made, 90, 0.1)
+        flush(producer)
+        _, took = eventually("every record is handled", lambda: len(set(handled)) == made)
         print(f"  {made} records, {len(handled) - made} of them more than once; the last ones {took:.1f} s after the last restart")
         # A member accepts records with its next poll. librdkafka does not accept the last ones when it closes.
-        until("every record is accepted", lambda: has_finished(lags(cluster.nodes[2])), 20, 0.1)
+        eventually("every record is accepted", lambda: has_finished(lags(cluster.nodes[2])))
         for worker in workers:
             worker.stopping.set()
         for worker in workers:

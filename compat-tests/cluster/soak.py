@@ -7,8 +7,9 @@ import os
 import time
 
 import replication
-from load import Writer, consumer, read_all
-from nodes import Cluster, tool, until
+from load import Writer, check_all_acknowledged, consumer, read_all
+from nodes import Cluster, eventually, tool, until
+from runner import PROCESSORS, Schedule
 
 ROUNDS = 1000 if os.environ.get("OTTLA_TEST_LONG") else 8
 BUDGET_BYTES = 200_000_000
@@ -54,6 +55,7 @@ def used_bytes(node):
     return total
 
 
+@Schedule(seconds=40)
 def test_a_small_disk_serves_for_ever():
     with Cluster(voters=1, settings=SETTINGS) as cluster:
         node = cluster.nodes[1]
@@ -80,19 +82,20 @@ def test_a_small_disk_serves_for_ever():
         group.close()
         for writer in writers:
             writer.stop()
-            assert not writer.failed, writer.failed[:3]
         for writer, size in zip(writers, (10_000, 10_000, 1000), strict=True):
             written += len(writer.acked) * size
         # What the group has read goes first, so one of the topics may be empty.
         left = [check_end(writer, node) for writer in writers[:2]]
-        assert sum(left) * 10_000 > BUDGET_BYTES / 4, f"only {left} records are left"
         check_newest(writers[2], node)
+        check_all_acknowledged(writers)
+        assert sum(left) * 10_000 > BUDGET_BYTES / 4, f"only {left} records are left"
         # The budget is for records. Beside them are the index, a reserve for deletions and a prepared file.
-        until("the disk keeps its budget", lambda: used_bytes(node) < 1.1 * BUDGET_BYTES + 2 * RECORD_FILE_BYTES)
+        eventually("the disk keeps its budget", lambda: used_bytes(node) < 1.1 * BUDGET_BYTES + 2 * RECORD_FILE_BYTES)
         print(f"  records left: {left}")
         print(f"  {written / 1e6:.0f} MB written, at most {most / 1e6:.0f} MB on the disk, with a budget of {BUDGET_BYTES / 1e6:.0f} MB")
 
 
+@Schedule(seconds=25, exclusive=PROCESSORS)
 def test_small_disks_of_a_cluster_serve_for_ever():
     """Each node leads some partitions and follows others, so it needs the deletions of all."""
     with Cluster(settings=SETTINGS) as cluster:
@@ -105,7 +108,7 @@ def test_small_disks_of_a_cluster_serve_for_ever():
         assert not writer.failed, writer.failed[:3]
         replication.until_in_sync(cluster, topic="copied")
         most = 1.1 * BUDGET_BYTES + 2 * RECORD_FILE_BYTES
-        until("all disks keep their budget", lambda: all(used_bytes(one) < most for one in cluster.nodes.values()))
+        eventually("all disks keep their budget", lambda: all(used_bytes(one) < most for one in cluster.nodes.values()))
         left = check_end(writer, node)
         written = len(writer.acked)
         print(f"  {written} records written, {left} left, the longest pause between two acknowledgements took {writer.longest_gap_ms():.0f} ms")

@@ -126,10 +126,7 @@ run() {
             [ -z "${OTTLA_TEST_LONG:-}" ] || check "oracle, itself" "$folder/compare" --self-check --prove
             ;;
         tools) count tools "$folder/compare" ;;
-        cluster)
-            [ -d "${OTTLA_RELEASES:-../shared/releases}" ] || missing "upgrades" "the released programs are not there: OTTLA_RELEASES names their folder"
-            count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py"
-            ;;
+        cluster) count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py" ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         python) count --repeat pytest python "$("$folder/venv.sh")" "$folder/run.py" --with ottla ;;
         kafka-python)

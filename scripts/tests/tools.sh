@@ -32,7 +32,7 @@ tools_of() {
         go) echo go ;;
         node) echo node ;;
         rust-client) echo zlib ;;
-        cluster) echo venv jdk mvn go faketime pg_ctlcluster ip iptables pkill openssl git ;;
+        cluster) echo venv ;;
         security) echo venv jdk mvn go node openssl curl krb5kdc kadmin.local kinit kcat sasl-gssapi ;;
         compose) echo venv jdk openssl ;;
         testcontainers) echo venv jdk mvn go pgrep ;;
@@ -45,6 +45,7 @@ optional_tools_of() {
     case "$1" in
         scripts) echo actionlint ;;
         bench) echo jdk mvn ;;
+        cluster) echo jdk mvn go faketime pg_ctlcluster ip iptables pkill openssl git ;;
         hot-paths) echo valgrind ;;
     esac
 }
