@@ -85,7 +85,7 @@ class Faults:
 
 @Schedule(seconds=30)
 def test_no_record_is_lost_whatever_happens() -> None:
-    seed = int(os.environ.get("OTTLA_TEST_SEED") or time.time())
+    seed = int(os.environ.get("OTTLA_TEST_SEED") or os.environ.get("OTTLA_SEED") or time.time())
     print(f"  OTTLA_TEST_SEED={seed}", flush=True)
     chance = random.Random(seed)
     voters, protocol = chance.choice([3, 5]), chance.choice(["classic", "consumer"])

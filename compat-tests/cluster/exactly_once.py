@@ -123,7 +123,7 @@ class Course:
         kinds, nodes = [self.kill_programs, self.kill_broker, self.freeze, self.cut_off], list(self.cluster.nodes.values())
         yield from zip(kinds, itertools.cycle(nodes), itertools.repeat(3))
         if os.environ.get("OTTLA_TEST_LONG"):
-            seed = int(os.environ.get("FAULT_SEED", time.time()))
+            seed = int(os.environ.get("FAULT_SEED") or os.environ.get("OTTLA_SEED") or time.time())
             print(f"  FAULT_SEED={seed}")
             chance = random.Random(seed)
             for kind, seconds in chance.sample(list(itertools.product(kinds, (2, 8, 25))), 3 * len(kinds)):
