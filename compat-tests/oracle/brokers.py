@@ -16,6 +16,7 @@ import hashlib
 import os
 import pathlib
 import random
+import re
 import shutil
 import signal
 import socket
@@ -261,13 +262,21 @@ class Ottla(Broker):
     name = "ottla"
 
     def binary(self):
-        target = os.environ.get("CARGO_TARGET_DIR", str(CACHE / "target"))
+        target = os.environ.get("CARGO_TARGET_DIR", str(HERE.parents[1] / "target"))
         return os.environ.get("OTTLA_BIN", os.path.join(target, "release", "ottla"))
 
     def command(self, properties):
         # Another broker may already use the default port.
         nowhere = [] if "metrics.address" in self.settings else ["--override", "metrics.address="]
         return [self.binary(), "serve", str(properties), *nowhere]
+
+    def __exit__(self, *error):
+        # A failed assertion may end only one task of the broker. Clients retry, and their tests would pass.
+        self.stop()
+        panic = re.search(r".*panicked at .*\n?.*", self.log_file.read_text(errors="replace"))
+        super().__exit__(*error)
+        if panic:
+            raise BrokerError(f"{self.name} has panicked: {panic[0]}")
 
 
 KINDS = {"kafka": Kafka, "ottla": Ottla}

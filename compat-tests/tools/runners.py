@@ -114,7 +114,7 @@ class OttlaTools:
     name = "Ottla's tool"
 
     def __enter__(self):
-        target = os.environ.get("CARGO_TARGET_DIR", str(CACHE / "target"))
+        target = os.environ.get("CARGO_TARGET_DIR", str(HERE.parents[1] / "target"))
         self.binary = os.environ.get("OTTLA_BIN", os.path.join(target, "release", "ottla"))
         return self
 

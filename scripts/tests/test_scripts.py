@@ -3,6 +3,7 @@
 import hashlib
 import os
 import pathlib
+import shlex
 import shutil
 import subprocess
 import sys
@@ -174,6 +175,23 @@ class Repeating(InFolder):
     def test_ignored_tests_and_no_tests_are_failures(self) -> None:
         self.assertEqual(self.suite("cargo", "test result: ok. 2 passed; 0 failed; 1 ignored;\n")[1], "2 1")
         self.assertEqual(self.suite("cargo", "nothing\n")[1], "0 1")
+
+
+class Panics(InFolder):
+    def test_a_panic_of_the_broker_fails_a_suite_that_has_passed(self) -> None:
+        # It answers every request with one broker.
+        answer = r"""
+import re, socket, sys
+print(sys.argv[2], flush=True)
+with socket.create_server(("127.0.0.1", int(re.search(r"//[\d.]+:(\d+)", open(sys.argv[1]).read())[1]))) as server:
+    while True:
+        connection = server.accept()[0]
+        connection.sendall(bytes([0, 0, 0, 8, 0, 0, 0, 7, 0, 0, 0, 1]))
+"""
+        broker = self.script("broker", f'exec {shlex.join([sys.executable, "-c", answer])} "$2" "$SAYS"')
+        for says, code in [("ready", 0), ("thread 'writer' panicked at store.rs:1:1:", 1)]:
+            done = self.call(sys.executable, ROOT / "compat-tests" / "oracle" / "brokers.py", "ottla", "--", "true", OTTLA_BIN=str(broker), SAYS=says)
+            self.assertEqual((done.returncode, "has panicked" in done.stdout), (code, code == 1), done.stdout)
 
 
 class InCopy(InFolder):
