@@ -21,7 +21,7 @@ FOLDER="$(cd "$FOLDER" && pwd)"
 STAGE="$(mktemp -d)"
 trap 'rm -rf "$STAGE"' EXIT
 
-VERSION="$(sed -n '0,/^version/s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")"
+VERSION="$(sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p' "$ROOT/Cargo.toml")"
 # Later packages have a higher version, so that apt replaces earlier ones. Without git, the date is that of today.
 VERSION+="+$(git -C "$ROOT" log -1 --format=%cd.%h --date=format:%Y%m%d%H%M --abbrev=10 2>/dev/null || date +%Y%m%d%H%M)"
 

@@ -1,8 +1,11 @@
 //! Tests for the rules of the source code: which room may import which, the length of files, forbidden calls, and
-//! tables in the documents. They read the sources as text.
+//! the order of folders. They read the sources as text.
 //!
 //! The exceptions to a rule are listed next to it, each with a reason. An exception that is no longer needed is an
 //! error.
+
+// These tests fail by panicking.
+#![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +18,7 @@ const LAYERS: &[&[&str]] = &[
     &["embedded"],
     &["node"],
     &["cli", "net"],
-    &["tools", "bench"],
+    &["tools"],
     &["api"],
     &["share", "transaction"],
     &["group"],
@@ -37,8 +40,8 @@ const HIDDEN_FROM_API: &[&str] = &["store"];
 
 /// (file, reason).
 const API_EXCEPTIONS: &[(&str, &str)] = &[
-    ("api/error_code.rs", "maps every layer's errors to Kafka's codes, the store's too"),
-    ("api/describe_log_dirs.rs", "a log directory is a store: it tells of its health and space"),
+    ("api/request/error_code.rs", "maps every layer's errors to Kafka's codes, the store's too"),
+    ("api/nodes/describe_log_dirs.rs", "a log directory is a store: it tells of its health and space"),
 ];
 
 /// Maximum number of lines in a file, including tests.
@@ -60,7 +63,6 @@ const NO_PANIC_ROOMS: &[&str] = &[
     "client",
     "security",
     "tools",
-    "bench",
     "store",
     "protocol",
 ];
@@ -72,6 +74,8 @@ const PANIC_EXCEPTIONS: &[(&str, &str, &str)] = &[];
 
 struct Source {
     /// The path below `src`, with slashes.
+    file: String,
+    /// The path from its room on: without the crate, unless the crate is one room.
     path: String,
     text: String,
     /// The text without comments, strings and tests.
@@ -95,16 +99,20 @@ fn sources() -> Vec<Source> {
         .iter()
         .map(|file| {
             let text = fs::read_to_string(file).unwrap();
-            let path = file.strip_prefix(&root).unwrap().to_string_lossy().replace('\\', "/");
-            let code = without_tests(&without_text(&text));
-            Source { path, text, code }
+            let file = file.strip_prefix(&root).unwrap().to_string_lossy().replace('\\', "/");
+            let path = match file.split_once('/') {
+                Some((name, rest)) if layer(name).is_none() || rest.starts_with("sim/") => rest.to_owned(),
+                _ => file.clone(),
+            };
+            let code = if file == "tidy.rs" { String::new() } else { without_tests(&plain_code(&text)) };
+            Source { file, path, text, code }
         })
         .collect();
     let test_only: BTreeSet<String> = sources.iter().flat_map(test_modules).collect();
     for source in &mut sources {
         if test_only
             .iter()
-            .any(|module| source.path == format!("{module}.rs") || source.path.starts_with(&format!("{module}/")))
+            .any(|module| source.file == format!("{module}.rs") || source.file.starts_with(&format!("{module}/")))
         {
             source.code.clear();
         }
@@ -126,18 +134,20 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
 
 /// Paths (without `.rs`) of the modules that a file declares for tests only.
 fn test_modules(source: &Source) -> Vec<String> {
-    let plain = without_text(&source.text);
-    let folder = match source.path.strip_suffix("/mod.rs").or_else(|| source.path.strip_suffix(".rs")) {
-        Some("lib" | "main") | None => String::new(),
-        Some(folder) => format!("{folder}/"),
-    };
+    let plain = plain_code(&source.text);
+    let folder = ["/mod.rs", "/lib.rs", ".rs"].iter().find_map(|end| source.file.strip_suffix(end)).unwrap();
     let declarations = plain.split("#[cfg(test)]").skip(1).filter_map(|rest| {
         let rest = rest.trim_start().trim_start_matches("pub(crate) ").trim_start_matches("pub ");
         let (name, _) = rest.strip_prefix("mod ")?.split_once([';', '{'])?;
         let is_file = rest.find(';').unwrap_or(usize::MAX) < rest.find('{').unwrap_or(usize::MAX);
-        is_file.then(|| format!("{folder}{}", name.trim()))
+        is_file.then(|| format!("{folder}/{}", name.trim()))
     });
     declarations.collect()
+}
+
+/// The text without comments and literals. What only the tests of other crates use counts as a test.
+fn plain_code(text: &str) -> String {
+    without_text(&text.replace(r#"#[cfg(any(test, feature = "testing"))]"#, "#[cfg(test)]"))
 }
 
 /// Replaces comments, string literals and character literals by spaces. The number of lines stays the same.
@@ -326,8 +336,9 @@ fn handlers_do_not_touch_the_store() {
 }
 
 #[test]
-fn only_the_store_knows_rocksdb() {
-    let breaches = sources().into_iter().filter(|source| source.room() != "store" && source.code.contains("rocksdb"));
+fn only_the_two_stores_know_rocksdb() {
+    let is_store = |source: &Source| source.room() == "store" || source.path.starts_with("cluster/quorum/storage");
+    let breaches = sources().into_iter().filter(|source| !is_store(source) && source.code.contains("rocksdb"));
     verdict(breaches.map(|source| format!("{} uses rocksdb", source.path)).collect(), 0, &BTreeSet::new());
 }
 
@@ -407,22 +418,4 @@ fn the_scanner_sees_what_it_should() {
     );
     let found = imports("use crate::config::Settings; use crate::{log::A, store}; crate::types::X");
     assert_eq!(found, BTreeSet::from(["config", "log", "store", "types"].map(String::from)));
-}
-
-#[test]
-fn the_documents_have_the_table_of_apis() {
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/compatibility.md")).unwrap();
-    let rows = crate::api::table::APIS.iter().map(|row| {
-        let versions = match (row.min_version, row.max_version) {
-            (lowest, highest) if lowest == highest => lowest.to_string(),
-            (lowest, highest) => format!("{lowest}-{highest}"),
-        };
-        format!("| {} | {:?} | {versions} |\n", row.key as i16, row.key)
-    });
-    let table = format!("| key | API | versions |\n|---|---|---|\n{}", rows.collect::<String>());
-    let found = page.split_once("<!-- apis: begin -->\n").and_then(|(_, rest)| rest.split_once("<!-- apis: end -->"));
-    assert!(
-        found.is_some_and(|(found, _)| found == table),
-        "put this between the markers of apis in docs/compatibility.md:\n{table}"
-    );
 }

@@ -12,7 +12,7 @@ from open_transactions import producers, transact
 from replication import TOPIC, Load, bootstrap, until_in_sync
 from runner import Schedule
 
-# Clients should not notice more than this. The release with the older format misses it: see `DEPARTED_STAY_FOR` in src/api/advertised.rs, which it lacks.
+# Clients should not notice more than this. The release with the older format misses it: see `DEPARTED_STAY_FOR` in src/broker/api/request/advertised.rs, which it lacks.
 GOAL_MS = 100
 
 FEATURE = "ottla.version"

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Writes src/protocol/schema/{apis,requests,responses,records}.rs from the message definitions in the reference broker's jars (needs Maven).
+"""Writes src/base/protocol/schema/{apis,requests,responses,records}.rs from the message definitions in the reference broker's jars (needs Maven).
 
     rust_schema.py            writes them
     rust_schema.py --check    fails when they are not what it would write
@@ -13,7 +13,7 @@ import sys
 
 from wire import schema
 
-FOLDER = pathlib.Path(__file__).resolve().parents[2] / "src" / "protocol" / "schema"
+FOLDER = pathlib.Path(__file__).resolve().parents[2] / "src" / "base" / "protocol" / "schema"
 WIDTH = 120
 NEWEST = 32767
 KINDS = {
@@ -152,7 +152,7 @@ def main():
             if not check:
                 path.write_text(text)
     if check and stale:
-        sys.exit(f"{', '.join(stale)} in src/protocol/schema: not what Apache Kafka {schema.kafka_version()} has. Run compat-tests/oracle/rust_schema.py")
+        sys.exit(f"{', '.join(stale)} in src/base/protocol/schema: not what Apache Kafka {schema.kafka_version()} has. Run compat-tests/oracle/rust_schema.py")
 
 
 if __name__ == "__main__":

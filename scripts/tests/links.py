@@ -4,7 +4,7 @@
 - In Markdown: each relative link with its anchor, and each path that begins with a top folder, in commands too.
 - In all files: each page of docs/ with its anchor or "Heading", and each path in backticks.
 
-A path in backticks may leave out its first folders, like `api/produce.rs`. In a path, `*` and NAME stand for any name.
+A path in backticks may leave out its first folders, like `api/records/produce.rs`. In a path, `*` and NAME stand for any name.
 """
 
 import fnmatch

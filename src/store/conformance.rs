@@ -1,6 +1,7 @@
 //! What every [`RecordStore`] must do. The tests run on the memory store and on the disk store. A test gets a [`Subject`] and may restart it at any point. A
 //! restart must change nothing.
 
+use crate::read::test_consumer;
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::mpsc;
@@ -18,7 +19,7 @@ pub(crate) trait Subject {
 /// Makes a test of each function. `$make` creates a fresh [`Subject`].
 macro_rules! conformance_suite {
     ($make:expr) => {
-        $crate::store::conformance::conformance_suite!($make;
+        $crate::conformance::conformance_suite!($make;
             appended_runs_are_read_back, reads_start_at_the_run_that_holds_an_offset, reads_end_where_asked, a_gap_is_refused_at_submission,
             completions_come_in_order, truncation_drops_and_reuses_offsets, truncation_inside_a_run_lowers_its_end,
             truncation_below_the_start_empties, the_start_moves_up_only, the_start_passes_the_end, a_deleted_partition_is_gone,
@@ -27,7 +28,7 @@ macro_rules! conformance_suite {
             a_large_append_is_one_run, appends_may_leave_gaps, replaced_runs_are_read_back, random_histories_match_a_model);
     };
     ($make:expr; $($case:ident),+) => {
-        $(#[test] fn $case() { $crate::store::conformance::$case(&mut $make); })+
+        $(#[test] fn $case() { $crate::conformance::$case(&mut $make); })+
     };
 }
 pub(crate) use conformance_suite;

@@ -22,22 +22,22 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use super::apply::{Applier, DeadFile};
 use super::folder::{damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
+use super::index::apply::{Applier, DeadFile};
+use super::index::table::Table;
+use super::io::pool::IoPool;
 use super::io::{Disk, Folder, sync_folder};
-use super::io_pool::IoPool;
-use super::maker::Maker;
-use super::move_jobs::Job;
-use super::mover::Mover;
-use super::queue::Shared;
 use super::read::Reader;
-use super::rebuild::open_index;
+use super::reclaim::move_jobs::Job;
+use super::reclaim::mover::Mover;
+use super::reclaim::spare;
 use super::recovery::Recovery;
-use super::spare;
-use super::spool::replay::replay;
-use super::spool::{Backlog, Spool};
-use super::table::Table;
-use super::writer::Writer;
+use super::recovery::rebuild::open_index;
+use super::write::file_manager::Maker;
+use super::write::queue::Shared;
+use super::write::spool::replay::replay;
+use super::write::spool::{Backlog, Spool};
+use super::write::writer::Writer;
 use super::{
     BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement, Retention, Run,
     RunInfo, Select, Space, StateKind, StoreError, Write,
@@ -63,7 +63,7 @@ impl DiskStore {
     }
 
     /// Like [`Self::open`], but with the record files on another disk, for example a simulated one.
-    pub(crate) fn open_with(
+    pub fn open_with(
         options: StoreOptions,
         disk: impl FnOnce() -> io::Result<Arc<dyn Disk>>,
     ) -> Result<Self, OpenError> {
@@ -348,7 +348,7 @@ impl RecordStore for DiskStore {
         self.shared.allow_newest_format();
     }
 
-    fn written_end(&self) -> Option<super::moment::End> {
+    fn written_end(&self) -> Option<super::recovery::moment::End> {
         Some(self.shared.reader.written())
     }
 
@@ -419,7 +419,7 @@ impl RecordStore for DiskStore {
 mod tests {
     use super::super::conformance::{Subject, block_on, conformance_suite};
     use super::*;
-    use crate::store::folder::PROPERTIES;
+    use crate::folder::PROPERTIES;
     use std::time::Duration;
 
     const SCAN_BYTES: usize = 1024 * 1024;

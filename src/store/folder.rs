@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 use super::StoreError;
+use super::format::record_file::{FILE_HEADER_BYTES, FileHeader, file_id_of};
 use super::io::sync_folder;
-use super::record_file::{FILE_HEADER_BYTES, FileHeader, file_id_of};
 
 /// Version of the folder's layout. A folder with a newer one is refused. It rises with each change that older programs cannot read: a new kind of row, entry or key,
 /// or a new version of one. Then an older program says so, and does not stumble over the first new row.

@@ -1,9 +1,9 @@
 //! What `benches/hot_paths` measures in the store. Nothing else may use it.
 
 use super::Write;
-use super::group_memory::Room;
-use super::record_file::{FILE_HEADER_BYTES, Seed};
-use super::write_group::{GroupBuilder, GroupPlace, lay_out};
+use super::format::record_file::{FILE_HEADER_BYTES, Seed};
+use super::format::write_group::{GroupBuilder, GroupPlace, lay_out};
+use super::io::group_memory::Room;
 
 /// Makes a write group as the writer does, up to the bytes of its one positional write. Returns how many bytes that are.
 pub fn group_bytes(writes: Vec<Write>) -> usize {

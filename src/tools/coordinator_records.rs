@@ -152,8 +152,8 @@ fn open_members(group: &mut Json) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::group::records::{self, CommittedOffset, StoredGroup, StoredMember};
     use bytes::Bytes;
+    use ottla_coordinators::group::records::{self, CommittedOffset, StoredGroup, StoredMember};
     use proptest::prelude::*;
     use uuid::Uuid;
 

@@ -324,7 +324,7 @@ pub(super) fn show_dependencies_of(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::tests::outcome;
+    use crate::tests::outcome;
 
     #[test]
     fn levels_go_with_releases() {

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 const FIRST: Duration = Duration::from_secs(1);
 const BETWEEN: Duration = Duration::from_millis(500);
 
-pub(crate) struct Progress {
+pub struct Progress {
     line: Option<Box<dyn Write + Send>>,
     next_at: Instant,
     is_shown: bool,
@@ -16,13 +16,13 @@ pub(crate) struct Progress {
 
 impl Progress {
     /// `is_in_use`: the tool reads from the terminal, or writes its result there.
-    pub(crate) fn new(is_in_use: bool) -> Self {
+    pub fn new(is_in_use: bool) -> Self {
         let line = (!is_in_use && io::stderr().is_terminal()).then(|| Box::new(io::stderr()) as Box<dyn Write + Send>);
         Self { line, next_at: Instant::now() + FIRST, is_shown: false }
     }
 
     /// Prints the text if it is time. The cursor returns to the start of the line, so a warning overwrites it.
-    pub(crate) fn show(&mut self, text: impl FnOnce() -> String) {
+    pub fn show(&mut self, text: impl FnOnce() -> String) {
         let Some(line) = &mut self.line else { return };
         let now = Instant::now();
         if now >= self.next_at {
@@ -48,7 +48,7 @@ impl Drop for Progress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::tests::Written;
+    use crate::tests::Written;
 
     #[test]
     fn a_line_is_written_over_when_it_is_time_and_cleared_at_the_end() {

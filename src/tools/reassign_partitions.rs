@@ -22,8 +22,8 @@ use super::options::{Grammar, Kind, Opt, Parsed};
 use super::{FAILED, Fault, Terminal, Tool, block_on};
 use crate::client::admin::{self, BROKER_RESOURCE, TOPIC_RESOURCE, text, topic_name};
 use crate::client::{Client, ServerError, To};
-use crate::cluster::decide::SystemRandomness;
-use crate::cluster::placement::{UsableBroker, place};
+use crate::types::placement::{UsableBroker, place};
+use crate::types::randomness::SystemRandomness;
 
 const GENERATE: Opt = Opt::flag("generate", "Propose a reassignment. Changes nothing.");
 const EXECUTE: Opt = Opt::flag("execute", "Start the reassignment of --reassignment-json-file.");

@@ -392,7 +392,7 @@ async fn without_coordinator(client: &Client, mut candidates: Candidates) -> Res
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::tests::outcome;
+    use crate::tests::outcome;
 
     #[test]
     fn mistakes_have_kafkas_messages() {

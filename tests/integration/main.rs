@@ -22,12 +22,14 @@ mod memory;
 mod metrics;
 mod moves;
 mod mutation;
+mod own_client;
 mod pages;
 mod quotas;
 mod retention;
 mod sasl;
 mod semantics;
 mod share;
+mod tools;
 mod transactions;
 mod why;
 

@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use super::runs::Edit;
 use super::{Batch, Families};
-use crate::store::keys::RunKey;
-use crate::store::values::RunValue;
-use crate::store::{LocalId, StateKind, StateRow};
+use crate::index::keys::RunKey;
+use crate::index::values::RunValue;
+use crate::{LocalId, StateKind, StateRow};
 
 /// So many rows take RocksDB less than a millisecond.
 const MOST_RUNS: usize = 256;
@@ -28,7 +28,7 @@ pub(super) enum Rows {
 }
 
 #[derive(Default)]
-pub(in crate::store) struct Fresh {
+pub(crate) struct Fresh {
     runs: Vec<Edit>,
     /// The partitions in `runs`. Each needs at least one pack.
     partitions: HashSet<LocalId>,

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 
 use super::fresh::Rows;
 use super::{Families, Index};
-use crate::store::keys::{RunKey, partition_prefix};
-use crate::store::values::{Row, RunValue, pack};
-use crate::store::{LocalId, StoreError};
+use crate::index::keys::{RunKey, partition_prefix};
+use crate::index::values::{Row, RunValue, pack};
+use crate::{LocalId, StoreError};
 
 /// Such a pack takes about 2 KiB. A reader decodes all of it, even for one run.
 const MOST_PACKED_RUNS: usize = 128;
@@ -20,16 +20,12 @@ pub(super) type Edit = (RunKey, Option<RunValue>);
 
 impl Index {
     /// The run that begins at `base_offset`.
-    pub(in crate::store) fn run(&self, local_id: LocalId, base_offset: i64) -> Result<Option<RunValue>, StoreError> {
+    pub(crate) fn run(&self, local_id: LocalId, base_offset: i64) -> Result<Option<RunValue>, StoreError> {
         Ok(self.runs_at(local_id, &[base_offset])?.pop().flatten())
     }
 
     /// The runs that begin at these offsets, which must rise.
-    pub(in crate::store) fn runs_at(
-        &self,
-        local_id: LocalId,
-        base_offsets: &[i64],
-    ) -> Result<Vec<Option<RunValue>>, StoreError> {
+    pub(crate) fn runs_at(&self, local_id: LocalId, base_offsets: &[i64]) -> Result<Vec<Option<RunValue>>, StoreError> {
         let mut packs = Packs::of(self, self.families_with(Rows::Runs)?, local_id);
         let find = |wanted: &i64| {
             let rows = packs.reach(*wanted)?;
@@ -40,7 +36,7 @@ impl Index {
     }
 
     /// The run with the largest base offset at or below `offset`.
-    pub(in crate::store) fn run_before(&self, local_id: LocalId, offset: i64) -> Result<Option<Row>, StoreError> {
+    pub(crate) fn run_before(&self, local_id: LocalId, offset: i64) -> Result<Option<Row>, StoreError> {
         let mut packs = Packs::of(self, self.families_with(Rows::Runs)?, local_id);
         match packs.reach(offset)?.iter().rfind(|(base_offset, _)| *base_offset <= offset) {
             Some(row) => Ok(Some(*row)),
@@ -49,7 +45,7 @@ impl Index {
     }
 
     /// The runs with a base offset of at least `from`, in order. They end with the first error.
-    pub(in crate::store) fn runs_from(
+    pub(crate) fn runs_from(
         &self,
         local_id: LocalId,
         from: i64,

@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use super::fresh::Rows;
 use super::{Held, Index};
-use crate::store::keys::StateKey;
-use crate::store::{LocalId, StateKind, StoreError};
+use crate::index::keys::StateKey;
 use crate::types::blocking::may_block;
+use crate::{LocalId, StateKind, StoreError};
 
 /// RocksDB's id of the column family `default`. A batch has changes of that one and of state rows, and no others.
 const DEFAULT_FAMILY_ID: u32 = 0;
@@ -54,7 +54,7 @@ impl Held {
 
 impl Index {
     /// Up to `limit` state rows of one kind, in key order, from this key on.
-    pub(in crate::store) fn state(
+    pub(crate) fn state(
         &self,
         local_id: LocalId,
         kind: StateKind,

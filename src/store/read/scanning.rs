@@ -1,17 +1,17 @@
-//! Serves the reads of consumers from the memory for scans ([`crate::store::scan`]).
+//! Serves the reads of consumers from the memory for scans ([`crate::read::scan`]).
 
 use std::io;
 use std::ops::Range;
 use std::time::Instant;
 
 use super::{Reader, end_of, is_long, place_of};
-use crate::store::io::{BLOCK_BYTES, Through};
-use crate::store::loaded::Effort;
-use crate::store::parts::Parts;
-use crate::store::record_file::Seed;
-use crate::store::scan::{Scan, Shape, Window};
-use crate::store::values::{Row, RunValue};
-use crate::store::{LocalId, Select, StoreError};
+use crate::format::record_file::Seed;
+use crate::index::values::{Row, RunValue};
+use crate::io::{BLOCK_BYTES, Through};
+use crate::read::loaded::Effort;
+use crate::read::parts::Parts;
+use crate::read::scan::{Scan, Shape, Window};
+use crate::{LocalId, Select, StoreError};
 
 /// The part of a file that a scan is at.
 pub(super) struct Scanned {

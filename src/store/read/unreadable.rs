@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::{Reader, end_of};
-use crate::store::io::{BLOCK_BYTES, Through};
-use crate::store::record_file::file_name;
-use crate::store::values::RunValue;
-use crate::store::{LocalId, StoreError};
+use crate::format::record_file::file_name;
+use crate::index::values::RunValue;
+use crate::io::{BLOCK_BYTES, Through};
+use crate::{LocalId, StoreError};
 
 /// What devices and file systems say of bad sectors and wrong checksums.
 const LOSSES: [Errno; 4] = [Errno::IO, Errno::BADMSG, Errno::NODATA, Errno::ILSEQ];
@@ -18,7 +18,7 @@ const DAMAGED_FILE_SYSTEM: i32 = 117;
 const SHORTAGES: [Errno; 6] = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::AGAIN, Errno::INTR];
 
 /// Whether the bytes are gone for good.
-pub(in crate::store) fn is_loss(error: &io::Error) -> bool {
+pub(crate) fn is_loss(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::NotFound
         || error.raw_os_error() == Some(DAMAGED_FILE_SYSTEM)
         || Errno::from_io_error(error).is_some_and(|errno| LOSSES.contains(&errno))
@@ -32,7 +32,7 @@ fn is_shortage(error: &io::Error) -> bool {
 
 impl Reader {
     /// The error for a run that the device has not delivered.
-    pub(in crate::store) fn unreadable(&self, base_offset: i64, run: &RunValue, error: &io::Error) -> StoreError {
+    pub(crate) fn unreadable(&self, base_offset: i64, run: &RunValue, error: &io::Error) -> StoreError {
         let (file, what) = (file_name(run.file_id), error.to_string());
         // A file may go during the read, because its records were deleted.
         if is_shortage(error) || !self.is_alive(run.file_id) {
@@ -45,8 +45,8 @@ impl Reader {
         }
     }
 
-    /// See [`crate::store::RecordStore::read_remains`]. Blocks.
-    pub(in crate::store) fn read_remains(&self, local_id: LocalId, base_offset: i64) -> Result<Bytes, StoreError> {
+    /// See [`crate::RecordStore::read_remains`]. Blocks.
+    pub(crate) fn read_remains(&self, local_id: LocalId, base_offset: i64) -> Result<Bytes, StoreError> {
         let Some(run) = self.index.run(local_id, base_offset)? else { return Ok(Bytes::new()) };
         let failed = |error: &io::Error| StoreError::Io { file: file_name(run.file_id), what: error.to_string() };
         let file = match self.file(run.file_id, Through::Cache) {
@@ -69,8 +69,8 @@ impl Reader {
         Ok(remains.into())
     }
 
-    /// See [`crate::store::RecordStore::find_missing`]. Blocks.
-    pub(in crate::store) fn find_missing(&self) -> Result<Vec<(LocalId, StoreError)>, StoreError> {
+    /// See [`crate::RecordStore::find_missing`]. Blocks.
+    pub(crate) fn find_missing(&self) -> Result<Vec<(LocalId, StoreError)>, StoreError> {
         let short = |&(file_id, length_bytes): &(u64, u64)| {
             let file = self.disk.open_for_read(&file_name(file_id), Through::Cache);
             let found_bytes = file.and_then(|file| file.len()).unwrap_or(0);

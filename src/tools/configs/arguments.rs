@@ -10,10 +10,10 @@ use super::{
     CLIENT, CLIENT_DEFAULTS, CLIENT_METRICS, DELETE_CONFIG, DESCRIBE, ENTITY_DEFAULT, ENTITY_NAME, ENTITY_TYPE, GROUP,
     IP, IP_DEFAULTS, TOPIC, USER, USER_DEFAULTS,
 };
+use crate::Fault;
 use crate::client::admin::{BROKER_RESOURCE, TOPIC_RESOURCE, source};
 use crate::client::{ClientProperties, ServerError};
-use crate::tools::Fault;
-use crate::tools::options::{Opt, Parsed};
+use crate::options::{Opt, Parsed};
 use crate::types::topic_name::validate_topic_name;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

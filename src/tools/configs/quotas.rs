@@ -17,9 +17,9 @@ use super::arguments::{Entities, Entity};
 use super::scram::{self, KEYS as SCRAM};
 use crate::client::admin::text;
 use crate::client::{Client, ClientError, ServerError, To};
-use crate::tools::java::{self, hash_map_order};
-use crate::tools::message_formatter::java_double;
-use crate::tools::{Fault, Terminal};
+use crate::java::{self, hash_map_order};
+use crate::message_formatter::java_double;
+use crate::{Fault, Terminal};
 
 /// In DescribeClientQuotas: this entity, the type's default, any entity of the type.
 const EXACT: i8 = 0;

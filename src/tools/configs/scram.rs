@@ -6,10 +6,10 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
 
+use crate::Fault;
 use crate::client::admin::text;
 use crate::client::{Client, ServerError, To};
 use crate::security::sasl::scram::{MIN_ITERATIONS, ScramHash, new_salt};
-use crate::tools::Fault;
 
 /// The keys of `--add-config` and `--delete-config`.
 pub(super) const KEYS: [&str; 2] = ["SCRAM-SHA-256", "SCRAM-SHA-512"];

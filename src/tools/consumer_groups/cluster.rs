@@ -19,7 +19,7 @@ use crate::client::consumer::read_assignment;
 use crate::client::offsets::{self, NEWEST_BY_NAME, Partition, Position, commit_request, fetch_request};
 use crate::client::{Client, ClientError, ServerError, To};
 use crate::protocol::schema::ApiKey;
-use crate::tools::{Fault, java};
+use crate::{Fault, java};
 
 /// A group in the answer to ListGroups.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,9 +13,9 @@ use crate::client::Client;
 use crate::client::admin::leaders_of_topics;
 use crate::client::offsets::{EARLIEST, LATEST, Partition, Position};
 use crate::config::text;
-use crate::tools::options::{Opt, Parsed};
-use crate::tools::times;
-use crate::tools::{Fault, Terminal};
+use crate::options::{Opt, Parsed};
+use crate::times;
+use crate::{Fault, Terminal};
 
 type Offsets = BTreeMap<Partition, i64>;
 
@@ -71,10 +71,7 @@ async fn partitions(client: &Client, parsed: &Parsed, group_id: &str) -> Result<
 }
 
 /// The partitions that `--topic` names.
-pub(in crate::tools) async fn named_partitions(
-    client: &Client,
-    arguments: &[&str],
-) -> Result<BTreeSet<Partition>, Failed> {
+pub(crate) async fn named_partitions(client: &Client, arguments: &[&str]) -> Result<BTreeSet<Partition>, Failed> {
     let (mut partitions, mut whole) = (BTreeSet::new(), BTreeSet::new());
     for argument in arguments {
         match plan::topic_argument(argument).map_err(Failed::Usage)? {
@@ -91,7 +88,7 @@ pub(in crate::tools) async fn named_partitions(
 
 /// # Errors
 /// If partitions do not exist or have no leader.
-pub(in crate::tools) async fn check_there(client: &Client, partitions: &BTreeSet<Partition>) -> Result<(), Failed> {
+pub(crate) async fn check_there(client: &Client, partitions: &BTreeSet<Partition>) -> Result<(), Failed> {
     let names = partitions.iter().map(|(topic, _)| topic.clone()).collect();
     let mut known = BTreeMap::new();
     for (topic, outcome) in leaders_of_topics(client, &names).await.map_err(wrapped_cause("describeTopics"))? {
@@ -127,7 +124,7 @@ fn all(partitions: &BTreeSet<Partition>, found: Offsets, what: &str) -> Result<O
     }
 }
 
-pub(in crate::tools) async fn offsets(
+pub(crate) async fn offsets(
     client: &Client,
     parsed: &Parsed,
     terminal: &mut Terminal,

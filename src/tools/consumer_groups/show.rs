@@ -8,7 +8,7 @@ use super::plan::Plan;
 use super::{Failed, wrapped_cause};
 use crate::client::Client;
 use crate::client::offsets::{LATEST, Partition};
-use crate::tools::{Terminal, java};
+use crate::{Terminal, java};
 
 /// Stands for a missing value.
 const MISSING: &str = "-";
@@ -19,12 +19,12 @@ fn or_missing<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| MISSING.to_owned(), |value| value.to_string())
 }
 
-pub(in crate::tools) fn widest<'a>(least: usize, texts: impl Iterator<Item = &'a str>) -> usize {
+pub(crate) fn widest<'a>(least: usize, texts: impl Iterator<Item = &'a str>) -> usize {
     texts.map(|text| text.chars().count()).fold(least, usize::max)
 }
 
 /// Columns with these widths, separated by one blank. The last one is not padded.
-pub(in crate::tools) fn row(widths: &[usize], cells: &[&str]) -> String {
+pub(crate) fn row(widths: &[usize], cells: &[&str]) -> String {
     let mut out = String::new();
     for (index, cell) in cells.iter().enumerate() {
         if index > 0 {
@@ -292,7 +292,7 @@ pub(super) fn states_json(groups: &BTreeMap<String, Group>) -> Value {
     groups.iter().map(row).collect()
 }
 
-pub(in crate::tools) fn plan(plan: &Plan, terminal: &mut Terminal) {
+pub(crate) fn plan(plan: &Plan, terminal: &mut Terminal) {
     let widths = [
         widest(WIDTH, plan.keys().map(String::as_str)),
         widest(WIDTH, plan.values().flat_map(|offsets| offsets.keys()).map(|(topic, _)| topic.as_str())),
@@ -301,7 +301,7 @@ pub(in crate::tools) fn plan(plan: &Plan, terminal: &mut Terminal) {
     plan_in_columns(plan, &widths, terminal);
 }
 
-pub(in crate::tools) fn plan_in_columns(plan: &Plan, widths: &[usize], terminal: &mut Terminal) {
+pub(crate) fn plan_in_columns(plan: &Plan, widths: &[usize], terminal: &mut Terminal) {
     if !plan.is_empty() {
         terminal.print(format_args!("\n{}", row(widths, &["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"])));
     }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::{Showing, View};
 use crate::protocol::record_batch::Batches;
 use crate::store::LocalId;
-use crate::store::dump::{End, Step, walk};
-use crate::tools::{Fault, Terminal};
+use crate::store::format::dump::{End, Step, walk};
+use crate::{Fault, Terminal};
 
 /// The partition of each local id, as far as the files name it.
 type Names = BTreeMap<LocalId, String>;

@@ -1,6 +1,6 @@
 //! The features of Kafka 4.4 and their levels (KIP-584, KIP-1022). These are facts about Kafka, not about Ottla.
 
-use crate::tools::Fault;
+use crate::Fault;
 
 pub const METADATA_VERSION: &str = "metadata.version";
 

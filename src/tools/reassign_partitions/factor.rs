@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{Assignment, s};
-use crate::cluster::placement::UsableBroker;
-use crate::tools::Fault;
+use crate::Fault;
+use crate::types::placement::UsableBroker;
 
 /// The replicas of each partition when it has `factor` of them. Those that exist stay where they are, as far as possible. New ones go to other racks, and to the
 /// brokers with the fewest replicas. Preferred leaders are spread.

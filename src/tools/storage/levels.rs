@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::config::first_features::Levels;
-use crate::tools::features::{self, versions};
-use crate::tools::{Fault, Terminal};
+use crate::features::{self, versions};
+use crate::{Fault, Terminal};
 use versions::{FEATURES, METADATA_VERSION};
 
 const KRAFT_VERSION: &str = "kraft.version";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use uuid::Uuid;
 
-use crate::tools::{Fault, java};
+use crate::{Fault, java};
 
 /// Parses `ID@HOST:PORT:DIRECTORY,...`. Returns the ids of the metadata directories by node id.
 ///

@@ -13,11 +13,11 @@ use super::{
 };
 use crate::client::admin::{self, Description, PartitionDescription, TOPIC_RESOURCE, is_default, topic_name};
 use crate::client::{Client, ClientError, ServerError, To};
-use crate::tools::connect;
-use crate::tools::java::{self, HASH_MAP_BUCKETS, hash_map_order};
-use crate::tools::options::Parsed;
-use crate::tools::{Fault, Terminal};
+use crate::connect;
+use crate::java::{self, HASH_MAP_BUCKETS, hash_map_order};
+use crate::options::Parsed;
 use crate::types::id::uuid_text;
+use crate::{Fault, Terminal};
 
 /// A replica reassignment in progress.
 #[derive(Clone, Debug, Default)]

@@ -2,8 +2,8 @@ use proptest::prelude::*;
 use rocksdb::IteratorMode;
 
 use super::*;
-use crate::store::index::Batch;
-use crate::store::index::fresh::Fresh;
+use crate::index::Batch;
+use crate::index::fresh::Fresh;
 
 const PARTITIONS: [LocalId; 3] = [LocalId(1), LocalId(2), LocalId(3)];
 

@@ -1,0 +1,18 @@
+//! APIs of classic, consumer and streams groups, and of their committed offsets.
+
+pub mod committed_offsets;
+pub mod consumer_group_describe;
+pub mod consumer_group_heartbeat;
+pub mod delete_groups;
+pub mod describe_groups;
+pub mod heartbeat;
+pub mod join_group;
+pub mod leave_group;
+pub mod list_groups;
+pub mod offset_commit;
+pub mod offset_delete;
+pub mod offset_fetch;
+pub mod streams_group_describe;
+pub mod streams_group_heartbeat;
+pub mod streams_topics;
+pub mod sync_group;

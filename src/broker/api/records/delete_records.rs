@@ -1,0 +1,87 @@
+//! DeleteRecords v0-2 (KIP-107): moves a partition's log start offset forward.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
+use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::Broker;
+use crate::api::request::access::{Access, Resource};
+use crate::api::request::context::RequestContext;
+use crate::api::request::decision::deadline;
+use crate::api::request::error_code::ErrorCode;
+use crate::security::acl::Operation;
+use crate::types::topic_name;
+
+/// In a request: "up to the high watermark".
+const HIGH_WATERMARK: i64 = -1;
+
+pub async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: DeleteRecordsRequest,
+) -> DeleteRecordsResponse {
+    let deadline = deadline(request.timeout_ms);
+    // Each waits for other brokers, so all wait together.
+    let mut deletions = Vec::new();
+    let access = Access::of(broker, context);
+    for topic in &request.topics {
+        let allowed = access.check(Operation::Delete, Resource::Topic(&topic.name));
+        for wanted in &topic.partitions {
+            let (broker, topic) = (Arc::clone(broker), topic.name.clone());
+            let (partition, offset) = (wanted.partition_index, wanted.offset);
+            deletions.push(tokio::spawn(async move {
+                allowed?;
+                delete_one(&broker, &topic, partition, offset, deadline).await
+            }));
+        }
+    }
+    drop(access);
+    let mut deletions = deletions.into_iter();
+    let mut response = DeleteRecordsResponse::default();
+    for topic in &request.topics {
+        let mut answered = DeleteRecordsTopicResult::default().with_name(topic.name.clone());
+        for (wanted, deletion) in topic.partitions.iter().zip(&mut deletions) {
+            let result = DeleteRecordsPartitionResult::default().with_partition_index(wanted.partition_index);
+            answered.partitions.push(match deletion.await.unwrap_or(Err(ResponseError::UnknownServerError)) {
+                Ok(low_watermark) => result.with_low_watermark(low_watermark),
+                Err(error) => result.with_low_watermark(-1).with_error_code(error.code()),
+            });
+        }
+        if !answered.partitions.is_empty() {
+            response.topics.push(answered);
+        }
+    }
+    response
+}
+
+async fn delete_one(
+    broker: &Arc<Broker>,
+    topic: &str,
+    partition: i32,
+    offset: i64,
+    deadline: Instant,
+) -> Result<i64, ResponseError> {
+    let image = broker.cluster.image();
+    let known = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    known.partition(partition).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    if topic_name::is_internal(topic) {
+        return Err(ResponseError::InvalidTopicException);
+    }
+    let partition = broker.replicas.hosted(known.id, partition).map_err(|error| error.error())?;
+    partition.check_leader(-1).map_err(|error| error.error())?;
+    let config = partition.config();
+    if config.cleanup_compact && !config.cleanup_delete {
+        return Err(ResponseError::PolicyViolation);
+    }
+    let high_watermark = partition.high_watermark();
+    let offset = if offset == HIGH_WATERMARK { high_watermark } else { offset };
+    if offset < 0 || offset > high_watermark {
+        return Err(ResponseError::OffsetOutOfRange);
+    }
+    partition.log().advance_start_offset(offset).await.map_err(|error| error.error())?;
+    let works = |id| broker.cluster.image().is_active(id);
+    let deleted = timeout_at(deadline, partition.deleted_everywhere(offset, works)).await;
+    deleted.map_err(|_| ResponseError::RequestTimedOut)?.map_err(|error| error.error())
+}

@@ -1,0 +1,195 @@
+//! ListOffsets v1-11 (KIP-79, KIP-734, KIP-1023): the earliest and latest offset, the record with the largest timestamp, and the
+//! first record at or after a timestamp.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
+use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use crate::api::Broker;
+use crate::api::request::access::{Access, Resource};
+use crate::api::request::context::RequestContext;
+use crate::api::request::error_code::ErrorCode;
+use crate::log::read::SearchMemory;
+use crate::replica::Partition;
+use crate::replica::partition::ReplicaError;
+use crate::security::acl::Operation;
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// The replica id of a consumer. A follower sends its broker id.
+const CONSUMER: i32 = -1;
+/// The replica id of a tool that looks at one replica. It gets an answer from followers, too.
+const DEBUGGER: i32 = -2;
+
+/// First version with the error OFFSET_NOT_AVAILABLE.
+const OFFSET_NOT_AVAILABLE_VERSION: i16 = 5;
+
+#[derive(PartialEq, Eq)]
+struct Found {
+    timestamp_ms: i64,
+    offset: i64,
+    leader_epoch: Option<i32>,
+}
+
+const NOT_FOUND: Found = Found { timestamp_ms: -1, offset: -1, leader_epoch: None };
+
+pub async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: ListOffsetsRequest,
+) -> ListOffsetsResponse {
+    let mut seen = HashSet::new();
+    let mut twice = HashSet::new();
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            if !seen.insert((topic.name.as_str(), partition.partition_index)) {
+                twice.insert((topic.name.as_str(), partition.partition_index));
+            }
+        }
+    }
+    let access = Access::of(broker, context);
+    let mut response = ListOffsetsResponse::default();
+    for topic in &request.topics {
+        let mut answered = ListOffsetsTopicResponse::default().with_name(topic.name.clone());
+        if let Err(error) = access.check(Operation::Describe, Resource::Topic(&topic.name)) {
+            context.refused(error, &topic.name, &error);
+            let refused = topic.partitions.iter().map(|one| partition_response(one, Err(error), context.api_version));
+            response.topics.push(answered.with_partitions(refused.collect()));
+            continue;
+        }
+        for wanted in &topic.partitions {
+            if twice.contains(&(topic.name.as_str(), wanted.partition_index))
+                && answered.partitions.iter().any(|earlier| earlier.partition_index == wanted.partition_index)
+            {
+                continue;
+            }
+            let found = if twice.contains(&(topic.name.as_str(), wanted.partition_index)) {
+                Err(ResponseError::InvalidRequest)
+            } else if is_unsupported(wanted.timestamp, context.api_version) {
+                Err(ResponseError::UnsupportedVersion)
+            } else {
+                list_one(broker, &topic.name, wanted, &request, context.api_version).await
+            };
+            let found = found.inspect_err(|error| {
+                context.refused(*error, &format!("{}-{}", topic.name.as_str(), wanted.partition_index), error);
+            });
+            answered.partitions.push(partition_response(wanted, found, context.api_version));
+        }
+        if !answered.partitions.is_empty() {
+            response.topics.push(answered);
+        }
+    }
+    response
+}
+
+/// Special timestamps that this version does not support. Smaller numbers have no meaning in any version.
+fn is_unsupported(timestamp: i64, version: i16) -> bool {
+    match timestamp {
+        MAX_TIMESTAMP => version < 7,
+        EARLIEST_LOCAL => version < 8,
+        LATEST_TIERED => version < 9,
+        EARLIEST_PENDING_UPLOAD => version < 11,
+        other => other < EARLIEST_PENDING_UPLOAD,
+    }
+}
+
+async fn list_one(
+    broker: &Arc<Broker>,
+    topic: &str,
+    wanted: &ListOffsetsPartition,
+    request: &ListOffsetsRequest,
+    version: i16,
+) -> Result<Found, ResponseError> {
+    let image = broker.cluster.image();
+    let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    topic.partition(wanted.partition_index).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let partition = broker.replicas.hosted(topic.id, wanted.partition_index).map_err(|error| error.error())?;
+    if !matches!(request.isolation_level, 0 | 1) {
+        return Err(ResponseError::UnknownServerError);
+    }
+    let read_committed = request.isolation_level == 1;
+    let is_end_old = request.replica_id.0 == CONSUMER && partition.has_old_high_watermark();
+    let end_offset = if request.replica_id.0 != CONSUMER {
+        partition.log().end_offset()
+    } else if read_committed {
+        partition.last_stable_offset()
+    } else {
+        partition.high_watermark()
+    };
+    let memory = SearchMemory { runs: &broker.search_memory, opened: &broker.open_memory };
+    let checked = match request.replica_id.0 {
+        DEBUGGER => partition.check_replica(wanted.current_leader_epoch),
+        _ => partition.check_leader(wanted.current_leader_epoch).map(|_| ()),
+    };
+    checked.map_err(|error| error.error())?;
+    let found = find(&partition, wanted, end_offset, &memory).await.map_err(|error| error.error())?;
+    // The offset could be lower than one that the client already knows (KIP-207).
+    let may_be_wrong = wanted.timestamp == LATEST || found == NOT_FOUND;
+    if may_be_wrong && is_end_old {
+        return Err(match version >= OFFSET_NOT_AVAILABLE_VERSION {
+            true => ResponseError::OffsetNotAvailable,
+            false => ResponseError::LeaderNotAvailable,
+        });
+    }
+    Ok(found)
+}
+
+async fn find(
+    partition: &Arc<Partition>,
+    wanted: &ListOffsetsPartition,
+    end_offset: i64,
+    memory: &SearchMemory<'_>,
+) -> Result<Found, ReplicaError> {
+    let log = partition.log();
+    match wanted.timestamp {
+        LATEST => {
+            let leader_epoch = Some(partition.leadership().leader_epoch);
+            Ok(Found { timestamp_ms: -1, offset: end_offset, leader_epoch })
+        }
+        EARLIEST | EARLIEST_LOCAL => {
+            let offset = log.start_offset();
+            Ok(Found { timestamp_ms: -1, offset, leader_epoch: log.epoch_at(offset)? })
+        }
+        // There is no tiered storage yet.
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(Found { timestamp_ms: -1, offset: -1, leader_epoch: Some(-1) }),
+        timestamp => {
+            let found = if timestamp == MAX_TIMESTAMP {
+                log.offset_of_max_timestamp(memory).await.map(|found| found.filter(|found| found.offset < end_offset))
+            } else {
+                log.offset_for_timestamp(timestamp, end_offset, memory).await
+            };
+            let found = found.map_err(|error| partition.error_for_reader(error))?;
+            let Some(found) = found else { return Ok(NOT_FOUND) };
+            let leader_epoch = log.epoch_at(found.offset)?;
+            Ok(Found { timestamp_ms: found.timestamp_ms, offset: found.offset, leader_epoch })
+        }
+    }
+}
+
+fn partition_response(
+    wanted: &ListOffsetsPartition,
+    found: Result<Found, ResponseError>,
+    version: i16,
+) -> ListOffsetsPartitionResponse {
+    let (error_code, found) = match found {
+        Ok(found) => (0, found),
+        Err(error) => (error.code(), NOT_FOUND),
+    };
+    let mut response = ListOffsetsPartitionResponse::default()
+        .with_partition_index(wanted.partition_index)
+        .with_error_code(error_code)
+        .with_timestamp(found.timestamp_ms)
+        .with_offset(found.offset);
+    if version >= 4 {
+        response.leader_epoch = found.leader_epoch.unwrap_or(-1);
+    }
+    response
+}

@@ -1,0 +1,10 @@
+//! APIs that write, read and delete the records of partitions.
+
+pub mod delete_records;
+pub mod describe_producers;
+pub mod fetch;
+pub mod fetch_session;
+pub mod list_offsets;
+pub mod offset_for_leader_epoch;
+pub mod produce;
+pub mod produce_in_transaction;

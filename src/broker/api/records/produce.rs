@@ -1,0 +1,495 @@
+//! Produce v3-13 (KIP-98, KIP-467, KIP-516). Checks each partition's batch and appends it in the first stage. Answers
+//! when the replicas that `acks` asks for have it.
+
+use bytes::BytesMut;
+use futures_util::FutureExt;
+use kafka_protocol::ResponseError;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+use uuid::Uuid;
+
+use super::produce_in_transaction::Confirmed;
+use super::{fetch, produce_in_transaction};
+use crate::api::Broker;
+use crate::api::request::access::{Access, Resource};
+use crate::api::request::activity::Wait;
+use crate::api::request::advertised;
+use crate::api::request::context::{CloseReason, Outcome, Reply, RequestContext};
+use crate::api::request::error_code::{ErrorCode, NONE};
+use crate::api::request::quotas::Used;
+use crate::config::RecordValidation;
+use crate::log::Appended;
+use crate::log::append::BatchInfo;
+use crate::log::producers::AppendOrigin;
+use crate::protocol::batch_error::BatchError;
+use crate::protocol::batch_validation::{self, BatchRules, ValidBatch};
+use crate::protocol::produce_request::{self, ProduceRequest, TopicData};
+use crate::protocol::produce_response::{self, PartitionReply, ProduceReply, TopicReply};
+use crate::protocol::record_batch::{BatchHeader, BatchView, TimestampType};
+use crate::replica::Partition;
+use crate::replica::partition::{Acks, ReplicaError};
+use crate::replica::produced::{self, info};
+use crate::replica::waiters::OffsetWait;
+use crate::security::acl::Operation;
+use crate::types::budget::{Budget, Reservation};
+use crate::types::limits::USUAL_COMPRESSION_RATIO;
+use crate::types::{TopicIdPartition, topic_name};
+
+/// First version that names topics by id (KIP-516).
+const TOPIC_ID_VERSION: i16 = 13;
+/// The only client id that may write to internal topics, as in Kafka.
+const ADMIN_CLIENT_ID: &str = "__admin_client";
+
+/// How long a request waits for space that old records free, all its partitions together.
+const LONGEST_WAIT_FOR_SPACE: Duration = Duration::from_secs(5);
+const SPACE_CHECK: Duration = Duration::from_millis(5);
+
+/// `/why` names the partition of a write that waits longer than this.
+const LONG_WAIT: Duration = Duration::from_millis(100);
+
+/// A batch of up to this size is decompressed without a reservation, because a thread opens one at a time and keeps only a part of it.
+const FREELY_OPENED_BYTES: usize = 16 * 1024 * 1024;
+/// The smallest amount of memory reserved to convert a batch.
+const LEAST_OPENED_BYTES: usize = 64 * 1024;
+
+/// A partition's result after the first stage.
+enum Stage {
+    Failed(Failure),
+    Appended { appended: Appended, log_append_time_ms: i64, partition: Arc<Partition>, wait: OffsetWait },
+}
+
+#[derive(Debug)]
+struct Failure {
+    error: ResponseError,
+    /// The full error message, for the log.
+    detail: String,
+    /// The message for the client.
+    message: Option<String>,
+    record_errors: Vec<(i32, String)>,
+    log_start_offset: i64,
+    /// The current leader and its epoch, for NOT_LEADER_OR_FOLLOWER.
+    leader: Option<(i32, i32)>,
+}
+
+impl Failure {
+    fn of(error: ResponseError) -> Self {
+        Self {
+            error,
+            detail: error.to_string(),
+            message: None,
+            record_errors: Vec::new(),
+            log_start_offset: -1,
+            leader: None,
+        }
+    }
+}
+
+struct TopicStage {
+    name: Arc<str>,
+    id: Uuid,
+    partitions: Vec<(i32, Stage)>,
+}
+
+/// The table's handler. It works on the body's own bytes, so that records are appended without a copy.
+pub async fn handle(broker: Arc<Broker>, mut context: RequestContext, body: BytesMut) -> Outcome {
+    let request_bytes = body.len();
+    let mut request = produce_request::decode(context.api_version, body)
+        .map_err(|error| CloseReason::Malformed(error.to_string()))?;
+    let (raw_acks, timeout_ms) = (request.acks, request.timeout_ms);
+    // First, so that no transaction's coordinator hears of a forbidden topic.
+    let refused = refuse(&Access::of(&broker, &context), &broker, &context, &mut request);
+    let confirmed = produce_in_transaction::confirm(&broker, context.api_version, &request).await;
+    let mut topics = writing(&broker, pin!(append_all(&broker, &context, request, &confirmed))).await;
+    topics.extend(refused);
+    // From here on, the request only waits. Others may need its memory before that wait can end: the fetches of followers.
+    context.memory = None;
+    context.first_stage.end();
+    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+    let mut response = answer(&broker, &context, topics, raw_acks == 1, timeout).await;
+    let throttle_time_ms = broker.quotas.record(Used::Produced, &context, request_bytes as f64);
+    if raw_acks == 0 {
+        context.connection.mute(throttle_time_ms);
+        return match first_error(&response) {
+            None => Ok(None),
+            Some(error) => Err(CloseReason::UnacknowledgedProduceFailed(error.to_string())),
+        };
+    }
+    response.throttle_time_ms = broker.quotas.throttle(&context, throttle_time_ms);
+    let bytes = produce_response::encode(context.api_version, context.correlation_id, &response);
+    let errors = response.partitions().map(|partition| partition.error_code).collect();
+    Ok(Some(Reply::new(vec![bytes.freeze().into()], errors)))
+}
+
+/// After each step of `stage`, writes all batches that it has queued together.
+async fn writing<T>(broker: &Broker, mut stage: Pin<&mut impl Future<Output = T>>) -> T {
+    std::future::poll_fn(|context| {
+        let polled = stage.as_mut().poll(context);
+        broker.replicas.write_queued();
+        polled
+    })
+    .await
+}
+
+/// Takes the topics that the caller may not write to out of the request, and returns their answers. Without a right to the transactional id, these are all topics.
+fn refuse(
+    access: &Access<'_>,
+    broker: &Broker,
+    context: &RequestContext,
+    request: &mut ProduceRequest,
+) -> Vec<TopicStage> {
+    let mut batches = request.topics.iter().flat_map(|topic| &topic.partitions).filter_map(|one| one.records.as_ref());
+    let has_transaction =
+        batches.any(|records| BatchHeader::parse(records).is_ok_and(|header| header.attributes.is_transactional()));
+    let id = request.transactional_id.as_deref();
+    if has_transaction && !id.is_some_and(|id| access.allows(Operation::Write, Resource::TransactionalId(id))) {
+        let error = ResponseError::TransactionalIdAuthorizationFailed;
+        return refused(context, std::mem::take(&mut request.topics), error);
+    }
+    if access.is_unlimited() {
+        return Vec::new();
+    }
+    let image = broker.cluster.image();
+    let is_allowed = |topic: &TopicData| {
+        let name = if context.api_version < TOPIC_ID_VERSION {
+            topic.name.as_str()
+        } else {
+            // A topic that does not exist gets its answer later.
+            let Some(name) = image.topic_name(&topic.topic_id) else { return true };
+            name
+        };
+        access.allows(Operation::Write, Resource::Topic(name))
+    };
+    let (allowed, forbidden): (Vec<_>, Vec<_>) = std::mem::take(&mut request.topics).into_iter().partition(is_allowed);
+    request.topics = allowed;
+    refused(context, forbidden, ResponseError::TopicAuthorizationFailed)
+}
+
+fn refused(context: &RequestContext, topics: Vec<TopicData>, error: ResponseError) -> Vec<TopicStage> {
+    let with_partitions = topics.into_iter().filter(|topic| !topic.partitions.is_empty());
+    let stage = |topic: TopicData| {
+        let subject = if topic.name.is_empty() { topic.topic_id.to_string() } else { topic.name.clone() };
+        context.refused(error, &subject, &error);
+        let partitions = topic.partitions.iter().map(|one| (one.index, Stage::Failed(Failure::of(error)))).collect();
+        TopicStage { name: Arc::from(topic.name), id: topic.topic_id, partitions }
+    };
+    with_partitions.map(stage).collect()
+}
+
+/// The first stage. It waits only for memory to decompress batches, if their topic requires that, and for space on a full disk.
+async fn append_all(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: ProduceRequest,
+    confirmed: &Confirmed,
+) -> Vec<TopicStage> {
+    let acks = match request.acks {
+        0 => Some(Acks::None),
+        1 => Some(Acks::Leader),
+        -1 => Some(Acks::All),
+        _ => None,
+    };
+    let image = broker.cluster.image();
+    let space_by = Instant::now() + LONGEST_WAIT_FOR_SPACE;
+    let mut topics = Vec::with_capacity(request.topics.len());
+    for topic in request.topics {
+        let known = if context.api_version >= TOPIC_ID_VERSION {
+            image.topic_by_id(&topic.topic_id)
+        } else {
+            image.topic(&topic.name)
+        };
+        let (name, id) = match known {
+            Some(known) => (Arc::clone(&known.name), known.id),
+            None => (Arc::from(topic.name.as_str()), topic.topic_id),
+        };
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in topic.partitions {
+            let stage = match known.filter(|known| known.partition(wanted.index).is_some()) {
+                None if known.is_none() && context.api_version >= TOPIC_ID_VERSION => {
+                    Err(Failure::of(ResponseError::UnknownTopicId))
+                }
+                None => Err(Failure::of(ResponseError::UnknownTopicOrPartition)),
+                Some(known) => {
+                    let records = wanted.records.unwrap_or_default();
+                    let target =
+                        Target { topic_id: known.id, topic: &known.name, partition: wanted.index, space_by, confirmed };
+                    append_one(broker, context, &target, records, acks).await
+                }
+            };
+            partitions.push((
+                wanted.index,
+                stage.unwrap_or_else(|failure| {
+                    context.refused(failure.error, &format!("{name}-{}", wanted.index), &failure.detail);
+                    Stage::Failed(failure)
+                }),
+            ));
+        }
+        // As in Kafka, the response does not contain topics without partitions.
+        if !partitions.is_empty() {
+            topics.push(TopicStage { name, id, partitions });
+        }
+    }
+    topics
+}
+
+struct Target<'a> {
+    topic_id: Uuid,
+    topic: &'a str,
+    partition: i32,
+    /// Until when the batch may wait for space.
+    space_by: Instant,
+    /// What the transaction's coordinator says.
+    confirmed: &'a Confirmed,
+}
+
+async fn append_one(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    target: &Target<'_>,
+    mut records: BytesMut,
+    acks: Option<Acks>,
+) -> Result<Stage, Failure> {
+    let batch = batch_validation::produced_batch(&records, context.api_version).map_err(|e| batch_failure(&e, -1))?;
+    let header = batch.header;
+    let acks = acks.ok_or_else(|| Failure::of(ResponseError::InvalidRequiredAcks))?;
+    if topic_name::is_internal(target.topic) && context.client_id.as_ref() != ADMIN_CLIENT_ID {
+        return Err(Failure::of(ResponseError::InvalidTopicException));
+    }
+    let hosted = broker.replicas.hosted(target.topic_id, target.partition);
+    let partition = hosted.map_err(|error| {
+        let id = TopicIdPartition { topic_id: target.topic_id, partition: target.partition };
+        let is_elsewhere = error.error() == ResponseError::NotLeaderOrFollower;
+        let leader = is_elsewhere.then(|| advertised::leader(&broker.cluster.image(), &id));
+        Failure { detail: error.to_string(), leader, ..Failure::of(error.error()) }
+    })?;
+    let refused = records.len() as u64;
+    records.truncate(header.size_bytes());
+    let appended = append_valid(broker, context, &partition, header, records, acks, target).await;
+    appended.inspect_err(|failure| {
+        if comes_again(failure.error) && header.producer_id >= 0 {
+            // A log that cannot be read refuses later batches anyway.
+            let _ = partition.log().note_refused(header.producer_id, header.producer_epoch, header.base_sequence);
+        }
+        let is_too_large = matches!(failure.error, ResponseError::MessageTooLarge | ResponseError::RecordListTooLarge);
+        let rejected_bytes = if is_too_large { refused } else { 0 };
+        partition.metrics().produce_refused(!is_too_large && !is_expected(failure.error), rejected_bytes);
+    })
+}
+
+/// Errors after which producers send the batch again, with its old sequence number.
+fn comes_again(error: ResponseError) -> bool {
+    matches!(
+        error,
+        ResponseError::NotLeaderOrFollower | ResponseError::NotEnoughReplicas | ResponseError::KafkaStorageError
+    )
+}
+
+/// Errors that are normal in a running cluster. The metrics do not count such a produce as failed
+/// (`ReplicaManager.appendToLocalLog`).
+fn is_expected(error: ResponseError) -> bool {
+    matches!(
+        error,
+        ResponseError::UnknownTopicOrPartition
+            | ResponseError::NotLeaderOrFollower
+            | ResponseError::CorruptMessage
+            | ResponseError::KafkaStorageError
+            | ResponseError::UnknownTopicId
+    )
+}
+
+async fn append_valid(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    partition: &Arc<Partition>,
+    header: BatchHeader,
+    records: BytesMut,
+    acks: Acks,
+    target: &Target<'_>,
+) -> Result<Stage, Failure> {
+    partition.check_leader(-1).map_err(|error| replica_failure(&error, partition))?;
+    let batch = BatchView { header, bytes: &records, position: 0 };
+    let opens_all = broker.config().record_validation == RecordValidation::Full;
+    let rules = produced::rules(partition, opens_all, broker.clock.wall_ms());
+    let checked = check(&broker.open_memory, &batch, partition, &rules).await;
+    let (valid, anew) = checked.map_err(|error| batch_failure(&error, partition.log().start_offset()))?;
+    let (records, memory) = match anew {
+        Some((anew, memory)) => (anew, Some(Arc::new(memory))),
+        None => (records, context.memory.clone()),
+    };
+    let guard = target.confirmed.guard(partition).map_err(|error| {
+        let message = (error == ResponseError::InvalidTxnState)
+            .then(|| "the producer has not added this partition to its transaction".to_owned());
+        Failure { message, ..Failure::of(error) }
+    })?;
+    let (info, size) = (BatchInfo { guard, ..info(&valid) }, header.size_bytes());
+    wait_for_space(partition, target.space_by).await;
+    let (appended, wait) = partition
+        .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
+        .map_err(|error| replica_failure(&error, partition))?;
+    partition.metrics().produced(u64::try_from(valid.header.record_count).unwrap_or(0), size as u64);
+    let log_append_time_ms = match (valid.timestamp_type, appended.duplicate_timestamp_ms) {
+        (_, Some(timestamp_ms)) => timestamp_ms,
+        (TimestampType::LogAppendTime, None) => valid.max_timestamp_ms,
+        (TimestampType::CreateTime, None) => -1,
+    };
+    Ok(Stage::Appended { appended, log_append_time_ms, partition: Arc::clone(partition), wait })
+}
+
+/// While old records make room for new ones, a fast producer waits. An error would make it send the batch again.
+async fn wait_for_space(partition: &Partition, until: Instant) {
+    while partition.log().awaits_space() && Instant::now() < until {
+        sleep(SPACE_CHECK).await;
+    }
+}
+
+/// Validates a batch. If it must be converted, also returns the new one with the reservation of its memory.
+async fn check(
+    budget: &Budget,
+    batch: &BatchView<'_>,
+    partition: &Partition,
+    rules: &BatchRules,
+) -> Result<(ValidBatch, Option<(BytesMut, Reservation)>), BatchError> {
+    let most = rules.max_decompressed_bytes;
+    let limited = |max_decompressed_bytes| BatchRules { max_decompressed_bytes, ..*rules };
+    let valid = match batch_validation::validate(batch, &limited(most.min(FREELY_OPENED_BYTES))) {
+        Err(BatchError::Bomb(_)) => {
+            let _memory = budget.reserve(most).await;
+            batch_validation::validate(batch, rules)?
+        }
+        checked => checked?,
+    };
+    if !produced::is_converted(&valid, partition)? {
+        return Ok((valid, None));
+    }
+    // First for a usual compression ratio, and if that is too little, for the largest possible size.
+    let mut bytes = batch.bytes.len().saturating_mul(USUAL_COMPRESSION_RATIO).clamp(LEAST_OPENED_BYTES.min(most), most);
+    loop {
+        let mut memory = budget.reserve(bytes).await;
+        match produced::convert(batch, partition, &limited(bytes)) {
+            Err(BatchError::Bomb(_)) if bytes < most => bytes = most,
+            Err(error) => return Err(error),
+            Ok(anew) => {
+                memory.shrink_to(anew.len());
+                return Ok((valid, Some((anew, memory))));
+            }
+        }
+    }
+}
+
+async fn answer(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    topics: Vec<TopicStage>,
+    acks_leader: bool,
+    timeout: Duration,
+) -> ProduceReply {
+    let deadline = tokio::time::Instant::now() + timeout;
+    let mut response = ProduceReply { topics: Vec::with_capacity(topics.len()), ..ProduceReply::default() };
+    for topic in topics {
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for (index, stage) in topic.partitions {
+            partitions.push(match stage {
+                Stage::Failed(failure) => failed(index, failure),
+                Stage::Appended { appended, log_append_time_ms, partition, wait } => {
+                    let mut done = acknowledge(context, &partition, wait, deadline).await;
+                    if acks_leader && done.is_ok() {
+                        done = match partition.confirm_written(appended.last_offset) {
+                            Ok(wait) => acknowledge(context, &partition, wait, deadline).await,
+                            Err(error) => Err(error.error()),
+                        };
+                    }
+                    let error = done.err().inspect(|error| {
+                        context.refused(*error, &format!("{}-{index}", topic.name), error);
+                    });
+                    PartitionReply {
+                        index,
+                        error_code: error.map_or(NONE, |error| error.code()),
+                        base_offset: appended.base_offset,
+                        log_append_time_ms,
+                        log_start_offset: partition.log().start_offset(),
+                        // A broker that is about to stop gives up the partition while clients wait. They go on at once if they know where.
+                        current_leader: error.and_then(|error| leader_elsewhere(error, &partition)),
+                        ..PartitionReply::default()
+                    }
+                }
+            });
+        }
+        response.topics.push(TopicReply { topic: topic.name, topic_id: topic.id, partitions });
+    }
+    let leaders: Vec<_> = response.partitions().filter_map(|one| Some(one.current_leader?.0)).collect();
+    response.node_endpoints = fetch::endpoints(broker, context, &leaders);
+    response
+}
+
+async fn acknowledge(
+    context: &RequestContext,
+    partition: &Partition,
+    wait: OffsetWait,
+    deadline: tokio::time::Instant,
+) -> Result<(), ResponseError> {
+    let mut waiting = pin!(wait.done());
+    // Most writes have ended by now, and need no timer.
+    if let Some(done) = waiting.as_mut().now_or_never() {
+        return done.map_err(|error| error.error());
+    }
+    let activity = &context.connection.activity;
+    let _reported = activity.waits(Wait::Acknowledgement);
+    let mut done = timeout_at(deadline.min(tokio::time::Instant::now() + LONG_WAIT), &mut waiting).await;
+    if done.is_err() {
+        activity.set_awaited(partition.id());
+        done = timeout_at(deadline, waiting).await;
+    }
+    done.map_or(Err(ResponseError::RequestTimedOut), |done| done.map_err(|error| error.error()))
+}
+
+fn failed(index: i32, failure: Failure) -> PartitionReply {
+    PartitionReply {
+        index,
+        error_code: failure.error.code(),
+        base_offset: -1,
+        log_append_time_ms: -1,
+        log_start_offset: failure.log_start_offset,
+        record_errors: failure.record_errors,
+        error_message: failure.message,
+        current_leader: failure.leader,
+    }
+}
+
+fn batch_failure(error: &BatchError, log_start_offset: i64) -> Failure {
+    let record_errors = error.record_errors().iter().map(|e| (e.index, e.message.clone())).collect::<Vec<_>>();
+    let code = error.code();
+    // Kafka sends a message and the log start offset only for errors of its validator.
+    let validator =
+        matches!(error, BatchError::Refused { .. } | BatchError::Length { .. } | BatchError::UnknownMagic(_));
+    let known_offset = !matches!(code, ResponseError::CorruptMessage | ResponseError::MessageTooLarge);
+    Failure {
+        error: code,
+        detail: error.to_string(),
+        message: validator.then(|| error.to_string()),
+        record_errors,
+        log_start_offset: if known_offset { log_start_offset } else { -1 },
+        leader: None,
+    }
+}
+
+fn replica_failure(error: &ReplicaError, partition: &Partition) -> Failure {
+    let code = error.error();
+    let silent = matches!(
+        code,
+        ResponseError::UnknownTopicOrPartition | ResponseError::NotLeaderOrFollower | ResponseError::KafkaStorageError
+    );
+    let leader = leader_elsewhere(code, partition);
+    let message = (code == ResponseError::KafkaStorageError).then(|| error.to_string());
+    let log_start_offset = if silent { -1 } else { partition.log().start_offset() };
+    Failure { error: code, detail: error.to_string(), message, record_errors: Vec::new(), log_start_offset, leader }
+}
+
+fn leader_elsewhere(error: ResponseError, partition: &Partition) -> Option<(i32, i32)> {
+    let leadership = partition.leadership();
+    (error == ResponseError::NotLeaderOrFollower).then_some((leadership.leader, leadership.leader_epoch))
+}
+
+fn first_error(response: &ProduceReply) -> Option<ResponseError> {
+    response.partitions().find_map(|partition| ResponseError::try_from_code(partition.error_code))
+}

@@ -1,0 +1,65 @@
+//! WriteTxnMarkers v1-2 (KIP-98, KIP-1228): ends transactions in partitions that this broker leads. Transaction coordinators send it, and `kafka-transactions abort`.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
+use kafka_protocol::messages::write_txn_markers_response::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use std::sync::Arc;
+
+use crate::api::Broker;
+use crate::api::request::context::RequestContext;
+use crate::api::request::error_code::{ErrorCode, NONE};
+use crate::coordinator::log::TransactionEnd;
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::newer::TRANSACTION_VERSION;
+use crate::transaction::markers::{MarkerError, Markers};
+use crate::transaction::state::EPOCH_PER_TRANSACTION;
+
+pub async fn handle(
+    broker: &Arc<Broker>,
+    _context: &RequestContext,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    answer(&broker.transactions.markers, &request).await
+}
+
+pub async fn answer(markers: &Markers, request: &WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    let written = request.markers.iter().map(|wanted| write(markers, wanted));
+    WriteTxnMarkersResponse::default().with_markers(futures_util::future::join_all(written).await)
+}
+
+async fn write(markers: &Markers, wanted: &WritableTxnMarker) -> WritableTxnMarkerResult {
+    let marker = EndMarker {
+        producer_id: wanted.producer_id.0,
+        producer_epoch: wanted.producer_epoch,
+        coordinator_epoch: wanted.coordinator_epoch,
+        committed: wanted.transaction_result,
+    };
+    let version: i8 = TRANSACTION_VERSION.get(&wanted.unknown_tagged_fields).unwrap_or(0);
+    let end = TransactionEnd { marker, version_2: i16::from(version) >= EPOCH_PER_TRANSACTION, repeated_by: None };
+    let topics = wanted.topics.iter().map(|topic| async move {
+        let partitions = topic.partition_indexes.iter().map(|partition| async move {
+            let written = markers.write_here(&topic.name, *partition, end).await;
+            let code = written.map_or_else(|error| error.code(), |()| NONE);
+            WritableTxnMarkerPartitionResult::default().with_partition_index(*partition).with_error_code(code)
+        });
+        WritableTxnMarkerTopicResult::default()
+            .with_name(topic.name.clone())
+            .with_partitions(futures_util::future::join_all(partitions).await)
+    });
+    WritableTxnMarkerResult::default()
+        .with_producer_id(wanted.producer_id)
+        .with_topics(futures_util::future::join_all(topics).await)
+}
+
+impl ErrorCode for MarkerError {
+    fn error(&self) -> ResponseError {
+        match self {
+            Self::NoPartition => ResponseError::UnknownTopicOrPartition,
+            Self::Replica(error) => error.error(),
+            Self::Coordinator(error) => *error,
+        }
+    }
+}

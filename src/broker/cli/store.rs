@@ -1,0 +1,355 @@
+//! `ottla store`: finds and removes damaged records in log directories, and makes backups. Only for a backup, a broker may use them at the same time.
+
+use clap::{Args, Subcommand};
+use std::io::{self, BufRead, IsTerminal, Write as _};
+use std::path::{Component, Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use super::{FAILED, REFUSED};
+use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
+use crate::config::meta_properties::{self, LAST_RUN};
+use crate::config::{BrokerConfig, ConfigError};
+use crate::log::repair::remove_damaged;
+use crate::replica::rows;
+use crate::store::disk::{self, DiskStore, StoreOptions};
+use crate::store::reclaim::spare;
+use crate::store::recovery::backup;
+use crate::store::recovery::check::Broken;
+use crate::store::{Durability, Health, PartitionRow, RecordStore, StoreError, Write};
+use crate::tools::progress::Progress;
+use crate::types::id::uuid_text;
+
+#[derive(Subcommand, Debug)]
+pub(super) enum StoreCommand {
+    /// Read every record and compare it with its checksum. The exit code is 1 if something is damaged.
+    Check(Folders),
+    /// Show damaged records and remove them after a confirmation. All other records stay.
+    Repair {
+        #[command(flatten)]
+        folders: Folders,
+        /// Do not ask.
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Copy the log directories to a new folder. The broker may run. To restore, put the copy in the place of the log directory and start the broker.
+    Backup {
+        /// The new folder. It is quick and takes little space if it is on the same file system.
+        #[arg(value_name = "NEW_FOLDER")]
+        to: PathBuf,
+        #[command(flatten)]
+        folders: Folders,
+    },
+    /// List partitions that were set aside because the metadata does not know their topics.
+    Strays {
+        #[command(flatten)]
+        folders: Folders,
+        /// Remove them, with their records.
+        #[arg(long)]
+        remove: bool,
+    },
+}
+
+#[derive(Args, Debug)]
+pub(super) struct Folders {
+    /// Log directories. Default: those in the configuration.
+    #[arg(value_name = "FOLDER")]
+    paths: Vec<PathBuf>,
+    /// The broker's properties file, for its log.dirs.
+    #[arg(long, value_name = "server.properties")]
+    pub(super) config: Option<PathBuf>,
+}
+
+impl StoreCommand {
+    pub(super) fn config_file(&self) -> Option<PathBuf> {
+        self.folders().config.clone()
+    }
+
+    fn folders(&self) -> &Folders {
+        match self {
+            Self::Check(folders)
+            | Self::Repair { folders, .. }
+            | Self::Backup { folders, .. }
+            | Self::Strays { folders, .. } => folders,
+        }
+    }
+
+    /// Runs the command for each folder. Calls `configured` only if no folder was given.
+    pub(super) fn run(&self, configured: impl FnOnce() -> Result<BrokerConfig, ConfigError>) -> ExitCode {
+        let paths = match self.folders().paths.is_empty() {
+            false => self.folders().paths.clone(),
+            true => match configured() {
+                Ok(config) => self.configured(&config),
+                Err(error) => return super::refused(error),
+            },
+        };
+        let mut code = 0;
+        // One backup has all folders.
+        let count = if matches!(self, Self::Backup { .. }) { 1 } else { paths.len() };
+        for path in paths.iter().take(count) {
+            let result = match self {
+                Self::Check(_) => check(path),
+                Self::Repair { yes, .. } => repair(path, *yes),
+                Self::Backup { to, .. } => back_up(&paths, to),
+                Self::Strays { remove, .. } => strays(path, *remove),
+            };
+            code = code.max(result.unwrap_or_else(|error| {
+                eprintln!("ottla: {error}");
+                FAILED
+            }));
+        }
+        ExitCode::from(code)
+    }
+
+    fn configured(&self, config: &BrokerConfig) -> Vec<PathBuf> {
+        let (mut paths, metadata) = (config.log_dirs(), config.metadata_log_dir());
+        if matches!(self, Self::Backup { .. }) && !paths.contains(&metadata) {
+            paths.push(metadata);
+        }
+        paths
+    }
+}
+
+/// The place of a log directory's backup. If there are several, each gets a folder with its path as the name.
+fn place_in(to: &Path, path: &Path, count: usize) -> PathBuf {
+    let parts = path.components().filter_map(|part| match part {
+        Component::Normal(name) => Some(name.to_string_lossy()),
+        _ => None,
+    });
+    match count {
+        1 => to.to_owned(),
+        _ => to.join(parts.collect::<Vec<_>>().join("-")),
+    }
+}
+
+fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
+    let place = |path: &PathBuf| backup::Place { from: path.clone(), to: place_in(to, path, paths.len()) };
+    let places: Vec<backup::Place> = paths.iter().map(place).collect();
+    let mut ids = Vec::new();
+    for backup::Place { from, to } in &places {
+        if places.iter().filter(|other| other.to == *to).count() > 1 {
+            return Err(format!("two folders would get the name {}: name one by another path", to.display()));
+        }
+        match meta_properties::read(from).map_err(|error| error.to_string())? {
+            Some(meta) => ids.extend(meta.directory_id.map(uuid_text)),
+            None if disk::has_records(from) => {}
+            None => {
+                return Err(format!(
+                    "{} is not a log directory: it has no meta.properties. Is its volume mounted? To back up the others without it, name them",
+                    from.display()
+                ));
+            }
+        }
+    }
+    // The broker that starts with the backup must know that it may lack records that its cluster counts on.
+    let note = format!("{}\n", meta_properties::BACKUP);
+    let mark_restored =
+        |copy: &Path| DiskQuorumStore::open(copy).and_then(|store| store.mark_restored()).map_err(io::Error::other);
+    let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored)
+        .map_err(|error| format!("cannot back up: {error}"))?;
+    for (backup::Place { from, to }, bytes) in places.iter().zip(sizes) {
+        println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());
+        if to.join("secure").exists() {
+            println!("{} has the passwords of this broker: keep it to yourself", to.display());
+        }
+    }
+    let siblings = paths.first().map(|path| meta_properties::siblings(path)).unwrap_or_default();
+    for (_, path) in siblings.iter().filter(|(id, _)| !ids.contains(id)) {
+        eprintln!(
+            "ottla: WARNING: this backup lacks {}, which the broker uses, too. Only folders that one command has copied fit together",
+            path.display()
+        );
+    }
+    Ok(0)
+}
+
+fn strays(path: &Path, remove: bool) -> Result<u8, String> {
+    let store = open(path, false)?;
+    let failed = |error: StoreError| error.to_string();
+    let mut found = Vec::new();
+    for row in store.partitions().map_err(failed)? {
+        if rows::read(&store, row.local_id).map_err(failed)?.number(rows::STRAY_SINCE).is_some() {
+            let (topic, partition) = (row.id.topic_id, row.id.partition);
+            println!("{}: topic id {topic} partition {partition}, {} bytes", path.display(), row.size_bytes);
+            found.push(row.local_id);
+        }
+    }
+    let count = found.len();
+    if remove && count > 0 {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let done = move |result| {
+            let _ = sender.send(result);
+        };
+        let writes = found.into_iter().map(|local_id| Write::Delete { local_id }).collect();
+        store.submit_all(writes, Durability::Synced, Box::new(done)).map_err(failed)?;
+        block_on(receiver)?.map_err(|error| error.to_string())?.map_err(failed)?;
+    }
+    close(&store)?;
+    println!("{}: {}{count} partitions of no topic", path.display(), if remove { "removed " } else { "" });
+    Ok(0)
+}
+
+fn open(path: &Path, cut_damage: bool) -> Result<DiskStore, String> {
+    if !path.join("store.properties").is_file() && !disk::has_records(path) {
+        return Err(format!("{} is not a log directory of Ottla: it has no store.properties", path.display()));
+    }
+    spare::prepare_start(path);
+    let options = StoreOptions { cut_damage, ..StoreOptions::new(path) };
+    DiskStore::open(options).map_err(|error| error.to_string())
+}
+
+fn close(store: &DiskStore) -> Result<(), String> {
+    block_on(store.close())?.map_err(|error| error.to_string())
+}
+
+fn block_on<T>(future: impl Future<Output = T>) -> Result<T, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    Ok(runtime.map_err(|error| error.to_string())?.block_on(future))
+}
+
+fn check(path: &Path) -> Result<u8, String> {
+    let store = open(path, false)?;
+    let lost_writes = match store.health() {
+        Health::ReadOnly { reason } => Some(reason),
+        _ => None,
+    };
+    let broken = find(&store)?;
+    if let Some(reason) = &lost_writes {
+        println!("{}: the disk has lost writes that it had confirmed: {reason}", path.display());
+        println!(
+            "A broker can only read from this folder. `ottla store repair` keeps what came before the lost writes."
+        );
+    } else {
+        close(&store)?;
+    }
+    show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
+    Ok(if broken.is_empty() && lost_writes.is_none() { 0 } else { FAILED })
+}
+
+fn find(store: &DiskStore) -> Result<Vec<Broken>, String> {
+    let mut progress = Progress::new(false);
+    let mib = |bytes: u64| bytes / (1024 * 1024);
+    store
+        .check(|read, all| progress.show(|| format!("{} of {} MiB read", mib(read), mib(all))))
+        .map_err(|error| error.to_string())
+}
+
+fn show(path: &Path, broken: &[Broken], partitions: &[PartitionRow]) {
+    if broken.is_empty() {
+        let bytes: u64 = partitions.iter().map(|row| row.size_bytes).sum();
+        println!("{}: all records of {} partitions are intact ({bytes} bytes)", path.display(), partitions.len());
+        return;
+    }
+    println!("{}: {} damaged parts", path.display(), broken.len());
+    for found in broken {
+        let what = match &found.error {
+            StoreError::BrokenRun { file, position, what, .. } => format!("{file}, byte {position}: {what}"),
+            error => error.to_string(),
+        };
+        let (topic, partition) = (found.id.topic_id, found.id.partition);
+        println!(
+            "  topic id {topic} partition {partition}, offsets {} to {}, {} bytes ({what})",
+            found.base_offset, found.last_offset, found.length_bytes
+        );
+    }
+}
+
+fn repair(path: &Path, yes: bool) -> Result<u8, String> {
+    let store = match open(path, false) {
+        Ok(store) => store,
+        Err(error) => return go_on_without(path, yes, &error),
+    };
+    let lost_writes = matches!(store.health(), Health::ReadOnly { .. });
+    let before = store.partitions().map_err(|error| error.to_string())?;
+    let broken = find(&store)?;
+    if broken.is_empty() && !lost_writes {
+        show(path, &broken, &before);
+        close(&store)?;
+        return Ok(0);
+    }
+    if !broken.is_empty() {
+        show(path, &broken, &before);
+        println!(
+            "This folder has lost these records already; other replicas may have them. If you remove them, consumers can continue with the records behind them."
+        );
+    }
+    if lost_writes {
+        println!(
+            "{}: the disk has lost writes that it had confirmed. Everything that was written after them will be removed.",
+            path.display()
+        );
+        println!("After that, each partition ends with its last record before the loss:");
+        for row in &before {
+            println!("  topic id {} partition {}: at offset {}", row.id.topic_id, row.id.partition, row.log_end_offset);
+        }
+        println!("If other disks or brokers have a copy, restore from there instead.");
+    }
+    if !yes && !is_confirmed()? {
+        println!("Nothing was changed.");
+        return Ok(REFUSED);
+    }
+    let store = match lost_writes {
+        true => {
+            drop(store);
+            open(path, true)?
+        }
+        false => store,
+    };
+    finish(path, store, &broken, lost_writes)
+}
+
+/// Repairs a log directory that does not open, because something is missing that cannot be made again.
+fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
+    println!("{error}");
+    println!(
+        "If you have a backup, or can put back what is missing, do that instead. A repair goes on with what is there."
+    );
+    if !yes && !is_confirmed()? {
+        println!("Nothing was changed.");
+        return Ok(REFUSED);
+    }
+    let store = open(path, true)?;
+    let broken = find(&store)?;
+    show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
+    finish(path, store, &broken, true)
+}
+
+/// Removes what is broken, and notes what is missing.
+fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -> Result<u8, String> {
+    if lost_writes {
+        block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
+    }
+    store.mark_repaired().map_err(|error| error.to_string())?;
+    let store: Arc<dyn RecordStore> = Arc::new(store);
+    let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
+    let removed = block_on(remove_damaged(&store, &places))?.map_err(|error| error.to_string())?;
+    block_on(store.close())?.map_err(|error| error.to_string())?;
+    let records: i64 = broken.iter().map(|found| found.last_offset - found.base_offset + 1).sum();
+    if removed > 0 {
+        println!("{}: removed {removed} damaged parts with up to {records} records.", path.display());
+    }
+    if lost_writes {
+        println!("{}: removed what was written after the loss.", path.display());
+    }
+    println!(
+        "Start the broker now. If other brokers have replicas of these partitions, it copies the missing records from them."
+    );
+    if removed > 0 || lost_writes {
+        // Only the metadata know which topic id is that of `__transaction_state`.
+        println!(
+            "If they have none and you use transactions, the coordinator may have forgotten an open one. Before producers start, look for it with `ottla transactions find-hanging --max-transaction-timeout 0`, and end it with `ottla transactions abort`."
+        );
+    }
+    Ok(0)
+}
+
+fn is_confirmed() -> Result<bool, String> {
+    if !std::io::stdin().is_terminal() {
+        return Err("cannot ask for a confirmation here: use --yes to remove the damaged records".to_owned());
+    }
+    print!("Remove the damaged records? [y/N] ");
+    std::io::stdout().flush().map_err(|error| error.to_string())?;
+    let mut answer = String::new();
+    std::io::stdin().lock().read_line(&mut answer).map_err(|error| error.to_string())?;
+    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+}

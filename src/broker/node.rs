@@ -1,0 +1,642 @@
+//! Starts and stops a node in the right order. Only this module connects the events of one module to another.
+//!
+//! ```text
+//! start:  directories -> ports, HTTP -> store and quorum -> replicas follow the image -> broker registered -> declared topics made -> listeners accept -> ready
+//! stop:   not ready -> listeners drain -> coordinators -> replicas -> store closed -> quorum closed
+//! ```
+
+mod backups;
+mod bootstrap;
+mod channel_security;
+mod coordinators;
+mod disk_budget;
+mod few_replicas;
+mod follow;
+mod gauges;
+mod http;
+mod lag;
+pub mod last_run;
+mod logging;
+mod membership;
+mod page_guard;
+mod pages;
+mod progress;
+#[cfg(test)]
+mod share_tests;
+mod signals;
+mod started;
+mod systemd;
+mod upkeep;
+mod why;
+
+use arc_swap::ArcSwap;
+use std::collections::HashMap;
+use std::fs;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use thiserror::Error;
+use tokio::task::JoinHandle;
+use tracing::{error, info, warn};
+
+use crate::api::dispatch::Dispatcher;
+use crate::api::users::page_login::PageLogins;
+use crate::api::{Broker, BrokerParts};
+use crate::cluster::quorum::storage::QuorumStoreError;
+use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
+use crate::config::listener::{Listener, Listeners};
+use crate::config::meta_properties::{self, MetaError, Metadata};
+use crate::config::{BrokerConfig, ConfigError, DeclaredTopic};
+use crate::coordinator::replica_log::ReplicaLog;
+use crate::group::GroupCoordinator;
+use crate::group::config::GroupConfig;
+use crate::group::telemetry::GroupMetrics;
+use crate::metrics::Registry;
+use crate::net::listener::{NetError, RunningServer, Server};
+use crate::net::settings::{Counted, Endpoint, NetSettings};
+use crate::peers::leader::LeaderChannel;
+use crate::peers::link::Links;
+use crate::replica::ReplicaManager;
+use crate::replica::compactor::Compactor;
+use crate::replica::leaders::RegisteredLeaders;
+use crate::replica::manager::ReplicaOptions;
+use crate::replica::replicator::{Replicator, ReplicatorOptions};
+use crate::store::disk::{DiskStore, OpenError, StoreOptions, has_records};
+use crate::store::offline::OfflineStore;
+use crate::store::telemetry::StoreMetrics;
+use crate::store::{RecordStore, StoreError};
+use crate::types::SystemClock;
+use crate::types::budget::Budget;
+use crate::types::limits::LOAD_MEMORY_BYTES;
+use crate::types::log_levels::Loggers;
+use crate::types::time::SharedClock;
+use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
+use channel_security::{DoorError, Doors};
+use disk_budget::Losses;
+use follow::Follower;
+use gauges::Workers;
+use http::Http;
+use lag::Lags;
+use logging::LogLevelsError;
+use membership::Identity;
+use pages::NodePages;
+use progress::{Progress, Step};
+use signals::Signals;
+
+/// How long requests in progress may take when the node stops.
+const DRAIN_BOUND: Duration = Duration::from_millis(300);
+
+/// How long other nodes' requests may take when the node stops.
+const LAST_ANSWERS_BOUND: Duration = Duration::from_millis(50);
+
+/// There is one worker thread per core, up to this number.
+const MAX_WORKER_THREADS: usize = 16;
+
+#[derive(Debug, Error)]
+pub enum NodeError {
+    #[error("cannot use {path}, of log.dirs or metadata.log.dir: {source}{}", meta_properties::hint(source))]
+    Directory { path: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    LogLevels(#[from] LogLevelsError),
+    #[error(transparent)]
+    Meta(#[from] MetaError),
+    #[error(transparent)]
+    Door(#[from] DoorError),
+    #[error(transparent)]
+    Net(#[from] NetError),
+    #[error(transparent)]
+    OpenStore(#[from] OpenError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Quorum(#[from] QuorumStoreError),
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    #[error(
+        "a cluster of several nodes needs one cluster id: give all of them the same CLUSTER_ID (`ottla storage random-uuid` makes one)"
+    )]
+    NoClusterId,
+    #[error(transparent)]
+    Declaration(#[from] bootstrap::DeclarationError),
+    #[error("cannot register this broker: {0}")]
+    Registration(String),
+    #[error(
+        "cannot listen on metrics.address {address}: {source}; choose another address, or set an empty one to turn HTTP off"
+    )]
+    MetricsAddress { address: String, source: io::Error },
+    #[error(
+        "metrics.address: port {port} is taken by another process, so {address} cannot be opened (another broker on this machine?); stop that process, choose another port, or set an empty metrics.address"
+    )]
+    MetricsPort { port: u16, address: String },
+    #[error("{what}: {source}")]
+    Io { what: &'static str, source: io::Error },
+}
+
+impl NodeError {
+    /// Whether the node refused to start because of its configuration, including a log directory that belongs to
+    /// another node or cluster.
+    pub fn is_refusal(&self) -> bool {
+        match self {
+            Self::Config(_) | Self::LogLevels(_) | Self::NoClusterId => true,
+            Self::Meta(error) => !matches!(error, MetaError::Io { .. }),
+            _ => false,
+        }
+    }
+}
+
+/// Runs a node until SIGTERM or Ctrl-C. Blocks.
+pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
+    let began = Instant::now();
+    let loggers = logging::install(config.log_format)?;
+    crate::types::open_files::raise_limit();
+    let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MAX_WORKER_THREADS);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_name("ottla")
+        .enable_all()
+        .build()
+        .map_err(|source| NodeError::Io { what: "starting threads", source })?;
+    runtime.block_on(async {
+        let mut signals =
+            Signals::listen().map_err(|source| NodeError::Io { what: "listening for signals", source })?;
+        let node = tokio::select! {
+            node = Node::start_logging(Arc::clone(&config), loggers) => node?,
+            // No client has been served yet, so leaving now loses nothing.
+            signal = signals.next() => {
+                info!(signal = signal.name, "asked to stop while starting: exiting at once");
+                signal.leave()
+            }
+        };
+        started::log_kafka_lines(&node.broker.config());
+        info!(took_ms = began.elapsed().as_millis(), addresses = ?node.addresses(), "ready");
+        systemd::notify_ready();
+        let signal = tokio::select! {
+            signal = signals.next() => signal,
+            why = node.broker.cluster.refused() => {
+                node.stop().await;
+                return Err(ClusterError::Start(why).into());
+            }
+        };
+        info!(signal = signal.name, "stopping");
+        systemd::notify_stopping();
+        let stopping = Instant::now();
+        // A second signal ends the process at once.
+        tokio::select! {
+            () = node.stop() => info!(took_ms = stopping.elapsed().as_millis(), "stopped"),
+            signal = signals.next() => {
+                warn!(signal = signal.name, "asked to stop again: exiting at once; the next start recovers");
+                signal.leave()
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Tasks that end when the node does.
+#[derive(Default)]
+struct Tasks {
+    handles: Vec<JoinHandle<()>>,
+}
+
+impl Tasks {
+    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.handles.push(tokio::spawn(task));
+    }
+}
+
+impl Drop for Tasks {
+    fn drop(&mut self) {
+        self.handles.iter().for_each(JoinHandle::abort);
+    }
+}
+
+/// A running node. [`Node::stop`] stops it in order. Dropping it has the same effect on its data as a kill.
+pub struct Node {
+    broker: Arc<Broker>,
+    server: RunningServer,
+    /// The listeners for controllers, by which other nodes reach this one.
+    controllers: RunningServer,
+    tasks: Tasks,
+    compactor: Option<Compactor>,
+    http: Option<Http>,
+    progress: Arc<Progress>,
+}
+
+/// What a start has prepared before it opens any data.
+struct Beginning {
+    config: Arc<BrokerConfig>,
+    loggers: Arc<dyn Loggers>,
+    declared: Vec<DeclaredTopic>,
+    identity: Identity,
+    unusable: Unusable,
+    doors: Doors,
+    server: Server,
+    metrics: Arc<Registry>,
+    progress: Arc<Progress>,
+    losses: Arc<Losses>,
+    lags: Arc<Lags>,
+}
+
+impl Node {
+    /// Starts everything. When this returns, the node serves clients.
+    pub async fn start(config: Arc<BrokerConfig>) -> Result<Self, NodeError> {
+        Self::start_logging(config, Arc::new(logging::OthersLog)).await
+    }
+
+    /// As [`Self::start`], in a program whose log levels clients may change.
+    async fn start_logging(config: Arc<BrokerConfig>, loggers: Arc<dyn Loggers>) -> Result<Self, NodeError> {
+        let declared = bootstrap::declared(&config)?;
+        let (directories, unusable) = directories(&config)?;
+        let identity = Identity::settle(&config, &directories)?;
+        directories.iter().for_each(|directory| crate::store::reclaim::spare::prepare_start(directory));
+        let doors = Doors::new(&config)?;
+        let server = Server::bind(&endpoints(&config.listeners, &doors), NetSettings::of(&config))?;
+        let metrics = Registry::new();
+        let progress = Progress::new(&metrics);
+        let (losses, lags) = (Arc::new(Losses::default()), Arc::new(Lags::default()));
+        let pages = NodePages {
+            config: Arc::clone(&config),
+            metrics: Arc::clone(&metrics),
+            progress: Arc::clone(&progress),
+            limits: server.limits(),
+            losses: Arc::clone(&losses),
+            lags: Arc::clone(&lags),
+            request_memory: server.memory(),
+            logins: PageLogins::default(),
+        };
+        let http = Http::start(&config, pages, doors.web_tls(&config)).await?;
+        let beginning =
+            Beginning { config, loggers, declared, identity, unusable, doors, server, metrics, progress, losses, lags };
+        match Self::open(beginning).await {
+            Ok(node) => Ok(Self { http, ..node }),
+            Err(error) => {
+                if let Some(http) = http {
+                    http.stop().await;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Opens all layers, from the store up, and serves clients.
+    async fn open(beginning: Beginning) -> Result<Self, NodeError> {
+        let Beginning { config, loggers, declared, identity, unusable, doors, server, metrics, progress, losses, lags } =
+            beginning;
+        let doors = Arc::new(doors);
+        let bound: HashMap<Arc<str>, SocketAddr> =
+            server.listeners().iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect();
+        let clock: SharedClock = Arc::new(SystemClock);
+
+        let links = Arc::new(Links::new(format!("node-{}", config.node_id), Arc::clone(&doors.to_controllers)));
+        let (stores, cluster) = open_both(&config, (&identity, unusable), &clock, &metrics, &links).await?;
+        let quorum_leader = Arc::new(LeaderChannel {
+            cluster: Arc::clone(&cluster),
+            links,
+            broker_dialer: Arc::clone(&doors.to_brokers),
+        });
+        let current = Arc::new(ArcSwap::new(Arc::clone(&config)));
+        let options = ReplicaOptions {
+            lease: cluster.lease(),
+            broker_id: config.node_id,
+            incarnation_id: cluster.incarnation_id(),
+            stores: stores.clone(),
+            resolve_config: follow::resolver(Arc::clone(&current)),
+            config: Arc::clone(&current),
+            sync_sole_replica: config.sync_single_replica,
+            lag_time_max: replicator_options(&config).lag_time_max,
+            metrics: Arc::clone(&metrics),
+        };
+        let replicas = match ReplicaManager::open(options) {
+            Ok(replicas) => Arc::new(replicas),
+            Err(error) => {
+                close(&stores, Some(&cluster)).await;
+                return Err(error.into());
+            }
+        };
+        let log = ReplicaLog {
+            topic: GROUP_METADATA_TOPIC,
+            config: Arc::clone(&current),
+            quorum_leader: Arc::clone(&quorum_leader),
+            replicas: Arc::clone(&replicas),
+            load_memory: Budget::new(LOAD_MEMORY_BYTES),
+        };
+        let groups = Arc::new(GroupCoordinator::counting(
+            GroupConfig::from(&*config),
+            Arc::new(log.clone()),
+            Arc::clone(&clock),
+            GroupMetrics::new(&metrics),
+        ));
+        let of_transactions = ReplicaLog { topic: TRANSACTION_STATE_TOPIC, ..log.clone() };
+        let transactions = coordinators::transactions(Arc::clone(&groups), of_transactions, &config, &clock, &metrics);
+        let log = ReplicaLog { topic: SHARE_GROUP_STATE_TOPIC, ..log };
+        let share_groups = coordinators::share_groups(groups, log, &config, &clock, &metrics);
+        let broker = Arc::new(Broker::new(BrokerParts {
+            config: current,
+            clock,
+            quorum_leader,
+            replicas,
+            share_groups,
+            transactions,
+            metrics: Arc::clone(&metrics),
+            loggers,
+            bound,
+            quorum_directory_id: identity.directory_id,
+            logins: doors.logins.clone(),
+            key_stores: doors.clone(),
+        }));
+        // Other nodes may log in with tokens before this one is ready.
+        let mut providers = Tasks::default();
+        providers.spawn(channel_security::watch_providers(doors.logins.values().cloned().collect()));
+        providers.spawn(backups::tell_moments(stores));
+        let mut begun = Self::begin(Arc::clone(&broker), &doors, server, (progress, losses, lags), &declared).await;
+        match &mut begun {
+            Ok(node) => {
+                node.tasks.spawn(channel_security::watch(doors, broker));
+                node.tasks.handles.append(&mut providers.handles);
+            }
+            Err(_) => {
+                close(broker.replicas.stores(), Some(&broker.cluster)).await;
+            }
+        }
+        begun
+    }
+
+    /// The last steps of a start: joins the quorum, follows the metadata, registers this broker, creates the declared topics, and
+    /// begins to serve clients.
+    async fn begin(
+        broker: Arc<Broker>,
+        doors: &Arc<Doors>,
+        server: Server,
+        (progress, losses, lags): (Arc<Progress>, Arc<Losses>, Arc<Lags>),
+        declared: &[DeclaredTopic],
+    ) -> Result<Self, NodeError> {
+        let config = broker.config();
+        let limits = server.limits();
+        let dispatcher = Arc::new(Dispatcher::new(Arc::clone(&broker)));
+        let failed = |source| NodeError::Io { what: "starting the listeners", source };
+        // The metadata on this node's disk may have another truststore than its file.
+        channel_security::follow(Arc::clone(doors), Arc::clone(&broker)).await;
+        // Other nodes have to reach this one before any of them can go on.
+        let [server, controllers] = server.split();
+        let controllers = controllers.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
+        progress.joins(&broker.cluster);
+        broker.cluster.joined().await?;
+        meta_properties::has_metadata_again(&config.metadata_log_dir());
+        progress.takes(Step::FollowingMetadata);
+        let mut tasks = Tasks::default();
+        let (image, subscription) = broker.cluster.subscribe();
+        if config.is_broker() {
+            broker.replicas.wait_for_registration();
+        }
+        let follower = Follower::start(Arc::clone(&broker), Arc::clone(doors), image, subscription, limits).await;
+        tasks.spawn(follower.run());
+        let (replicas, cluster) = (Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
+        let options = replicator_options(&config);
+        let leaders = Arc::new(RegisteredLeaders {
+            cluster: Arc::clone(&cluster),
+            listener: Arc::from(config.listeners.inter_broker.as_str()),
+            dialer: Arc::clone(&broker.quorum_leader.broker_dialer),
+            socket_timeout: milliseconds(config.replica_socket_timeout_ms.into()),
+            fetch_wait_max: options.fetch_wait_max,
+        });
+        tasks.spawn(Replicator { replicas, cluster, leaders, options }.run());
+        tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
+        if config.is_broker() {
+            tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));
+            progress.takes(Step::Registering);
+            tokio::select! {
+                registered = membership::register(&broker) => registered?,
+                why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
+            }
+            // The registration is committed, so the image contains everything from before it.
+            broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
+            progress.takes(Step::MakingDeclaredTopics);
+            bootstrap::apply(&broker, declared).await?;
+        }
+        let workers = Arc::new(Workers::new());
+        gauges::register(&broker, &workers, &lags);
+        // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
+        broker.cluster.wait_published(broker.cluster.image().offset()).await;
+        channel_security::end_start(Arc::clone(doors), Arc::clone(&broker)).await;
+        let server = server.start(dispatcher, &broker.metrics).map_err(failed)?;
+        progress.serves(&broker);
+        upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));
+        let compactor = upkeep::compactor(&broker)?;
+        Ok(Self { broker, server, controllers, tasks, compactor, http: None, progress })
+    }
+
+    /// The address of each listener by name.
+    pub fn addresses(&self) -> &HashMap<Arc<str>, SocketAddr> {
+        &self.broker.bound
+    }
+
+    /// Handles requests without a socket.
+    pub(crate) fn dispatcher(&self) -> Dispatcher {
+        Dispatcher::new(Arc::clone(&self.broker))
+    }
+
+    /// Answers the requests in progress, writes everything to disk, and ends.
+    pub async fn stop(self) {
+        let Self { broker, server, controllers, tasks, compactor, http, progress } = self;
+        progress.stops();
+        if broker.config().controlled_shutdown_enable {
+            broker.cluster.leave().await;
+        }
+        server.stop(DRAIN_BOUND).await;
+        broker.groups.shutdown();
+        broker.share_groups.states.coordinator.shutdown();
+        broker.transactions.shutdown();
+        drop(tasks);
+        // The compactor must end before the stores close.
+        let _ = tokio::task::spawn_blocking(move || drop(compactor)).await;
+        broker.replicas.stop_moves().await;
+        broker.cluster.say_goodbye().await;
+        controllers.stop(LAST_ANSWERS_BOUND).await;
+        if close(broker.replicas.stores(), Some(&broker.cluster)).await {
+            last_run::directories(&broker.config()).iter().for_each(|directory| last_run::end(directory));
+        }
+        if let Some(http) = http {
+            http.stop().await;
+        }
+    }
+}
+
+/// Writes everything to disk and closes the folders. A failed start also does this before it reports its error, because
+/// the caller may start another node on the same folder or end the process. RocksDB's threads must have ended by then.
+/// Returns whether all records are on disk.
+async fn close(stores: &[Arc<dyn RecordStore>], cluster: Option<&Cluster>) -> bool {
+    let stores = async {
+        let mut is_clean = true;
+        for store in stores {
+            if let Err(error) = store.close().await {
+                error!(log_dir = %store.path().display(), %error, "the store did not close cleanly; the next start will recover it");
+                is_clean = false;
+            }
+        }
+        is_clean
+    };
+    // The quorum's leader must not wait for the stores, because the other nodes wait for a new leader.
+    let quorum = async {
+        if let Some(cluster) = cluster {
+            cluster.close().await;
+        }
+    };
+    tokio::join!(stores, quorum).0
+}
+
+/// Log directories that cannot be used now, and why.
+type Unusable = Vec<(PathBuf, String)>;
+
+/// The folders of the log directories and of the metadata.
+fn directories(config: &BrokerConfig) -> Result<(Vec<PathBuf>, Unusable), NodeError> {
+    let mut directories = config.log_dirs();
+    let metadata = config.metadata_log_dir();
+    if !directories.contains(&metadata) {
+        directories.push(metadata.clone());
+    }
+    let usable = |path: &PathBuf| {
+        fs::create_dir_all(path)?;
+        match meta_properties::read(path) {
+            Err(MetaError::Io { source, .. }) => Err(source),
+            _ => fs::read_dir(path).map(drop),
+        }
+    };
+    let (mut used, mut unusable) = (Vec::new(), Vec::new());
+    for path in directories {
+        match usable(&path) {
+            Ok(()) => used.push(path),
+            Err(source) if path == metadata => return Err(NodeError::Directory { path, source }),
+            Err(error) => unusable.push((path, error.to_string())),
+        }
+    }
+    let (mounted, unmounted) = meta_properties::leave_out_unmounted(used.clone())?;
+    // Somebody has moved everything away, to begin a new cluster.
+    let is_emptied = config.is_controller()
+        && mounted.contains(&metadata)
+        && matches!(meta_properties::find_metadata(&mounted, &metadata, false, has_records), Ok(Metadata::None));
+    if !is_emptied {
+        used = mounted;
+        unusable.extend(unmounted);
+    }
+    match unusable.iter().find(|(path, _)| *path == metadata) {
+        Some((path, reason)) => {
+            Err(NodeError::Directory { path: path.clone(), source: io::Error::other(reason.clone()) })
+        }
+        None => Ok((used, unusable)),
+    }
+}
+
+fn endpoints(listeners: &Listeners, doors: &Doors) -> Vec<Endpoint> {
+    let endpoint = |counted| {
+        move |listener: &Listener| Endpoint {
+            name: listener.name.clone(),
+            bind: listener.bind.clone(),
+            counted,
+            tls: doors.tls.get(&listener.name).cloned(),
+        }
+    };
+    let controller = listeners.controller.iter().map(endpoint(Counted::Controllers));
+    listeners.broker.iter().map(endpoint(Counted::Brokers)).chain(controller).collect()
+}
+
+/// Negative numbers become 0.
+fn milliseconds(ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+fn replicator_options(config: &BrokerConfig) -> ReplicatorOptions {
+    ReplicatorOptions {
+        fetch_wait_max: milliseconds(config.replica_fetch_wait_max_ms.into()),
+        fetch_min_bytes: config.replica_fetch_min_bytes,
+        fetch_max_bytes: config.replica_fetch_max_bytes,
+        fetch_response_max_bytes: config.replica_fetch_response_max_bytes,
+        fetch_backoff: milliseconds(config.replica_fetch_backoff_ms.into()),
+        lag_time_max: milliseconds(config.replica_lag_time_max_ms),
+    }
+}
+
+/// Opens the log directories and the metadata quorum: both, or neither. Reading their RocksDBs takes most of the start,
+/// so they are opened in parallel.
+async fn open_both(
+    config: &Arc<BrokerConfig>,
+    (identity, unusable): (&Identity, Unusable),
+    clock: &SharedClock,
+    metrics: &Registry,
+    links: &Arc<Links>,
+) -> Result<(Vec<Arc<dyn RecordStore>>, Arc<Cluster>), NodeError> {
+    let (opening, store_metrics) = (Arc::clone(config), StoreMetrics::new(metrics));
+    let stores = tokio::task::spawn_blocking(move || open_stores(&opening, &unusable, &store_metrics));
+    let cluster_metrics = ClusterMetrics::new(metrics);
+    let cluster = membership::open_cluster(config, identity, Arc::clone(clock), cluster_metrics, Arc::clone(links));
+    let (stores, cluster) = tokio::join!(stores, cluster);
+    let stores = stores.unwrap_or_else(|error| {
+        Err(NodeError::Io { what: "opening the log directories", source: io::Error::other(error) })
+    });
+    match (stores, cluster) {
+        (Ok(stores), Ok(cluster)) => Ok((stores, cluster)),
+        // The stores' error comes first, because it names the process that uses the folder.
+        (Err(error), cluster) => {
+            close(&[], cluster.ok().as_deref()).await;
+            Err(error)
+        }
+        (Ok(stores), Err(error)) => {
+            close(&stores, None).await;
+            Err(error)
+        }
+    }
+}
+
+/// Opens every log directory. Blocks: after a kill, it reads the records that the index does not contain yet. If one cannot be opened, its partitions are offline, and
+/// the others are served.
+fn open_stores(
+    config: &BrokerConfig,
+    unusable: &Unusable,
+    metrics: &StoreMetrics,
+) -> Result<Vec<Arc<dyn RecordStore>>, NodeError> {
+    let directories = config.log_dirs();
+    // The configured memory is for all log directories together.
+    let share = |bytes: u64| usize::try_from(bytes / directories.len().max(1) as u64).unwrap_or(usize::MAX);
+    let open = |path: &PathBuf| {
+        let mut options = StoreOptions::new(path);
+        options.metrics = metrics.clone();
+        options.on_failure = last_run::suspect;
+        let tail = config.store_tail_memory();
+        (options.cache_bytes, options.resting_cache_bytes) = (share(tail.most_bytes), share(tail.resting_bytes));
+        options.spool_bytes = options.spool_bytes.min(options.cache_bytes as u64);
+        options.scan_bytes = options.scan_bytes.min(options.cache_bytes / 2);
+        // The mover syncs each time this memory is full. So it keeps at least an eighth of the default.
+        options.move_round_bytes =
+            (options.cache_bytes / 2).clamp(options.move_round_bytes / 8, options.move_round_bytes);
+        options.direct_io = config.store_direct_io;
+        options.index_cache_bytes = share(u64::try_from(config.store_index_memory_bytes).unwrap_or(0));
+        options.record_file_bytes = u64::try_from(config.store_record_file_bytes).unwrap_or(options.record_file_bytes);
+        DiskStore::open(options.paced())
+    };
+    let mut stores: Vec<Arc<dyn RecordStore>> = Vec::new();
+    let mut failed = None;
+    for path in &directories {
+        if let Some((_, reason)) = unusable.iter().find(|(unusable, _)| unusable == path) {
+            stores.push(Arc::new(OfflineStore::new(path, reason.clone())));
+            continue;
+        }
+        match open(path) {
+            Ok(store) => stores.push(Arc::new(store)),
+            Err(error) if error.is_refusal() => return Err(error.into()),
+            Err(error) => {
+                stores.push(Arc::new(OfflineStore::new(path, error.to_string())));
+                failed.get_or_insert(error);
+            }
+        }
+    }
+    let offline: Vec<StoreError> = stores.iter().filter_map(|store| store.offline()).collect();
+    if offline.len() == stores.len() {
+        let first = offline.into_iter().next().map(NodeError::Store);
+        return failed.map(NodeError::OpenStore).or(first).map_or(Ok(stores), Err);
+    }
+    offline.iter().for_each(|error| error!(%error, "the partitions of this log directory are not served"));
+    Ok(stores)
+}

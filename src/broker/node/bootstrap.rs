@@ -1,0 +1,272 @@
+//! Declared topics (`ottla.bootstrap.file`, `KAFKA_CREATE_TOPICS`). They are created before clients are served, so they
+//! exist when the broker is ready.
+//!
+//! A declaration can be used again at each start. It never deletes anything: existing topics keep their records, their
+//! additional partitions, and all configuration that the declaration does not name.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::{CreatePartitionsRequest, IncrementalAlterConfigsRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use std::path::Path;
+use std::sync::Arc;
+use thiserror::Error;
+use tracing::{info, warn};
+
+use crate::api::Broker;
+use crate::cluster::controller::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
+use crate::cluster::controller::decide::{SystemRandomness, no_quota, partitions};
+use crate::cluster::{ClusterError, ConfigResource, Topic};
+use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, bootstrap};
+use crate::peers::leader::Caller;
+
+#[derive(Debug, Error)]
+pub enum DeclarationError {
+    #[error("cannot create the declared topic {topic}: {reason}")]
+    Topic { topic: String, reason: String },
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+}
+
+/// The declared topics from all sources. The file is read here, not by the command line, so that embedded brokers
+/// support it, too.
+pub(super) fn declared(config: &BrokerConfig) -> Result<Vec<DeclaredTopic>, ConfigError> {
+    let mut declared = config.static_settings().declared_topics().to_vec();
+    if let Some(path) = config.bootstrap_file.as_deref().filter(|path| !path.is_empty()) {
+        let source = config.origin("ottla.bootstrap.file");
+        let sourced = |error| ConfigError::Sourced {
+            error: Box::new(error),
+            sources: source.map_or_else(String::new, |origin| format!(" (ottla.bootstrap.file {origin})")),
+        };
+        for topic in bootstrap::load(Path::new(path)).map_err(sourced)? {
+            if declared.iter().any(|earlier| earlier.name == topic.name) {
+                let message = format!("topic {} is declared in both {path} and KAFKA_CREATE_TOPICS", topic.name);
+                return Err(ConfigError::Relation(message));
+            }
+            declared.push(topic);
+        }
+    }
+    Ok(declared)
+}
+
+/// Creates or changes the declared topics. Returns when their partitions have leaders.
+pub(super) async fn apply(broker: &Arc<Broker>, declared: &[DeclaredTopic]) -> Result<(), DeclarationError> {
+    for wanted in declared {
+        let image = broker.cluster.image();
+        match image.topic(&wanted.name) {
+            None => create(broker, wanted).await?,
+            Some(there) => {
+                extend(broker, wanted, there).await?;
+                configure(broker, wanted).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn refused(wanted: &DeclaredTopic, reason: impl Into<String>) -> DeclarationError {
+    DeclarationError::Topic { topic: wanted.name.clone(), reason: reason.into() }
+}
+
+/// How long the quorum's leader may take, where that is another node.
+const TIMEOUT_MS: i32 = 30_000;
+
+/// Nothing when another node's code says that all is well.
+fn check(wanted: &DeclaredTopic, code: i16, message: Option<&StrBytes>) -> Result<(), DeclarationError> {
+    match ResponseError::try_from_code(code) {
+        None => Ok(()),
+        Some(error) => Err(refused(wanted, message.map_or_else(|| error.to_string(), ToString::to_string))),
+    }
+}
+
+fn topic_name(wanted: &DeclaredTopic) -> TopicName {
+    TopicName(StrBytes::from_string(wanted.name.clone()))
+}
+
+async fn create(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), DeclarationError> {
+    let config = broker.config();
+    let brokers = i16::try_from(broker.cluster.image().brokers().count()).unwrap_or(i16::MAX).max(1);
+    if let (topic, Some(asked)) = (&wanted.name, wanted.replicas.filter(|asked| *asked > brokers)) {
+        warn!(
+            topic,
+            asked, brokers, "the declared topic wants more replicas than there are brokers; it gets one on each broker"
+        );
+    }
+    let preset = i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX);
+    let configs = wanted.configs.iter().map(|(key, value)| {
+        CreatableTopicConfig::default()
+            .with_name(StrBytes::from_string(key.clone()))
+            .with_value(Some(StrBytes::from_string(value.clone())))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(wanted))
+        .with_num_partitions(wanted.partitions.unwrap_or(config.num_partitions))
+        .with_replication_factor(wanted.replicas.filter(|replicas| *replicas != -1).unwrap_or(preset).min(brokers))
+        .with_configs(configs.collect());
+    broker.quorum_leader.ensure_topic(topic, config).await.map_err(|reason| refused(wanted, reason))?;
+    info!(topic = wanted.name, "created a declared topic");
+    Ok(())
+}
+
+/// Adds missing partitions. Partitions cannot be removed.
+async fn extend(broker: &Arc<Broker>, wanted: &DeclaredTopic, there: &Topic) -> Result<(), DeclarationError> {
+    let (topic, has) = (&wanted.name, there.partition_count());
+    let Some(count) = wanted.partitions.filter(|count| *count != has) else { return Ok(()) };
+    if count < has {
+        warn!(
+            topic,
+            declared = count,
+            has,
+            "a declared topic has more partitions than declared; partitions cannot be removed"
+        );
+        return Ok(());
+    }
+    let more = CreatePartitionsTopic::default().with_name(topic_name(wanted)).with_count(count).with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![more.clone()]).with_timeout_ms(TIMEOUT_MS);
+    if let Some(answer) = broker.quorum_leader.ask(&request, 3, Caller::NODE).await {
+        return answer.results.iter().try_for_each(|one| check(wanted, one.error_code, one.error_message.as_ref()));
+    }
+    let proposal = broker.cluster.propose_at(move |image| {
+        partitions::create(image, std::slice::from_ref(&more), false, &mut SystemRandomness, no_quota())
+    });
+    let (outcomes, offset) = proposal.await?;
+    if let Some(error) = outcomes.into_iter().find_map(Result::err) {
+        return Err(refused(wanted, error.to_string()));
+    }
+    broker.cluster.wait_published(offset).await;
+    info!(topic, had = has, has = count, "added partitions to a declared topic");
+    Ok(())
+}
+
+/// Sets the declared configurations that differ.
+async fn configure(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), DeclarationError> {
+    let resource = ConfigResource::topic(wanted.name.as_str());
+    let image = broker.cluster.image();
+    let current = image.configs(&resource);
+    let differs = |(key, value): &&(String, String)| {
+        current.and_then(|configs| configs.get(key.as_str())).is_none_or(|have| **have != **value)
+    };
+    let changes: ConfigChanges = wanted
+        .configs
+        .iter()
+        .filter(differs)
+        .map(|(key, value)| {
+            let change = ConfigChange { op: ConfigOp::Set, value: Some(Arc::from(value.as_str())) };
+            (Arc::from(key.as_str()), change)
+        })
+        .collect();
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let set = changes.iter().map(|(key, change)| {
+        AlterableConfig::default()
+            .with_name(StrBytes::from_string(key.to_string()))
+            .with_value(change.value.as_ref().map(|value| StrBytes::from_string(value.to_string())))
+    });
+    let altered = AlterConfigsResource::default()
+        .with_resource_type(resource.kind.code())
+        .with_resource_name(StrBytes::from_string(wanted.name.clone()))
+        .with_configs(set.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![altered]);
+    if let Some(answer) = broker.quorum_leader.ask(&request, 1, Caller::NODE).await {
+        return answer.responses.iter().try_for_each(|one| check(wanted, one.error_code, one.error_message.as_ref()));
+    }
+    let keys: Vec<Arc<str>> = changes.keys().cloned().collect();
+    let rules = broker.cluster.config_rules(broker.config());
+    let resources = [(resource, changes)];
+    let proposal = broker.cluster.propose_at(move |image| configs::incremental_alter(image, &rules, &resources, false));
+    let (results, offset) = proposal.await?;
+    if let Some(error) = results.into_iter().find_map(|(_, result)| result.err()) {
+        return Err(refused(wanted, error.to_string()));
+    }
+    broker.cluster.wait_published(offset).await;
+    info!(topic = wanted.name, ?keys, "changed the configuration of a declared topic");
+    Ok(())
+}
+
+#[cfg(test)]
+pub mod tests {
+    use crate::config::{BrokerConfig, Origin, Settings};
+    use crate::node::Node;
+    use std::path::Path;
+    use std::sync::Arc;
+
+    /// Starts a node with these topics.
+    pub async fn start(folder: &Path, declaration: &str) -> Result<Node, crate::node::NodeError> {
+        let file = folder.join("topics.yaml");
+        std::fs::write(&file, declaration).unwrap();
+        let mut settings = Settings::default();
+        let data = folder.join("data");
+        for (name, value) in [
+            ("log.dirs", data.to_str().unwrap()),
+            ("listeners", "PLAINTEXT://127.0.0.1:0"),
+            ("metrics.address", ""),
+            ("num.partitions", "2"),
+            ("ottla.bootstrap.file", file.to_str().unwrap()),
+        ] {
+            settings.set(name, value, Origin::Ottla);
+        }
+        Node::start(Arc::new(BrokerConfig::new(settings).unwrap())).await
+    }
+
+    /// The number of partitions of a topic, and its own configuration.
+    fn topic(node: &Node, name: &str) -> Option<(i32, Vec<String>)> {
+        let image = node.broker.cluster.image();
+        let partitions = image.topic(name)?.partition_count();
+        let resource = crate::cluster::ConfigResource::topic(name);
+        let configs = image
+            .configs(&resource)
+            .into_iter()
+            .flat_map(|configs| configs.iter())
+            .map(|(key, value)| format!("{key}={value}"));
+        Some((partitions, configs.collect()))
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn declared_topics_exist_after_each_start() {
+        let folder = tempfile::tempdir().unwrap();
+        let first =
+            "topics:\n  - name: a\n    partitions: 3\n    replicas: 3\n    configs: {retention.ms: 5}\n  - name: b\n";
+        let node = start(folder.path(), first).await.unwrap();
+        assert_eq!(topic(&node, "a"), Some((3, vec!["retention.ms=5".into()])), "served before it is ready");
+        assert_eq!(topic(&node, "b"), Some((2, Vec::new())));
+        let leads = node.broker.replicas.partitions().iter().filter(|p| p.check_leader(-1).is_ok()).count();
+        assert_eq!(leads, 5);
+        node.stop().await;
+
+        let second = "topics:\n  - name: a\n    partitions: 4\n    configs: {cleanup.policy: compact}\n  - name: b\n    partitions: 1\n";
+        for _ in 0..2 {
+            let node = start(folder.path(), second).await.unwrap();
+            let configs = vec!["cleanup.policy=compact".into(), "retention.ms=5".into()];
+            assert_eq!(topic(&node, "a"), Some((4, configs)), "configurations that are not declared stay");
+            assert_eq!(
+                topic(&node, "b"),
+                Some((2, Vec::new())),
+                "partitions are never removed
+"
+            );
+            node.stop().await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_impossible_declaration_prevents_the_start() {
+        let folder = tempfile::tempdir().unwrap();
+        for (declaration, parts) in [
+            ("topics: [{name: 'a b'}]", &["a b", "invalid"][..]),
+            ("topics: [{name: a, configs: {retention.ms: soon}}]", &["topic a", "soon"]),
+            ("topics: [{name: a, configs: {no.such.key: 1}}]", &["topic a", "no.such.key"]),
+            ("topics: [{nam: a}]", &["topics.yaml", "nam"]),
+        ] {
+            let message = match start(folder.path(), declaration).await {
+                Ok(_) => panic!("{declaration} was taken"),
+                Err(error) => error.to_string(),
+            };
+            for part in parts {
+                assert!(message.contains(part), "{declaration}: {message:?} has no {part:?}");
+            }
+        }
+    }
+}

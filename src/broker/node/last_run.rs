@@ -1,0 +1,319 @@
+//! Whether a log directory still has all records that its broker had when it was last registered. The quorum counts on them (`cluster/controller/decide/losses.rs`).
+//!
+//! Records are missing if the machine stopped without warning, because the operating system had not stored the newest ones, if the directory comes from a backup, or if it is
+//! new. The end of the process alone loses nothing. Two small files in each directory tell these cases apart:
+//!
+//! - `last.run` says in which boot of the machine the broker runs, or that it has stopped properly;
+//! - `last.registration` names the registration by its incarnation. The quorum knows a newer one if the directory was put back.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use uuid::Uuid;
+
+use crate::cluster::controller::decide::losses::{ANY_REGISTRATION, FoundDirectory};
+use crate::config::BrokerConfig;
+use crate::config::meta_properties::{self, LAST_REGISTRATION, LAST_RUN, MetaError, REPAIRED};
+use crate::replica::ReplicaManager;
+use crate::store::Health;
+
+/// What `last.run` says after a proper stop.
+const STOPPED: &str = "stopped";
+
+/// Linux makes a new id at each boot. Elsewhere, no machine ever seems to stop without warning.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+
+/// How often the log directories are looked at.
+const LOOK: Duration = Duration::from_millis(250);
+
+/// Starts that never got as far as a registration add one each. Older ones than these are forgotten.
+const MOST_REGISTRATIONS: usize = 16;
+
+fn boot_id() -> Option<String> {
+    fs::read_to_string(BOOT_ID).ok().map(|id| id.trim().to_owned())
+}
+
+/// The registrations from which the directory still has everything. [`ANY_REGISTRATION`] if an older version ran last.
+fn whole_since(directory: &Path) -> Vec<Uuid> {
+    let last = fs::read_to_string(directory.join(LAST_RUN)).ok();
+    let last = last.as_deref().map(str::trim);
+    let has_stopped = last == Some(STOPPED);
+    if directory.join(REPAIRED).exists() || !(has_stopped || boot_id().is_none_or(|now| last == Some(&now))) {
+        return Vec::new();
+    }
+    let path = directory.join(LAST_REGISTRATION);
+    let text = match fs::read_to_string(&path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound && last.is_some() => return vec![ANY_REGISTRATION],
+        Err(_) => return Vec::new(),
+    };
+    let mut lines = text.lines();
+    let inode = lines.next().and_then(|line| line.parse::<u64>().ok());
+    // A copy that was made while the broker ran is older than the records that it acknowledged later.
+    let is_original = || fs::metadata(&path).is_ok_and(|file| Some(file.ino()) == inode);
+    if !has_stopped && !is_original() {
+        return Vec::new();
+    }
+    lines.filter_map(|line| Uuid::parse_str(line).ok()).collect()
+}
+
+/// The directories that have the two files. Older versions look for them in the one with the quorum's log. One that is offline is left out: its volume may not be
+/// mounted.
+pub fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
+    let (mut directories, metadata) = (config.log_dirs(), config.metadata_log_dir());
+    if !directories.contains(&metadata) {
+        directories.push(metadata);
+    }
+    directories.retain(|directory| directory.join(meta_properties::FILE).is_file());
+    directories
+}
+
+/// Whether `ottla store repair` may have cut records out since the last registration.
+pub fn was_repaired(directory: &Path) -> bool {
+    directory.join(REPAIRED).exists()
+}
+
+/// A directory from a backup and one that a broker has used, if there are both.
+fn partly_restored(directories: &[PathBuf]) -> Option<(&PathBuf, &PathBuf)> {
+    let is_backup = |directory: &Path| {
+        let last = fs::read_to_string(directory.join(LAST_RUN)).ok()?;
+        Some([meta_properties::BACKUP, meta_properties::OLDER_BACKUP].contains(&last.trim()))
+    };
+    let find = |wanted: bool| directories.iter().find(|directory| is_backup(directory) == Some(wanted));
+    find(true).zip(find(false))
+}
+
+/// Notes in all `directories` that the broker is about to register, and returns what it still has in those for records.
+///
+/// # Errors
+/// When a directory's `meta.properties` cannot be read.
+pub fn begin_all(
+    log_dirs: &[PathBuf],
+    directories: &[PathBuf],
+    incarnation: Uuid,
+) -> Result<Vec<FoundDirectory>, MetaError> {
+    if let Some((restored, used)) = partly_restored(directories) {
+        tracing::warn!(
+            restored = %restored.display(),
+            not_restored = %used.display(),
+            "only some log directories are from a backup, so transactions and committed offsets may not fit the records. Unless other replicas have them, stop the broker and restore all directories from one backup"
+        );
+    }
+    // Older versions kept the files in one directory for all.
+    let is_older = directories.iter().any(|directory| whole_since(directory) == [ANY_REGISTRATION]);
+    let mut found = Vec::with_capacity(log_dirs.len());
+    for directory in directories {
+        let has_files = || directory.join(LAST_RUN).exists() || directory.join(LAST_REGISTRATION).exists();
+        let whole_since = match is_older && !has_files() {
+            true => vec![ANY_REGISTRATION],
+            false => whole_since(directory),
+        };
+        begin(directory, incarnation, &whole_since);
+        if log_dirs.contains(directory) {
+            let id = meta_properties::read(directory)?.and_then(|meta| meta.directory_id).unwrap_or_default();
+            found.push(FoundDirectory { id, whole_since });
+        }
+    }
+    Ok(found)
+}
+
+/// The broker is about to register as `incarnation`. From then on, others may count on its records. `whole_since` is from before this call.
+///
+/// Does not wait for the disk: if the machine stops before the files are stored, the directory counts as one that lacks records.
+fn begin(directory: &Path, incarnation: Uuid, whole_since: &[Uuid]) {
+    let earlier = whole_since.iter().filter(|id| **id != ANY_REGISTRATION).take(MOST_REGISTRATIONS - 1);
+    let all: Vec<Uuid> = std::iter::once(incarnation).chain(earlier.copied()).collect();
+    note(directory, LAST_REGISTRATION, &all, false);
+    if let Some(id) = boot_id() {
+        replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), false);
+    }
+}
+
+/// The broker has registered, and the quorum knows what it lacks. `has_gaps`: records that a repair has cut out are not copied yet, so the next start must look for them
+/// again. Waits for the disk.
+pub fn registered(directory: &Path, incarnation: Uuid, has_gaps: bool) {
+    note(directory, LAST_REGISTRATION, &[incarnation], true);
+    if let Some(id) = boot_id() {
+        replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), true);
+    }
+    if has_gaps {
+        return;
+    }
+    // Its removal is not urgent: with it, the next start asks the other replicas once more.
+    if let Err(error) = fs::remove_file(directory.join(REPAIRED))
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        tracing::warn!(%error, directory = %directory.display(), "cannot remove the mark of a repair");
+    }
+}
+
+/// Everything is on disk.
+pub fn end(directory: &Path) {
+    replace(directory, LAST_RUN, |file| writeln!(file, "{STOPPED}"), true);
+}
+
+/// Looks whether a log directory has failed. Then nobody knows which of its newest records the disk has, and neither the quorum nor the next process may count on them.
+/// `distrust` says that to the next process. It may block.
+pub async fn watch(replicas: Arc<ReplicaManager>, distrust: Arc<dyn Fn(usize, &Path) + Send + Sync>) {
+    let mut failed = vec![false; replicas.stores().len()];
+    loop {
+        tokio::time::sleep(LOOK).await;
+        for (directory, store) in replicas.stores().iter().enumerate() {
+            let Some(is_known) = failed.get_mut(directory).filter(|is_known| !**is_known) else { continue };
+            if matches!(store.health(), Health::ReadOnly { .. }) {
+                *is_known = true;
+                replicas.directory_failed(directory);
+                let (path, distrust) = (store.path().to_owned(), Arc::clone(&distrust));
+                let _ = tokio::task::spawn_blocking(move || distrust(directory, &path)).await;
+            }
+        }
+    }
+}
+
+/// The next process must not count as one that has everything. Waits for the disk.
+pub fn distrust(_: usize, directory: &Path) {
+    forget_registrations(directory, true);
+}
+
+/// As [`distrust`], at the moment when the disk fails: this process may end before [`watch`] looks. It does not wait for the disk. If the machine stops, too, the directory
+/// counts as one that lacks records anyway.
+pub fn suspect(directory: &Path) {
+    forget_registrations(directory, false);
+}
+
+fn forget_registrations(directory: &Path, waits: bool) {
+    // Without this file, its volume is not mounted.
+    if directory.join(meta_properties::FILE).is_file() && !note(directory, LAST_REGISTRATION, &[], waits) {
+        // This works on a full disk, too. Without the file, the directory counts as one that lacks records.
+        let _ = fs::remove_file(directory.join(LAST_RUN));
+    }
+}
+
+/// Returns whether the file was written.
+fn note(directory: &Path, name: &str, registrations: &[Uuid], waits: bool) -> bool {
+    let write = |file: &mut File| {
+        writeln!(file, "{}", file.metadata()?.ino())?;
+        registrations.iter().try_for_each(|id| writeln!(file, "{id}"))
+    };
+    replace(directory, name, write, waits)
+}
+
+/// Returns whether the file was written.
+fn replace(directory: &Path, name: &str, write: impl FnOnce(&mut File) -> io::Result<()>, waits: bool) -> bool {
+    let replaced = || {
+        let (path, beside) = (directory.join(name), directory.join(format!("{name}.tmp")));
+        let mut file = File::create(&beside)?;
+        write(&mut file)?;
+        if waits {
+            file.sync_all()?;
+        }
+        fs::rename(beside, path)?;
+        if waits { File::open(directory)?.sync_all() } else { Ok(()) }
+    };
+    let result = replaced();
+    if let Err(error) = &result {
+        tracing::warn!(%error, directory = %directory.display(), file = name, "cannot note how this broker runs; after the next start it copies what the other replicas have");
+    }
+    result.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOTHING: [Uuid; 0] = [];
+    const FIRST: Uuid = Uuid::from_u128(1);
+    const SECOND: Uuid = Uuid::from_u128(2);
+
+    fn run(directory: &Path, incarnation: Uuid) {
+        begin(directory, incarnation, &whole_since(directory));
+        registered(directory, incarnation, false);
+    }
+
+    #[test]
+    fn a_directory_is_whole_after_a_stop_and_after_a_kill() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path();
+        assert_eq!(whole_since(directory), NOTHING, "it is new");
+        run(directory, FIRST);
+        assert_eq!(whole_since(directory), [FIRST], "killed");
+        end(directory);
+        assert_eq!(whole_since(directory), [FIRST], "stopped");
+        begin(directory, SECOND, &whole_since(directory));
+        assert_eq!(whole_since(directory), [SECOND, FIRST], "killed before anybody knew whether it has registered");
+        fs::write(directory.join(meta_properties::FILE), "").unwrap();
+        suspect(directory);
+        assert_eq!(whole_since(directory), NOTHING, "its store has failed");
+        run(directory, SECOND);
+        distrust(0, directory);
+        assert_eq!(whole_since(directory), NOTHING, "its store has failed");
+    }
+
+    #[test]
+    fn another_boot_without_a_stop_loses_records() {
+        let folder = tempfile::tempdir().unwrap();
+        let directory = folder.path();
+        run(directory, FIRST);
+        fs::write(directory.join(LAST_RUN), "an earlier boot\n").unwrap();
+        assert_eq!(whole_since(directory).is_empty(), boot_id().is_some());
+        run(directory, FIRST);
+        end(directory);
+        fs::write(directory.join(REPAIRED), "").unwrap();
+        assert_eq!(whole_since(directory), NOTHING, "repaired");
+        registered(directory, SECOND, true);
+        assert_eq!(whole_since(directory), NOTHING, "killed before the missing records were copied");
+        run(directory, SECOND);
+        assert_eq!(whole_since(directory), [SECOND], "the quorum knows of the repair");
+    }
+
+    #[test]
+    fn a_copy_of_a_running_broker_is_not_whole() {
+        let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        run(folder.path(), FIRST);
+        let copy = || {
+            for name in [LAST_RUN, LAST_REGISTRATION] {
+                fs::copy(folder.path().join(name), other.path().join(name)).unwrap();
+            }
+            whole_since(other.path())
+        };
+        assert_eq!(copy(), NOTHING);
+        end(folder.path());
+        assert_eq!(copy(), [FIRST], "a copy of a stopped one has everything, unless the broker has registered again");
+    }
+
+    #[test]
+    fn a_directory_of_an_older_version_is_whole_if_that_has_stopped() {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join(LAST_RUN), "stopped\n").unwrap();
+        assert_eq!(whole_since(folder.path()), [ANY_REGISTRATION]);
+        run(folder.path(), FIRST);
+        assert_eq!(whole_since(folder.path()), [FIRST]);
+    }
+
+    #[test]
+    fn a_loss_is_remembered_even_if_no_file_can_be_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let (directory, incarnation) = (folder.path(), Uuid::from_u128(7));
+        fs::write(directory.join(meta_properties::FILE), "").unwrap();
+        registered(directory, incarnation, false);
+        assert_eq!(whole_since(directory), [incarnation]);
+        // Then the new file cannot be created, as on a full disk.
+        fs::create_dir(directory.join(format!("{LAST_REGISTRATION}.tmp"))).unwrap();
+        suspect(directory);
+        assert!(whole_since(directory).is_empty());
+    }
+
+    #[test]
+    fn a_restore_of_only_some_directories_is_noticed() {
+        let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
+        let [restored, used, new] = folders.each_ref().map(|folder| folder.path().to_owned());
+        fs::write(restored.join(LAST_RUN), meta_properties::BACKUP).unwrap();
+        end(&used);
+        assert_eq!(partly_restored(&[used.clone(), restored.clone()]), Some((&restored, &used)));
+        assert_eq!(partly_restored(&[restored, new.clone()]), None);
+        assert_eq!(partly_restored(&[used, new]), None);
+    }
+}

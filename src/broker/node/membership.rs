@@ -1,0 +1,407 @@
+//! A node's place in its cluster: its role in the metadata quorum, how it finds the other nodes, and how it registers as a broker.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::AddRaftVoterRequest;
+use kafka_protocol::messages::add_raft_voter_request::Listener as VoterListener;
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
+use tracing::{debug, error, info, warn};
+use uuid::Uuid;
+
+use super::{NodeError, backups, last_run};
+use crate::api::Broker;
+use crate::cluster::controller::decide::features;
+use crate::cluster::controller::decide::losses::Losses;
+use crate::cluster::controller::placement::CORDONED;
+use crate::cluster::metadata::record::{BrokerState, Endpoint};
+use crate::cluster::quorum::raft::network::{NoTransport, QuorumTransport};
+use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
+use crate::cluster::quorum::versions;
+use crate::cluster::{
+    Cluster, ClusterError, ClusterMetrics, ClusterOptions, ElectionConfig, Founding, MetadataImage, QuorumTiming,
+    ReplicaStatus,
+};
+use crate::config::first_features;
+use crate::config::listener::{HostPort, Listener};
+use crate::config::meta_properties::{self, MetaError, MetaProperties, Metadata};
+use crate::config::{BrokerConfig, DeclaredUser};
+use crate::coordinator::internal_topic;
+use crate::peers::PeerTransport;
+use crate::peers::leader::Caller;
+use crate::peers::link::Links;
+use crate::replica::Partition;
+use crate::security::sasl::first_users::{self, FirstUser};
+use crate::store::{Health, RecordStore, disk};
+use crate::types::BrokerId;
+use crate::types::id::{uuid_from_text, uuid_text};
+use crate::types::time::SharedClock;
+
+/// The folder of the quorum's log, in the metadata directory.
+const QUORUM_FOLDER: &str = "quorum";
+
+/// The node and cluster that own the log directories.
+#[derive(Clone, Debug)]
+pub(super) struct Identity {
+    pub cluster_id: Arc<str>,
+    /// Id of the directory with the quorum's log.
+    pub directory_id: Uuid,
+    /// Whether this node has records, but no metadata any more.
+    has_lost_metadata: bool,
+}
+
+impl Identity {
+    /// Reads the identity from the directories and the configuration, or creates it.
+    ///
+    /// # Errors
+    /// When the directories belong to another node or cluster, or when a cluster of several nodes has no common cluster id.
+    pub fn settle(config: &BrokerConfig, directories: &[PathBuf]) -> Result<Self, NodeError> {
+        let metadata_dir = config.metadata_log_dir();
+        let has_lost_metadata = config.is_controller()
+            && meta_properties::find_metadata(directories, &metadata_dir, is_alone(config), disk::has_records)?
+                == Metadata::Lost;
+        if has_lost_metadata {
+            warn!(path = %metadata_dir.display(), "the metadata of this node is lost (quorum/). It gets the metadata from the other nodes. If they have lost it too, put it back from a backup; to begin a new cluster without the records, move the contents of the log directories away");
+            meta_properties::note_lost_metadata(&metadata_dir)?;
+        }
+        if !is_alone(config) && config.cluster_id().is_none() && !is_any_marked(directories)? {
+            return Err(NodeError::NoClusterId);
+        }
+        let meta = meta_properties::settle(directories, config.node_id, config.cluster_id())?;
+        let quorum_directory = config.metadata_log_dir();
+        let directory_id = directories.iter().zip(&meta.directory_ids).find(|(path, _)| **path == quorum_directory);
+        let mut directory_id = directory_id.map_or(Uuid::nil(), |(_, id)| *id);
+        if config.is_controller() && !directory_id.is_nil() {
+            directory_id = id_of_log(&quorum_directory, directory_id, &meta.cluster_id, config.node_id)?;
+        }
+        Ok(Self { cluster_id: Arc::from(meta.cluster_id), directory_id, has_lost_metadata })
+    }
+}
+
+/// Holds the id under which the quorum's log was begun. Its name has a dot, so that it does not count as somebody else's file.
+const LOG_OWNER: &str = ".quorum";
+
+/// The directory's id. It gets a new one if the quorum's log was deleted: without the log, the voter must not come back under its old identity.
+fn id_of_log(directory: &Path, id: Uuid, cluster_id: &str, node_id: BrokerId) -> Result<Uuid, MetaError> {
+    let is_owner = owner_of_log(directory)? == Some(id);
+    if !is_owner || directory.join(QUORUM_FOLDER).exists() {
+        return Ok(id);
+    }
+    warn!(directory = %directory.display(), "the quorum's log was deleted: this controller comes back as a new voter");
+    let meta = MetaProperties::new(cluster_id, node_id);
+    meta_properties::write(directory, &meta)?;
+    Ok(meta.directory_id.unwrap_or(id))
+}
+
+fn owner_of_log(directory: &Path) -> Result<Option<Uuid>, MetaError> {
+    let path = directory.join(LOG_OWNER);
+    match fs::read_to_string(&path) {
+        Ok(owner) => Ok(uuid_from_text(owner.trim())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(MetaError::Io { path, source }),
+    }
+}
+
+/// Opens the quorum's log, and notes whose it is.
+fn open_log(directory: &Path, id: Uuid) -> Result<DiskQuorumStore, NodeError> {
+    let store = DiskQuorumStore::open(&directory.join(QUORUM_FOLDER))?;
+    if owner_of_log(directory)? != Some(id) {
+        let path = directory.join(LOG_OWNER);
+        fs::write(&path, uuid_text(id)).map_err(|source| MetaError::Io { path, source })?;
+    }
+    Ok(store)
+}
+
+fn is_any_marked(directories: &[PathBuf]) -> Result<bool, MetaError> {
+    for directory in directories {
+        if meta_properties::read(directory)?.is_some() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Whether the configuration names no other node: this one is the only voter and the only broker.
+fn is_alone(config: &BrokerConfig) -> bool {
+    config.is_broker() && config.is_controller() && voters(config).len() <= 1
+}
+
+fn address(address: &HostPort) -> String {
+    match address.host.contains(':') {
+        true => format!("[{}]:{}", address.host, address.port),
+        false => format!("{}:{}", address.host, address.port),
+    }
+}
+
+/// The quorum's voters with their addresses, from the configuration.
+fn voters(config: &BrokerConfig) -> BTreeMap<BrokerId, String> {
+    if !config.voters.is_empty() {
+        return config.voters.iter().map(|voter| (voter.id, address(&voter.address))).collect();
+    }
+    // The nodes at these addresses know the real voters. Until then the addresses have negative ids, as in Kafka.
+    let servers = config.value("controller.quorum.bootstrap.servers").and_then(|value| value.to_text());
+    let servers = servers.unwrap_or_default();
+    let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
+    if config.is_controller() && servers.clone().all(|server| is_own(config, server)) {
+        return BTreeMap::from([(config.node_id, own_address(config))]);
+    }
+    (2..).map(|number: BrokerId| -number).zip(servers.map(str::to_owned)).collect()
+}
+
+/// The voters other than this node, as if only `controller.quorum.bootstrap.servers` named them. A node that does not name itself follows a quorum, but never begins one.
+fn others(config: &BrokerConfig) -> BTreeMap<BrokerId, String> {
+    let others = voters(config).into_iter().filter(|(id, address)| *id != config.node_id && !is_own(config, address));
+    (2..).map(|number: BrokerId| -number).zip(others.map(|(_, address)| address)).collect()
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Where other nodes reach this one's listener for controllers.
+fn own_address(config: &BrokerConfig) -> String {
+    let Some(listener) = config.listeners.controller.first() else { return String::new() };
+    let host = listener.bind.host.clone().filter(|host| !["0.0.0.0", "::"].contains(&host.as_str()));
+    let bound = || HostPort { host: host.unwrap_or_else(host_name), port: listener.bind.port };
+    address(&listener.advertised.clone().unwrap_or_else(bound))
+}
+
+/// Whether an address of `controller.quorum.bootstrap.servers` can only be this node's.
+fn is_own(config: &BrokerConfig, server: &str) -> bool {
+    let Some((host, port)) = server.rsplit_once(':') else { return false };
+    let is_here = |listener: &Listener| port == listener.bind.port.to_string();
+    let is_local = ["localhost", "127.0.0.1", "[::1]"].contains(&host) || host == host_name();
+    server == own_address(config) || (is_local && config.listeners.controller.iter().any(is_here))
+}
+
+/// A configured time, at least 10 ms.
+fn time_ms(configured: i32) -> u64 {
+    u64::try_from(configured).unwrap_or(0).max(10)
+}
+
+/// What the configuration says about elections of leaders.
+fn elections(config: &BrokerConfig) -> ElectionConfig {
+    let interval = Duration::from_secs(u64::try_from(config.leader_imbalance_check_interval_seconds).unwrap_or(0));
+    ElectionConfig {
+        allows_unclean: config.topic_defaults.unclean_leader_election_enable,
+        balance_interval: config.auto_leader_rebalance_enable.then_some(interval),
+        min_in_sync: config.topic_defaults.min_insync_replicas,
+        recovery_wait: Duration::from_millis(u64::try_from(config.recovery_wait_ms).unwrap_or(0)),
+    }
+}
+
+/// Opens the node's part in the quorum.
+pub(super) async fn open_cluster(
+    config: &BrokerConfig,
+    identity: &Identity,
+    clock: SharedClock,
+    metrics: ClusterMetrics,
+    links: Arc<Links>,
+) -> Result<Arc<Cluster>, NodeError> {
+    let store: Option<Arc<dyn QuorumStorage>> = match config.is_controller() {
+        true => {
+            let store = open_log(&config.metadata_log_dir(), identity.directory_id)?;
+            if store.notice_copy()? {
+                info!(path = %config.metadata_log_dir().display(), "this folder is a copy, so it counts as a backup");
+            }
+            backups::notice_older(config, &store)?;
+            Some(Arc::new(store))
+        }
+        false => None,
+    };
+    let mut users = first_users::read(&config.metadata_log_dir())
+        .map_err(|source| NodeError::Io { what: "reading the SCRAM users of kafka-storage", source })?;
+    for DeclaredUser { mechanism, name, password } in config.static_settings().declared_users() {
+        let is_same = |user: &FirstUser| user.name == *name && user.hash.mechanism().name() == mechanism;
+        if !users.iter().any(is_same) {
+            users.extend(FirstUser::new(mechanism, name, password));
+        }
+    }
+    let has_way = !config.listeners.controller.is_empty() || !config.is_controller();
+    let transport: Arc<dyn QuorumTransport> =
+        if has_way { Arc::new(PeerTransport(links)) } else { Arc::new(NoTransport) };
+    let chosen = first_features::read(&config.metadata_log_dir())
+        .map_err(|source| NodeError::Io { what: "reading the feature levels of kafka-storage", source })?;
+    let level = |name: &str, highest: i16| chosen.get(name).copied().unwrap_or(highest);
+    let finalized =
+        features::SUPPORTED.iter().map(|(name, _, highest)| (Arc::from(*name), level(name, *highest))).collect();
+    let options = ClusterOptions {
+        node_id: config.node_id,
+        // Kafka's tools know voters by the id in meta.properties, if the configuration does not name them.
+        directory_id: Some(identity.directory_id)
+            .filter(|id| config.voters.is_empty() && !id.is_nil())
+            .unwrap_or_else(Uuid::new_v4),
+        incarnation_id: Uuid::new_v4(),
+        cluster_id: Arc::clone(&identity.cluster_id),
+        features: finalized,
+        users,
+        voters: if identity.has_lost_metadata { others(config) } else { voters(config) },
+        address: own_address(config),
+        founding: Founding {
+            is_quorum_named: !config.voters.is_empty(),
+            // A single node with `controller.quorum.voters` must be ready at once, because tests start many of them. Others cannot have a longer list than this node.
+            listens: !config.listeners.controller.is_empty() && (config.voters.is_empty() || !config.is_broker()),
+            is_id_made_up: config.cluster_id().is_none(),
+            joins: config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),
+        },
+        restores_without: backups::left_out(config)?,
+        transport,
+        store,
+        clock,
+        timing: QuorumTiming {
+            silence_ms: time_ms(config.quorum_fetch_timeout_ms),
+            election_ms: time_ms(config.quorum_election_timeout_ms),
+            longest_pause_ms: time_ms(config.quorum_election_backoff_max_ms),
+            answer_ms: time_ms(config.quorum_request_timeout_ms),
+            session_ms: time_ms(config.broker_session_timeout_ms),
+            ..QuorumTiming::default()
+        },
+        elections: elections(config),
+        metrics,
+    };
+    Ok(Cluster::open(options).await?)
+}
+
+/// Advice for brokers with one address.
+pub(super) const DIFFERENT_ADDRESSES: &str = "give each broker an address of its own in advertised.listeners";
+
+/// Pause between two looks at whether this controller has its vote.
+const VOTE_CHECK: Duration = Duration::from_millis(500);
+
+/// The version of AddRaftVoter that a controller sends.
+const ADD_VOTER_VERSION: i16 = 0;
+
+/// Asks for a vote as long as this controller has none (`controller.quorum.auto.join.enable`, KIP-853). The quorum's leader gives it when this node has the
+/// log.
+pub(super) async fn seek_vote(broker: Arc<Broker>) {
+    let config = broker.config();
+    if !config.controller_quorum_auto_join_enable || !config.is_controller() || !config.voters.is_empty() {
+        return;
+    }
+    let listeners = config.listeners.controller.iter().map(|listener| {
+        let at = endpoint(&broker, listener);
+        VoterListener::default()
+            .with_name(StrBytes::from_string(at.name.to_string()))
+            .with_host(StrBytes::from_string(at.host.to_string()))
+            .with_port(at.port)
+    });
+    let request = AddRaftVoterRequest::default()
+        .with_cluster_id(None)
+        .with_voter_id(broker.id)
+        .with_listeners(listeners.collect());
+    loop {
+        tokio::time::sleep(VOTE_CHECK).await;
+        let status = broker.cluster.quorum_status();
+        let is_own = |replica: &&ReplicaStatus| replica.id == broker.id;
+        let Some(own) = status.observers.iter().find(is_own).filter(|_| !status.voters.iter().any(|one| is_own(&one)))
+        else {
+            continue;
+        };
+        let request = request.clone().with_voter_directory_id(own.directory_id);
+        let Some(answer) = broker.quorum_leader.ask(&request, ADD_VOTER_VERSION, Caller::NODE).await else {
+            continue;
+        };
+        match ResponseError::try_from_code(answer.error_code) {
+            None => info!(node_id = broker.id, "this controller has a vote in the metadata quorum now"),
+            Some(error) => {
+                let message = answer.error_message.as_deref().unwrap_or_default();
+                debug!(%error, message, "this controller has no vote yet");
+            }
+        }
+    }
+}
+
+/// The address where others reach a listener of this broker: the advertised one, or else the one it is bound to. If it is bound to all addresses, the machine's
+/// host name is used.
+fn endpoint(broker: &Broker, listener: &Listener) -> Endpoint {
+    let bound = broker.bound.get(listener.name.as_str());
+    let bound_port = bound.map_or(0, std::net::SocketAddr::port);
+    let (host, port) = match (&listener.advertised, bound) {
+        (Some(advertised), _) if advertised.port != 0 => (advertised.host.clone(), advertised.port),
+        (Some(advertised), _) => (advertised.host.clone(), bound_port),
+        (None, Some(bound)) if !bound.ip().to_canonical().is_unspecified() => {
+            (bound.ip().to_canonical().to_string(), bound_port)
+        }
+        (None, _) => (rustix::system::uname().nodename().to_string_lossy().into_owned(), bound_port),
+    };
+    let name = Arc::from(listener.name.as_str());
+    Endpoint { name, host: Arc::from(host), port, security_protocol: listener.protocol as i16 }
+}
+
+/// Registers the broker and returns when it may lead.
+pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
+    let config = broker.config();
+    let directories = last_run::directories(&config);
+    let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id())?;
+    let mut features = features::supported();
+    if config.starts_cordoned() {
+        features.insert(CORDONED.into(), (1, 1));
+    }
+    features.extend(internal_topic::targets(&config).map(|(topic, _, target)| target.feature(topic)));
+    let state = BrokerState {
+        id: broker.id,
+        epoch: 0,
+        incarnation_id: broker.cluster.incarnation_id(),
+        endpoints: config.listeners.broker.iter().map(|listener| endpoint(broker, listener)).collect(),
+        rack: config.rack.as_deref().map(Arc::from),
+        features,
+        fenced: false,
+        in_controlled_shutdown: false,
+        log_dirs: found.iter().map(|directory| directory.id).collect(),
+    };
+    let heartbeats = Duration::from_millis(time_ms(config.broker_heartbeat_interval_ms));
+    let was_repaired = directories.iter().any(|directory| last_run::was_repaired(directory));
+    let (replicas, incarnation) = (Arc::clone(&broker.replicas), broker.cluster.incarnation_id());
+    let take_stock = move |image: &MetadataImage, lacks_directory| {
+        replicas.losses(image, lacks_directory, was_repaired).unwrap_or_else(|error| {
+            error!(%error, "cannot compare the log directories with the metadata");
+            Losses::default()
+        })
+    };
+    let registered = broker.cluster.register_broker(state, found, take_stock, heartbeats).await;
+    registered.map_err(|error| match error {
+        ClusterError::Refused { message, .. } => NodeError::Registration(message),
+        other => other.into(),
+    })?;
+    broker.replicas.create_missing(broker.cluster.image().offset());
+    // The start need not wait for the disk.
+    let has_gaps = broker.replicas.partitions().iter().any(|partition| partition.was_repaired());
+    let stores = broker.replicas.stores().to_vec();
+    tokio::task::spawn_blocking(move || {
+        for directory in &directories {
+            last_run::registered(directory, incarnation, has_gaps);
+            let has_failed = |store: &Arc<dyn RecordStore>| {
+                store.path() == directory && matches!(store.health(), Health::ReadOnly { .. })
+            };
+            if stores.iter().any(has_failed) {
+                // What its failure has noted is overwritten now.
+                last_run::suspect(directory);
+            }
+        }
+    });
+    let partitions = broker.replicas.partitions();
+    let led = partitions.iter().filter(|p: &&Arc<Partition>| p.check_leader(-1).is_ok()).count();
+    let (node_id, cluster_id) = (broker.id, broker.cluster.image().cluster_id().clone());
+    info!(node_id, %cluster_id, partitions = partitions.len(), led, "broker registered");
+    if let Some(advice) = versions::advice(&broker.cluster.image()) {
+        info!("{advice}");
+    }
+    for sentence in shared_addresses(&broker.cluster.image(), broker.id) {
+        warn!("{sentence}: {DIFFERENT_ADDRESSES}");
+    }
+    Ok(())
+}
+
+/// Sentences about other brokers that advertise an address of this one. Clients and followers would reach the wrong one.
+pub(super) fn shared_addresses(image: &MetadataImage, own_id: BrokerId) -> Vec<String> {
+    let own: Vec<&Endpoint> = image.broker(own_id).into_iter().flat_map(|own| &own.endpoints).collect();
+    let others = image.brokers().filter(|other| other.id != own_id && !other.fenced);
+    let shared = others.flat_map(|other| {
+        let same = |one: &&Endpoint| own.iter().any(|own| (&own.host, own.port) == (&one.host, one.port));
+        other.endpoints.iter().filter(same).map(|one| (other.id, one))
+    });
+    shared.map(|(id, one)| format!("broker {id} advertises {}:{} too, like this one", one.host, one.port)).collect()
+}

@@ -1,0 +1,217 @@
+//! Regular tasks: retention, compaction, syncs after a time, expiry of idle producers, removal of partitions that were
+//! set aside, and metric samples.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, Interval, MissedTickBehavior};
+use tracing::{debug, info, warn};
+
+use super::NodeError;
+use super::disk_budget::{self, Losses};
+use super::gauges::{self, Workers};
+use super::lag::{self, Lags};
+use crate::api::Broker;
+use crate::cluster::controller::decide::tokens;
+use crate::metrics::registry::UPKEEP;
+use crate::replica::compactor::{Compactor, CompactorParts};
+use crate::replica::{Chosen, Partition};
+use crate::types::limits::RUN_TARGET_BYTES;
+
+/// The maximum interval between checks of partitions that were set aside.
+const STRAY_CHECK: Duration = Duration::from_secs(60);
+
+/// How often to compare the size of partitions with their `retention.bytes`, if the log directories have grown by so much. More often while they grow.
+const SIZE_CHECK: Duration = Duration::from_millis(250);
+const FAST_SIZE_CHECK: Duration = Duration::from_millis(100);
+const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
+
+/// The longest timer. The largest value of `log.flush.scheduler.interval.ms` means never.
+const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
+
+type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The tasks, which run until they are dropped. They are separate, so that one that waits for a disk does not delay the
+/// others.
+pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, lags: Arc<Lags>) -> Vec<Task> {
+    vec![
+        Box::pin(samples(Arc::clone(broker), workers)),
+        Box::pin(producers(Arc::clone(broker))),
+        Box::pin(strays(Arc::clone(broker))),
+        Box::pin(retention(Arc::clone(broker))),
+        Box::pin(sizes(Arc::clone(broker))),
+        Box::pin(flushes(Arc::clone(broker))),
+        Box::pin(share_states(Arc::clone(broker))),
+        Box::pin(delegation_tokens(Arc::clone(broker))),
+        Box::pin(disk_budget::keep(Arc::clone(broker), losses)),
+        Box::pin(super::few_replicas::watch(Arc::clone(broker))),
+        Box::pin(lag::watch(Arc::clone(broker), lags)),
+    ]
+}
+
+/// Starts the thread for compaction, unless `log.cleaner.enable` is false.
+pub fn compactor(broker: &Arc<Broker>) -> Result<Option<Compactor>, NodeError> {
+    if !broker.config().log_cleaner_enable {
+        return Ok(None);
+    }
+    let configured = Arc::clone(broker);
+    let parts = CompactorParts {
+        replicas: Arc::clone(&broker.replicas),
+        config: Box::new(move || configured.config()),
+        clock: Arc::clone(&broker.clock),
+        open_memory: broker.open_memory.clone(),
+        metrics: Arc::clone(&broker.metrics),
+    };
+    Compactor::start(parts).map(Some).map_err(|source| NodeError::Io { what: "starting compaction", source })
+}
+
+fn millis(ms: i64) -> Duration {
+    Duration::from_millis(u64::try_from(ms).unwrap_or(0)).clamp(Duration::from_millis(1), NEVER)
+}
+
+/// Ticks after `first`, then at each `interval`. Missed ticks are skipped.
+fn every(first: Duration, interval: Duration) -> Interval {
+    let mut ticks = tokio::time::interval_at(Instant::now() + first, interval);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+async fn samples(broker: Arc<Broker>, workers: Arc<Workers>) {
+    let mut ticks = every(Duration::ZERO, UPKEEP);
+    loop {
+        ticks.tick().await;
+        gauges::sample(&broker, &workers);
+    }
+}
+
+async fn producers(broker: Arc<Broker>) {
+    let interval = millis(i64::from(broker.config().producer_id_expiration_check_interval_ms));
+    let mut ticks = every(interval, interval);
+    loop {
+        ticks.tick().await;
+        let (now_ms, expiration_ms) = (broker.clock.wall_ms(), i64::from(broker.config().producer_id_expiration_ms));
+        for partition in broker.replicas.partitions() {
+            if let Err(error) = partition.log().expire_producers(now_ms, expiration_ms) {
+                warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot remove idle producers");
+            }
+        }
+    }
+}
+
+/// Removes delegation tokens that have expired. Only the quorum's leader does.
+async fn delegation_tokens(broker: Arc<Broker>) {
+    let interval = millis(broker.config().delegation_token_expiry_check_interval_ms);
+    let mut ticks = every(interval, interval);
+    loop {
+        ticks.tick().await;
+        let now_ms = broker.clock.wall_ms();
+        let has_expired = broker.cluster.image().delegation_tokens().any(|token| token.is_expired(now_ms));
+        if has_expired
+            && broker.cluster.is_leader()
+            && let Err(error) = broker.cluster.propose(move |image| tokens::remove_expired(image, now_ms)).await
+        {
+            warn!(%error, "cannot remove expired delegation tokens");
+        }
+    }
+}
+
+async fn strays(broker: Arc<Broker>) {
+    let delay_ms = broker.config().stray_delete_delay_ms;
+    if delay_ms < 0 {
+        return;
+    }
+    let interval = millis(delay_ms / 4).clamp(Duration::from_millis(100), STRAY_CHECK);
+    let mut ticks = every(Duration::ZERO, interval);
+    loop {
+        ticks.tick().await;
+        let (image, now_ms) = (broker.cluster.image(), broker.clock.wall_ms());
+        if let Err(error) = broker.replicas.remove_strays(&image, now_ms, delay_ms).await {
+            warn!(%error, "cannot remove partitions that were set aside");
+        }
+    }
+}
+
+/// `retention.ms` and `retention.bytes`, every `log.retention.check.interval.ms`.
+async fn retention(broker: Arc<Broker>) {
+    let config = broker.config();
+    let mut ticks = every(millis(config.log_initial_task_delay_ms), millis(config.log_retention_check_interval_ms));
+    loop {
+        ticks.tick().await;
+        let mut moved = 0;
+        for partition in broker.replicas.partitions() {
+            moved += u32::from(retain(&broker, &partition).await);
+        }
+        if moved > 0 {
+            info!(partitions = moved, "deleted expired records");
+        }
+    }
+}
+
+/// `retention.bytes` between these checks. Fast clients would fill the disk until the next one.
+async fn sizes(broker: Arc<Broker>) {
+    let (mut limited, mut checked_bytes, mut pause) = (Chosen::default(), 0, SIZE_CHECK);
+    loop {
+        tokio::time::sleep(pause).await;
+        let live_bytes = || broker.replicas.stores().iter().map(|store| store.live_bytes()).sum::<u64>();
+        checked_bytes = live_bytes().min(checked_bytes);
+        if live_bytes() < checked_bytes + GROWTH_BYTES {
+            pause = SIZE_CHECK;
+            continue;
+        }
+        pause = FAST_SIZE_CHECK;
+        limited.follow(&broker.replicas, |partition| partition.config().retention_bytes >= 0);
+        for partition in limited.partitions() {
+            let most_bytes = u64::try_from(partition.config().retention_bytes).unwrap_or(u64::MAX);
+            // One run more than that may stay.
+            if partition.log().size_bytes() > most_bytes.saturating_add(RUN_TARGET_BYTES as u64) {
+                retain(&broker, partition).await;
+            }
+        }
+        checked_bytes = live_bytes();
+    }
+}
+
+/// Returns whether records were deleted.
+async fn retain(broker: &Broker, partition: &Partition) -> bool {
+    let (topic, index) = (partition.topic(), partition.id().partition);
+    match partition.retain(broker.clock.wall_ms()).await {
+        Ok(None) => false,
+        Ok(Some(log_start_offset)) => {
+            debug!(%topic, partition = index, log_start_offset, "deleted expired records");
+            true
+        }
+        Err(error) => {
+            warn!(%topic, partition = index, %error, "cannot delete expired records; trying again at the next check");
+            false
+        }
+    }
+}
+
+/// `flush.ms`, every `log.flush.scheduler.interval.ms`.
+async fn flushes(broker: Arc<Broker>) {
+    let interval = millis(broker.config().log_flush_scheduler_interval_ms);
+    if interval == NEVER {
+        return;
+    }
+    let mut ticks = every(interval, interval);
+    loop {
+        ticks.tick().await;
+        for partition in broker.replicas.partitions() {
+            let flush_ms = partition.config().flush_ms;
+            if let Err(error) = partition.log().flush_after(flush_ms, broker.clock.wall_ms()).await {
+                warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot sync");
+            }
+        }
+    }
+}
+
+/// Deletes old records of `__share_group_state`.
+async fn share_states(broker: Arc<Broker>) {
+    let interval = millis(broker.config().share_coordinator_state_topic_prune_interval_ms.into());
+    let mut ticks = every(interval, interval);
+    loop {
+        ticks.tick().await;
+        broker.share_groups.states.coordinator.prune().await;
+    }
+}

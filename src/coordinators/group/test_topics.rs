@@ -1,0 +1,84 @@
+//! Topics for tests of groups, created in the same way as in a cluster.
+
+use std::sync::Arc;
+use uuid::Uuid;
+
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::record::{BrokerState, Record, Replicas};
+use crate::cluster::{ConfigResource, Delta, MetadataImage, PartitionState, ResourceKind};
+
+/// A cluster's metadata that tests can change.
+#[derive(Clone, Default)]
+pub struct TestTopics {
+    pub image: Arc<MetadataImage>,
+    created: u128,
+}
+
+fn partition() -> PartitionState {
+    let replicas = Replicas::from_slice(&[1]);
+    PartitionState::new(replicas.clone(), replicas).unwrap()
+}
+
+impl TestTopics {
+    pub fn with(topics: &[(&str, usize)]) -> Self {
+        let mut all = Self::default();
+        topics.iter().for_each(|(name, partitions)| drop(all.create(name, *partitions)));
+        all
+    }
+
+    /// Adds a broker, so that partitions have racks.
+    pub fn register(&mut self, id: i32, rack: &str) -> Delta {
+        self.change(Record::BrokerRegistered(BrokerState {
+            id,
+            epoch: 0,
+            incarnation_id: Uuid::from_u128(1),
+            endpoints: Vec::new(),
+            rack: Some(rack.into()),
+            features: Default::default(),
+            fenced: false,
+            in_controlled_shutdown: false,
+            log_dirs: Vec::new(),
+        }))
+    }
+
+    fn change(&mut self, record: Record) -> Delta {
+        let (mut image, mut delta) = ((*self.image).clone(), Delta::default());
+        apply(&mut image, &[record], &mut delta).unwrap();
+        self.image = Arc::new(image);
+        delta
+    }
+
+    pub fn create(&mut self, name: &str, partitions: usize) -> Delta {
+        self.created += 1;
+        self.create_as(Uuid::from_u128(self.created), name, vec![partition(); partitions])
+    }
+
+    pub fn create_as(&mut self, id: Uuid, name: &str, partitions: Vec<PartitionState>) -> Delta {
+        self.change(Record::TopicCreated { id, name: name.into(), partitions })
+    }
+
+    pub fn grow(&mut self, name: &str, more: usize) -> Delta {
+        let topic = self.image.topic(name).unwrap().clone();
+        let partitions = vec![partition(); more];
+        self.change(Record::PartitionsAdded { topic_id: topic.id, first: topic.partition_count(), partitions })
+    }
+
+    pub fn delete(&mut self, name: &str) -> Delta {
+        let id = self.id(name);
+        self.change(Record::TopicDeleted { id })
+    }
+
+    pub fn configure(&mut self, group: &str, key: &str, value: &str) -> Delta {
+        let resource = ConfigResource::new(ResourceKind::Group, group);
+        self.change(Record::ConfigChanged { resource, key: key.into(), value: Some(value.into()) })
+    }
+
+    pub fn configure_topic(&mut self, topic: &str, key: &str, value: &str) -> Delta {
+        let resource = ConfigResource::topic(topic);
+        self.change(Record::ConfigChanged { resource, key: key.into(), value: Some(value.into()) })
+    }
+
+    pub fn id(&self, name: &str) -> Uuid {
+        self.image.topic_id(name).unwrap()
+    }
+}

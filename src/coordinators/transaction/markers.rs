@@ -1,0 +1,381 @@
+//! Writes the markers that end transactions: into partitions of this broker, and through WriteTxnMarkers into those of others.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kafka_protocol::messages::{
+    DescribeProducersRequest, DescribeProducersResponse, ProducerId, TopicName, WriteTxnMarkersRequest,
+    WriteTxnMarkersResponse,
+};
+use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+use super::shard::Ending;
+use super::state::{EPOCH_PER_TRANSACTION, Partitions};
+use crate::cluster::MetadataImage;
+use crate::coordinator::log::TransactionEnd;
+use crate::coordinator::replica_log::shares_fate;
+use crate::group::GroupCoordinator;
+use crate::log::LogError;
+use crate::log::producers::ProducerError;
+use crate::peers::brokers::Brokers;
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::newer::TRANSACTION_VERSION;
+use crate::replica::ReplicaManager;
+use crate::replica::partition::{Acks, ReplicaError};
+use crate::types::BrokerId;
+use crate::types::topic_name::GROUP_METADATA_TOPIC;
+
+/// Pause before the first new try. It doubles with each try.
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// The pause after the next failure.
+pub(super) fn longer(pause: Duration) -> Duration {
+    (pause * 2).clamp(FIRST_PAUSE, LONGEST_PAUSE)
+}
+
+/// Why a partition has no marker yet.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum MarkerError {
+    #[error("the partition does not exist")]
+    NoPartition,
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+    #[error("{0}")]
+    Coordinator(ResponseError),
+}
+
+/// What the coordinator does about a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fate {
+    Done,
+    Repeat,
+    /// There is a newer coordinator.
+    Fenced,
+}
+
+impl MarkerError {
+    fn fate(&self) -> Fate {
+        match self {
+            Self::Replica(ReplicaError::Log(LogError::Producer(ProducerError::CoordinatorFenced { .. }))) => {
+                Fate::Fenced
+            }
+            Self::Replica(ReplicaError::Log(LogError::Producer(ProducerError::InvalidEpoch { .. }))) => Fate::Done,
+            Self::Coordinator(error) => fate_of(error.code()),
+            Self::NoPartition | Self::Replica(_) => Fate::Repeat,
+        }
+    }
+}
+
+fn fate_of(code: i16) -> Fate {
+    match ResponseError::try_from_code(code) {
+        None => Fate::Done,
+        Some(ResponseError::TransactionCoordinatorFenced) => Fate::Fenced,
+        // The transaction has already ended there, and its producer has gone on.
+        Some(ResponseError::InvalidProducerEpoch) => Fate::Done,
+        Some(_) => Fate::Repeat,
+    }
+}
+
+/// How [`Markers::write_all`] has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Written {
+    All,
+    /// This broker coordinates the transaction no more.
+    TakenOver,
+    /// A partition knows a higher coordinator epoch.
+    Fenced,
+}
+
+/// A transaction that has ended, but whose markers are missing in some partitions.
+#[derive(Clone, Debug)]
+pub struct Unfinished {
+    pub id: Arc<str>,
+    pub producer_id: i64,
+    pub partitions: Partitions,
+    pub since: Instant,
+}
+
+/// Another broker's answer. `None`: there is none, but the broker may have done what was asked.
+pub type Answer<'a, T> = futures_util::future::BoxFuture<'a, Option<T>>;
+
+/// The way to the leaders of other brokers' partitions. The simulated cluster has its own.
+pub trait OtherBrokers: Send + Sync {
+    fn write_markers(&self, broker: BrokerId, request: WriteTxnMarkersRequest) -> Answer<'_, WriteTxnMarkersResponse>;
+    fn describe_producers(
+        &self,
+        broker: BrokerId,
+        request: DescribeProducersRequest,
+    ) -> Answer<'_, DescribeProducersResponse>;
+}
+
+impl OtherBrokers for Brokers {
+    fn write_markers(&self, broker: BrokerId, request: WriteTxnMarkersRequest) -> Answer<'_, WriteTxnMarkersResponse> {
+        Box::pin(async move {
+            let answered = self.send_alone(broker, &request).await;
+            answered
+                .inspect_err(|error| tracing::debug!(broker, %error, "cannot ask another broker to end a transaction"))
+                .ok()
+        })
+    }
+
+    fn describe_producers(
+        &self,
+        broker: BrokerId,
+        request: DescribeProducersRequest,
+    ) -> Answer<'_, DescribeProducersResponse> {
+        Box::pin(async move { self.send(broker, &request).await.ok() })
+    }
+}
+
+pub struct Markers {
+    pub replicas: Arc<ReplicaManager>,
+    pub groups: Arc<GroupCoordinator>,
+    /// For questions to other coordinators.
+    pub brokers: Brokers,
+    /// Has connections of its own, because those questions may wait for markers.
+    pub others: Box<dyn OtherBrokers>,
+    /// By the number of their [`Ending`].
+    pub unfinished: Mutex<BTreeMap<u64, Unfinished>>,
+}
+
+impl Markers {
+    /// The transactions that the first try has not ended everywhere.
+    pub fn unfinished(&self) -> Vec<Unfinished> {
+        self.unfinished.lock().values().cloned().collect()
+    }
+
+    /// The number of markers that wait until their partition has a leader.
+    pub fn without_leader(&self) -> usize {
+        let leaderless = |one: &Unfinished| {
+            let mut leaderless = Partitions::new();
+            self.by_leader(&one.partitions, &mut leaderless);
+            leaderless.values().map(BTreeSet::len).sum::<usize>()
+        };
+        self.unfinished().iter().map(leaderless).sum()
+    }
+
+    fn note(&self, ending: &Ending, missing: &Partitions) {
+        let mut unfinished = self.unfinished.lock();
+        let known = unfinished.entry(ending.number).or_insert_with(|| Unfinished {
+            id: Arc::clone(&ending.id),
+            producer_id: ending.transaction.producer.id,
+            partitions: Partitions::new(),
+            since: Instant::now(),
+        });
+        known.partitions.clone_from(missing);
+    }
+
+    /// Ends a transaction in a partition that this broker leads. Returns when the marker is committed. In `__consumer_offsets`, the transaction's offsets can be
+    /// read then.
+    ///
+    /// # Errors
+    /// [`MarkerError`].
+    pub async fn write_here(&self, topic: &str, partition: i32, end: TransactionEnd) -> Result<(), MarkerError> {
+        let image = self.brokers.cluster.image();
+        let known = image.topic(topic).filter(|topic| topic.partition(partition).is_some());
+        let topic_id = known.ok_or(MarkerError::NoPartition)?.id;
+        if topic == GROUP_METADATA_TOPIC {
+            drop(image);
+            let ended = self.groups.end_transaction(partition, end).await;
+            return ended.map_err(MarkerError::Coordinator);
+        }
+        let written = {
+            let led = self.replicas.hosted(topic_id, partition)?;
+            let is_repeated = |state| shares_fate(&image, &self.replicas, state, &led);
+            let acks = if end.repeated_by.is_some_and(is_repeated) { Acks::AllUnsynced } else { Acks::All };
+            led.append_marker(end, acks)?
+        };
+        drop(image);
+        Ok(written.done().await?)
+    }
+
+    /// Ends the transaction in all these partitions. Repeats that until all have the marker, and leaves in `missing` those without.
+    pub(super) async fn write_all(&self, ending: &Ending, missing: &mut Partitions) -> Written {
+        let marker = EndMarker {
+            producer_id: ending.transaction.producer.id,
+            producer_epoch: ending.transaction.producer.epoch,
+            coordinator_epoch: ending.coordinator_epoch.load(Ordering::Acquire),
+            committed: ending.commit,
+        };
+        let version = ending.transaction.version;
+        let end =
+            TransactionEnd { marker, version_2: version >= EPOCH_PER_TRANSACTION, repeated_by: Some(ending.partition) };
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let image = self.brokers.cluster.image();
+            let mut next = Partitions::new();
+            let leaders = self.by_leader(missing, &mut next);
+            let mut is_fenced = false;
+            let written = leaders.into_iter().map(|(leader, partitions)| async move {
+                if leader == self.brokers.own_id {
+                    self.write_own(partitions, end).await
+                } else {
+                    self.write_elsewhere(leader, partitions, &marker, version).await
+                }
+            });
+            for (topic, partition, fate) in futures_util::future::join_all(written).await.into_iter().flatten() {
+                match fate {
+                    Fate::Done => {}
+                    Fate::Repeat => drop(next.entry(topic).or_default().insert(partition)),
+                    Fate::Fenced => {
+                        is_fenced = true;
+                        next.entry(topic).or_default().insert(partition);
+                    }
+                }
+            }
+            *missing = next;
+            if missing.is_empty() {
+                return Written::All;
+            }
+            #[cfg(any(test, feature = "testing"))]
+            if crate::sim::old_bugs::OldBug::ForgottenMarkers.is_back() {
+                return Written::TakenOver;
+            }
+            self.note(ending, missing);
+            if is_fenced {
+                return Written::Fenced;
+            }
+            if pause == LONGEST_PAUSE {
+                tracing::warn!(id = %ending.id, partitions = ?missing, "some partitions have not ended a transaction yet; trying again");
+            }
+            pause = match timeout(pause, self.other_leaders(missing, &image)).await {
+                Ok(()) => FIRST_PAUSE,
+                Err(_) => longer(pause),
+            };
+            if !ending.is_ours.load(Ordering::Acquire) {
+                return Written::TakenOver;
+            }
+        }
+    }
+
+    /// Waits until one of the partitions has another leader than in this image.
+    async fn other_leaders(&self, partitions: &Partitions, before: &MetadataImage) {
+        let leader = |image: &MetadataImage, topic: &str, index| Some(image.topic(topic)?.partition(index)?.leader);
+        loop {
+            let now = self.brokers.cluster.image();
+            if each(partitions.clone())
+                .any(|(topic, index)| leader(&now, &topic, index) != leader(before, &topic, index))
+            {
+                return;
+            }
+            self.brokers.cluster.wait_applied(now.offset() + 1).await;
+        }
+    }
+
+    /// Chooses a coordinator epoch that these partitions accept. Only for the coordinator that has made sure that it is the only one.
+    pub(super) async fn rise(&self, ending: &Ending, missing: &Partitions) {
+        let own = ending.coordinator_epoch.load(Ordering::Acquire);
+        let known =
+            self.by_leader(missing, &mut Partitions::new()).into_iter().map(|(leader, partitions)| async move {
+                self.known_epoch(leader, &partitions, ending.transaction.producer.id).await
+            });
+        let known = futures_util::future::join_all(known).await.into_iter().flatten().max();
+        if let Some(known) = known.filter(|known| *known > own) {
+            // The sum grows with the leader epoch. So a marker that an earlier coordinator has sent in this way, and that comes late, is fenced.
+            let epoch = known.saturating_add(own).saturating_add(1);
+            tracing::warn!(id = %ending.id, partitions = ?missing, known, epoch, "partitions know a transaction coordinator that does not exist, perhaps from kafka-transactions abort; going on with a higher epoch");
+            ending.coordinator_epoch.fetch_max(epoch, Ordering::AcqRel);
+        }
+        sleep(FIRST_PAUSE).await;
+    }
+
+    /// The highest epoch of a coordinator that these partitions have heard of for this producer.
+    async fn known_epoch(&self, leader: BrokerId, partitions: &Partitions, producer_id: i64) -> Option<i32> {
+        if leader == self.brokers.own_id {
+            let image = self.brokers.cluster.image();
+            let known = each(partitions.clone()).filter_map(|(topic, partition)| {
+                let producers = self.replicas.partition(image.topic_id(&topic)?, partition)?.log().producers().ok()?;
+                producers.into_iter().find(|(id, _)| *id == producer_id).map(|(_, entry)| entry.coordinator_epoch)
+            });
+            return known.max();
+        }
+        let topics = partitions.iter().map(|(topic, partitions)| {
+            TopicRequest::default()
+                .with_name(TopicName(StrBytes::from_string(topic.to_string())))
+                .with_partition_indexes(partitions.iter().copied().collect())
+        });
+        let request = DescribeProducersRequest::default().with_topics(topics.collect());
+        let answer = self.others.describe_producers(leader, request).await?;
+        let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
+        let producers = partitions.flat_map(|partition| &partition.active_producers);
+        producers.filter(|producer| producer.producer_id.0 == producer_id).map(|known| known.coordinator_epoch).max()
+    }
+
+    /// Leaves out partitions that do not exist any more. Those without a leader are put into `later`.
+    fn by_leader(&self, partitions: &Partitions, later: &mut Partitions) -> BTreeMap<BrokerId, Partitions> {
+        let image = self.brokers.cluster.image();
+        let mut leaders: BTreeMap<BrokerId, Partitions> = BTreeMap::new();
+        for (topic, partitions) in partitions {
+            let Some(known) = image.topic(topic) else { continue };
+            for partition in partitions {
+                let Some(state) = known.partition(*partition) else { continue };
+                let of_leader = if state.leader < 0 { &mut *later } else { leaders.entry(state.leader).or_default() };
+                of_leader.entry(Arc::clone(topic)).or_default().insert(*partition);
+            }
+        }
+        leaders
+    }
+
+    async fn write_own(&self, partitions: Partitions, end: TransactionEnd) -> Vec<(Arc<str>, i32, Fate)> {
+        let write = |(topic, partition): (Arc<str>, i32)| async move {
+            let written = self.write_here(&topic, partition, end).await;
+            let fate = written.map_or_else(
+                |error| {
+                    tracing::debug!(%topic, partition, %error, "a transaction is not ended yet");
+                    error.fate()
+                },
+                |()| Fate::Done,
+            );
+            (topic, partition, fate)
+        };
+        futures_util::future::join_all(each(partitions).map(write)).await
+    }
+
+    async fn write_elsewhere(
+        &self,
+        leader: BrokerId,
+        partitions: Partitions,
+        marker: &EndMarker,
+        version: i16,
+    ) -> Vec<(Arc<str>, i32, Fate)> {
+        let topics = partitions.iter().map(|(topic, partitions)| {
+            WritableTxnMarkerTopic::default()
+                .with_name(TopicName(StrBytes::from_string(topic.to_string())))
+                .with_partition_indexes(partitions.iter().copied().collect())
+        });
+        let mut wanted = WritableTxnMarker::default()
+            .with_producer_id(ProducerId(marker.producer_id))
+            .with_producer_epoch(marker.producer_epoch)
+            .with_transaction_result(marker.committed)
+            .with_coordinator_epoch(marker.coordinator_epoch)
+            .with_topics(topics.collect());
+        TRANSACTION_VERSION.set(&mut wanted.unknown_tagged_fields, &i8::try_from(version).unwrap_or(0));
+        let request = WriteTxnMarkersRequest::default().with_markers(vec![wanted]);
+        let answered = self.others.write_markers(leader, request).await;
+        let results = answered.into_iter().flat_map(|answer| answer.markers).flat_map(|marker| marker.topics);
+        let mut fates: BTreeMap<(String, i32), Fate> = BTreeMap::new();
+        for topic in results {
+            for partition in topic.partitions {
+                fates.insert((topic.name.to_string(), partition.partition_index), fate_of(partition.error_code));
+            }
+        }
+        let found = each(partitions).map(|(topic, partition)| {
+            let fate = fates.get(&(topic.to_string(), partition)).copied().unwrap_or(Fate::Repeat);
+            (topic, partition, fate)
+        });
+        found.collect()
+    }
+}
+
+fn each(partitions: Partitions) -> impl Iterator<Item = (Arc<str>, i32)> {
+    partitions
+        .into_iter()
+        .flat_map(|(topic, partitions)| partitions.into_iter().map(move |partition| (Arc::clone(&topic), partition)))
+}

@@ -1,0 +1,328 @@
+//! The transaction coordinator (KIP-98, KIP-890). It keeps the state of each transactional id in `__transaction_state`.
+//!
+//! [`state`] has the rules of one id, [`shard`] applies them to the ids of one partition, and [`records`] has their format in the log. [`markers`] ends
+//! transactions in the partitions that have their records.
+
+pub mod markers;
+pub mod records;
+pub mod shard;
+pub mod state;
+
+use kafka_protocol::ResponseError;
+use metrics::{Counter, Histogram};
+use std::collections::HashMap;
+use std::future::Future;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use self::markers::{Markers, Written, longer};
+use self::shard::{Delay, Ending, Surroundings, TransactionShard};
+use self::state::{End, Partitions, Producer, Transaction};
+use crate::config::BrokerConfig;
+use crate::coordinator::log::{CoordinatorLog, TopicUnavailable};
+use crate::coordinator::partition_for;
+use crate::coordinator::replica_log::shares_fate;
+use crate::coordinator::runtime::{Effects, Runtime};
+use crate::metrics::sampled::Sampled;
+use crate::metrics::{Registry, table};
+use crate::protocol::compression::Compression;
+use crate::types::time::SharedClock;
+use crate::types::{LeaderEpoch, task};
+
+/// The feature with the version of the transaction protocol that clients may use.
+pub const TRANSACTION_VERSION: &str = crate::cluster::controller::decide::features::TRANSACTION_VERSION;
+
+/// How long a request waits until the last transaction is complete. Clients that are told to ask again pause for up to 100 ms.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// Coordinates the transactional ids whose partition of `__transaction_state` this broker leads.
+pub struct TransactionCoordinator {
+    log: Arc<dyn CoordinatorLog>,
+    runtime: Runtime<TransactionShard>,
+    pub markers: Markers,
+    pub metrics: TransactionMetrics,
+}
+
+/// Kafka's `AddPartitionsToTxnManager`: what leaders ask the coordinators of transactions.
+pub struct TransactionMetrics {
+    pub verification_ms: Histogram,
+    pub verification_failures: Counter,
+}
+
+impl TransactionMetrics {
+    pub fn new(registry: &Registry) -> Self {
+        Self {
+            verification_ms: registry.histogram(&table::VERIFICATION_TIME_MS, &[]),
+            verification_failures: registry.counter(&table::VERIFICATION_FAILURES, &[]),
+        }
+    }
+}
+
+/// Has the shard decide something about an ending. Repeats that until the decision is in the log, because nobody else would go on with the ending. `None`: this broker
+/// coordinates the transaction no more.
+async fn decide_in_the_end<R: Send + 'static>(
+    runtime: &Runtime<TransactionShard>,
+    ending: &Ending,
+    decide: Decide<R>,
+) -> Option<R> {
+    let mut pause = Duration::ZERO;
+    loop {
+        let (id, number) = (Arc::clone(&ending.id), ending.number);
+        let decided = runtime.decide(ending.partition, move |shard, effects| decide(shard, &id, number, effects));
+        match decided.await {
+            Ok(answer) => return Some(answer),
+            Err(error) => tracing::debug!(id = %ending.id, %error, "the end of a transaction is not stored yet"),
+        }
+        pause = longer(pause);
+        sleep(pause).await;
+        if !ending.is_ours.load(Ordering::Acquire) {
+            return None;
+        }
+    }
+}
+
+/// A decision about the [`Ending`] with this id and number.
+type Decide<R> = fn(&mut TransactionShard, &Arc<str>, u64, &mut Effects<TransactionShard>) -> Result<R, ResponseError>;
+
+impl TransactionCoordinator {
+    pub fn new(
+        markers: Markers,
+        config: &BrokerConfig,
+        log: Arc<dyn CoordinatorLog>,
+        clock: SharedClock,
+        metrics: TransactionMetrics,
+    ) -> Arc<Self> {
+        let cluster = Arc::clone(&markers.brokers.cluster);
+        let (replicas, image_of) = (Arc::clone(&markers.replicas), Arc::clone(&cluster));
+        let share_fate = move |state_partition, partitions: &Partitions| {
+            let image = image_of.image();
+            partitions.iter().all(|(topic, some)| {
+                let Some(topic_id) = image.topic_id(topic) else { return false };
+                let here = |index: &i32| replicas.partition(topic_id, *index);
+                some.iter()
+                    .all(|index| here(index).is_some_and(|one| shares_fate(&image, &replicas, state_partition, &one)))
+            })
+        };
+        let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(1).max(1));
+        Arc::new_cyclic(|coordinator: &Weak<Self>| {
+            let coordinator = Weak::clone(coordinator);
+            let around = Arc::new(Surroundings {
+                feature_level: Box::new(move || cluster.image().feature_level(TRANSACTION_VERSION).unwrap_or(0)),
+                share_fate: Box::new(share_fate),
+                write_markers: Box::new(move |ending| {
+                    if let Some(coordinator) = coordinator.upgrade() {
+                        task::spawn(async move { coordinator.write_markers(ending).await });
+                    }
+                }),
+                sweep_interval: millis(config.transaction_abort_timed_out_transaction_cleanup_interval_ms),
+                expiry_interval: millis(config.transaction_remove_expired_transaction_cleanup_interval_ms),
+                expiration_ms: i64::from(config.transactional_id_expiration_ms),
+                endings: AtomicU64::new(0),
+            });
+            let make =
+                move |partition, leader_epoch| TransactionShard::new(partition, leader_epoch, Arc::clone(&around));
+            let runtime = Runtime::new(Arc::clone(&log), clock, Compression::None, make);
+            Self { log, runtime, markers, metrics }
+        })
+    }
+
+    /// The partition of `__transaction_state` for this id. Its leader is the id's coordinator.
+    pub fn partition_for(&self, id: &str) -> i32 {
+        partition_for(id, self.log.partition_count())
+    }
+
+    /// Creates `__transaction_state` if it does not exist.
+    ///
+    /// # Errors
+    /// It cannot be created.
+    pub async fn ensure_topic(&self) -> Result<(), TopicUnavailable> {
+        self.log.ensure_topic().await
+    }
+
+    /// This broker now leads a partition of `__transaction_state`.
+    pub fn lead(&self, partition: i32, leader_epoch: LeaderEpoch) {
+        self.runtime.lead(partition, leader_epoch);
+    }
+
+    /// This broker no longer leads a partition of `__transaction_state`, up to `leader_epoch` if it is known.
+    pub fn resign(&self, partition: i32, leader_epoch: Option<LeaderEpoch>) {
+        self.runtime.resign(partition, leader_epoch);
+    }
+
+    pub fn shutdown(&self) {
+        self.runtime.shutdown();
+    }
+
+    /// Writes the end markers of a transaction, then completes it.
+    async fn write_markers(&self, ending: Ending) {
+        let is_written = self.write_all_markers(&ending).await;
+        self.markers.unfinished.lock().remove(&ending.number);
+        if !is_written {
+            return;
+        }
+        // Otherwise another coordinator, or this one after it has loaded the log again, writes the markers once more.
+        let _ = decide_in_the_end(&self.runtime, &ending, |shard, id, number, effects| {
+            shard.completed(id, number, effects);
+            Ok(())
+        })
+        .await;
+    }
+
+    /// `false` if another coordinator has taken over.
+    async fn write_all_markers(&self, ending: &Ending) -> bool {
+        let mut missing = ending.transaction.partitions.clone();
+        loop {
+            match self.markers.write_all(ending, &mut missing).await {
+                Written::All => return true,
+                Written::TakenOver => return false,
+                Written::Fenced => {}
+            }
+            // Usually another coordinator has taken over. If not, somebody has written a marker with a wrong epoch, and the transaction would never end.
+            if decide_in_the_end(&self.runtime, ending, |shard, id, number, effects| shard.confirm(id, number, effects))
+                .await
+                != Some(true)
+            {
+                return false;
+            }
+            self.markers.rise(ending, &missing).await;
+        }
+    }
+
+    /// How long partitions took to load, in milliseconds.
+    pub fn load_ms(&self) -> &Sampled {
+        &self.runtime.load_ms
+    }
+
+    async fn new_producer_id(&self) -> Result<i64, ResponseError> {
+        self.markers.brokers.cluster.next_producer_id().await.map_err(|error| {
+            tracing::warn!(%error, "no new producer id");
+            ResponseError::CoordinatorNotAvailable
+        })
+    }
+
+    /// Asks the shard again until the last transaction is complete, and with a new producer id where it needs one.
+    async fn decide<R, F>(&self, ask: impl Fn(Option<i64>) -> F) -> Result<R, ResponseError>
+    where
+        F: Future<Output = Result<R, Delay>>,
+    {
+        let deadline = Instant::now() + PATIENCE;
+        let mut producer_id = None;
+        loop {
+            match ask(producer_id).await {
+                Ok(answer) => return Ok(answer),
+                Err(Delay::Error(error)) => return Err(error),
+                Err(Delay::NeedsProducerId) => producer_id = Some(self.new_producer_id().await?),
+                Err(Delay::Completing(over)) => {
+                    if timeout_at(deadline, over).await.is_err() {
+                        return Err(ResponseError::ConcurrentTransactions);
+                    }
+                }
+            }
+        }
+    }
+
+    /// InitProducerId with a transactional id. `expected`: who the client was until now.
+    ///
+    /// # Errors
+    /// Kafka's codes: `ProducerFenced`, `ConcurrentTransactions`, and those of a coordinator.
+    pub async fn begin(
+        &self,
+        id: &Arc<str>,
+        expected: Option<Producer>,
+        timeout_ms: i32,
+    ) -> Result<Producer, ResponseError> {
+        let partition = self.partition_for(id);
+        self.decide(|producer_id| {
+            let id = Arc::clone(id);
+            self.runtime
+                .decide(partition, move |shard, effects| shard.begin(&id, expected, timeout_ms, producer_id, effects))
+        })
+        .await
+    }
+
+    /// Adds partitions to the producer's transaction, which begins with the first one.
+    ///
+    /// # Errors
+    /// Kafka's codes: `InvalidProducerIdMapping`, `ProducerFenced`, `ConcurrentTransactions`, and those of a coordinator.
+    pub async fn add(
+        &self,
+        id: &Arc<str>,
+        producer: Producer,
+        partitions: Partitions,
+        version: i16,
+    ) -> Result<(), ResponseError> {
+        let (partition, partitions) = (self.partition_for(id), Arc::new(partitions));
+        self.decide(|_| {
+            let (id, partitions) = (Arc::clone(id), Arc::clone(&partitions));
+            self.runtime
+                .decide(partition, move |shard, effects| shard.add(&id, producer, &partitions, version, effects))
+        })
+        .await
+    }
+
+    /// The producer's transaction, if it has one open.
+    ///
+    /// # Errors
+    /// As [`Self::add`].
+    pub async fn verify(&self, id: &Arc<str>, producer: Producer) -> Result<Arc<Transaction>, ResponseError> {
+        let partition = self.partition_for(id);
+        self.decide(|_| {
+            let id = Arc::clone(id);
+            self.runtime.decide(partition, move |shard, _| shard.verify(&id, producer))
+        })
+        .await
+    }
+
+    /// Decides how the producer's transaction ends. Returns who the producer is then.
+    ///
+    /// # Errors
+    /// As [`Self::add`], and `InvalidTxnState` if there is nothing to end.
+    pub async fn end(&self, id: &Arc<str>, end: End) -> Result<Producer, ResponseError> {
+        let partition = self.partition_for(id);
+        self.decide(|producer_id| {
+            let id = Arc::clone(id);
+            self.runtime.decide(partition, move |shard, effects| shard.end(&id, &end, producer_id, effects))
+        })
+        .await
+    }
+
+    /// DescribeTransactions.
+    ///
+    /// # Errors
+    /// `TransactionalIdNotFound`, and those of a coordinator.
+    pub async fn describe(&self, id: &Arc<str>) -> Result<Arc<Transaction>, ResponseError> {
+        let described = Arc::clone(id);
+        let decided = self.runtime.decide(self.partition_for(id), move |shard, _| {
+            shard.describe(&described).ok_or(ResponseError::TransactionalIdNotFound)
+        });
+        decided.await
+    }
+
+    /// All transactional ids that this broker coordinates, sorted by id.
+    ///
+    /// # Errors
+    /// Those of a coordinator, for example while it loads.
+    pub async fn list(&self) -> Result<Vec<(Arc<str>, Arc<Transaction>)>, ResponseError> {
+        let mut all: HashMap<Arc<str>, Arc<Transaction>> = HashMap::new();
+        for partition in self.runtime.partitions() {
+            let listed = self.runtime.decide(partition, |shard, _| {
+                let of_shard = shard.all().map(|(id, transaction)| (Arc::clone(id), Arc::clone(transaction)));
+                Ok::<_, ResponseError>(of_shard.collect::<Vec<_>>())
+            });
+            match listed.await {
+                Ok(listed) => all.extend(listed),
+                // The partition has another leader now.
+                Err(ResponseError::NotCoordinator) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let mut all: Vec<_> = all.into_iter().collect();
+        all.sort_by(|one, other| one.0.cmp(&other.0));
+        Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,120 @@
+//! What a broker and the quorum's leader say to each other.
+
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+
+use super::ApiError;
+use super::controller::decide::isr::IsrChange;
+use super::controller::decide::log_ends::ReplicaEnd;
+use super::controller::decide::losses::{FoundDirectory, Lacks, Losses};
+use super::metadata::format::FIRST_VERSION;
+use super::metadata::record::BrokerState;
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// What a broker asks of the quorum's leader. Append only: the order is part of the format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum BrokerRequest {
+    Register(BrokerState),
+    Heartbeat(Heartbeat),
+    /// A block of producer ids (KIP-730).
+    ProducerIds {
+        id: BrokerId,
+        epoch: i64,
+    },
+    /// Other in-sync replicas for partitions that the broker leads (KIP-497).
+    ChangeIsr {
+        id: BrokerId,
+        epoch: i64,
+        changes: Vec<IsrChange>,
+    },
+    /// As `Register`, from a broker whose machine stopped without warning: it may lack records that it had.
+    RegisterUnreliable(BrokerState),
+    /// The broker cannot store records of these partitions now.
+    LeaveIsr {
+        id: BrokerId,
+        epoch: i64,
+        partitions: Vec<TopicIdPartition>,
+    },
+    /// As `Register`, with what the broker still has.
+    RegisterWith {
+        broker: BrokerState,
+        directories: Vec<FoundDirectory>,
+    },
+    /// What the broker lacks of single replicas.
+    Losses {
+        id: BrokerId,
+        epoch: i64,
+        losses: Losses,
+    },
+    /// What the broker has of all partitions that nobody leads.
+    Ends {
+        id: BrokerId,
+        epoch: i64,
+        ends: Vec<ReplicaEnd>,
+    },
+}
+
+impl BrokerRequest {
+    /// The format version that first had this request.
+    pub fn since(&self) -> u8 {
+        match self {
+            Self::Register(_)
+            | Self::Heartbeat(_)
+            | Self::ProducerIds { .. }
+            | Self::ChangeIsr { .. }
+            | Self::RegisterUnreliable(_)
+            | Self::LeaveIsr { .. } => FIRST_VERSION,
+            Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Heartbeat {
+    pub id: BrokerId,
+    pub epoch: i64,
+    /// How far it has followed the metadata.
+    pub offset: i64,
+    /// Whether it is about to stop, and wants to lead nothing any more.
+    pub leaves: bool,
+}
+
+/// Append only: the order is part of the format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum BrokerAnswer {
+    /// Nothing happened: another node leads.
+    NotHere,
+    Registered {
+        epoch: i64,
+        /// Of an image that has the registration.
+        offset: i64,
+    },
+    Heard {
+        is_fenced: bool,
+    },
+    ProducerIds(Range<i64>),
+    Refused {
+        code: i16,
+        message: String,
+    },
+    /// For each change, the code and message of its refusal, if it is refused.
+    IsrChanged(Vec<Option<(i16, Option<String>)>>),
+    /// The number of partitions whose in-sync replicas the broker has left.
+    IsrLeft(usize),
+    /// To `RegisterWith`: as `Registered`, and how the directories differ from those of the last registration.
+    Admitted {
+        epoch: i64,
+        offset: i64,
+        lacks: Lacks,
+    },
+    /// The number of partitions that have changed.
+    LossesNoted(usize),
+    EndsNoted,
+}
+
+impl From<ApiError> for BrokerAnswer {
+    fn from(refused: ApiError) -> Self {
+        let message = refused.message.unwrap_or_else(|| refused.error.to_string());
+        Self::Refused { code: refused.error.code(), message }
+    }
+}

@@ -1,0 +1,179 @@
+//! Brokers that register, are fenced and leave (KIP-631, Kafka's `ClusterControlManager`).
+
+use kafka_protocol::error::ResponseError;
+
+use super::{ApiError, Decision};
+use crate::cluster::metadata::format::FEATURE;
+use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::record::{BrokerState, BrokerStatus, Record};
+use crate::cluster::quorum::versions::TOO_OLD;
+use crate::types::BrokerId;
+
+/// Whether the broker with this epoch is the one that is registered.
+///
+/// # Errors
+/// `StaleBrokerEpoch` when it is not, as Kafka's `checkBrokerEpoch`.
+pub fn check_epoch(image: &MetadataImage, id: BrokerId, epoch: i64) -> Result<(), ApiError> {
+    match image.broker(id) {
+        None => Err(ApiError::new(
+            ResponseError::StaleBrokerEpoch,
+            format!("No broker registration found for broker id {id}"),
+        )),
+        Some(broker) if broker.epoch != epoch => Err(ApiError::new(
+            ResponseError::StaleBrokerEpoch,
+            format!("Expected broker epoch {}, but got broker epoch {epoch}", broker.epoch),
+        )),
+        Some(_) => Ok(()),
+    }
+}
+
+/// What the quorum's leader knows of a broker that registers.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Newcomer {
+    /// It runs in the leader's own process, so it has followed the metadata already.
+    pub is_own: bool,
+    /// It may lack records that it had when it was registered before.
+    pub may_lack_records: bool,
+    /// Its log directories are not as they were. Before it is let in, it says which replicas are missing ([`super::losses`]).
+    pub reports_losses: bool,
+}
+
+/// Registers a broker. It is fenced until its heartbeat says that it has followed the metadata up to here. The reply is its epoch; `broker.epoch` and its
+/// states are not looked at.
+///
+/// An earlier process may have led something, and may have had records that this one lacks. So the broker leaves all in-sync replicas but those that it is
+/// the last of.
+pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) -> Decision<Result<i64, ApiError>> {
+    if let Err(error) = check_features(image, broker) {
+        return Decision::unchanged(Err(error));
+    }
+    let id = broker.id;
+    // The only broker keeps what it leads.
+    let is_alone = newcomer.is_own && image.brokers().all(|other| other.id == id);
+    let before = image.broker(id).filter(|_| !is_alone);
+    let mut records = match before {
+        Some(before) if newcomer.may_lack_records => {
+            vec![Record::BrokerTurned { id, epoch: before.epoch, to: BrokerStatus::Unreliable }]
+        }
+        Some(before) => fence(image, id, before.epoch).records,
+        None => Vec::new(),
+    };
+    let is_forgotten = before.is_none() && !is_alone;
+    let epoch = image.offset() + 1 + i64::try_from(records.len()).unwrap_or(0);
+    let registered = BrokerState { epoch, fenced: true, in_controlled_shutdown: false, ..broker.clone() };
+    records.push(Record::BrokerRegistered(registered));
+    if is_forgotten && newcomer.may_lack_records {
+        // It was unregistered, and partitions may still name it.
+        records.push(Record::BrokerTurned { id, epoch, to: BrokerStatus::Unreliable });
+    }
+    if is_alone {
+        // New leader epochs tell clients that a crash may have cut something off.
+        records.push(Record::LeaderRestarted { id });
+    }
+    if newcomer.is_own && !newcomer.reports_losses {
+        records.push(Record::BrokerTurned { id, epoch, to: BrokerStatus::Active });
+    }
+    Decision { records, reply: Ok(epoch) }
+}
+
+/// Registers a broker in a process of its own.
+#[cfg(any(test, feature = "testing"))]
+pub fn register(image: &MetadataImage, broker: &BrokerState) -> Decision<Result<i64, ApiError>> {
+    admit(image, broker, Newcomer::default())
+}
+
+/// Registers the broker of the quorum's leader.
+#[cfg(any(test, feature = "testing"))]
+pub fn register_own(image: &MetadataImage, broker: &BrokerState) -> Decision<Result<i64, ApiError>> {
+    admit(image, broker, Newcomer { is_own: true, ..Newcomer::default() })
+}
+
+/// Fences the broker with this epoch, if it is there and not fenced yet. Whether it was.
+pub fn fence(image: &MetadataImage, id: BrokerId, epoch: i64) -> Decision<bool> {
+    let is_to_be = image.broker(id).is_some_and(|broker| broker.epoch == epoch && !broker.fenced);
+    let records =
+        if is_to_be { vec![Record::BrokerTurned { id, epoch, to: BrokerStatus::Fenced }] } else { Vec::new() };
+    Decision { records, reply: is_to_be }
+}
+
+/// Fences brokers that are all dead now: those with these epochs that are not fenced yet.
+pub fn fence_together(image: &MetadataImage, dead: &[(BrokerId, i64)]) -> Decision<()> {
+    let is_to_be = |(id, epoch): &&(BrokerId, i64)| {
+        image.broker(*id).is_some_and(|broker| broker.epoch == *epoch && !broker.fenced)
+    };
+    let brokers: Vec<(BrokerId, i64)> = dead.iter().filter(is_to_be).copied().collect();
+    let together = Record::BrokersFenced { brokers };
+    let records = match &together {
+        Record::BrokersFenced { brokers } if brokers.len() < 2 || together.since() > image.format_version() => {
+            let alone = |(id, epoch): &(BrokerId, i64)| fence(image, *id, *epoch).records;
+            brokers.iter().flat_map(alone).collect()
+        }
+        _ => vec![together],
+    };
+    Decision { records, reply: () }
+}
+
+/// Forgets a broker that will not come back. Others lead what it led. One that is alive registers again with its next heartbeat.
+pub fn unregister(image: &MetadataImage, id: BrokerId) -> Decision<Result<(), ApiError>> {
+    let Some(broker) = image.broker(id) else {
+        let message = format!("Broker ID {id} is not currently registered");
+        return Decision::unchanged(Err(ApiError::new(ResponseError::BrokerIdNotRegistered, message)));
+    };
+    let mut records = fence(image, id, broker.epoch).records;
+    records.push(Record::BrokerUnregistered { id, epoch: broker.epoch });
+    Decision { records, reply: Ok(()) }
+}
+
+/// Lets the broker with this epoch lead and be in sync again. Whether it is fenced no more.
+pub fn unfence(image: &MetadataImage, id: BrokerId, epoch: i64) -> Decision<bool> {
+    match image.broker(id).filter(|broker| broker.epoch == epoch) {
+        None => Decision::unchanged(false),
+        Some(broker) if !broker.fenced => Decision::unchanged(true),
+        Some(_) => {
+            let records = vec![Record::BrokerTurned { id, epoch, to: BrokerStatus::Active }];
+            Decision { records, reply: true }
+        }
+    }
+}
+
+/// A broker is about to stop. Others lead its partitions first, and it stops once they know: `others_follow`. Whether it may stop now.
+///
+/// # Errors
+/// The reply is an error when the broker with this epoch is not registered.
+pub fn let_go(
+    image: &MetadataImage,
+    id: BrokerId,
+    epoch: i64,
+    others_follow: bool,
+) -> Decision<Result<bool, ApiError>> {
+    if let Err(error) = check_epoch(image, id, epoch) {
+        return Decision::unchanged(Err(error));
+    }
+    let is_shutting_down = image.broker(id).is_some_and(|broker| broker.in_controlled_shutdown && !broker.fenced);
+    let leads = || image.topics().any(|topic| topic.partitions.iter().any(|partition| partition.leader == id));
+    if is_shutting_down && !others_follow {
+        Decision::unchanged(Ok(false))
+    } else if !is_shutting_down && leads() {
+        Decision { records: vec![Record::BrokerTurned { id, epoch, to: BrokerStatus::ShutsDown }], reply: Ok(false) }
+    } else {
+        Decision { records: fence(image, id, epoch).records, reply: Ok(true) }
+    }
+}
+
+fn check_features(image: &MetadataImage, broker: &BrokerState) -> Result<(), ApiError> {
+    for (name, level) in image.features() {
+        let (lowest, highest) = broker.features.get(name).copied().unwrap_or((0, 0));
+        if highest < level && **name == *FEATURE {
+            return Err(ApiError::new(ResponseError::UnsupportedVersion, TOO_OLD));
+        }
+        if !(lowest..=highest).contains(&level) {
+            return Err(ApiError::new(
+                ResponseError::UnsupportedVersion,
+                format!(
+                    "Unable to register because the broker does not support finalized version {level} of {name}. The broker wants a version between {lowest} and {highest}, inclusive."
+                ),
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,187 @@
+//! Gives internal topics the replicas that they lack, because they were created when there were fewer brokers.
+//!
+//! New replicas are simply added to a partition's list. That is no reassignment: Kafka's tools would refuse to start
+//! another one meanwhile, and a new broker that dies would keep it open.
+//!
+//! `min.insync.replicas` counts only up to the number of replicas. So more replicas could stop all writes until they
+//! have caught up. To avoid that, the topic keeps its effective value as a provisional one until they are in sync.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+
+use super::Decision;
+use crate::cluster::controller::placement::usable_brokers;
+use crate::cluster::metadata::change::{Conditions, Election, MIN_IN_SYNC, PartitionChange};
+use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, Replicas};
+use crate::types::placement::UsableBroker;
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// A broker registers with such a feature for each internal topic, whose name follows. So old nodes can read it, too.
+const FEATURE_PREFIX: &str = "ottla.replicas.";
+
+/// Begins a provisional `min.insync.replicas`, as in `01`. Every version reads that as a number, and a value that
+/// people set replaces the mark.
+const PROVISIONAL: char = '0';
+
+/// What the brokers' configuration says about an internal topic. A controller of its own may not have these keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Target {
+    pub replicas: usize,
+    /// `None` if the topic takes the cluster's `min.insync.replicas`.
+    pub min_in_sync: Option<usize>,
+}
+
+impl Target {
+    /// The feature by which a broker tells this target.
+    pub fn feature(self, topic: &str) -> (Arc<str>, (i16, i16)) {
+        let level = |count: usize| i16::try_from(count).unwrap_or(i16::MAX);
+        (format!("{FEATURE_PREFIX}{topic}").into(), (level(self.min_in_sync.unwrap_or(0)), level(self.replicas)))
+    }
+}
+
+/// The internal topics that exist. If active brokers differ, the one that asks for most replicas counts.
+pub fn targets(image: &MetadataImage) -> Vec<(&Topic, Target)> {
+    let mut most: BTreeMap<&str, (i16, i16)> = BTreeMap::new();
+    let features = image.brokers().filter(|broker| broker.is_active()).flat_map(|broker| &broker.features);
+    for (feature, (min_in_sync, replicas)) in features {
+        if let Some(topic) = feature.strip_prefix(FEATURE_PREFIX) {
+            let known = most.entry(topic).or_default();
+            *known = (*replicas, *min_in_sync).max(*known);
+        }
+    }
+    let count = |level: i16| usize::try_from(level).unwrap_or(0);
+    let target = |(name, (replicas, min_in_sync)): (&str, (i16, i16))| {
+        let min_in_sync = Some(count(min_in_sync)).filter(|count| *count > 0);
+        Some((&**image.topic(name)?, Target { replicas: count(replicas), min_in_sync }))
+    };
+    most.into_iter().filter_map(target).collect()
+}
+
+/// Which brokers have had a replica of which partition since they registered. People move replicas away from a broker
+/// before they remove it, so it must not get them back.
+#[derive(Clone, Debug, Default)]
+pub struct Hosts(HashSet<(TopicIdPartition, BrokerId, i64)>);
+
+impl Hosts {
+    pub fn note(&mut self, image: &MetadataImage) {
+        let epoch_of = |broker: BrokerId| image.broker(broker).map(|broker| broker.epoch);
+        self.0.retain(|(id, broker, epoch)| epoch_of(*broker) == Some(*epoch) && image.partition(id).is_some());
+        for (topic, _) in targets(image) {
+            for (partition, state) in (0..).zip(&topic.partitions) {
+                let id = TopicIdPartition { topic_id: topic.id, partition };
+                self.0.extend(state.replicas.iter().filter_map(|broker| Some((id, *broker, epoch_of(*broker)?))));
+            }
+        }
+    }
+
+    fn contains(&self, image: &MetadataImage, id: TopicIdPartition, broker: BrokerId) -> bool {
+        image.broker(broker).is_some_and(|state| self.0.contains(&(id, broker, state.epoch)))
+    }
+}
+
+/// The next step for all internal topics. `default_min_in_sync` counts if the metadata has no `min.insync.replicas`.
+/// The reply names the topics that get replicas, each with its number of changed partitions.
+pub fn grow(image: &MetadataImage, hosts: &Hosts, default_min_in_sync: usize) -> Decision<Vec<(Arc<str>, usize)>> {
+    let of_cluster = min_in_sync(image, &ConfigResource::all_brokers()).map_or(default_min_in_sync, |set| set.count);
+    let mut decision = Decision::unchanged(Vec::new());
+    for (topic, target) in targets(image) {
+        let added = add_replicas(image, topic, target.replicas, hosts);
+        let resource = ConfigResource::topic(topic.name.clone());
+        let set = min_in_sync(image, &resource);
+        let value = match added.is_empty() {
+            true if set.is_some_and(|set| set.is_provisional) => settled(topic, target, of_cluster),
+            true => None,
+            false => provisional(topic, target, set, of_cluster).map(|count| Some(format!("{PROVISIONAL}{count}"))),
+        };
+        let change = |value: Option<String>| Record::ConfigChanged {
+            resource,
+            key: MIN_IN_SYNC.into(),
+            value: value.map(Into::into),
+        };
+        decision.records.extend(value.map(change));
+        if !added.is_empty() {
+            decision.reply.push((topic.name.clone(), added.len()));
+            decision.records.extend(added);
+        }
+    }
+    decision
+}
+
+#[derive(Clone, Copy)]
+struct MinInSync {
+    count: usize,
+    is_provisional: bool,
+}
+
+fn min_in_sync(image: &MetadataImage, resource: &ConfigResource) -> Option<MinInSync> {
+    let text = image.configs(resource)?.get(MIN_IN_SYNC)?;
+    Some(MinInSync { count: text.trim().parse().ok()?, is_provisional: text.starts_with(PROVISIONAL) })
+}
+
+/// The `min.insync.replicas` for the time in which the topic grows, if it needs one.
+fn provisional(topic: &Topic, target: Target, set: Option<MinInSync>, of_cluster: usize) -> Option<usize> {
+    let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max()?;
+    match set {
+        None => (of_cluster > replicas).then_some(replicas).filter(|_| target.min_in_sync.is_none()),
+        // The creation has lowered it to the number of replicas. Any other value is from people.
+        Some(MinInSync { count, is_provisional: false }) => {
+            (count == replicas && target.min_in_sync.is_some_and(|wanted| count < wanted)).then_some(count)
+        }
+        Some(MinInSync { is_provisional: true, .. }) => None,
+    }
+}
+
+/// The value that replaces a provisional `min.insync.replicas`, when that stops no write. The inner `None` removes it.
+fn settled(topic: &Topic, target: Target, of_cluster: usize) -> Option<Option<String>> {
+    let needed = target.min_in_sync.unwrap_or(of_cluster);
+    let is_ready = |partition: &PartitionState| {
+        // The topic's own value is meant for all its replicas. With fewer, it might not bear the loss of a broker.
+        let has_replicas = target.min_in_sync.is_none() || partition.replicas.len() >= target.replicas;
+        has_replicas && partition.isr.len() >= needed.min(partition.replicas.len())
+    };
+    let value = target.min_in_sync.map(|count| count.min(target.replicas).to_string());
+    topic.partitions.iter().all(is_ready).then_some(value)
+}
+
+/// Leaves out partitions that people reassign, and those without a leader: an empty replica must not be elected there.
+fn add_replicas(image: &MetadataImage, topic: &Topic, wanted: usize, hosts: &Hosts) -> Vec<Record> {
+    if topic.partitions.iter().all(|partition| partition.replicas.len() >= wanted) {
+        return Vec::new();
+    }
+    let mut brokers = usable_brokers(image);
+    brokers.retain(|broker| image.is_active(broker.id));
+    let mut load: HashMap<BrokerId, usize> = HashMap::new();
+    for broker in topic.partitions.iter().flat_map(|partition| &partition.replicas) {
+        *load.entry(*broker).or_default() += 1;
+    }
+    let mut records = Vec::new();
+    for (partition, before) in (0..).zip(&topic.partitions) {
+        let mut change = PartitionChange::new(before);
+        if !image.is_active(before.leader) || !change.adding.is_empty() || !change.removing.is_empty() {
+            continue;
+        }
+        let id = TopicIdPartition { topic_id: topic.id, partition };
+        while change.replicas.len() < wanted {
+            let is_free =
+                |broker: &&UsableBroker| !change.replicas.contains(&broker.id) && !hosts.contains(image, id, broker.id);
+            let rank = |broker: &&UsableBroker| {
+                (in_rack_of(image, &change.replicas, broker), load.get(&broker.id).copied().unwrap_or(0))
+            };
+            let Some(best) = brokers.iter().filter(is_free).min_by_key(rank) else { break };
+            change.replicas.push(best.id);
+            *load.entry(best.id).or_default() += 1;
+        }
+        if change.replicas.len() > before.replicas.len() {
+            let can_lead = |id| image.is_active(id);
+            let state = change.finish(Conditions::new(image, Election::Online, &can_lead, image.elr_below(topic)));
+            records.extend(state.map(|state| Record::PartitionChanged { topic_id: topic.id, partition, state }));
+        }
+    }
+    records
+}
+
+/// How many of the replicas are in this broker's rack.
+fn in_rack_of(image: &MetadataImage, replicas: &Replicas, broker: &UsableBroker) -> usize {
+    replicas.iter().filter_map(|id| image.broker(*id)).filter(|other| other.rack == broker.rack).count()
+}

@@ -1,0 +1,386 @@
+//! What brokers still have of partitions that nobody leads, and who of them should lead.
+//!
+//! The metadata say who was in sync. After several failures at once, that may be nobody any more: one broker has lost its disk, and the others were without power, so each may
+//! lack its newest records. Then only the logs themselves show who has most. The log with the newest last epoch, and of those the longest, has everything that any of them has.
+
+use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
+
+use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::record::PartitionState;
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
+
+/// What one broker has of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaEnd {
+    pub id: TopicIdPartition,
+    /// Since when nobody leads: the broker appends nothing in this epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The epoch of its last record, and the offset after it. `None` if it has nothing.
+    pub last: Option<(LeaderEpoch, i64)>,
+    /// Whether each record was on the disk before it was acknowledged, so that no power failure can have taken any.
+    pub is_synced: bool,
+    /// The first offset where records may be missing before the last one: some were damaged.
+    pub gap: Option<i64>,
+    /// Its high watermark. The leader's may have been further.
+    pub committed: i64,
+}
+
+impl ReplicaEnd {
+    /// Whether the other one has nothing that is missing here. It may have begun to copy everything again.
+    fn covers(&self, other: &Self) -> bool {
+        let (Some(gap), Some((_, end_offset))) = (self.gap, other.last) else { return false };
+        other.gap.is_none() && end_offset <= gap && other.last <= self.last
+    }
+
+    /// Whether its newest records were never committed, although their epoch is newer than all that the last leader has. That one synced each record, so it
+    /// led without them, and may have committed older ones in their place. Unless it is from a backup: then it lacks what this one knows to be committed.
+    fn is_abandoned(&self, last_leader: &Self) -> bool {
+        let (Some((own_epoch, _)), Some((epoch, end_offset))) = (self.last, last_leader.last) else { return false };
+        last_leader.is_synced && last_leader.gap.is_none() && epoch < own_epoch && self.committed <= end_offset
+    }
+}
+
+/// A partition whose last leader is back, but may have less than another replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Undecided {
+    pub id: TopicIdPartition,
+    /// Since when nobody leads.
+    leader_epoch: LeaderEpoch,
+}
+
+/// Who led last, if nobody is left that has all records for sure.
+fn last_leader(state: &PartitionState) -> Option<BrokerId> {
+    let rare = state.rare.as_deref()?;
+    let is_in_doubt = !state.has_leader() && state.isr.is_empty() && rare.eligible_leader_replicas.is_empty();
+    rare.last_known_elr.first().copied().filter(|_| is_in_doubt)
+}
+
+/// What the brokers have told the quorum's leader.
+#[derive(Clone, Debug, Default)]
+pub struct Ends(HashMap<BrokerId, Told>);
+
+#[derive(Clone, Debug)]
+struct Told {
+    broker_epoch: i64,
+    ends: HashMap<TopicIdPartition, ReplicaEnd>,
+}
+
+impl Ends {
+    /// Replaces what the broker had told before.
+    pub fn note(&mut self, broker: BrokerId, broker_epoch: i64, ends: &[ReplicaEnd]) {
+        let ends = ends.iter().map(|end| (end.id, *end)).collect();
+        self.0.insert(broker, Told { broker_epoch, ends });
+    }
+
+    fn of(
+        &self,
+        image: &MetadataImage,
+        id: &TopicIdPartition,
+        state: &PartitionState,
+        broker: BrokerId,
+    ) -> Option<ReplicaEnd> {
+        let told = self.0.get(&broker)?;
+        let is_current = image.broker(broker).is_some_and(|now| now.epoch == told.broker_epoch);
+        told.ends.get(id).filter(|end| is_current && end.leader_epoch == state.leader_epoch).copied()
+    }
+
+    /// Whether a broker that could lead one of these topics' partitions has not told yet what it has.
+    pub fn is_awaited(&self, image: &MetadataImage, concerns: impl Fn(&Topic) -> bool) -> bool {
+        image.topics().any(|topic| {
+            let orphans = (0..).zip(&topic.partitions).filter(|(_, state)| !state.has_leader());
+            let mut orphans = orphans.peekable();
+            orphans.peek().is_some()
+                && concerns(topic)
+                && orphans.any(|(partition, state)| {
+                    let id = TopicIdPartition { topic_id: topic.id, partition };
+                    let mut active = state.replicas.iter().filter(|broker| image.is_active(**broker));
+                    active.any(|broker| self.of(image, &id, state, *broker).is_none())
+                })
+        })
+    }
+
+    /// The partitions whose last leader is active again and has told what it has.
+    pub fn undecided(&self, image: &MetadataImage) -> impl Iterator<Item = Undecided> {
+        let active = self.0.iter().filter(move |(broker, _)| image.is_active(**broker));
+        active.flat_map(move |(broker, told)| {
+            told.ends.keys().filter_map(move |id| {
+                let state = image.partition(id).filter(|state| last_leader(state) == Some(*broker))?;
+                self.of(image, id, state, *broker).map(|end| Undecided { id: *id, leader_epoch: end.leader_epoch })
+            })
+        })
+    }
+
+    /// The replicas that may still come and tell what they have. A broker that people have unregistered will not.
+    pub fn silent(&self, image: &MetadataImage, id: &TopicIdPartition) -> Vec<BrokerId> {
+        let Some(state) = image.partition(id) else { return Vec::new() };
+        let has_told = |broker| image.is_active(broker) && self.of(image, id, state, broker).is_some();
+        state.replicas.iter().copied().filter(|broker| image.broker(*broker).is_some() && !has_told(*broker)).collect()
+    }
+
+    /// What the active replicas have.
+    fn told(&self, image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Vec<ReplicaEnd> {
+        let active = state.replicas.iter().filter(|broker| image.is_active(**broker));
+        active.filter_map(|broker| self.of(image, id, state, *broker)).collect()
+    }
+
+    /// The active replica that has most. One with a gap comes behind those that have what it lacks, and one that has nothing is the last choice.
+    pub fn best(&self, image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
+        let led_last = |broker| state.rare.as_ref().is_some_and(|rare| rare.last_known_elr.contains(&broker));
+        let told = self.told(image, id, state);
+        let last_leader = last_leader(state).filter(|broker| image.is_active(*broker));
+        #[cfg(any(test, feature = "testing"))]
+        if last_leader.is_some() && crate::sim::old_bugs::OldBug::LastLeaderLeads.is_back() {
+            return last_leader;
+        }
+        let of_last_leader = last_leader.and_then(|broker| self.of(image, id, state, broker));
+        let rank = |broker: &BrokerId| match self.of(image, id, state, *broker) {
+            Some(end @ ReplicaEnd { last: Some((epoch, end_offset)), gap, .. }) => {
+                let rank = match gap {
+                    _ if of_last_leader.is_some_and(|led| end.is_abandoned(&led)) => 1,
+                    None if !is_covered(&end, &told) => 4,
+                    Some(_) => 3,
+                    None => 2,
+                };
+                (rank, epoch, end_offset)
+            }
+            Some(_) => (0, 0, 0),
+            // An older version does not tell.
+            None => (1, 0, 0),
+        };
+        let active = state.replicas.iter().copied().filter(|broker| image.is_active(*broker));
+        // Of equal ones, the last leader, or else the first of the list.
+        active.rev().max_by_key(|broker| (rank(broker), led_last(*broker)))
+    }
+
+    /// Whether the best replica has everything that was acknowledged, as far as any disk still has it, although the metadata do not say who was in sync.
+    ///
+    /// Each acknowledged record was on as many replicas as `min.insync.replicas` says. If fewer than that have lost theirs, one of the others has it. Those that do
+    /// not run may have more, unless each record was synced.
+    pub fn are_complete(
+        &self,
+        image: &MetadataImage,
+        topic: &Topic,
+        id: &TopicIdPartition,
+        state: &PartitionState,
+    ) -> bool {
+        let is_eligible = state.rare.as_ref().is_some_and(|rare| !rare.eligible_leader_replicas.is_empty());
+        if state.has_leader() || !state.isr.is_empty() || is_eligible {
+            return false;
+        }
+        if last_leader(state).is_some_and(|led| image.is_active(led) && self.of(image, id, state, led).is_none()) {
+            // It is about to tell.
+            return false;
+        }
+        // Without the feature, the metadata do not say how many had to be in sync.
+        let Some(needed) = image.elr_below(topic) else { return false };
+        let told = self.told(image, id, state);
+        let have: Vec<&ReplicaEnd> = told.iter().filter(|end| end.last.is_some() && end.gap.is_none()).collect();
+        if have.iter().max_by_key(|end| end.last).is_some_and(|best| is_covered(best, &told)) {
+            return false;
+        }
+        let all_told = told.len() == state.replicas.len();
+        let lost = state.replicas.len() - have.len();
+        !have.is_empty() && lost < needed && (all_told || have.iter().all(|end| end.is_synced))
+    }
+}
+
+fn is_covered(end: &ReplicaEnd, others: &[ReplicaEnd]) -> bool {
+    others.iter().any(|other| other.covers(end))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::super::brokers::{fence, unfence, unregister};
+    use super::super::elections::{Election, balance, elect, elect_compared, elect_complete};
+    use super::super::isr_tests::{FIRST, partition, world};
+    use super::*;
+    use crate::cluster::metadata::apply::apply;
+    use crate::cluster::metadata::change::{ELR_VERSION, MIN_IN_SYNC};
+    use crate::cluster::metadata::delta::Delta;
+    use crate::cluster::metadata::format::FEATURE;
+    use crate::cluster::metadata::record::{ConfigResource, NO_LEADER, RarePartitionState, Record, Replicas};
+
+    /// Three replicas, of which nobody knows who was in sync.
+    fn orphan(min_in_sync: &str) -> MetadataImage {
+        let mut image = world(partition(&[1, 2, 3], &[1, 2, 3]));
+        let (resource, key) = (ConfigResource::all_brokers(), MIN_IN_SYNC.into());
+        let mut state = image.partition(&FIRST).unwrap().clone();
+        (state.leader, state.leader_epoch) = (NO_LEADER, 5);
+        state.isr.clear();
+        let records = [
+            Record::FeatureLevelChanged { name: ELR_VERSION.into(), level: 1 },
+            Record::ConfigChanged { resource, key, value: Some(min_in_sync.into()) },
+            Record::PartitionChanged { topic_id: FIRST.topic_id, partition: FIRST.partition, state },
+        ];
+        apply(&mut image, &records, &mut Delta::default()).unwrap();
+        image
+    }
+
+    fn tell(
+        ends: &mut Ends,
+        image: &MetadataImage,
+        broker: BrokerId,
+        last: Option<(LeaderEpoch, i64)>,
+        is_synced: bool,
+    ) {
+        let end = ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced, gap: None, committed: 0 };
+        ends.note(broker, image.broker(broker).unwrap().epoch, &[end]);
+    }
+
+    fn leader(image: &MetadataImage, records: &[Record]) -> BrokerId {
+        after(image, records).partition(&FIRST).unwrap().leader
+    }
+
+    #[test]
+    fn the_longest_log_leads_if_fewer_disks_are_lost_than_replicas_must_be_in_sync() {
+        let image = orphan("2");
+        let mut ends = Ends::default();
+        tell(&mut ends, &image, 1, None, false);
+        tell(&mut ends, &image, 2, Some((3, 90)), false);
+        assert!(ends.is_awaited(&image, |_| true));
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "the third may have more");
+        tell(&mut ends, &image, 3, Some((4, 80)), false);
+        assert!(!ends.is_awaited(&image, |_| true));
+        assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), 3, "the newer epoch counts first");
+        tell(&mut ends, &image, 3, Some((3, 80)), false);
+        assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), 2);
+        tell(&mut ends, &image, 2, None, false);
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "records may have been on 1 and 2 only");
+        assert_eq!(elect_complete(&orphan("1"), &ends, 9).reply, 0);
+    }
+
+    #[test]
+    fn nobody_waits_for_a_lost_machine_if_each_record_was_synced() {
+        let mut image = orphan("2");
+        let fenced = fence(&image, 1, image.broker(1).unwrap().epoch).records;
+        apply(&mut image, &fenced, &mut Delta::default()).unwrap();
+        let mut ends = Ends::default();
+        for is_synced in [false, true] {
+            tell(&mut ends, &image, 2, Some((3, 90)), is_synced);
+            tell(&mut ends, &image, 3, Some((3, 91)), is_synced);
+            let elected = elect_complete(&image, &ends, 9);
+            assert_eq!(leader(&image, &elected.records), if is_synced { 3 } else { NO_LEADER });
+        }
+    }
+
+    #[test]
+    fn a_log_with_a_gap_does_not_lead_while_another_is_whole() {
+        let image = orphan("2");
+        let mut ends = Ends::default();
+        let damaged = ReplicaEnd {
+            id: FIRST,
+            leader_epoch: 5,
+            last: Some((3, 95)),
+            is_synced: false,
+            gap: Some(85),
+            committed: 0,
+        };
+        ends.note(1, image.broker(1).unwrap().epoch, &[damaged]);
+        tell(&mut ends, &image, 2, Some((3, 80)), false);
+        tell(&mut ends, &image, 3, Some((3, 90)), false);
+        assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), 3);
+        tell(&mut ends, &image, 3, None, false);
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "only 1 and 3 may have had the newest records");
+        let chosen = |ends: &Ends| leader(&image, &elect(&image, Election::Unclean, None, ends).records);
+        assert_eq!(chosen(&ends), 1, "2 has nothing that 1 lacks");
+        tell(&mut ends, &image, 3, Some((3, 86)), false);
+        assert_eq!(chosen(&ends), 3);
+        tell(&mut ends, &image, 2, None, false);
+        tell(&mut ends, &image, 3, None, false);
+        assert_eq!(chosen(&ends), 1, "nobody else has anything");
+        tell(&mut ends, &image, 2, Some((3, 85)), false);
+        tell(&mut ends, &image, 3, Some((3, 20)), false);
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "both may have begun to copy everything from 1");
+    }
+
+    fn after(image: &MetadataImage, records: &[Record]) -> MetadataImage {
+        let mut after = image.clone();
+        apply(&mut after, records, &mut Delta::default()).unwrap();
+        after
+    }
+
+    /// Broker 2 led last, and has just come back after a power failure.
+    fn last_leader_is_back(replicas: &[BrokerId], format_version: i16) -> MetadataImage {
+        let image = orphan("2");
+        let image = after(&image, &fence(&image, 2, 20).records);
+        let rare = RarePartitionState { last_known_elr: Replicas::from_slice(&[2]), ..RarePartitionState::default() };
+        let mut state = image.partition(&FIRST).unwrap().clone();
+        (state.replicas, state.rare) = (Replicas::from_slice(replicas), Some(Box::new(rare)));
+        let records = [
+            Record::FeatureLevelChanged { name: FEATURE.into(), level: format_version },
+            Record::PartitionChanged { topic_id: FIRST.topic_id, partition: FIRST.partition, state },
+        ];
+        let image = after(&image, &records);
+        after(&image, &unfence(&image, 2, 20).records)
+    }
+
+    fn compared(image: &MetadataImage, ends: &Ends) -> BrokerId {
+        leader(image, &elect_compared(image, ends, &HashSet::new(), 9).records)
+    }
+
+    #[test]
+    fn the_last_leader_leads_only_if_nobody_has_more() {
+        assert_eq!(leader(&last_leader_is_back(&[2], 5), &[]), 2, "there is nothing to compare");
+        assert_eq!(leader(&last_leader_is_back(&[1, 2, 3], 4), &[]), 2, "older nodes must get the same result");
+        let image = last_leader_is_back(&[1, 2, 3], 5);
+        assert_eq!(leader(&image, &balance(&image, 9).records), NO_LEADER);
+        let mut ends = Ends::default();
+        tell(&mut ends, &image, 1, None, false);
+        tell(&mut ends, &image, 2, None, false);
+        assert_eq!(compared(&image, &ends), NO_LEADER, "3 may have more");
+        tell(&mut ends, &image, 3, None, false);
+        assert_eq!(compared(&image, &ends), 2, "nothing was ever written");
+        tell(&mut ends, &image, 2, Some((3, 80)), false);
+        tell(&mut ends, &image, 3, Some((3, 81)), false);
+        assert_eq!(compared(&image, &ends), 3);
+    }
+
+    #[test]
+    fn the_wait_for_a_replica_that_does_not_return_has_an_end() {
+        let image = last_leader_is_back(&[1, 2, 3], 5);
+        let image = after(&image, &fence(&image, 1, 10).records);
+        let mut ends = Ends::default();
+        tell(&mut ends, &image, 3, Some((3, 90)), false);
+        assert_eq!(ends.undecided(&image).count(), 0, "3 alone may be far behind");
+        tell(&mut ends, &image, 2, Some((3, 80)), false);
+        assert_eq!((compared(&image, &ends), ends.silent(&image, &FIRST)), (NO_LEADER, vec![1]));
+        let overdue = ends.undecided(&image).collect();
+        assert_eq!(leader(&image, &elect_compared(&image, &ends, &overdue, 9).records), 3);
+        assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), 3, "people do not wait");
+        assert_eq!(compared(&after(&image, &unregister(&image, 1).records), &ends), 3);
+    }
+
+    #[test]
+    fn records_that_the_last_leader_never_had_do_not_replace_synced_ones() {
+        let image = last_leader_is_back(&[1, 2, 3], 5);
+        let mut ends = Ends::default();
+        let led_before =
+            ReplicaEnd { id: FIRST, leader_epoch: 5, last: Some((3, 95)), is_synced: true, gap: None, committed: 70 };
+        ends.note(1, 10, &[led_before]);
+        tell(&mut ends, &image, 3, Some((2, 80)), true);
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "2 is about to tell");
+        tell(&mut ends, &image, 2, Some((2, 80)), true);
+        assert_eq!(compared(&image, &ends), 2);
+        ends.note(1, 10, &[ReplicaEnd { committed: 81, ..led_before }]);
+        assert_eq!(compared(&image, &ends), 1, "2 is from a backup");
+    }
+
+    #[test]
+    fn people_get_the_replica_that_has_most() {
+        let image = orphan("1");
+        let chosen = |ends: &Ends| leader(&image, &elect(&image, Election::Unclean, None, ends).records);
+        let mut ends = Ends::default();
+        assert_eq!(chosen(&ends), 1, "nobody has told");
+        tell(&mut ends, &image, 1, None, false);
+        assert_eq!(chosen(&ends), 2, "1 has nothing");
+        tell(&mut ends, &image, 3, Some((0, 1)), false);
+        assert_eq!(chosen(&ends), 3);
+        tell(&mut ends, &image, 2, Some((0, 1)), false);
+        assert_eq!(chosen(&ends), 2, "both have the same");
+        ends.note(2, -7, &[]);
+        assert_eq!(chosen(&ends), 3, "an earlier process of 2 has told");
+    }
+}

@@ -1,0 +1,128 @@
+//! Changes the replicas of partitions (KIP-455, KIP-860, Kafka's `ReplicationControlManager.alterPartitionReassignments`).
+//!
+//! The new replicas come first, beside the old ones. When all of them are in sync, [`crate::cluster::metadata::change`] lets the old ones go.
+
+use kafka_protocol::error::ResponseError;
+
+use super::partitions::validate_manual_assignment;
+use super::{ApiError, Decision};
+use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
+use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
+
+/// The new replicas of a partition, or `None` to cancel its current reassignment.
+#[derive(Debug)]
+pub struct Reassignment {
+    pub topic: String,
+    pub partition: i32,
+    pub replicas: Option<Replicas>,
+}
+
+/// What a reassignment may do.
+pub struct Permissions<'a> {
+    /// Change the number of replicas (KIP-860).
+    pub replication_factor: bool,
+    /// Have a replica lead the topic that may lack records.
+    pub unclean: &'a dyn Fn(&Topic) -> bool,
+}
+
+/// The results are in the order of `wanted`.
+pub fn alter(
+    image: &MetadataImage,
+    wanted: &[Reassignment],
+    allowed: &Permissions<'_>,
+) -> Decision<Vec<Result<(), ApiError>>> {
+    let mut records = Vec::new();
+    let reply =
+        wanted.iter().map(|wish| alter_one(image, wish, allowed).map(|record| records.extend(record))).collect();
+    Decision { records, reply }
+}
+
+fn alter_one(
+    image: &MetadataImage,
+    wish: &Reassignment,
+    allowed: &Permissions<'_>,
+) -> Result<Option<Record>, ApiError> {
+    let unknown = |what: String| ApiError::new(ResponseError::UnknownTopicOrPartition, what);
+    let name = &wish.topic;
+    let topic = image.topic(name).ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
+    let partition = topic
+        .partition(wish.partition)
+        .ok_or_else(|| unknown(format!("Unable to find partition {name}:{}.", wish.partition)))?;
+    let mut change = PartitionChange::new(partition);
+    let election = match &wish.replicas {
+        None => {
+            let is_unclean_allowed = (allowed.unclean)(topic);
+            revert(&mut change, wish, is_unclean_allowed)?;
+            if is_unclean_allowed { Election::Unclean } else { Election::Online }
+        }
+        Some(target) => {
+            validate_manual_assignment(image, target, None)?;
+            if !allowed.replication_factor {
+                check_replication_factor(partition, target)?;
+            }
+            aim(&mut change, target);
+            Election::Online
+        }
+    };
+    let can_lead = |id| image.is_active(id);
+    let state = change.finish(Conditions::new(image, election, &can_lead, image.elr_below(topic)));
+    Ok(state.map(|state| Record::PartitionChanged { topic_id: topic.id, partition: wish.partition, state }))
+}
+
+fn check_replication_factor(partition: &PartitionState, target: &Replicas) -> Result<(), ApiError> {
+    let removing = partition.rare.as_ref().map_or(&[][..], |rare| &rare.removing_replicas);
+    // A reassignment that is under way counts as done.
+    let (now, then) = (partition.replicas.iter().filter(|id| !removing.contains(id)).count(), target.len());
+    if now == then {
+        return Ok(());
+    }
+    let message = format!("The replication factor is changed from {now} to {then}");
+    Err(ApiError::new(ResponseError::InvalidReplicationFactor, message))
+}
+
+/// Those of `these` that `others` lacks, in ascending order.
+fn without(these: &Replicas, others: &Replicas) -> Replicas {
+    let mut left: Replicas = these.iter().copied().filter(|id| !others.contains(id)).collect();
+    left.sort_unstable();
+    left
+}
+
+/// Adds the new replicas to the old ones. As in Kafka, an earlier reassignment goes on where this one changes nothing.
+fn aim(change: &mut PartitionChange<'_>, target: &Replicas) {
+    let (removing, adding) = (without(&change.replicas, target), without(target, &change.replicas));
+    change.replicas = target.iter().chain(&removing).copied().collect();
+    if !removing.is_empty() {
+        change.removing = removing;
+    }
+    if !adding.is_empty() {
+        change.adding = adding;
+    }
+}
+
+/// Goes back to the replicas from before the reassignment.
+fn revert(change: &mut PartitionChange<'_>, wish: &Reassignment, is_unclean_allowed: bool) -> Result<(), ApiError> {
+    if change.adding.is_empty() && change.removing.is_empty() {
+        return Err(ApiError::bare(ResponseError::NoReassignmentInProgress));
+    }
+    let refuse = |message: String| Err(ApiError::new(ResponseError::InvalidReplicaAssignment, message));
+    let adding = std::mem::take(&mut change.adding);
+    change.removing.clear();
+    change.replicas.retain(|id| !adding.contains(id));
+    change.isr.retain(|id| !adding.contains(id));
+    if !change.isr.is_empty() {
+        return Ok(());
+    }
+    // Only new replicas are in sync.
+    let Some(first) = change.replicas.first() else {
+        return refuse("Invalid replica assignment: addingReplicas contains all replicas.".to_owned());
+    };
+    change.isr.push(*first);
+    if is_unclean_allowed {
+        return Ok(());
+    }
+    refuse(format!(
+        "Unable to revert partition assignment for {}:{} because it would require an unclean leader election.",
+        wish.topic, wish.partition
+    ))
+}

@@ -1,0 +1,78 @@
+//! Partitions that nobody leads: brokers tell the quorum's leader what they have of them, so that the one with most can lead ([`super::decide::log_ends`]). That is kept in
+//! memory only. The next leader of the quorum is told again.
+
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::decide::brokers::check_epoch;
+use super::decide::log_ends::{Ends, ReplicaEnd};
+use crate::cluster::broker_messages::{BrokerAnswer, BrokerRequest};
+use crate::cluster::{ApiError, Cluster, ClusterError, MetadataImage, Part, Topic};
+use crate::types::BrokerId;
+
+/// How long brokers have time to tell. Older versions never do.
+const PATIENCE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// What the quorum's leader was told.
+#[derive(Default)]
+pub struct Orphans(watch::Sender<Arc<Ends>>);
+
+impl Orphans {
+    /// # Errors
+    /// When the broker with this epoch is not registered.
+    pub fn note(&self, image: &MetadataImage, id: BrokerId, epoch: i64, ends: &[ReplicaEnd]) -> Result<(), ApiError> {
+        check_epoch(image, id, epoch)?;
+        self.0.send_modify(|told| Arc::make_mut(told).note(id, epoch, ends));
+        Ok(())
+    }
+
+    pub fn now(&self) -> Arc<Ends> {
+        self.0.borrow().clone()
+    }
+
+    pub fn news(&self) -> watch::Receiver<Arc<Ends>> {
+        self.0.subscribe()
+    }
+
+    /// Waits a moment for those that have not told yet.
+    pub async fn settled(
+        &self,
+        image: impl Fn() -> Arc<MetadataImage>,
+        concerns: impl Fn(&MetadataImage, &Topic) -> bool,
+    ) -> Arc<Ends> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let (told, image) = (self.now(), image());
+            if Instant::now() >= deadline || !told.is_awaited(&image, |topic| concerns(&image, topic)) {
+                return told;
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+impl Cluster {
+    /// What brokers have of partitions that nobody leads, if this node leads the quorum.
+    pub async fn ends_of_orphans(&self) -> Arc<Ends> {
+        match self.part() {
+            Part::Voter(voter) if self.is_leader() => voter.orphans.settled(|| self.image(), |_, _| true).await,
+            _ => Arc::default(),
+        }
+    }
+
+    /// Tells the quorum's leader what this broker has of all partitions that nobody leads.
+    ///
+    /// # Errors
+    /// As [`Self::change_isr`].
+    pub async fn tell_ends(&self, epoch: i64, ends: Vec<ReplicaEnd>) -> Result<(), ClusterError> {
+        match self.ask_leader(BrokerRequest::Ends { id: self.node_id, epoch, ends }).await {
+            // An older version elects without it.
+            Ok(BrokerAnswer::EndsNoted) | Err(ClusterError::OldLeader { .. }) => Ok(()),
+            Ok(other) => Err(crate::cluster::lifecycle::refusal(other)),
+            Err(error) => Err(error),
+        }
+    }
+}

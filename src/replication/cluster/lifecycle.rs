@@ -1,0 +1,512 @@
+//! A broker's life in the cluster: it registers, keeps its session by heartbeats, and leaves (Kafka's `BrokerLifecycleManager`). What it asks goes to the
+//! quorum's leader, which may be this very node.
+
+use kafka_protocol::error::ResponseError;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat};
+use super::controller::decide::brokers::{self, Newcomer};
+use super::controller::decide::isr::{self, IsrChange};
+use super::controller::decide::losses::{self, FoundDirectory, Lacks, Losses};
+use super::controller::decide::producer_ids;
+use super::controller::sessions::PULSES_COME_WITHIN;
+use super::metadata::record::BrokerState;
+use super::quorum::raft::message::{Refusal, Request, Response};
+use super::quorum::raft::network::TransportError;
+use super::voter::Voter;
+use super::{ApiError, Cluster, ClusterError, Decision, MetadataImage, Part};
+use crate::types::lease::Lease;
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// How long a leader is looked for.
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Pause before the next try, when there is no leader or it does not answer.
+const PAUSE: Duration = Duration::from_millis(10);
+
+/// How long a broker tries to register while another one with its id seems to be alive, as in Kafka.
+const DUPLICATE_PATIENCE: Duration = Duration::from_secs(60);
+
+/// Pause between these attempts.
+const DUPLICATE_PAUSE: Duration = Duration::from_millis(500);
+
+/// Pause between the heartbeats of a broker that waits to be let in.
+const EAGER: Duration = Duration::from_millis(20);
+
+/// Pause between the heartbeats of a broker whose lease is over.
+const AFTER_LAPSE: Duration = Duration::from_millis(100);
+
+/// How long clients may wait for the new leaders after the end of a process. The quorum needs 150 to 250 ms.
+const LONGEST_HANDOVER: Duration = Duration::from_millis(500);
+const HANDOVER_CHECK: Duration = Duration::from_millis(2);
+
+/// How long a broker that stops waits for an answer. The quorum may be gone, too.
+const FAREWELL: Duration = Duration::from_millis(500);
+
+/// How long a broker that stops waits until others lead its partitions.
+const LONGEST_FAREWELL: Duration = Duration::from_secs(10);
+
+/// Why a broker leaves the in-sync replicas.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Leaves {
+    /// Its last process has ended, and the next one registers.
+    Died,
+    Stops,
+}
+
+fn registered(admitted: Result<(i64, i64, Lacks), ApiError>) -> BrokerAnswer {
+    admitted.map_or_else(BrokerAnswer::from, |(epoch, offset, _)| BrokerAnswer::Registered { epoch, offset })
+}
+
+fn isr_changed(results: Vec<Result<(), ApiError>>) -> BrokerAnswer {
+    let refusal = |result: Result<(), ApiError>| result.err().map(|refused| (refused.error.code(), refused.message));
+    BrokerAnswer::IsrChanged(results.into_iter().map(refusal).collect())
+}
+
+impl Voter {
+    /// Answers a broker as the quorum's leader.
+    pub async fn decide(&self, request: BrokerRequest) -> BrokerAnswer {
+        let decided = match request {
+            BrokerRequest::Register(broker) => self.register(broker, |_| Lacks::default()).await.map(registered),
+            BrokerRequest::RegisterUnreliable(broker) => {
+                let lacks = Lacks { records: true, ..Lacks::default() };
+                self.register(broker, move |_| lacks).await.map(registered)
+            }
+            BrokerRequest::RegisterWith { broker, directories } => {
+                let (id, incarnation) = (broker.id, broker.incarnation_id);
+                let compare = move |image: &MetadataImage| losses::compare(image, id, incarnation, &directories);
+                let admitted = self.register(broker, compare).await;
+                admitted.map(|admitted| match admitted {
+                    Ok((epoch, offset, lacks)) => BrokerAnswer::Admitted { epoch, offset, lacks },
+                    Err(error) => error.into(),
+                })
+            }
+            BrokerRequest::Losses { id, epoch, losses } => {
+                let decided = self.propose(move |image| losses::note(image, id, epoch, &losses)).await;
+                decided.map(|(noted, _)| noted.map_or_else(BrokerAnswer::from, BrokerAnswer::LossesNoted))
+            }
+            BrokerRequest::Ends { id, epoch, ends } => {
+                let noted = self.orphans.note(&self.image(), id, epoch, &ends);
+                Ok(noted.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::EndsNoted))
+            }
+            // Its answer would let the broker go on as leader of partitions. The next leader of the quorum may have others lead them.
+            BrokerRequest::Heartbeat(_) if !self.is_followed() => return BrokerAnswer::NotHere,
+            BrokerRequest::Heartbeat(heartbeat) => {
+                // Before the decision waits for its turn: a busy leader must not fence brokers that are alive.
+                self.sessions.heard(heartbeat.id, heartbeat.offset);
+                match heartbeat.leaves {
+                    true => self.let_go(heartbeat.id, heartbeat.epoch).await,
+                    false => self.hear(heartbeat).await,
+                }
+            }
+            BrokerRequest::ProducerIds { id, epoch } => {
+                let decided = self.propose(move |image| producer_ids::allocate(image, id, epoch)).await;
+                decided.map(|(ids, _)| ids.map_or_else(BrokerAnswer::from, BrokerAnswer::ProducerIds))
+            }
+            BrokerRequest::ChangeIsr { id, epoch, changes } => {
+                let decided = self.propose(move |image| isr::change(image, id, epoch, &changes)).await;
+                decided.map(|(results, _)| results.map_or_else(BrokerAnswer::from, isr_changed))
+            }
+            BrokerRequest::LeaveIsr { id, epoch, partitions } => {
+                let decided = self.propose(move |image| isr::leave(image, id, epoch, &partitions)).await;
+                decided.map(|(left, _)| left.map_or_else(BrokerAnswer::from, BrokerAnswer::IsrLeft))
+            }
+        };
+        decided.unwrap_or_else(|error| match error {
+            ClusterError::NotLeader { .. } | ClusterError::Superseded | ClusterError::Closed => BrokerAnswer::NotHere,
+            other => ApiError::new(ResponseError::UnknownServerError, other.to_string()).into(),
+        })
+    }
+
+    /// Returns the broker's epoch, the offset of an image that has the registration, and what the broker lacks by `compare`.
+    async fn register(
+        &self,
+        broker: BrokerState,
+        compare: impl FnOnce(&MetadataImage) -> Lacks + Send + 'static,
+    ) -> Result<Result<(i64, i64, Lacks), ApiError>, ClusterError> {
+        let (id, incarnation) = (broker.id, broker.incarnation_id);
+        let image = self.image();
+        let is_alive = |other: &BrokerState| {
+            !other.fenced
+                && self.contacts().has_pulse(id, other.incarnation_id)
+                && self.sessions.ends_at(id) > Instant::now()
+        };
+        if image.broker(id).is_some_and(|other| other.incarnation_id != incarnation && is_alive(other)) {
+            let message = format!("another broker with node.id {id} is alive: give each node a node.id of its own");
+            return Ok(Err(ApiError::new(ResponseError::DuplicateBrokerRegistration, message)));
+        }
+        self.fence_the_dead(id, Leaves::Died).await?;
+        let is_own = id == self.node_id();
+        let decide = move |image: &MetadataImage| {
+            let lacks = compare(image);
+            let newcomer = Newcomer { is_own, may_lack_records: lacks.records, reports_losses: lacks.is_any() };
+            let Decision { records, reply } = brokers::admit(image, &broker, newcomer);
+            Decision { records, reply: reply.map(|epoch| (epoch, lacks)) }
+        };
+        let (admitted, offset) = self.propose(decide).await?;
+        self.sessions.began(id);
+        Ok(admitted.map(|(epoch, lacks)| (epoch, offset, lacks)))
+    }
+
+    /// A broker is about to leave the in-sync replicas wherever others are in sync. Those must run: if all machines were off, the others may come back without their
+    /// records, and this broker may be the one that has them.
+    async fn fence_the_dead(&self, leaving: BrokerId, why: Leaves) -> Result<(), ClusterError> {
+        loop {
+            let image = self.image();
+            if self.sessions.are_complete() || image.broker(leaving).is_none_or(|before| before.fenced) {
+                return Ok(());
+            }
+            let is_dead = |other: &&Arc<BrokerState>| {
+                let is_this = other.incarnation_id == self.incarnation_id();
+                !other.fenced && !is_this && !self.contacts().has_pulse(other.id, other.incarnation_id)
+            };
+            let (before, others): (Vec<_>, Vec<_>) = image.brokers().partition(|other| other.id == leaving);
+            let mut dead: Vec<&Arc<BrokerState>> = others.into_iter().filter(is_dead).collect();
+            if dead.is_empty() {
+                return Ok(());
+            }
+            if self.sessions.age() < PULSES_COME_WITHIN {
+                sleep(PAUSE).await;
+                continue;
+            }
+            for other in &dead {
+                tracing::warn!(broker = other.id, "broker fenced: it has not come back yet");
+            }
+            if why == Leaves::Died {
+                dead.extend(before);
+            }
+            let dead: Vec<(BrokerId, i64)> = dead.into_iter().map(|other| (other.id, other.epoch)).collect();
+            self.propose(move |image| brokers::fence_together(image, &dead)).await?;
+            return Ok(());
+        }
+    }
+
+    async fn hear(&self, heartbeat: Heartbeat) -> Result<BrokerAnswer, ClusterError> {
+        let Heartbeat { id, epoch, offset, .. } = heartbeat;
+        let decide = move |image: &MetadataImage| {
+            let is_fenced = match brokers::check_epoch(image, id, epoch) {
+                Ok(()) => image.broker(id).is_none_or(|broker| broker.fenced),
+                Err(error) => return Decision::unchanged(Err(error)),
+            };
+            let Decision { records, reply: is_fenced } = if is_fenced && offset >= epoch {
+                // The broker needs its own registration, not the end of the log: a busy log has no end (KAFKA-13959).
+                let Decision { records, reply: is_back } = brokers::unfence(image, id, epoch);
+                Decision { records, reply: !is_back }
+            } else {
+                Decision::unchanged(is_fenced)
+            };
+            Decision { records, reply: Ok(is_fenced) }
+        };
+        let (decided, _) = self.propose(decide).await?;
+        Ok(decided.map_or_else(BrokerAnswer::from, |is_fenced| BrokerAnswer::Heard { is_fenced }))
+    }
+
+    /// A broker is about to stop: it is fenced, and may stop, once others lead what it led.
+    async fn let_go(&self, id: BrokerId, epoch: i64) -> Result<BrokerAnswer, ClusterError> {
+        self.fence_the_dead(id, Leaves::Stops).await?;
+        let others_follow = self.sessions.others_follow(id, &self.image());
+        let (decided, offset) = self.propose(move |image| brokers::let_go(image, id, epoch, others_follow)).await?;
+        if let Ok(false) = decided {
+            self.sessions.leaves(id, offset);
+        }
+        Ok(decided.map_or_else(BrokerAnswer::from, |is_fenced| BrokerAnswer::Heard { is_fenced }))
+    }
+}
+
+impl Cluster {
+    /// Asks the quorum's leader until it answers.
+    pub(super) async fn ask_leader(&self, request: BrokerRequest) -> Result<BrokerAnswer, ClusterError> {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let answer = match self.part() {
+                Part::Voter(voter) if self.is_leader() => voter.decide(request.clone()).await,
+                _ => self.ask_other(request.clone(), deadline).await?,
+            };
+            match answer {
+                BrokerAnswer::NotHere if Instant::now() + PAUSE < deadline => sleep(PAUSE).await,
+                BrokerAnswer::NotHere => return Err(ClusterError::NotLeader { leader: self.leader() }),
+                answer => return Ok(answer),
+            }
+        }
+    }
+
+    async fn ask_other(&self, request: BrokerRequest, deadline: Instant) -> Result<BrokerAnswer, ClusterError> {
+        let Some((leader, address)) = self.leader_address() else { return Ok(BrokerAnswer::NotHere) };
+        let asked = self.pulser.network.ask(leader, &address, None, Request::Broker(request));
+        Ok(match timeout_at(deadline, asked).await {
+            Ok(Ok(Response::Broker(answer))) => answer,
+            Ok(Ok(other)) => {
+                tracing::warn!(leader, answer = other.name(), "the quorum's leader answers what was not asked");
+                BrokerAnswer::NotHere
+            }
+            Ok(Err(TransportError::Refused { refusal: Refusal::Unreadable { what }, .. })) => {
+                return Err(ClusterError::OldLeader { leader, what });
+            }
+            Ok(Err(error)) => {
+                tracing::debug!(%error, "the quorum's leader does not answer");
+                BrokerAnswer::NotHere
+            }
+            Err(_) => BrokerAnswer::NotHere,
+        })
+    }
+
+    /// Registers this node as a broker and returns when it may lead: it has followed the metadata up to its registration, and others see it. From then on its
+    /// session is kept. `broker`'s epoch and states are not looked at. `directories` says what its log directories still have. If they are not as they were,
+    /// `take_stock` compares the replicas with the metadata. It learns whether a directory is missing.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] with the reason; [`ClusterError::NotLeader`] when the quorum has no leader for long.
+    pub async fn register_broker(
+        self: &Arc<Self>,
+        broker: BrokerState,
+        directories: Vec<FoundDirectory>,
+        take_stock: impl FnOnce(&MetadataImage, bool) -> Losses,
+        heartbeat_interval: Duration,
+    ) -> Result<(), ClusterError> {
+        let (mut epoch, lacks) = self.register_after_last(broker.clone(), directories).await?;
+        if lacks.is_any() {
+            let losses = take_stock(&self.image(), lacks.directory);
+            if !losses.is_empty() {
+                self.report(epoch, losses).await?;
+            }
+        }
+        while self.beat(epoch, false).await? {
+            sleep(EAGER).await;
+        }
+        let (cluster, publisher, lease) = (Arc::downgrade(self), self.publisher.clone(), self.lease());
+        let keep = async move {
+            loop {
+                let told = publisher.acknowledged();
+                let pause = if lease.is_over() { AFTER_LAPSE } else { heartbeat_interval };
+                tokio::select! {
+                    () = sleep(pause) => {}
+                    () = publisher.wait_leaver(told) => {}
+                }
+                let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.leaves.load(Ordering::Relaxed)) else {
+                    return;
+                };
+                match cluster.beat(epoch, false).await {
+                    Ok(false) => {}
+                    Ok(true) => {
+                        tracing::warn!("this broker is fenced: it leads nothing until the quorum lets it in again")
+                    }
+                    Err(error @ ClusterError::Refused { .. }) => {
+                        tracing::warn!(%error, "this broker's registration does not hold any more: registering again");
+                        match cluster.register(BrokerRequest::Register(broker.clone())).await {
+                            Ok(renewed) => epoch = renewed,
+                            Err(error) => tracing::error!(%error, "this broker cannot register"),
+                        }
+                    }
+                    Err(error) => tracing::warn!(%error, "no heartbeat reaches the quorum's leader"),
+                }
+            }
+        };
+        self.tasks.lock().spawn(keep);
+        Ok(())
+    }
+
+    /// As [`Self::register_with`]. After a power failure nobody has seen the end of this broker's last process, which seems to be alive until its session is over. So this
+    /// waits for that.
+    async fn register_after_last(
+        &self,
+        broker: BrokerState,
+        directories: Vec<FoundDirectory>,
+    ) -> Result<(i64, Lacks), ClusterError> {
+        let deadline = Instant::now() + DUPLICATE_PATIENCE;
+        let mut is_told = false;
+        loop {
+            match self.register_with(broker.clone(), directories.clone()).await {
+                Err(ClusterError::Refused { code, message })
+                    if code == ResponseError::DuplicateBrokerRegistration.code() && Instant::now() < deadline =>
+                {
+                    if !std::mem::replace(&mut is_told, true) {
+                        tracing::warn!(
+                            reason = message,
+                            "this broker cannot register. If its machine has just restarted, it soon can: trying again for {} s",
+                            DUPLICATE_PATIENCE.as_secs()
+                        );
+                    }
+                    sleep(DUPLICATE_PAUSE).await;
+                }
+                registered => return registered,
+            }
+        }
+    }
+
+    /// Returns the broker's epoch, and how its directories differ from those of the last registration.
+    async fn register_with(
+        &self,
+        broker: BrokerState,
+        directories: Vec<FoundDirectory>,
+    ) -> Result<(i64, Lacks), ClusterError> {
+        let request = BrokerRequest::RegisterWith { broker: broker.clone(), directories: directories.clone() };
+        match self.ask_leader(request).await {
+            Ok(BrokerAnswer::Admitted { epoch, offset, lacks }) => {
+                self.wait_published(offset).await;
+                Ok((epoch, lacks))
+            }
+            Ok(other) => Err(refusal(other)),
+            // An older version leads the quorum, and cannot compare.
+            Err(ClusterError::OldLeader { .. }) => {
+                let lacks = losses::compare(&self.image(), broker.id, broker.incarnation_id, &directories);
+                let request = match lacks.records {
+                    true => BrokerRequest::RegisterUnreliable(broker),
+                    false => BrokerRequest::Register(broker),
+                };
+                Ok((self.register(request).await?, lacks))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Tells the quorum's leader what this broker lacks of single replicas. Returns the number of partitions that have changed because of it.
+    ///
+    /// # Errors
+    /// As [`Self::change_isr`].
+    pub async fn report_losses(&self, losses: Losses) -> Result<usize, ClusterError> {
+        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        self.report(epoch, losses).await
+    }
+
+    async fn report(&self, epoch: i64, losses: Losses) -> Result<usize, ClusterError> {
+        let request = BrokerRequest::Losses { id: self.node_id, epoch, losses: losses.clone() };
+        match self.ask_leader(request).await {
+            Ok(BrokerAnswer::LossesNoted(partitions)) => Ok(partitions),
+            Ok(other) => Err(refusal(other)),
+            // It can at least let others lead.
+            Err(ClusterError::OldLeader { .. }) => self.leave_isr([losses.gone, losses.damaged].concat()).await,
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn register(&self, request: BrokerRequest) -> Result<i64, ClusterError> {
+        match self.ask_leader(request).await? {
+            BrokerAnswer::Registered { epoch, offset } => {
+                self.wait_published(offset).await;
+                Ok(epoch)
+            }
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// One heartbeat. Whether this broker is fenced.
+    async fn beat(&self, epoch: i64, leaves: bool) -> Result<bool, ClusterError> {
+        let heartbeat = Heartbeat { id: self.node_id, epoch, offset: self.publisher.acknowledged(), leaves };
+        let (sent_at, leader, offset) = (Instant::now(), self.leader(), heartbeat.offset);
+        match self.ask_leader(BrokerRequest::Heartbeat(heartbeat)).await? {
+            BrokerAnswer::Heard { is_fenced } => {
+                if !self.lease.is_over() || (!leaves && self.has_newest_metadata(leader, offset).await) {
+                    self.lease.renew(sent_at);
+                }
+                Ok(is_fenced)
+            }
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// The metadata for clients. If the process of a broker has just ended, waits until others lead its partitions: clients that have lost it ask at once who leads them now,
+    /// and would otherwise try the dead broker for one more second.
+    pub async fn image_for_clients(&self) -> Arc<MetadataImage> {
+        loop {
+            let image = self.image();
+            let Part::Voter(voter) = self.part() else { return image };
+            let has_just_ended = |broker: &Arc<BrokerState>| {
+                let end = voter.contacts().end_of_process(broker.id, broker.incarnation_id);
+                broker.is_active() && end.is_some_and(|end| end.at.elapsed() < LONGEST_HANDOVER)
+            };
+            if !image.brokers().any(has_just_ended) {
+                return image;
+            }
+            sleep(HANDOVER_CHECK).await;
+        }
+    }
+
+    /// How long this broker may believe that it leads what it led.
+    pub fn lease(&self) -> Arc<Lease> {
+        Arc::clone(&self.lease)
+    }
+
+    /// Gives up what this broker leads, so that others lead it before this process ends. Alone, there is nobody to give it to.
+    pub async fn leave(&self) {
+        self.leaves.store(true, Ordering::Relaxed);
+        let image = self.image();
+        let Some(own) = image.broker(self.node_id).filter(|_| image.brokers().count() > 1) else { return };
+        let deadline = Instant::now() + LONGEST_FAREWELL;
+        loop {
+            match timeout(FAREWELL, self.beat(own.epoch, true)).await {
+                Ok(Ok(true)) => return,
+                Ok(Ok(false)) if Instant::now() < deadline => sleep(PAUSE).await,
+                Ok(Ok(false)) => {
+                    tracing::warn!("this broker leaves before all others know who leads its partitions now");
+                    return;
+                }
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, "this broker leaves without the quorum's knowing");
+                    return;
+                }
+                Err(_) => {
+                    tracing::warn!("this broker leaves without the quorum's knowing: no answer in time");
+                    return;
+                }
+            }
+        }
+    }
+
+    /// A block of producer ids that no broker ever had.
+    pub(super) async fn producer_id_block(&self) -> Result<Range<i64>, ClusterError> {
+        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        match self.ask_leader(BrokerRequest::ProducerIds { id: self.node_id, epoch }).await? {
+            BrokerAnswer::ProducerIds(ids) => Ok(ids),
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// Asks the quorum's leader to change in-sync replicas. The results are in the order of `changes`. A change that was accepted arrives with the metadata.
+    ///
+    /// # Errors
+    /// [`ClusterError::Refused`] when this broker's registration does not hold any more; [`ClusterError::NotLeader`] when the quorum has no leader for long.
+    pub async fn change_isr(&self, changes: Vec<IsrChange>) -> Result<Vec<Result<(), ApiError>>, ClusterError> {
+        let count = changes.len();
+        let changed = self.ask_for_isr(changes).await;
+        let failed = changed.as_ref().map_or(count, |results| results.iter().filter(|result| result.is_err()).count());
+        self.failed_isr_changes.fetch_add(failed as u64, Ordering::Relaxed);
+        changed
+    }
+
+    async fn ask_for_isr(&self, changes: Vec<IsrChange>) -> Result<Vec<Result<(), ApiError>>, ClusterError> {
+        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        match self.ask_leader(BrokerRequest::ChangeIsr { id: self.node_id, epoch, changes }).await? {
+            BrokerAnswer::IsrChanged(refusals) => Ok(refusals.into_iter().map(isr_result).collect()),
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// Leaves the in-sync replicas of partitions whose records this broker cannot store now. If it led them, others do then. Returns the number of partitions where somebody
+    /// else is in sync.
+    ///
+    /// # Errors
+    /// As [`Self::change_isr`].
+    pub async fn leave_isr(&self, partitions: Vec<TopicIdPartition>) -> Result<usize, ClusterError> {
+        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        match self.ask_leader(BrokerRequest::LeaveIsr { id: self.node_id, epoch, partitions }).await? {
+            BrokerAnswer::IsrLeft(partitions) => Ok(partitions),
+            other => Err(refusal(other)),
+        }
+    }
+}
+
+fn isr_result(refusal: Option<(i16, Option<String>)>) -> Result<(), ApiError> {
+    let Some((code, message)) = refusal else { return Ok(()) };
+    Err(ApiError { error: ResponseError::try_from_code(code).unwrap_or(ResponseError::UnknownServerError), message })
+}
+
+pub(super) fn refusal(answer: BrokerAnswer) -> ClusterError {
+    match answer {
+        BrokerAnswer::Refused { code, message } => ClusterError::Refused { code, message },
+        other => ClusterError::Internal(format!("the quorum's leader answered what was not asked: {other:?}")),
+    }
+}

@@ -1,0 +1,12 @@
+//! What the metadata is: its records, the image that they build, and how readers get each new image. Knows no Raft.
+
+pub mod apply;
+pub mod change;
+pub mod delta;
+pub(super) mod departed;
+pub(super) mod fence;
+pub mod format;
+pub mod image;
+pub(super) mod publish;
+pub mod quota;
+pub mod record;

@@ -1,0 +1,32 @@
+//! The metadata quorum: Raft, its storage, its members and their elections. Decides nothing about topics or brokers.
+
+pub(super) mod addresses;
+pub(super) mod catch_up;
+pub(super) mod clocks;
+pub(super) mod compare;
+pub(super) mod contacts;
+pub(super) mod early_users;
+pub(super) mod elect;
+pub(super) mod elsewhere;
+pub(super) mod feed;
+pub(super) mod form;
+#[cfg(test)]
+mod founding_tests;
+pub(super) mod identity;
+#[cfg(test)]
+mod kill_tests;
+pub(super) mod majority;
+pub(super) mod members;
+pub(super) mod pulse;
+#[cfg(test)]
+mod quorum_tests;
+#[cfg(any(test, feature = "testing"))]
+pub mod quorum_world;
+pub mod raft;
+pub(super) mod reconfigure;
+#[cfg(test)]
+mod restore_tests;
+pub(super) mod restored;
+pub(super) mod status;
+pub mod storage;
+pub mod versions;

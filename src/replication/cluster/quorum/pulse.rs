@@ -1,0 +1,123 @@
+//! Keeps this node's pulse to every voter: a quiet connection whose end tells them at once that this process has ended.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+
+use super::raft::message::{Introduction, Request, Response};
+use super::raft::network::Network;
+use crate::cluster::metadata::publish::Publisher;
+use crate::types::BrokerId;
+use crate::types::task::JoinSet;
+
+/// How often this node checks whether the voters have changed.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL_ALONE: Duration = Duration::from_secs(2);
+
+/// How often this process shows that it is alive. An open connection does not say so: its machine may have lost power.
+const SIGN_INTERVAL: Duration = Duration::from_secs(1);
+
+const FIRST_PAUSE: Duration = Duration::from_millis(5);
+const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+
+/// How long a goodbye may take: who does not hear it sees the connection end.
+const GOODBYE: Duration = Duration::from_millis(100);
+
+/// Tells the voters now, with their addresses.
+pub type Voters = Box<dyn Fn() -> BTreeMap<BrokerId, String> + Send + Sync>;
+
+pub struct Pulser {
+    pub network: Network,
+    pub voters: Arc<Voters>,
+    pub publisher: Arc<Publisher>,
+}
+
+impl Pulser {
+    fn others(&self) -> BTreeMap<BrokerId, String> {
+        let mut voters = (self.voters)();
+        voters.remove(&self.network.member.node_id);
+        voters
+    }
+
+    /// Runs for ever.
+    pub async fn run(self: Arc<Self>) {
+        let mut held: BTreeMap<BrokerId, (String, AbortHandle)> = BTreeMap::new();
+        let mut tasks = JoinSet::new();
+        loop {
+            let voters = self.others();
+            held.retain(|voter, (address, task)| {
+                let stays = voters.get(voter) == Some(&*address);
+                if !stays {
+                    task.abort();
+                }
+                stays
+            });
+            for (voter, address) in voters {
+                let begin = || (address.clone(), tasks.spawn(self.clone().beat(voter, address.clone())));
+                held.entry(voter).or_insert_with(begin);
+            }
+            while tasks.try_join_next().is_some() {}
+            let is_alone = self.network.configured.keys().all(|node| *node == self.network.member.node_id);
+            sleep(if is_alone { CHECK_INTERVAL_ALONE } else { CHECK_INTERVAL }).await;
+        }
+    }
+
+    async fn beat(self: Arc<Self>, voter: BrokerId, address: String) {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            let request = Request::Pulse { incarnation: self.network.incarnation };
+            let held = tokio::select! {
+                held = self.network.hold(voter, &address, request) => held,
+                () = self.show_life(voter, &address) => Ok(()),
+            };
+            match held {
+                Ok(()) => pause = FIRST_PAUSE,
+                Err(error) => {
+                    tracing::debug!(%error, "no pulse");
+                    pause = (pause * 2).min(LONGEST_PAUSE);
+                }
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Runs for ever.
+    async fn show_life(&self, voter: BrokerId, address: &str) {
+        self.introduce(voter, address).await;
+        loop {
+            sleep(SIGN_INTERVAL).await;
+            if let Err(error) = self.network.ask(voter, address, None, Request::Clock).await {
+                tracing::debug!(%error, "a voter does not answer");
+            }
+        }
+    }
+
+    /// Tells a voter of its quorum. It may have lost its folder, and know nobody who could give it the log.
+    async fn introduce(&self, voter: BrokerId, address: &str) {
+        if self.publisher.image().cluster_id().is_empty() {
+            return;
+        }
+        let (member, own) = (self.network.member, self.network.addresses.own());
+        let introduction =
+            Introduction { member, address: own, voters: (self.voters)(), has_log: true, objection: None };
+        if let Err(error) = self.network.ask(voter, address, None, Request::Meet(introduction)).await {
+            tracing::debug!(%error, "a voter has not heard of its quorum");
+        }
+    }
+
+    /// Tells the voters that this process ends, so that they need not find out.
+    pub async fn say_goodbye(&self) {
+        let mut told = JoinSet::new();
+        for (voter, address) in self.others() {
+            let (network, incarnation) = (self.network.clone(), self.network.incarnation);
+            told.spawn(async move {
+                let request = Request::Goodbye { incarnation };
+                matches!(network.ask(voter, &address, None, request).await, Ok(Response::Done))
+            });
+        }
+        let all = async { while told.join_next().await.is_some() {} };
+        let _ = tokio::time::timeout(GOODBYE, all).await;
+    }
+}

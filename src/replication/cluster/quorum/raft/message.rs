@@ -1,0 +1,192 @@
+//! What the quorum's members ask each other, and how it looks as bytes.
+//!
+//! Every message says which cluster and which member it is from, and for whom it is meant: an address may belong to somebody else by now.
+
+use openraft::error::{InstallSnapshotError, RaftError};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, InstallSnapshotRequest, InstallSnapshotResponse, VoteRequest,
+    VoteResponse,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use uuid::Uuid;
+
+use super::{LogId, MemberId, QuorumTypes, version_of};
+use crate::cluster::broker_messages::{BrokerAnswer, BrokerRequest};
+use crate::cluster::metadata::format::{FIRST_VERSION, FormatError, NEWEST_VERSION, decode_first, encode_as};
+use crate::cluster::metadata::image::version_of_snapshot;
+use crate::cluster::quorum::feed::{News, Pulled};
+use crate::types::BrokerId;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Message {
+    pub cluster_id: Arc<str>,
+    pub from: MemberId,
+    /// `None` where the asker does not know yet whom it will find.
+    pub to: Option<MemberId>,
+    pub request: Request,
+}
+
+/// The bytes of a [`Message`] or a [`Response`]. After it comes the highest format version that its sender reads.
+///
+/// # Errors
+/// None that is known; the encoder could have some.
+pub fn to_bytes<T: Serialize>(since: u8, value: &T) -> Result<Vec<u8>, postcard::Error> {
+    let mut bytes = encode_as(since, value)?;
+    bytes.push(NEWEST_VERSION);
+    Ok(bytes)
+}
+
+/// The value, the highest format version that its sender reads, and for a message the id of the process that sent it. The first released nodes do not say these.
+///
+/// # Errors
+/// [`FormatError`].
+pub fn from_bytes<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<(T, u8, Option<Uuid>), FormatError> {
+    let (value, rest) = decode_first(what, bytes)?;
+    let (reads, sender) = rest.split_first().unwrap_or((&FIRST_VERSION, &[]));
+    Ok((value, *reads, Uuid::from_slice(sender).ok()))
+}
+
+/// Append only: the order is part of the format.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Request {
+    Append(AppendEntriesRequest<QuorumTypes>),
+    Vote(VoteRequest<MemberId>),
+    InstallSnapshot(InstallSnapshotRequest<QuorumTypes>),
+    /// How somebody stands who may have to elect a leader. Changes nothing.
+    Canvass,
+    /// Who somebody is, from one that is not in a quorum yet.
+    Meet(Introduction),
+    /// What was committed behind this metadata offset, from a broker outside the quorum. Waits a moment for news.
+    Pull {
+        after: i64,
+    },
+    /// That a process lives, as long as it keeps the connection that this comes by.
+    Pulse {
+        incarnation: Uuid,
+    },
+    /// That a process is about to end.
+    Goodbye {
+        incarnation: Uuid,
+    },
+    /// What a broker asks of the leader.
+    Broker(BrokerRequest),
+    /// What time it is there.
+    Clock,
+}
+
+impl Request {
+    /// The format version that first had this request, with all that is in it. A node that does not know it answers [`Refusal::Unreadable`].
+    pub fn since(&self) -> u8 {
+        match self {
+            Self::Append(request) => request.entries.iter().map(version_of).max().unwrap_or(FIRST_VERSION),
+            Self::InstallSnapshot(piece) if piece.offset == 0 => version_of_snapshot(&piece.data),
+            Self::Broker(request) => request.since(),
+            Self::InstallSnapshot(_)
+            | Self::Vote(_)
+            | Self::Canvass
+            | Self::Meet(_)
+            | Self::Pull { .. }
+            | Self::Pulse { .. }
+            | Self::Goodbye { .. }
+            | Self::Clock => FIRST_VERSION,
+        }
+    }
+}
+
+/// The answer to the request of the same name. Append only.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Response {
+    Append(Result<AppendEntriesResponse<MemberId>, RaftError<MemberId>>),
+    Vote(Result<VoteResponse<MemberId>, RaftError<MemberId>>),
+    InstallSnapshot(Result<InstallSnapshotResponse<MemberId>, RaftError<MemberId, InstallSnapshotError>>),
+    Canvass(Standing),
+    Meet(Introduction),
+    Pull(Pulled),
+    Done,
+    Broker(BrokerAnswer),
+    /// Whoever is at this address is not the one that was meant.
+    Refused(Refusal),
+    Clock {
+        wall_ms: i64,
+    },
+}
+
+/// How a voter stands before an election.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Standing {
+    /// Whether it hears of no leader, and is none.
+    pub misses_leader: bool,
+    pub last_log_id: Option<LogId>,
+}
+
+/// A node as it tells of itself before it is in a quorum, and as members answer it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Introduction {
+    pub member: MemberId,
+    /// Where its listener for controllers is reached.
+    pub address: String,
+    /// `controller.quorum.voters` as it knows them.
+    pub voters: BTreeMap<BrokerId, String>,
+    /// Whether it has a log already, so that there is a quorum.
+    pub has_log: bool,
+    /// Why it keeps the other one out, if it does.
+    pub objection: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+pub enum Refusal {
+    #[error(
+        "it belongs to cluster {cluster_id}: check the addresses in controller.quorum.voters, and the log directories"
+    )]
+    OtherCluster { cluster_id: Arc<str> },
+    #[error("node {} is there with another log directory", member.node_id)]
+    OtherMember { member: MemberId },
+    #[error("it does not understand the message ({what}): both nodes need the same version of ottla")]
+    Unreadable { what: String },
+    #[error(
+        "another process is node {node_id}, too, and runs already (at {address}): two machines cannot be the same node. Stop one of them, or give it a node.id and a log.dirs of its own"
+    )]
+    Copy { node_id: BrokerId, address: String },
+    #[error(
+        "this broker has metadata that the quorum has lost with the folders of its controllers: start it again to follow the new metadata. Records of topics that are not in them are set aside"
+    )]
+    Forgotten,
+}
+
+impl Request {
+    /// Whether it can change the log or the vote.
+    pub fn is_of_raft(&self) -> bool {
+        matches!(self, Self::Append(_) | Self::Vote(_) | Self::InstallSnapshot(_))
+    }
+}
+
+impl Response {
+    /// The format version that one must know to read this answer. Whoever sends a request knows its answer, but not every record in it.
+    pub fn since(&self) -> u8 {
+        match self {
+            Self::Pull(Pulled { news: News::Commands(commands), .. }) => {
+                commands.iter().map(|command| command.version).max().unwrap_or(FIRST_VERSION)
+            }
+            Self::Pull(Pulled { news: News::Image(bytes), .. }) => version_of_snapshot(bytes),
+            _ => FIRST_VERSION,
+        }
+    }
+
+    pub fn name(&self) -> &'static str {
+        match self {
+            Self::Append(_) => "Append",
+            Self::Vote(_) => "Vote",
+            Self::InstallSnapshot(_) => "InstallSnapshot",
+            Self::Canvass(_) => "Canvass",
+            Self::Meet(_) => "Meet",
+            Self::Pull(_) => "Pull",
+            Self::Done => "Done",
+            Self::Broker(_) => "Broker",
+            Self::Refused(_) => "Refused",
+            Self::Clock { .. } => "Clock",
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! Adds and removes voters on request (KIP-853). Controllers without a vote follow the quorum as learners: see [`super::members`].
+
+use kafka_protocol::error::ResponseError::{self, *};
+use openraft::{BasicNode, ChangeMembers, RaftMetrics};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::members::{ALIVE, Members};
+use super::raft::MemberId;
+use crate::cluster::{ApiError, Cluster, Part};
+use crate::types::BrokerId;
+use crate::types::id::uuid_text;
+
+/// Kafka 4.4's code. kafka-protocol does not have it yet.
+const CONTROLLER_ID_NOT_REGISTERED: ResponseError = Unknown(136);
+
+/// How long the others may take to elect another leader.
+const RESIGNATION: Duration = Duration::from_secs(10);
+
+/// A voter in the words of Kafka's messages.
+fn key(member: &MemberId) -> String {
+    format!("ReplicaKey(id={}, directoryId={})", member.node_id, uuid_text(member.directory_id))
+}
+
+fn keys<'a>(members: impl IntoIterator<Item = &'a MemberId>) -> String {
+    members.into_iter().map(key).collect::<Vec<_>>().join(", ")
+}
+
+fn refuse(error: ResponseError, message: String) -> Result<(), ApiError> {
+    Err(ApiError::new(error, message))
+}
+
+impl Members {
+    async fn add_voter(&self, wanted: MemberId) -> Result<(), ApiError> {
+        let (voters, members) = self.membership();
+        if voters.iter().any(|voter| voter.node_id == wanted.node_id) {
+            let message =
+                format!("The voter id for {} is already part of the set of voters [{}].", key(&wanted), keys(&voters));
+            return refuse(DuplicateVoter, message);
+        }
+        if !members.contains(&wanted) {
+            return refuse(RequestTimedOut, format!("New voter {} is not ready to receive requests", key(&wanted)));
+        }
+        if !self.has_log(&wanted) {
+            let message = format!("Aborted add voter operation for {} since it is lagging behind", key(&wanted));
+            return refuse(RequestTimedOut, message);
+        }
+        self.change(ChangeMembers::AddVoterIds([wanted].into())).await
+    }
+
+    async fn remove_voter(&self, unwanted: MemberId) -> Result<(), ApiError> {
+        let (voters, _) = self.membership();
+        if !voters.contains(&unwanted) || voters.len() == 1 {
+            let message = format!("Cannot remove voter {} from the set of voters [{}]", key(&unwanted), keys(&voters));
+            return refuse(VoterNotFound, message);
+        }
+        self.change(ChangeMembers::RemoveVoters([unwanted].into())).await?;
+        if unwanted == self.member {
+            self.resign().await;
+        }
+        Ok(())
+    }
+
+    /// Forgets a controller that has no vote. One that is alive would register again at once, so it stays.
+    async fn forget(&self, id: BrokerId) -> Result<(), ApiError> {
+        if id == self.member.node_id {
+            return refuse(InvalidRequest, "Controller cannot unregister itself while it is active.".to_owned());
+        }
+        let (voters, members) = self.membership();
+        if let Some(voter) = voters.iter().find(|voter| voter.node_id == id) {
+            let directory = uuid_text(voter.directory_id);
+            let message = format!(
+                "Controller {id} has a vote in the metadata quorum. Take it away first: kafka-metadata-quorum remove-controller --controller-id {id} --controller-directory-id {directory}"
+            );
+            return refuse(InvalidRequest, message);
+        }
+        let unwanted: BTreeSet<MemberId> = members.into_iter().filter(|member| member.node_id == id).collect();
+        if unwanted.is_empty() {
+            return refuse(CONTROLLER_ID_NOT_REGISTERED, format!("Controller ID {id} is not currently registered."));
+        }
+        let is_alive = || unwanted.iter().any(|member| self.contacts.answered_within(*member, ALIVE));
+        if is_alive() {
+            // It may have stopped a moment ago.
+            sleep(ALIVE).await;
+        }
+        if is_alive() {
+            return Ok(());
+        }
+        self.change(ChangeMembers::RemoveNodes(unwanted)).await
+    }
+
+    /// Raft lets a leader go on without a vote. So this one falls silent until the others have elected another.
+    async fn resign(&self) {
+        self.raft.runtime_config().heartbeat(false);
+        let is_replaced = |now: &RaftMetrics<MemberId, BasicNode>| now.current_leader != Some(self.member);
+        if let Err(error) = self.raft.wait(Some(RESIGNATION)).metrics(is_replaced, "another leader").await {
+            tracing::warn!(%error, "the voters have not elected another leader yet");
+        }
+        self.raft.runtime_config().heartbeat(true);
+    }
+
+    async fn change(&self, change: ChangeMembers<MemberId, BasicNode>) -> Result<(), ApiError> {
+        // Whoever loses its vote goes on as a learner.
+        match self.raft.change_membership(change, true).await {
+            Ok(_) => Ok(()),
+            Err(error) => refuse(RequestTimedOut, format!("The voters have not changed: {error}")),
+        }
+    }
+}
+
+impl Cluster {
+    /// Gives a controller a vote. It must follow the quorum already. Only the quorum's leader can do it.
+    ///
+    /// # Errors
+    /// With Kafka's codes and messages.
+    pub async fn add_voter(&self, node_id: BrokerId, directory_id: Uuid) -> Result<(), ApiError> {
+        match self.part() {
+            Part::Voter(voter) => voter.members().add_voter(MemberId::new(node_id, directory_id)).await,
+            Part::Observer(_) => Err(ApiError::bare(NotController)),
+        }
+    }
+
+    /// Takes a controller's vote away. Only the quorum's leader can do it, also to itself.
+    ///
+    /// # Errors
+    /// With Kafka's codes and messages.
+    pub async fn remove_voter(&self, node_id: BrokerId, directory_id: Uuid) -> Result<(), ApiError> {
+        match self.part() {
+            Part::Voter(voter) => voter.members().remove_voter(MemberId::new(node_id, directory_id)).await,
+            Part::Observer(_) => Err(ApiError::bare(NotController)),
+        }
+    }
+
+    /// Forgets a controller without a vote, to which the quorum's leader would go on sending the log. Only the quorum's leader can do it.
+    ///
+    /// # Errors
+    /// With Kafka's codes and messages. Also when the controller has a vote.
+    pub async fn unregister_controller(&self, node_id: BrokerId) -> Result<(), ApiError> {
+        match self.part() {
+            Part::Voter(voter) => voter.members().forget(node_id).await,
+            Part::Observer(_) => Err(ApiError::bare(NotController)),
+        }
+    }
+}

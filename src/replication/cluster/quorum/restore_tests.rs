@@ -1,0 +1,289 @@
+//! Any set of voters comes back from backups. `OTTLA_RESTORE_SEED=7` repeats a random run.
+
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+use super::quorum_world::{PATIENCE, Quorum};
+use crate::cluster::quorum::storage::MemoryQuorumStore;
+use crate::cluster::tests::{create_topics, topic};
+use crate::cluster::*;
+use crate::sim::Random;
+
+/// What `ottla store backup` keeps of a voter.
+struct Saved(Uuid, MemoryQuorumStore);
+
+impl Quorum {
+    fn back_up(&self, node: BrokerId) -> Saved {
+        let (id, store) = self.directories.lock()[&node].clone();
+        let copy = store.copy();
+        copy.mark_restored().unwrap();
+        Saved(id, copy)
+    }
+
+    /// Stops the node, and puts a copy of the backup in the place of its directory.
+    async fn restore(&self, node: BrokerId, saved: &Saved) {
+        self.down(node).await;
+        self.directories.lock().insert(node, (saved.0, Arc::new(saved.1.copy())));
+    }
+
+    /// Returns when all nodes that run have it.
+    async fn make(&self, name: &str) {
+        // The leader may change at any time, and then the first attempt may have worked.
+        while create_topics(&*self.leader().await, vec![topic(name, 1)]).await.is_err() {}
+        assert!(self.agree().await.topic(name).is_some());
+    }
+
+    async fn all_join(&self) {
+        for node in self.running() {
+            let joined = timeout(PATIENCE, node.joined()).await;
+            joined.unwrap_or_else(|_| panic!("node {}: {:?}", node.node_id(), node.formation())).unwrap();
+        }
+    }
+
+    async fn topics(&self) -> BTreeSet<String> {
+        self.all_join().await;
+        self.agree().await.topics().map(|topic| topic.name.to_string()).collect()
+    }
+
+    /// Each node has a vote that counts.
+    async fn bears_any_loss(&self) {
+        sleep(Duration::from_secs(10)).await;
+        for node in self.ids.clone() {
+            self.down(node).await;
+            self.make(&format!("without-{node}")).await;
+            self.up(node).await;
+        }
+    }
+
+    async fn waits_for(&self, node: BrokerId) -> String {
+        assert!(timeout(PATIENCE, self.node(node).joined()).await.is_err(), "it goes on");
+        assert!(self.running().iter().all(|node| !node.has_quorum()));
+        let Formation::Waits(said) = self.node(node).formation() else { panic!("{:?}", self.node(node).formation()) };
+        said
+    }
+}
+
+async fn with_topic(quorum: Quorum) -> Quorum {
+    for node in quorum.ids.clone() {
+        quorum.up(node).await;
+    }
+    quorum.register_brokers(&*quorum.leader().await).await;
+    quorum.make("old").await;
+    quorum
+}
+
+fn set(names: &[&str]) -> BTreeSet<String> {
+    names.iter().map(ToString::to_string).collect()
+}
+
+/// Each node has a backup from another time. Some get it back, perhaps twice, and some crash on their way. No topic is lost that any disk still has.
+async fn restore_any(seed: u64) {
+    let mut random = Random::new(seed);
+    let quorum = with_topic(Quorum::new([2, 3, 3, 5][random.below(4) as usize], seed)).await;
+    let mut ids = quorum.ids.clone();
+    ids.sort_by_cached_key(|_| random.next());
+    let mut backups = BTreeMap::new();
+    for node in &ids {
+        backups.insert(*node, (quorum.back_up(*node), quorum.topics().await));
+        // With many, the logs begin with snapshots.
+        for number in 0..[0, 1, 25][random.below(3) as usize] {
+            quorum.make(&format!("after-{node}-{number}")).await;
+        }
+    }
+    ids.sort_by_cached_key(|_| random.next());
+    let restored = ids[..=random.below(ids.len() as u64) as usize].to_vec();
+    let expected = match restored.len() == ids.len() {
+        true => backups.values().map(|(_, topics)| topics.clone()).max_by_key(BTreeSet::len).unwrap(),
+        false => quorum.topics().await,
+    };
+    for _ in 0..=random.below(2) {
+        let stopped = if random.once_in(2) { ids.clone() } else { restored.clone() };
+        for node in &stopped {
+            quorum.down(*node).await;
+        }
+        for node in &restored {
+            quorum.restore(*node, &backups[node].0).await;
+        }
+        quorum.noise([0, 30][random.below(2) as usize], 20);
+        for node in stopped.iter().rev() {
+            quorum.up(*node).await;
+            sleep(Duration::from_millis(random.below(2) * random.below(4000))).await;
+        }
+        for _ in 0..random.below(4) {
+            sleep(Duration::from_millis(random.below(3000))).await;
+            let crashed = ids[random.below(ids.len() as u64) as usize];
+            quorum.down(crashed).await;
+            quorum.up(crashed).await;
+        }
+        quorum.heal();
+        assert_eq!(quorum.topics().await, expected, "restored: {restored:?} of {ids:?}");
+    }
+    quorum.make("new").await;
+    if ids.len() > 2 {
+        quorum.bears_any_loss().await;
+    }
+}
+
+#[test]
+fn any_set_of_voters_comes_back_from_backups() {
+    let given = std::env::var("OTTLA_RESTORE_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
+    for seed in given.map_or(1..=12, |seed| seed..=seed) {
+        println!("OTTLA_RESTORE_SEED={seed}");
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+        runtime.unwrap().block_on(restore_any(seed));
+    }
+}
+
+/// Only the two had the topic. The third one and the backup would be a majority without it.
+#[tokio::test(start_paused = true)]
+async fn a_restored_voter_waits_for_the_one_that_has_what_it_has_forgotten() {
+    let quorum = with_topic(Quorum::new(3, 1)).await;
+    let saved = quorum.back_up(1);
+    quorum.down(3).await;
+    quorum.make("acknowledged").await;
+    quorum.down(2).await;
+    quorum.restore(1, &saved).await;
+    for node in [1, 3] {
+        quorum.up(node).await;
+    }
+    let said = quorum.waits_for(1).await;
+    assert!(said.starts_with("node 2 (") && said.ends_with("ottla.restore.without.nodes=2"), "{said}");
+    // It has compared itself, but node 2 is gone again before it has sent anything.
+    quorum.cut(2, 3);
+    quorum.cut(3, 2);
+    quorum.up(2).await;
+    while quorum.node(1).comparing().is_some() {
+        sleep(Duration::from_millis(1)).await;
+    }
+    quorum.down(2).await;
+    quorum.down(1).await;
+    quorum.up(1).await;
+    assert!(quorum.waits_for(1).await.contains("newest metadata"));
+    quorum.heal();
+    quorum.up(2).await;
+    assert_eq!(quorum.topics().await, set(&["old", "acknowledged"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_voter_does_not_wait_if_the_others_have_a_leader() {
+    let quorum = with_topic(Quorum::new(5, 1)).await;
+    let saved = quorum.back_up(1);
+    quorum.make("newer").await;
+    quorum.down(5).await;
+    quorum.restore(1, &saved).await;
+    quorum.up(1).await;
+    assert_eq!(quorum.topics().await, set(&["old", "newer"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_backup_and_empty_folders_are_a_cluster() {
+    let quorum = with_topic(Quorum::new(3, 1)).await;
+    let saved = quorum.back_up(2);
+    quorum.restore(2, &saved).await;
+    for node in [1, 3] {
+        quorum.down(node).await;
+        quorum.empty(node);
+    }
+    for node in [1, 3, 2] {
+        quorum.up(node).await;
+    }
+    assert_eq!(quorum.topics().await, set(&["old"]));
+    quorum.bears_any_loss().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_goes_on_alone_if_people_say_so() {
+    let mut quorum = with_topic(Quorum::new(3, 1)).await;
+    let saved = quorum.back_up(3);
+    quorum.make("lost").await;
+    quorum.restore(3, &saved).await;
+    for node in [1, 2] {
+        quorum.down(node).await;
+        quorum.empty(node);
+    }
+    quorum.up(3).await;
+    assert!(quorum.waits_for(3).await.ends_with("ottla.restore.without.nodes=1,2"));
+    quorum.down(3).await;
+    quorum.restores_without = [1, 2].into();
+    quorum.up(3).await;
+    assert_eq!(quorum.topics().await, set(&["old"]));
+    for node in [1, 2] {
+        quorum.up(node).await;
+    }
+    assert_eq!(quorum.topics().await, set(&["old"]));
+    quorum.bears_any_loss().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_was_left_out_does_not_mix_two_histories() {
+    let mut quorum = with_topic(Quorum::new(3, 1)).await;
+    let backups = [1, 2].map(|node| (node, quorum.back_up(node)));
+    quorum.make("lost").await;
+    quorum.down(3).await;
+    quorum.restores_without = [3].into();
+    for (node, saved) in &backups {
+        quorum.restore(*node, saved).await;
+    }
+    for node in [1, 2] {
+        quorum.up(node).await;
+    }
+    quorum.make("new").await;
+    quorum.up(3).await;
+    let why = timeout(PATIENCE, quorum.node(3).refused()).await.expect("it goes on");
+    assert!(why.contains("start this node with empty folders"), "{why}");
+    quorum.down(3).await;
+    quorum.empty(3);
+    quorum.up(3).await;
+    assert_eq!(quorum.topics().await, set(&["old", "new"]));
+}
+
+/// Its backup and its configuration know no other node, and the quorum's log begins with it as the only voter.
+#[tokio::test(start_paused = true)]
+async fn a_backup_from_before_the_cluster_grew_does_not_lead_alone() {
+    for are_others_up in [true, false] {
+        let quorum = Quorum::new(3, 1);
+        quorum.up_alone(1).await;
+        quorum.all_join().await;
+        quorum.register_brokers(&quorum.node(1)).await;
+        let saved = quorum.back_up(1);
+        for node in [2, 3] {
+            quorum.up_with_servers(node, &[1]).await;
+        }
+        super::founding_tests::give_votes(&quorum.node(1)).await;
+        quorum.make("newer").await;
+        quorum.restore(1, &saved).await;
+        if are_others_up {
+            quorum.up_alone(1).await;
+            assert_eq!(quorum.topics().await, set(&["newer"]));
+            continue;
+        }
+        quorum.isolate(1);
+        quorum.up_alone(1).await;
+        timeout(PATIENCE, quorum.node(1).joined()).await.expect("nobody can tell it").unwrap();
+        quorum.heal();
+        let why = timeout(PATIENCE, quorum.node(1).refused()).await.expect("it goes on");
+        assert!(why.contains("second metadata quorum"), "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_single_node_starts_at_once_and_a_broker_with_newer_metadata_stops() {
+    let quorum = with_topic(Quorum::new(1, 1)).await;
+    let saved = quorum.back_up(1);
+    quorum.restore(1, &saved).await;
+    quorum.up(1).await;
+    assert!(quorum.node(1).is_leader() && quorum.node(1).image().topic("old").is_some());
+
+    let quorum = with_topic(Quorum::new(3, 1)).await;
+    let backups = [1, 2, 3].map(|node| (node, quorum.back_up(node)));
+    quorum.up_outside(9).await;
+    quorum.make("lost").await;
+    for (node, saved) in &backups {
+        quorum.restore(*node, saved).await;
+    }
+    for node in [1, 2, 3] {
+        quorum.up(node).await;
+    }
+    let why = timeout(PATIENCE, quorum.node(9).refused()).await.expect("it goes on");
+    assert!(why.contains("start it again"), "{why}");
+}

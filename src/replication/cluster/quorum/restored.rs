@@ -1,0 +1,144 @@
+//! The store of a voter that comes from a backup.
+//!
+//! Such a voter has forgotten votes that it gave and entries that it confirmed, and it may believe that it still leads. So Raft does not start on its store
+//! before it has compared itself with the others ([`super::compare`]). The result is one write:
+//!
+//! - a **floor**: the end of the longest log. Until its own log is that long, the voter does not ask for votes, and it never votes for a shorter log;
+//! - a new term. It ends the term of every leader that still counts on what this voter had confirmed;
+//! - an empty log, unless no other one is longer. An older backup may even be of another history, so nothing of it is kept.
+
+use openraft::raft::AppendEntriesRequest;
+use openraft::{BasicNode, CommittedLeaderId, EntryPayload, Vote};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+
+use super::raft::{Entry, LogId, MemberId, QuorumTypes, Raft, SnapshotMeta};
+use crate::cluster::ClusterError;
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::delta::Delta;
+use crate::cluster::metadata::format::{decode, encode};
+use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
+use crate::store::Durability;
+use crate::types::BrokerId;
+
+/// How much of the log is in memory at once.
+const READ_BYTES: usize = 4 * 1024 * 1024;
+
+fn failed(error: impl Display) -> ClusterError {
+    ClusterError::Start(error.to_string())
+}
+
+/// Whether the store is from a backup, and has not been compared with the others yet.
+pub(crate) fn is_uncompared(store: &dyn QuorumStorage) -> Result<bool, ClusterError> {
+    Ok(store.slot(QuorumSlot::Restored).map_err(failed)?.is_some_and(|bytes| bytes.is_empty()))
+}
+
+/// The floor of a store that was compared. `None` if it never was restored.
+pub(crate) fn floor(store: &dyn QuorumStorage) -> Result<Option<LogId>, ClusterError> {
+    match store.slot(QuorumSlot::Restored).map_err(failed)? {
+        Some(bytes) => decode("the floor of a restored log", &bytes).map_err(failed),
+        None => Ok(None),
+    }
+}
+
+/// What a store has, read without Raft.
+pub struct Backup {
+    pub(crate) last: Option<LogId>,
+    pub(crate) term: u64,
+    pub(crate) membership: openraft::Membership<MemberId, BasicNode>,
+    /// With all entries of the log, committed or not.
+    pub image: Arc<MetadataImage>,
+}
+
+impl Backup {
+    /// # Errors
+    /// When the store cannot be read, or has a format that this build does not know.
+    pub fn read(store: &dyn QuorumStorage) -> Result<Self, ClusterError> {
+        let (mut last, mut membership, mut image) = (None, openraft::Membership::default(), MetadataImage::default());
+        if let Some(snapshot) = store.snapshot().map_err(failed)? {
+            let meta: SnapshotMeta = decode("a snapshot's description", &snapshot.description).map_err(failed)?;
+            (last, membership) = (meta.last_log_id, meta.last_membership.membership().clone());
+            image = MetadataImage::from_bytes(&snapshot.bytes).map_err(failed)?;
+        }
+        let mut next = last.map_or(0, |last| last.index + 1);
+        loop {
+            let entries = store.entries(next, u64::MAX, READ_BYTES).map_err(failed)?;
+            let Some((index, _)) = entries.last() else { break };
+            next = index + 1;
+            for (_, bytes) in entries {
+                let entry: Entry = decode("a log entry", &bytes).map_err(failed)?;
+                last = Some(entry.log_id);
+                match entry.payload {
+                    EntryPayload::Membership(newer) => membership = newer,
+                    EntryPayload::Normal(command) if command.base_offset == image.offset() => {
+                        apply(&mut image, &command.records, &mut Delta::default()).map_err(failed)?;
+                    }
+                    EntryPayload::Normal(_) | EntryPayload::Blank => {}
+                }
+            }
+        }
+        let vote: Vote<MemberId> = match store.slot(QuorumSlot::Vote).map_err(failed)? {
+            Some(bytes) => decode("a vote", &bytes).map_err(failed)?,
+            None => Vote::default(),
+        };
+        Ok(Self { last, term: vote.leader_id.term, membership, image: Arc::new(image) })
+    }
+
+    /// The voters, with their addresses.
+    pub(crate) fn voters(&self) -> BTreeMap<BrokerId, String> {
+        let address = |voter| self.membership.get_node(&voter).map_or_else(String::new, |node| node.addr.clone());
+        self.membership.voter_ids().map(|voter| (voter.node_id, address(voter))).collect()
+    }
+}
+
+/// The result of a comparison.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    /// `None` if nobody has a log.
+    pub floor: Option<LogId>,
+    /// Higher than every term that anybody has told.
+    pub term: u64,
+    /// The voters from now on, if too few of those in the log are left to elect a leader.
+    pub voters: Option<BTreeMap<MemberId, BasicNode>>,
+}
+
+/// Stores the outcome, whole or not at all. After a crash before that, the voter compares itself again.
+pub(crate) fn conclude(
+    store: &dyn QuorumStorage,
+    member: MemberId,
+    backup: &Backup,
+    outcome: Outcome,
+) -> Result<(), ClusterError> {
+    let Outcome { floor, mut term, voters } = outcome;
+    let mut writes = Vec::new();
+    if backup.last != floor {
+        writes.extend([QuorumWrite::Clear, QuorumWrite::Slot(QuorumSlot::Member, encode(&member).map_err(failed)?)]);
+        let birth = store.slot(QuorumSlot::Birth).map_err(failed)?;
+        writes.extend(birth.map(|birth| QuorumWrite::Slot(QuorumSlot::Birth, birth)));
+    }
+    if let (Some(voters), Some(last)) = (voters, floor) {
+        let membership = openraft::Membership::new(vec![voters.keys().copied().collect()], voters);
+        let log_id = LogId::new(CommittedLeaderId::new(term, member), last.index + 1);
+        let entry = Entry { log_id, payload: EntryPayload::Membership(membership) };
+        writes.push(QuorumWrite::Append { index: log_id.index, entry: encode(&entry).map_err(failed)? });
+        term += 1;
+    }
+    if floor.is_some() {
+        // A vote for nobody.
+        let vote = Vote::new(term, MemberId::default());
+        writes.push(QuorumWrite::Slot(QuorumSlot::Vote, encode(&vote).map_err(failed)?));
+    }
+    writes.push(QuorumWrite::Slot(QuorumSlot::Restored, encode(&floor).map_err(failed)?));
+    store.write(writes, Durability::Synced).map_err(failed)
+}
+
+/// Whether the leader would replace entries that this node has applied. Raft never does that. It happens when the quorum went on from backups without this node.
+pub(crate) fn replaces_applied(raft: &Raft, request: &AppendEntriesRequest<QuorumTypes>) -> bool {
+    let Some(applied) = raft.data_metrics().borrow().last_applied else { return false };
+    // A deposed leader may have anything.
+    let is_current = request.vote >= raft.server_metrics().borrow().vote;
+    let mut sent = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
+    is_current && sent.any(|log_id| log_id.index <= applied.index && log_id.leader_id > applied.leader_id)
+}

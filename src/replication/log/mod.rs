@@ -1,0 +1,23 @@
+//! The log of one partition: which appends are accepted, which offsets they get, and what a reader sees.
+//! [`PartitionLog`] connects these rules with the store.
+//!
+//! This room does not know topic names, leaders or other brokers.
+
+pub mod append;
+pub mod compaction;
+pub mod epochs;
+#[cfg(any(test, feature = "testing"))]
+pub mod fixtures;
+mod guards;
+pub mod partition_log;
+pub mod patch;
+pub mod producers;
+pub mod read;
+mod refused;
+pub mod repair;
+#[cfg(test)]
+pub(crate) mod tests;
+pub mod transactions;
+pub mod unstable;
+
+pub use partition_log::{Appended, LogError, LogListener, PartitionLog};

@@ -1,0 +1,657 @@
+//! What a partition knows of each idempotent producer, and the checks that make retries safe (KIP-98, KIP-360).
+//!
+//! The store keeps each entry beside the batches that changed it, so both are equally durable.
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use smallvec::SmallVec;
+use std::collections::HashMap;
+use thiserror::Error;
+
+use super::append::TransactionEnd;
+use super::guards::Guards;
+use super::refused::Refused;
+use super::unstable::Ended;
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::{NO_SEQUENCE, NO_TIMESTAMP};
+#[cfg(any(test, feature = "testing"))]
+use crate::sim::old_bugs::OldBug;
+
+/// The number of known batches per producer, and the maximum number in flight (KIP-98's
+/// `max.in.flight.requests.per.connection`).
+pub const RETAINED_BATCHES: usize = 5;
+
+/// One more than the maximum in flight. If all batches in flight are truncated, the last one is left. The sequence number of
+/// the producer's next batch is checked against it.
+const KEPT_BATCHES: usize = RETAINED_BATCHES + 1;
+
+/// The entry is empty or new.
+pub const NO_PRODUCER_EPOCH: i16 = -1;
+
+const VALUE_VERSION: u8 = 1;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct BatchMetadata {
+    pub last_sequence: i32,
+    pub last_offset: i64,
+    pub offset_delta: i32,
+    pub timestamp_ms: i64,
+}
+
+impl BatchMetadata {
+    pub fn first_sequence(&self) -> i32 {
+        decrement_sequence(self.last_sequence, self.offset_delta)
+    }
+
+    pub fn first_offset(&self) -> i64 {
+        self.last_offset - i64::from(self.offset_delta)
+    }
+}
+
+/// What the partition knows of one producer id.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ProducerEntry {
+    pub producer_epoch: i16,
+    pub coordinator_epoch: i32,
+    pub last_timestamp_ms: i64,
+    /// The first offset of an open transaction.
+    pub current_txn_first_offset: Option<i64>,
+    /// The oldest first, all with `producer_epoch`.
+    pub batches: SmallVec<[BatchMetadata; KEPT_BATCHES]>,
+}
+
+/// The fields of a batch's header for these checks.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ProducerBatch {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub base_sequence: i32,
+    pub last_offset_delta: i32,
+    pub max_timestamp_ms: i64,
+    pub is_transactional: bool,
+}
+
+impl ProducerBatch {
+    /// Offsets that a group commits in a transaction have no sequence.
+    fn has_sequence(&self) -> bool {
+        self.base_sequence != NO_SEQUENCE
+    }
+
+    pub fn last_sequence(&self) -> i32 {
+        match self.has_sequence() {
+            true => increment_sequence(self.base_sequence, self.last_offset_delta),
+            false => NO_SEQUENCE,
+        }
+    }
+}
+
+/// The source of an append. Only clients' sequence numbers are checked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AppendOrigin {
+    Client,
+    Coordinator,
+    Replication,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum ProducerError {
+    #[error("epoch of producer {producer_id} is {got}, which is smaller than the last seen epoch {current}")]
+    InvalidEpoch { producer_id: i64, got: i16, current: i16 },
+    #[error(
+        "out of order sequence number for producer {producer_id}: {got} (incoming sequence), {current} (current end sequence)"
+    )]
+    OutOfOrderSequence { producer_id: i64, got: i32, current: i32 },
+    #[error("invalid sequence number for new epoch {epoch} of producer {producer_id}: {got} (sequence), 0 expected")]
+    NewEpochMustStartAtZero { producer_id: i64, epoch: i16, got: i32 },
+    #[error("record of producer {producer_id} was not part of an ongoing transaction")]
+    NotInTransaction { producer_id: i64 },
+    #[error("record of producer {producer_id} does not belong to its open transaction")]
+    InTransaction { producer_id: i64 },
+    /// The caller asks the transaction's coordinator again.
+    #[error("a transaction of producer {producer_id} has ended since its coordinator was asked")]
+    GuardGone { producer_id: i64 },
+    #[error(
+        "an earlier batch of producer {producer_id} with sequence number {earlier} was refused, and must come again first"
+    )]
+    EarlierRefused { producer_id: i64, earlier: i32 },
+    #[error(
+        "epoch {got} of the transaction coordinator of producer {producer_id} is smaller than the last seen epoch {current}"
+    )]
+    CoordinatorFenced { producer_id: i64, got: i32, current: i32 },
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Checked {
+    /// The batch was appended before.
+    Duplicate(BatchMetadata),
+    /// The batch can be appended.
+    Fresh,
+}
+
+#[derive(Default, Debug)]
+pub struct Producers {
+    entries: HashMap<i64, ProducerEntry, ahash::RandomState>,
+    pub(super) guards: Guards,
+    pub(super) refused: Refused,
+}
+
+impl Producers {
+    pub fn get(&self, producer_id: i64) -> Option<&ProducerEntry> {
+        self.entries.get(&producer_id)
+    }
+
+    pub fn put(&mut self, producer_id: i64, entry: ProducerEntry) {
+        self.entries.insert(producer_id, entry);
+    }
+
+    /// `None` removes the producer.
+    pub fn set(&mut self, producer_id: i64, entry: Option<ProducerEntry>) {
+        match entry {
+            Some(entry) => self.put(producer_id, entry),
+            None => drop(self.entries.remove(&producer_id)),
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (i64, &ProducerEntry)> {
+        self.entries.iter().map(|(id, entry)| (*id, entry))
+    }
+
+    #[cfg(test)]
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    /// What always holds between two steps. Debug builds check it for some producers, because there may be very many.
+    pub fn invariants(&self, next_offset: i64) {
+        let is_whole = |entry: &ProducerEntry| {
+            entry.batches.len() <= KEPT_BATCHES
+                && entry.batches.is_sorted_by(|one, other| one.last_offset < other.last_offset)
+                && entry.batches.last().is_none_or(|batch| batch.last_offset < next_offset)
+                && entry.current_txn_first_offset.is_none_or(|first| first < next_offset)
+        };
+        debug_assert!(self.entries.values().take(20).all(is_whole), "{next_offset}: {:?}", self.entries);
+    }
+
+    /// Removes producers whose last write is older than `producer.id.expiration.ms` and that have no open transaction.
+    /// Returns their ids; the caller deletes their rows.
+    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> Vec<i64> {
+        let expired: Vec<i64> = self
+            .entries
+            .iter()
+            .filter(|(_, e)| {
+                e.current_txn_first_offset.is_none() && now_ms.saturating_sub(e.last_timestamp_ms) >= expiration_ms
+            })
+            .map(|(id, _)| *id)
+            .collect();
+        for id in &expired {
+            self.entries.remove(id);
+        }
+        expired
+    }
+
+    /// The first offsets of the open transactions.
+    pub fn open_transactions(&self) -> impl Iterator<Item = i64> {
+        self.entries.values().filter_map(|entry| entry.current_txn_first_offset)
+    }
+
+    /// Whether this producer has a transaction open here with this epoch.
+    pub fn is_in_transaction(&self, producer_id: i64, producer_epoch: i16) -> bool {
+        let entry = self.entries.get(&producer_id);
+        entry.is_some_and(|e| e.current_txn_first_offset.is_some() && e.producer_epoch == producer_epoch)
+    }
+
+    /// The producers that a truncation to `log_end_offset` changes, each with its older entry. `ended` are the transactions
+    /// whose markers are removed.
+    pub fn before(&self, log_end_offset: i64, ended: &[Ended]) -> Vec<(i64, Option<ProducerEntry>)> {
+        let is_changed = |entry: &ProducerEntry| {
+            entry.batches.last().is_some_and(|batch| batch.last_offset >= log_end_offset)
+                || entry.current_txn_first_offset.is_some_and(|first| first >= log_end_offset)
+        };
+        let changed = self.iter().filter(|(_, entry)| is_changed(entry));
+        let mut before: Vec<_> = changed.map(|(id, entry)| (id, entry.before(log_end_offset))).collect();
+        for transaction in ended.iter().filter(|transaction| transaction.first_offset < log_end_offset) {
+            let producer_id = transaction.producer_id;
+            let known = before.iter().position(|(id, _)| *id == producer_id);
+            let at = known.unwrap_or_else(|| {
+                before.push((producer_id, self.get(producer_id).cloned()));
+                before.len() - 1
+            });
+            if let Some((_, entry)) = before.get_mut(at) {
+                *entry = Some(ProducerEntry::reopened(entry.take(), transaction.first_offset));
+            }
+        }
+        before
+    }
+
+    /// Checks the marker of a transaction. A repeated one is accepted.
+    pub fn check_end(&self, end: &TransactionEnd) -> Result<(), ProducerError> {
+        let EndMarker { producer_id, producer_epoch: got, coordinator_epoch, .. } = end.marker;
+        let Some(entry) = self.entries.get(&producer_id) else { return Ok(()) };
+        let current = entry.producer_epoch;
+        // With version 2, a marker has a newer epoch than the records before it. An equal one belongs to an older transaction.
+        let is_older = entry.current_txn_first_offset.is_some();
+        #[cfg(any(test, feature = "testing"))]
+        let is_older = (is_older || OldBug::RefusedRepetitions.is_back()) && !OldBug::LateEnds.is_back();
+        if got < current || (end.version_2 && got == current && is_older) {
+            return Err(ProducerError::InvalidEpoch { producer_id, got, current });
+        }
+        if coordinator_epoch < entry.coordinator_epoch {
+            let (got, current) = (coordinator_epoch, entry.coordinator_epoch);
+            return Err(ProducerError::CoordinatorFenced { producer_id, got, current });
+        }
+        Ok(())
+    }
+
+    /// `takes_over`: whether another replica may have led before.
+    pub fn begin_to_lead(&mut self, takes_over: bool) {
+        if takes_over {
+            self.refused.begin_to_lead();
+        }
+    }
+
+    /// The batch before this one may have been refused by the last leader. Then it comes again.
+    fn explain_gap(&self, error: ProducerError) -> ProducerError {
+        let (producer_id, earlier) = match error {
+            ProducerError::OutOfOrderSequence { producer_id, got, current } if got > current => {
+                (producer_id, increment_sequence(current, 1))
+            }
+            ProducerError::NewEpochMustStartAtZero { producer_id, .. } => (producer_id, 0),
+            _ => return error,
+        };
+        match self.refused.last_leader_may_have_refused() {
+            true => ProducerError::EarlierRefused { producer_id, earlier },
+            false => error,
+        }
+    }
+
+    /// Checks a batch in Kafka's order: duplicate, epoch, sequence number (`ProducerAppendInfo`).
+    pub fn check(
+        &self,
+        batch: &ProducerBatch,
+        guard: Option<u64>,
+        origin: AppendOrigin,
+    ) -> Result<Checked, ProducerError> {
+        let producer_id = batch.producer_id;
+        let known = self.entries.get(&producer_id);
+        // A batch that is in the log does not come again, even if it was refused since.
+        let is_missing = |earlier: &i32| known.is_none_or(|entry| entry.lacks(batch.producer_epoch, *earlier));
+        let earlier = self.refused.before(batch).filter(|_| origin == AppendOrigin::Client).filter(is_missing);
+        let refusal = earlier.map(|earlier| ProducerError::EarlierRefused { producer_id, earlier });
+        let Some(entry) = known else {
+            let begins_late = batch.base_sequence > 0 && origin == AppendOrigin::Client;
+            let refusal = refusal.or_else(|| {
+                (begins_late && self.refused.last_leader_may_have_refused())
+                    .then_some(ProducerError::EarlierRefused { producer_id, earlier: 0 })
+            });
+            return refusal
+                .map_or_else(|| self.check_transactional(batch, guard, origin), Err)
+                .map(|()| Checked::Fresh);
+        };
+        if origin == AppendOrigin::Client
+            && let Some(duplicate) = entry.find_duplicate(batch)
+        {
+            return Ok(Checked::Duplicate(duplicate));
+        }
+        if batch.producer_epoch < entry.producer_epoch && origin != AppendOrigin::Replication {
+            let (got, current) = (batch.producer_epoch, entry.producer_epoch);
+            return Err(ProducerError::InvalidEpoch { producer_id, got, current });
+        }
+        if let Some(refusal) = refusal {
+            return Err(refusal);
+        }
+        self.check_transactional(batch, guard, origin)?;
+        if origin == AppendOrigin::Client {
+            entry.check_sequence(batch).map_err(|error| self.explain_gap(error))?;
+            if !batch.is_transactional && entry.current_txn_first_offset.is_some() {
+                return Err(ProducerError::InTransaction { producer_id });
+            }
+        }
+        Ok(Checked::Fresh)
+    }
+
+    /// The first batch of a transaction needs a valid guard. A coordinator may do without one.
+    fn check_transactional(
+        &self,
+        batch: &ProducerBatch,
+        guard: Option<u64>,
+        origin: AppendOrigin,
+    ) -> Result<(), ProducerError> {
+        let producer_id = batch.producer_id;
+        if !batch.is_transactional
+            || origin == AppendOrigin::Replication
+            || self.is_in_transaction(producer_id, batch.producer_epoch)
+        {
+            return Ok(());
+        }
+        match guard {
+            #[cfg(any(test, feature = "testing"))]
+            Some(_) if OldBug::LateBatches.is_back() => Ok(()),
+            Some(number) => self.guards.check(number, batch),
+            None if origin == AppendOrigin::Coordinator => Ok(()),
+            None => Err(ProducerError::NotInTransaction { producer_id }),
+        }
+    }
+}
+
+impl ProducerEntry {
+    /// The entry after `batch` was appended. `before` is the previous entry.
+    pub fn after(before: Option<&ProducerEntry>, batch: &ProducerBatch, last_offset: i64) -> ProducerEntry {
+        let mut entry = match before {
+            Some(known) if known.producer_epoch == batch.producer_epoch => known.clone(),
+            Some(known) => {
+                ProducerEntry { producer_epoch: batch.producer_epoch, batches: SmallVec::new(), ..known.clone() }
+            }
+            None => ProducerEntry {
+                producer_epoch: batch.producer_epoch,
+                coordinator_epoch: -1,
+                last_timestamp_ms: 0,
+                current_txn_first_offset: None,
+                batches: SmallVec::new(),
+            },
+        };
+        if !batch.has_sequence() {
+            entry.batches.clear();
+        } else if entry.batches.len() == KEPT_BATCHES {
+            entry.batches.remove(0);
+        }
+        entry.batches.push(BatchMetadata {
+            last_sequence: batch.last_sequence(),
+            last_offset,
+            offset_delta: if batch.has_sequence() { batch.last_offset_delta } else { 0 },
+            timestamp_ms: batch.max_timestamp_ms,
+        });
+        entry.last_timestamp_ms = batch.max_timestamp_ms;
+        if batch.is_transactional && entry.current_txn_first_offset.is_none() {
+            entry.current_txn_first_offset = Some(last_offset - i64::from(batch.last_offset_delta));
+        }
+        entry
+    }
+
+    /// The entry after a marker was appended.
+    pub fn after_marker(before: Option<&ProducerEntry>, marker: &EndMarker, timestamp_ms: i64) -> ProducerEntry {
+        let same_epoch = before.filter(|known| known.producer_epoch == marker.producer_epoch);
+        ProducerEntry {
+            producer_epoch: marker.producer_epoch,
+            coordinator_epoch: before.map_or(-1, |known| known.coordinator_epoch).max(marker.coordinator_epoch),
+            last_timestamp_ms: timestamp_ms,
+            current_txn_first_offset: None,
+            batches: same_epoch.map(|known| known.batches.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// The entry after the marker of a transaction was removed. The marker will come again. If it changed the producer's epoch,
+    /// nobody knows the one before. Then any epoch is accepted.
+    fn reopened(entry: Option<ProducerEntry>, first_offset: i64) -> ProducerEntry {
+        let entry = entry.unwrap_or(ProducerEntry {
+            producer_epoch: NO_PRODUCER_EPOCH,
+            coordinator_epoch: -1,
+            last_timestamp_ms: NO_TIMESTAMP,
+            current_txn_first_offset: None,
+            batches: SmallVec::new(),
+        });
+        let producer_epoch = if entry.batches.is_empty() { NO_PRODUCER_EPOCH } else { entry.producer_epoch };
+        ProducerEntry { producer_epoch, current_txn_first_offset: Some(first_offset), ..entry }
+    }
+
+    /// The entry without the batches at `log_end_offset` and above. None if the next sequence number is unknown then.
+    fn before(&self, log_end_offset: i64) -> Option<ProducerEntry> {
+        let mut entry = self.clone();
+        entry.batches.retain(|batch| batch.last_offset < log_end_offset);
+        entry.current_txn_first_offset = entry.current_txn_first_offset.filter(|first| *first < log_end_offset);
+        match entry.batches.last() {
+            Some(last) => entry.last_timestamp_ms = last.timestamp_ms,
+            // The producer's epoch began behind the new end, so it begins again with 0.
+            None if self.batches.first().is_some_and(|first| first.first_sequence() == 0) => {}
+            None if entry.current_txn_first_offset.is_some() => {}
+            None => return None,
+        }
+        Some(entry)
+    }
+
+    pub fn last_sequence(&self) -> i32 {
+        self.batches.last().map_or(-1, |b| b.last_sequence)
+    }
+
+    /// Whether the batch with this sequence number is the first that the log does not have.
+    fn lacks(&self, producer_epoch: i16, sequence: i32) -> bool {
+        producer_epoch != self.producer_epoch || sequence == increment_sequence(self.last_sequence(), 1)
+    }
+
+    fn find_duplicate(&self, batch: &ProducerBatch) -> Option<BatchMetadata> {
+        if batch.producer_epoch != self.producer_epoch {
+            return None;
+        }
+        let (first, last) = (batch.base_sequence, batch.last_sequence());
+        let retained = self.batches.iter().rev().take(RETAINED_BATCHES);
+        retained.copied().find(|b| b.first_sequence() == first && b.last_sequence == last)
+    }
+
+    fn check_sequence(&self, batch: &ProducerBatch) -> Result<(), ProducerError> {
+        let (producer_id, got) = (batch.producer_id, batch.base_sequence);
+        if batch.producer_epoch != self.producer_epoch {
+            if got != 0 && self.producer_epoch != NO_PRODUCER_EPOCH {
+                return Err(ProducerError::NewEpochMustStartAtZero { producer_id, epoch: batch.producer_epoch, got });
+            }
+            return Ok(());
+        }
+        if self.batches.is_empty() && self.current_txn_first_offset.is_some() {
+            // A truncation has removed all batches that were known.
+            return Ok(());
+        }
+        let current = self.last_sequence();
+        let in_sequence = i64::from(got) == i64::from(current) + 1 || (got == 0 && current == i32::MAX);
+        if !in_sequence && self.producer_epoch != NO_PRODUCER_EPOCH {
+            return Err(ProducerError::OutOfOrderSequence { producer_id, got, current });
+        }
+        Ok(())
+    }
+
+    /// The stored value: version, epochs, timestamp, open transaction (-1: none), batches.
+    pub fn encode(&self) -> Bytes {
+        let mut out = BytesMut::with_capacity(24 + self.batches.len() * 24);
+        out.put_u8(VALUE_VERSION);
+        out.put_i16(self.producer_epoch);
+        out.put_i32(self.coordinator_epoch);
+        out.put_i64(self.last_timestamp_ms);
+        out.put_i64(self.current_txn_first_offset.unwrap_or(-1));
+        out.put_u8(self.batches.len() as u8);
+        for batch in &self.batches {
+            out.put_i32(batch.last_sequence);
+            out.put_i64(batch.last_offset);
+            out.put_i32(batch.offset_delta);
+            out.put_i64(batch.timestamp_ms);
+        }
+        out.freeze()
+    }
+
+    /// `None` if [`Self::encode`] did not write these bytes.
+    pub fn decode(mut value: &[u8]) -> Option<ProducerEntry> {
+        if value.len() < 24 || value.get_u8() != VALUE_VERSION {
+            return None;
+        }
+        let producer_epoch = value.get_i16();
+        let coordinator_epoch = value.get_i32();
+        let last_timestamp_ms = value.get_i64();
+        let txn = value.get_i64();
+        let count = usize::from(value.get_u8());
+        if count > KEPT_BATCHES || value.len() != count * 24 {
+            return None;
+        }
+        let batches = (0..count)
+            .map(|_| BatchMetadata {
+                last_sequence: value.get_i32(),
+                last_offset: value.get_i64(),
+                offset_delta: value.get_i32(),
+                timestamp_ms: value.get_i64(),
+            })
+            .collect();
+        let current_txn_first_offset = (txn >= 0).then_some(txn);
+        Some(ProducerEntry { producer_epoch, coordinator_epoch, last_timestamp_ms, current_txn_first_offset, batches })
+    }
+}
+
+pub fn row_key(producer_id: i64) -> Bytes {
+    Bytes::copy_from_slice(&producer_id.to_be_bytes())
+}
+
+pub fn producer_id_of(key: &[u8]) -> Option<i64> {
+    key.try_into().ok().map(i64::from_be_bytes)
+}
+
+/// Sequence numbers wrap from `i32::MAX` to 0.
+pub fn increment_sequence(sequence: i32, by: i32) -> i32 {
+    let sum = i64::from(sequence) + i64::from(by);
+    if sum > i64::from(i32::MAX) { (sum - i64::from(i32::MAX) - 1) as i32 } else { sum as i32 }
+}
+
+fn decrement_sequence(sequence: i32, by: i32) -> i32 {
+    if sequence < by { (i64::from(i32::MAX) - i64::from(by) + i64::from(sequence) + 1) as i32 } else { sequence - by }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(epoch: i16, base_sequence: i32, count: i32) -> ProducerBatch {
+        ProducerBatch {
+            producer_id: 7,
+            producer_epoch: epoch,
+            base_sequence,
+            last_offset_delta: count - 1,
+            max_timestamp_ms: 1_000,
+            is_transactional: false,
+        }
+    }
+
+    fn check(producers: &Producers, batch: &ProducerBatch) -> Result<Checked, ProducerError> {
+        producers.check(batch, None, AppendOrigin::Client)
+    }
+
+    fn with(batches: &[(i16, i32, i32)]) -> Producers {
+        let mut producers = Producers::default();
+        let mut end = 0;
+        for (epoch, sequence, count) in batches {
+            let b = batch(*epoch, *sequence, *count);
+            end += i64::from(*count);
+            let entry = ProducerEntry::after(producers.get(7), &b, end - 1);
+            producers.put(7, entry);
+        }
+        producers
+    }
+
+    #[test]
+    fn an_unknown_producer_may_start_at_any_sequence() {
+        assert_eq!(check(&Producers::default(), &batch(0, 41, 3)), Ok(Checked::Fresh));
+    }
+
+    #[test]
+    fn the_last_five_batches_are_recognised_as_duplicates() {
+        let producers = with(&[(0, 0, 2), (0, 2, 2), (0, 4, 2), (0, 6, 2), (0, 8, 2), (0, 10, 2)]);
+        match check(&producers, &batch(0, 2, 2)) {
+            Ok(Checked::Duplicate(found)) => assert_eq!((found.first_offset(), found.last_offset), (2, 3)),
+            other => panic!("{other:?}"),
+        }
+        assert_eq!(
+            check(&producers, &batch(0, 0, 2)),
+            Err(ProducerError::OutOfOrderSequence { producer_id: 7, got: 0, current: 11 }),
+            "the sixth from the end is forgotten"
+        );
+    }
+
+    #[test]
+    fn what_follows_a_refused_batch_is_refused_until_that_one_comes_again() {
+        for (mut producers, next) in [(with(&[(0, 0, 2)]), 2), (Producers::default(), 0)] {
+            producers.refused.note(7, 0, next);
+            let refused = ProducerError::EarlierRefused { producer_id: 7, earlier: next };
+            assert_eq!(check(&producers, &batch(0, next + 1, 1)), Err(refused));
+            assert_eq!(check(&producers, &batch(0, next, 1)), Ok(Checked::Fresh));
+        }
+        // The new leader had copied it, and refused it before it knew that it leads.
+        let mut producers = with(&[(0, 0, 2), (0, 2, 2)]);
+        producers.refused.note(7, 0, 2);
+        assert!(matches!(check(&producers, &batch(0, 2, 2)), Ok(Checked::Duplicate(_))));
+        assert_eq!(check(&producers, &batch(0, 4, 1)), Ok(Checked::Fresh));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_leader_takes_a_gap_for_a_batch_that_the_last_one_refused() {
+        let refused = |earlier| Err(ProducerError::EarlierRefused { producer_id: 7, earlier });
+        let mut known = with(&[(1, 0, 2)]);
+        let mut unknown = Producers::default();
+        known.begin_to_lead(false);
+        assert!(matches!(check(&known, &batch(1, 3, 1)), Err(ProducerError::OutOfOrderSequence { .. })));
+        known.begin_to_lead(true);
+        unknown.begin_to_lead(true);
+        assert_eq!(check(&known, &batch(1, 3, 1)), refused(2));
+        assert_eq!(check(&known, &batch(2, 3, 1)), refused(0));
+        assert_eq!(check(&known, &batch(1, 2, 1)), Ok(Checked::Fresh));
+        assert_eq!(check(&unknown, &batch(1, 3, 1)), refused(0));
+        tokio::time::advance(std::time::Duration::from_secs(3)).await;
+        assert!(matches!(check(&known, &batch(1, 3, 1)), Err(ProducerError::OutOfOrderSequence { .. })));
+        assert_eq!(check(&unknown, &batch(1, 3, 1)), Ok(Checked::Fresh));
+    }
+
+    #[test]
+    fn gaps_old_epochs_and_new_epochs_that_do_not_start_at_zero_are_refused() {
+        let producers = with(&[(3, 0, 2)]);
+        assert!(matches!(check(&producers, &batch(3, 3, 1)), Err(ProducerError::OutOfOrderSequence { .. })));
+        assert!(matches!(check(&producers, &batch(2, 2, 1)), Err(ProducerError::InvalidEpoch { .. })));
+        assert!(matches!(check(&producers, &batch(4, 2, 1)), Err(ProducerError::NewEpochMustStartAtZero { .. })));
+        assert_eq!(check(&producers, &batch(4, 0, 1)), Ok(Checked::Fresh));
+        assert_eq!(check(&producers, &batch(3, 2, 1)), Ok(Checked::Fresh));
+    }
+
+    #[test]
+    fn a_truncation_resets_the_sequence_number_of_a_producer() {
+        let fresh = |producers: &Producers, sequence| check(producers, &batch(0, sequence, 1)) == Ok(Checked::Fresh);
+        let truncated = |mut producers: Producers, log_end_offset| {
+            for (id, entry) in producers.before(log_end_offset, &[]) {
+                producers.set(id, entry);
+            }
+            producers
+        };
+        let eight = || with(&[0, 1, 2, 3, 4, 5, 6, 7].map(|sequence| (0, sequence, 1)));
+        assert!(eight().before(8, &[]).is_empty());
+        // All batches in flight are truncated. The batch before them decides which one is next.
+        let rest = truncated(eight(), 3);
+        assert!(fresh(&rest, 3) && !fresh(&rest, 2) && !fresh(&rest, 4));
+        // More than that. Then the producer is unknown, and any sequence number is accepted.
+        assert!(truncated(eight(), 1).is_empty());
+        // All batches of the epoch.
+        let rest = truncated(with(&[(0, 0, 1), (0, 1, 1)]), 0);
+        assert!(fresh(&rest, 0) && !fresh(&rest, 1));
+    }
+
+    #[test]
+    fn sequences_wrap_at_the_largest_int() {
+        let producers = with(&[(0, i32::MAX - 1, 4)]);
+        assert_eq!(producers.get(7).map(ProducerEntry::last_sequence), Some(1));
+        assert_eq!(check(&producers, &batch(0, 2, 1)), Ok(Checked::Fresh));
+        assert!(matches!(check(&producers, &batch(0, i32::MAX - 1, 4)), Ok(Checked::Duplicate(_))));
+    }
+
+    #[test]
+    fn a_transactional_batch_outside_a_transaction_is_refused() {
+        let mut b = batch(0, 0, 1);
+        b.is_transactional = true;
+        assert_eq!(check(&Producers::default(), &b), Err(ProducerError::NotInTransaction { producer_id: 7 }));
+    }
+
+    #[test]
+    fn entries_survive_encoding_and_nothing_else_decodes() {
+        let producers = with(&[(3, 0, 2), (3, 2, 9)]);
+        let entry = producers.get(7).expect("entry").clone();
+        let encoded = entry.encode();
+        assert_eq!(ProducerEntry::decode(&encoded), Some(entry));
+        for cut in 0..encoded.len() {
+            assert_eq!(ProducerEntry::decode(&encoded[..cut]), None);
+        }
+    }
+
+    #[test]
+    fn idle_producers_expire() {
+        let mut producers = with(&[(0, 0, 1)]);
+        assert_eq!(producers.expire(1_500, 1_000), Vec::<i64>::new());
+        assert_eq!(producers.expire(2_000, 1_000), vec![7]);
+        assert!(producers.is_empty());
+    }
+}

@@ -1,0 +1,146 @@
+//! Removes damaged batches from a log that no broker uses, for `ottla store repair`.
+//!
+//! The state rows still know how each transaction ended. But consumers, followers and coordinators learn that from the
+//! markers among the records. So each lost marker that somebody needs gets a stand-in ([`super::patch`]).
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::partition_log::Unheard;
+use super::patch::{PATCH_RUNS, Patch};
+use super::{LogError, PartitionLog};
+use crate::protocol::record_batch::BatchHeader;
+use crate::store::recovery::check;
+use crate::store::{LocalId, RecordStore, StoreError};
+
+/// Removes what is damaged in these runs, each named by its base offset, and notes that their partitions lack records.
+/// Returns how many runs it has replaced.
+pub async fn remove_damaged(store: &Arc<dyn RecordStore>, broken: &[(LocalId, i64)]) -> Result<usize, LogError> {
+    // First the notes: after a crash, a partition may seem to lack records that are there, but never the other way round.
+    check::note_gaps(&**store, broken).await?;
+    let mut replaced = 0;
+    for row in store.partitions()? {
+        if broken.iter().any(|(local_id, _)| *local_id == row.local_id) {
+            let log = PartitionLog::open(Arc::clone(store), &row, Arc::new(Unheard::default()));
+            replaced += repair(&log).await?;
+        }
+    }
+    Ok(replaced)
+}
+
+async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
+    let (mut commits, mut damaged) = (Commits::of(log)?, Vec::new());
+    let mut at = log.start_offset();
+    while at < log.end_offset() {
+        let patch = log.begin_patch(at..log.end_offset(), PATCH_RUNS).await?;
+        commits.follow(&patch);
+        at = patch.offsets.end;
+        if patch.damage.is_some() {
+            damaged.push(patch.offsets);
+        }
+    }
+    let (markers, mut replaced) = (commits.lost_markers(), 0);
+    for offsets in damaged {
+        let mut at = offsets.start;
+        while at < offsets.end {
+            let mut patch = log.begin_patch(at..offsets.end, PATCH_RUNS).await?;
+            if let Some(LogError::Store(error @ StoreError::UnreadableRun { .. })) = &patch.damage {
+                // These records may be intact.
+                return Err(error.clone().into());
+            }
+            for (offset, producer_id) in markers.range(patch.offsets.clone()) {
+                patch.put_marker(log, *offset, *producer_id, true)?;
+            }
+            let (end, runs) = (patch.offsets.end, if patch.damage.is_some() { patch.run_count() } else { 0 });
+            // Otherwise the store has moved the runs meanwhile.
+            if patch.apply(log).await? {
+                (at, replaced) = (end, replaced + runs);
+            }
+        }
+    }
+    Ok(replaced)
+}
+
+/// Finds committed transactions whose marker is lost. No row says where it was. A follower would take their records for a
+/// part of the producer's next transaction, which may be aborted, or for one that never ends.
+struct Commits {
+    /// For each producer, the offsets of its aborted transactions with their markers, and of its open one. In order.
+    uncommitted: HashMap<i64, Vec<Range<i64>>>,
+    /// The producers with committed records and no marker so far, and the offset after these records.
+    unended: HashMap<i64, i64>,
+    /// A producer, and the offsets among which it needs a marker.
+    wanted: Vec<(i64, Range<i64>)>,
+    /// The offsets of lost batches, in order.
+    lost: Vec<Range<i64>>,
+}
+
+impl Commits {
+    fn of(log: &PartitionLog) -> Result<Self, LogError> {
+        let mut uncommitted: HashMap<i64, Vec<Range<i64>>> = HashMap::new();
+        for aborted in log.aborted_transactions(&log.place())? {
+            uncommitted.entry(aborted.producer_id).or_default().push(aborted.first_offset..aborted.last_offset + 1);
+        }
+        for (producer_id, entry) in log.producers()? {
+            let open = entry.current_txn_first_offset.map(|first_offset| first_offset..i64::MAX);
+            uncommitted.entry(producer_id).or_default().extend(open);
+        }
+        Ok(Self { uncommitted, unended: HashMap::new(), wanted: Vec::new(), lost: Vec::new() })
+    }
+
+    /// Takes the next part of the log.
+    fn follow(&mut self, patch: &Patch) {
+        let mut at = patch.offsets.start;
+        for header in patch.batches().map(|batch| &batch.header) {
+            if patch.damage.is_some() && at < header.base_offset {
+                self.lost.push(at..header.base_offset);
+            }
+            at = at.max(header.last_offset() + 1);
+            if header.attributes.is_transactional() && header.last_offset() >= patch.offsets.start {
+                self.take(header);
+            }
+        }
+        if patch.damage.is_some() && at < patch.offsets.end {
+            self.lost.push(at..patch.offsets.end);
+        }
+    }
+
+    fn take(&mut self, header: &BatchHeader) {
+        let producer_id = header.producer_id;
+        if let Some(from) = self.unended.remove(&producer_id) {
+            let until = self.next_uncommitted(producer_id, from);
+            if until <= header.base_offset {
+                self.wanted.push((producer_id, from..until));
+            }
+        }
+        let is_committed = self.next_uncommitted(producer_id, header.base_offset) > header.base_offset;
+        if is_committed && !header.attributes.is_control() {
+            self.unended.insert(producer_id, header.last_offset() + 1);
+        }
+    }
+
+    /// The first offset of the producer's aborted or open transaction that holds `offset`, or of the next one.
+    fn next_uncommitted(&self, producer_id: i64, offset: i64) -> i64 {
+        let all = self.uncommitted.get(&producer_id).map_or(&[][..], Vec::as_slice);
+        all.get(all.partition_point(|offsets| offsets.end <= offset)).map_or(i64::MAX, |offsets| offsets.start)
+    }
+
+    /// Offsets for the markers, and their producers. Each marker had one of the lost offsets, so there is one for each
+    /// if those with the least room choose first.
+    fn lost_markers(mut self) -> BTreeMap<i64, i64> {
+        for (producer_id, from) in std::mem::take(&mut self.unended) {
+            self.wanted.push((producer_id, from..self.next_uncommitted(producer_id, from)));
+        }
+        self.wanted.sort_unstable_by_key(|(_, among)| (among.end, among.start));
+        let marker_of = |offsets: &Range<i64>| offsets.end - 1;
+        let aborts: HashSet<i64> = self.uncommitted.values().flatten().map(marker_of).collect();
+        let mut markers = BTreeMap::new();
+        for (producer_id, among) in self.wanted {
+            let mut offsets = self.lost.iter().flat_map(|lost| lost.start.max(among.start)..lost.end.min(among.end));
+            if let Some(free) = offsets.find(|offset| !aborts.contains(offset) && !markers.contains_key(offset)) {
+                markers.insert(free, producer_id);
+            }
+        }
+        markers
+    }
+}

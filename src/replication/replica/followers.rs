@@ -1,0 +1,471 @@
+//! What the leader of a partition knows about the other replicas, and the high watermark that follows from it (Kafka's `Partition` and `Replica`).
+//!
+//! A follower's fetch says how far it has copied the log: it has every record below its fetch offset.
+
+use parking_lot::RwLock;
+use smallvec::SmallVec;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
+use tokio::time::Instant;
+
+use crate::cluster::PartitionState;
+use crate::cluster::metadata::record::Replicas;
+use crate::types::{BrokerId, LeaderEpoch};
+
+/// The number of uncommitted appends whose bytes are known one by one. Later ones are counted together.
+const MAX_UNCOMMITTED: usize = 64;
+
+/// "Not known yet", for offsets and epochs.
+const UNKNOWN: i64 = -1;
+
+#[derive(Clone, Debug)]
+struct Follower {
+    id: BrokerId,
+    /// From its last fetch (KIP-903).
+    broker_epoch: i64,
+    /// It has every record below this offset.
+    end_offset: i64,
+    /// Where its log starts.
+    log_start_offset: i64,
+    /// When it last had all records that the leader had.
+    caught_up_at: Option<Instant>,
+    /// When its last fetch came, and where the leader's log ended then.
+    last_fetch: Option<(Instant, i64)>,
+}
+
+impl Follower {
+    fn new(id: BrokerId, caught_up_at: Option<Instant>) -> Self {
+        Self {
+            id,
+            broker_epoch: UNKNOWN,
+            end_offset: UNKNOWN,
+            log_start_offset: UNKNOWN,
+            caught_up_at,
+            last_fetch: None,
+        }
+    }
+}
+
+/// A follower's fetch, as far as the leader needs to know it.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerFetch {
+    pub replica: BrokerId,
+    /// -1 if the follower did not send it.
+    pub broker_epoch: i64,
+    pub fetch_offset: i64,
+    /// The leader epoch of the follower's last record. -1 if it has none.
+    pub last_fetched_epoch: LeaderEpoch,
+    pub log_start_offset: i64,
+}
+
+/// What the high watermark waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// The sync of earlier writes, because no other replica is in sync any more.
+    Sync,
+    /// More replicas in sync (`min.insync.replicas`).
+    Replicas { in_sync: usize, needed: usize },
+    /// The follower that lacks the most records.
+    Follower {
+        id: BrokerId,
+        /// `None` if it has not fetched from this leader yet.
+        missing_records: Option<i64>,
+        /// When it last had all records.
+        caught_up_at: Option<Instant>,
+        fetched_at: Option<Instant>,
+    },
+}
+
+/// Brokers that are fenced or shut down. They may still fetch for a moment, but nothing waits for them.
+pub type AbsentBrokers = RwLock<BTreeSet<BrokerId>>;
+
+#[derive(Debug)]
+pub struct Followers {
+    followers: SmallVec<[Follower; 2]>,
+    /// The in-sync replicas of the metadata, with the leader.
+    isr: Replicas,
+    /// Of the metadata that `isr` is from.
+    partition_epoch: i32,
+    /// The in-sync replicas that the quorum was asked for. Until the answer is known, the high watermark waits for the members of both (KIP-497).
+    asked: Option<Replicas>,
+    /// The high watermark does not move while fewer replicas are in sync (KIP-966).
+    min_in_sync: usize,
+    /// `replica.lag.time.max.ms`
+    lag_time_max: Duration,
+    /// Where the current leader epoch began. A follower must have come so far before it can be in sync.
+    epoch_start_offset: i64,
+    /// The end of this leader's log.
+    end_offset: i64,
+    /// Set while earlier writes are being synced, because no other replica is in sync any more. The high watermark does not move meanwhile.
+    is_syncing: bool,
+    /// End offset and bytes of the appends above the high watermark.
+    uncommitted: VecDeque<(i64, usize)>,
+}
+
+impl Followers {
+    /// For a new leader `own_id`.
+    pub fn new(own_id: BrokerId, state: &PartitionState, lag_time_max: Duration, epoch_start_offset: i64) -> Self {
+        let now = Instant::now();
+        let others = state.replicas.iter().filter(|id| **id != own_id);
+        Self {
+            // A replica that is in sync gets the time to fetch from the new leader.
+            followers: others.map(|id| Follower::new(*id, state.isr.contains(id).then_some(now))).collect(),
+            isr: state.isr.clone(),
+            partition_epoch: state.partition_epoch,
+            asked: None,
+            min_in_sync: 1,
+            lag_time_max,
+            epoch_start_offset,
+            end_offset: epoch_start_offset,
+            is_syncing: false,
+            uncommitted: VecDeque::new(),
+        }
+    }
+
+    /// Takes over a change of the metadata within the same leader epoch.
+    pub fn update(&mut self, own_id: BrokerId, state: &PartitionState) {
+        if state.partition_epoch <= self.partition_epoch {
+            // The quorum may still accept what it was asked for.
+            return;
+        }
+        self.partition_epoch = state.partition_epoch;
+        self.asked = None;
+        self.followers.retain(|follower| state.replicas.contains(&follower.id));
+        for id in state.replicas.iter().filter(|id| **id != own_id) {
+            if !self.followers.iter().any(|follower| follower.id == *id) {
+                self.followers.push(Follower::new(*id, None));
+            }
+        }
+        let gone: Replicas = self.isr.iter().copied().filter(|id| !state.isr.contains(id)).collect();
+        gone.iter().for_each(|id| self.lost(*id));
+        self.isr = state.isr.clone();
+        self.set_min_in_sync(self.min_in_sync);
+        self.invariants(own_id);
+    }
+
+    /// What holds after each change. Debug builds check it.
+    pub fn invariants(&self, own_id: BrokerId) {
+        let is_replica = |id: &BrokerId| *id == own_id || self.contains(*id);
+        debug_assert!(
+            self.isr.iter().all(is_replica),
+            "the in-sync replicas {:?} are all replicas: {self:?}",
+            self.isr
+        );
+        debug_assert!((1..=self.followers.len() + 1).contains(&self.min_in_sync), "{self:?}");
+        let ends = self.uncommitted.iter().map(|(end_offset, _)| *end_offset);
+        debug_assert!(ends.is_sorted(), "appends are counted in the order of the log: {self:?}");
+    }
+
+    pub fn set_min_in_sync(&mut self, min_in_sync: usize) {
+        self.min_in_sync = min_in_sync.clamp(1, self.followers.len() + 1);
+    }
+
+    pub fn set_syncing(&mut self, is_syncing: bool) {
+        self.is_syncing = is_syncing;
+    }
+
+    /// The broker has left the in-sync replicas, or does not work. The high watermark waits for it only after its next fetch (KAFKA-15021). What its last fetch said stays
+    /// known, because that may be the first one of a new process, which names idle partitions only once.
+    pub fn lost(&mut self, id: BrokerId) {
+        if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
+            follower.caught_up_at = None;
+            follower.last_fetch = None;
+        }
+    }
+
+    /// This leader's log has `bytes` more and ends at `end_offset`.
+    pub fn appended(&mut self, end_offset: i64, bytes: usize) {
+        let before = std::mem::replace(&mut self.end_offset, end_offset);
+        // Followers that have everything need not fetch to stay in sync.
+        for follower in self.followers.iter_mut().filter(|follower| follower.end_offset >= before) {
+            follower.caught_up_at = follower.caught_up_at.map(|_| Instant::now());
+        }
+        let is_full = self.uncommitted.len() >= MAX_UNCOMMITTED;
+        match self.uncommitted.back_mut().filter(|_| is_full) {
+            Some(last) => *last = (end_offset, last.1 + bytes),
+            None => self.uncommitted.push_back((end_offset, bytes)),
+        }
+    }
+
+    /// Forgets the appends that a new high watermark commits, and returns their number of bytes.
+    pub fn take_committed(&mut self, high_watermark: i64) -> usize {
+        let mut bytes = 0;
+        while let Some((_, more)) = self.uncommitted.front().filter(|(end_offset, _)| *end_offset <= high_watermark) {
+            bytes += more;
+            self.uncommitted.pop_front();
+        }
+        bytes
+    }
+
+    pub fn is_in_sync(&self, id: BrokerId) -> bool {
+        self.isr.contains(&id)
+    }
+
+    pub fn contains(&self, id: BrokerId) -> bool {
+        self.followers.iter().any(|follower| follower.id == id)
+    }
+
+    /// Notes a fetch. `end_offset` is the end of this leader's log. Nothing waits for a broker that is absent.
+    pub fn fetched(&mut self, fetch: &FollowerFetch, end_offset: i64, is_absent: bool) {
+        let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == fetch.replica) else { return };
+        if fetch.broker_epoch < follower.broker_epoch {
+            // An earlier process sent it before it ended. The new one may not name this partition again for long.
+            return;
+        }
+        follower.end_offset = fetch.fetch_offset;
+        follower.broker_epoch = fetch.broker_epoch;
+        follower.log_start_offset = fetch.log_start_offset;
+        if is_absent {
+            return;
+        }
+        let now = Instant::now();
+        if fetch.fetch_offset >= end_offset {
+            follower.caught_up_at = Some(now);
+        } else if let Some((at, end_then)) = follower.last_fetch
+            && fetch.fetch_offset >= end_then
+        {
+            // It has everything that there was at its last fetch.
+            follower.caught_up_at = follower.caught_up_at.max(Some(at));
+        }
+        follower.last_fetch = Some((now, end_offset));
+    }
+
+    /// Whether other replicas are in sync, and all of them have lacked records for this time without a fetch. A follower
+    /// that has everything does not name the partition in its fetches.
+    pub fn are_silent(&self, time: Duration) -> bool {
+        let is_silent = |follower: &Follower| {
+            let heard_at = follower.last_fetch.map(|(at, _)| at).max(follower.caught_up_at);
+            follower.end_offset < self.end_offset && heard_at.is_none_or(|at| at.elapsed() > time)
+        };
+        let mut others = self.followers.iter().filter(|follower| self.isr.contains(&follower.id)).peekable();
+        others.peek().is_some() && others.all(is_silent)
+    }
+
+    /// Whether so few replicas are in sync that the high watermark stands still.
+    pub fn are_too_few(&self) -> bool {
+        self.isr.len() < self.min_in_sync
+    }
+
+    /// The smallest offset at which a log of these followers starts (Kafka's low watermark, without the leader).
+    pub fn low_watermark(&self, counts: impl Fn(BrokerId) -> bool) -> Option<i64> {
+        let counted = self.followers.iter().filter(|follower| counts(follower.id));
+        counted.map(|follower| follower.log_start_offset).min()
+    }
+
+    /// The in-sync follower among `candidates` that has the most records, if its log contains `offset`.
+    pub fn nearest(&self, candidates: &[BrokerId], offset: i64) -> Option<BrokerId> {
+        let can_serve = |follower: &&Follower| {
+            let has_offset = (follower.log_start_offset..=follower.end_offset).contains(&offset);
+            candidates.contains(&follower.id) && self.isr.contains(&follower.id) && has_offset
+        };
+        self.followers.iter().filter(can_serve).max_by_key(|follower| follower.end_offset).map(|follower| follower.id)
+    }
+
+    /// Up to where every replica has the records that must have them. `None` if it cannot move now.
+    pub fn high_watermark(&self, end_offset: i64) -> Option<i64> {
+        if self.is_syncing || self.isr.len() < self.min_in_sync {
+            return None;
+        }
+        let mut high_watermark = end_offset;
+        for follower in self.followers.iter().filter(|follower| follower.end_offset < end_offset) {
+            let is_asked = self.asked.as_ref().is_some_and(|asked| asked.contains(&follower.id));
+            // Without the last rule, a replica could never reach the high watermark of a busy partition.
+            if is_asked || self.isr.contains(&follower.id) || self.is_recent(follower) {
+                high_watermark = high_watermark.min(follower.end_offset);
+            }
+        }
+        Some(high_watermark)
+    }
+
+    /// What keeps the high watermark below `end_offset`, for people.
+    pub fn awaited(&self, end_offset: i64) -> Option<Awaited> {
+        if self.is_syncing {
+            return Some(Awaited::Sync);
+        }
+        if self.isr.len() < self.min_in_sync {
+            return Some(Awaited::Replicas { in_sync: self.isr.len(), needed: self.min_in_sync });
+        }
+        let behind = self.followers.iter().filter(|one| one.end_offset < end_offset && self.isr.contains(&one.id));
+        behind.min_by_key(|follower| follower.end_offset).map(|follower| Awaited::Follower {
+            id: follower.id,
+            missing_records: (follower.end_offset != UNKNOWN).then(|| end_offset - follower.end_offset),
+            caught_up_at: follower.caught_up_at,
+            fetched_at: follower.last_fetch.map(|(at, _)| at),
+        })
+    }
+
+    fn is_recent(&self, follower: &Follower) -> bool {
+        follower.caught_up_at.is_some_and(|at| at.elapsed() <= self.lag_time_max)
+    }
+
+    /// Whether a replica that is not in sync has what it needs to be.
+    pub fn has_newcomer(&self, high_watermark: i64) -> bool {
+        self.asked.is_none() && self.followers.iter().any(|follower| self.is_newcomer(follower, high_watermark))
+    }
+
+    fn is_newcomer(&self, follower: &Follower, high_watermark: i64) -> bool {
+        !self.isr.contains(&follower.id)
+            && follower.end_offset >= high_watermark
+            && follower.end_offset >= self.epoch_start_offset
+    }
+
+    /// The in-sync replicas that the quorum should be asked for, with their broker epochs, if they differ from those of the metadata. `is_eligible` says whether a broker may be
+    /// in sync. After this call, the members count for the high watermark. An unanswered question is repeated.
+    pub fn ask(
+        &mut self,
+        own: (BrokerId, i64),
+        (end_offset, high_watermark): (i64, i64),
+        is_eligible: impl Fn(BrokerId, i64) -> bool,
+    ) -> Option<Vec<(BrokerId, i64)>> {
+        let asked = self.asked.clone().unwrap_or_else(|| {
+            let is_late = |id: &BrokerId| {
+                let follower = self.followers.iter().find(|follower| follower.id == *id);
+                follower.is_some_and(|follower| follower.end_offset != end_offset && !self.is_recent(follower))
+            };
+            let joins = |follower: &&Follower| {
+                self.is_newcomer(follower, high_watermark) && is_eligible(follower.id, follower.broker_epoch)
+            };
+            // Without eligible leader replicas, brokers that died together are still in the list.
+            let is_there = |id: &BrokerId| *id == own.0 || is_eligible(*id, -1);
+            let stay = self.isr.iter().copied().filter(|id| !is_late(id) && is_there(id));
+            stay.chain(self.followers.iter().filter(joins).map(|follower| follower.id)).collect()
+        });
+        if asked.len() == self.isr.len() && asked.iter().all(|id| self.isr.contains(id)) {
+            return None;
+        }
+        let epoch_of = |id: BrokerId| {
+            let follower = self.followers.iter().find(|follower| follower.id == id);
+            follower.map_or(own.1, |follower| follower.broker_epoch)
+        };
+        let with_epochs = asked.iter().map(|id| (*id, epoch_of(*id))).collect();
+        self.asked = Some(asked);
+        Some(with_epochs)
+    }
+
+    /// The quorum has refused the question, and nothing changed.
+    pub fn refused(&mut self) {
+        self.asked = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ME: BrokerId = 1;
+    const LAG: Duration = Duration::from_secs(30);
+
+    fn state(isr: &[BrokerId]) -> PartitionState {
+        PartitionState::new([1, 2, 3].into_iter().collect(), isr.iter().copied().collect()).unwrap()
+    }
+
+    /// As [`state`], after another change.
+    fn next(isr: &[BrokerId], partition_epoch: i32) -> PartitionState {
+        PartitionState { partition_epoch, ..state(isr) }
+    }
+
+    fn fetch(replica: BrokerId, fetch_offset: i64) -> FollowerFetch {
+        FollowerFetch { replica, broker_epoch: 7, fetch_offset, last_fetched_epoch: 0, log_start_offset: 0 }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_high_watermark_is_what_all_in_sync_replicas_have() {
+        let mut followers = Followers::new(ME, &state(&[1, 2, 3]), LAG, 0);
+        assert_eq!(followers.high_watermark(10), Some(-1), "nobody knows yet what the others have");
+        followers.fetched(&fetch(2, 10), 10, false);
+        followers.fetched(&fetch(3, 4), 10, false);
+        assert!(followers.contains(3) && !followers.contains(4));
+        assert_eq!(followers.high_watermark(10), Some(4));
+        let awaited = followers.awaited(10);
+        assert!(matches!(awaited, Some(Awaited::Follower { id: 3, missing_records: Some(6), .. })), "{awaited:?}");
+        followers.update(ME, &next(&[1, 2], 1));
+        assert_eq!(followers.high_watermark(10), Some(10), "a replica that has left does not hold it back");
+        assert_eq!(followers.awaited(10), None);
+        followers.set_min_in_sync(3);
+        assert_eq!(followers.high_watermark(10), None);
+        assert_eq!(followers.awaited(10), Some(Awaited::Replicas { in_sync: 2, needed: 3 }));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_replica_joins_when_it_has_caught_up_and_leaves_when_it_lags() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 5);
+        let everybody = |_, _| true;
+        followers.fetched(&fetch(2, 10), 10, false);
+        followers.fetched(&fetch(3, 4), 10, false);
+        assert!(!followers.has_newcomer(3), "it lacks the beginning of this leader's epoch");
+        followers.fetched(&fetch(3, 8), 10, false);
+        assert!(followers.has_newcomer(8) && !followers.has_newcomer(9));
+        assert_eq!(followers.ask((ME, 9), (10, 8), |id, _| id != 3), None, "not eligible");
+        assert_eq!(followers.ask((ME, 9), (10, 8), everybody), Some(vec![(1, 9), (2, 7), (3, 7)]));
+        assert_eq!(followers.high_watermark(10), Some(8), "it counts before the quorum has answered");
+        assert_eq!(followers.ask((ME, 9), (10, 10), everybody), Some(vec![(1, 9), (2, 7), (3, 7)]), "asked again");
+        followers.update(ME, &next(&[1, 2, 3], 1));
+        tokio::time::advance(LAG + Duration::from_secs(1)).await;
+        followers.fetched(&fetch(3, 10), 10, false);
+        assert_eq!(followers.ask((ME, 9), (10, 8), everybody), None, "2 is silent, but has everything");
+        assert_eq!(followers.ask((ME, 9), (11, 8), everybody), Some(vec![(1, 9), (3, 7)]));
+        assert_eq!(followers.high_watermark(11), Some(10), "a replica counts until it has left");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn nobody_waits_for_a_replica_that_is_fenced() {
+        let mut followers = Followers::new(ME, &state(&[1, 2, 3]), LAG, 0);
+        assert_eq!(followers.ask((ME, 9), (10, 0), |id, _| id == 3), Some(vec![(1, 9), (3, -1)]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_late_fetch_of_an_earlier_process_changes_nothing() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        followers.fetched(&fetch(3, 10), 10, false);
+        followers.fetched(&FollowerFetch { broker_epoch: 6, ..fetch(3, 4) }, 10, false);
+        let is_eligible = |id, epoch| id != 3 || epoch == 7;
+        assert_eq!(followers.ask((ME, 9), (10, 10), is_eligible), Some(vec![(1, 9), (2, -1), (3, 7)]));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_high_watermark_waits_for_a_replica_that_has_nearly_caught_up() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        followers.fetched(&fetch(2, 10), 10, false);
+        followers.fetched(&fetch(3, 10), 10, false);
+        followers.fetched(&fetch(2, 20), 20, false);
+        assert_eq!(followers.high_watermark(20), Some(10));
+        followers.lost(3);
+        assert_eq!(followers.high_watermark(20), Some(20));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn followers_are_silent_when_no_one_in_sync_fetches() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        let second = Duration::from_secs(1);
+        followers.fetched(&fetch(2, 10), 10, false);
+        assert!(!followers.are_silent(second));
+        followers.appended(10, 1);
+        tokio::time::advance(2 * second).await;
+        assert!(!followers.are_silent(second), "2 has everything");
+        followers.appended(11, 1);
+        assert!(!followers.are_silent(second), "2 has had no time to fetch");
+        tokio::time::advance(2 * second).await;
+        followers.fetched(&fetch(3, 11), 11, false);
+        assert!(followers.are_silent(second), "3 is not in sync");
+        followers.update(ME, &next(&[1], 1));
+        assert!(!followers.are_silent(second), "nobody else could lead");
+    }
+
+    #[test]
+    fn the_low_watermark_is_what_all_living_replicas_have_deleted() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        followers.fetched(&FollowerFetch { log_start_offset: 5, ..fetch(2, 10) }, 10, false);
+        assert_eq!(followers.low_watermark(|_| true), Some(UNKNOWN), "3 has not fetched yet");
+        assert_eq!(followers.low_watermark(|id| id != 3), Some(5));
+        assert_eq!(followers.low_watermark(|_| false), None);
+    }
+
+    #[test]
+    fn bytes_are_told_when_they_are_committed() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        (1..=100).for_each(|end_offset| followers.appended(end_offset, 10));
+        assert_eq!(followers.take_committed(50), 500);
+        assert_eq!(followers.take_committed(50), 0);
+        assert_eq!(followers.take_committed(100), 500);
+    }
+}

@@ -1,0 +1,77 @@
+//! Leaves the in-sync replicas of partitions whose records this broker cannot store, because the log directory is full. Others lead then, and no write waits for this
+//! broker. It follows as soon as it can store records again. If it may have lost records, it does not stay eligible as leader either.
+
+use std::collections::HashMap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tracing::{error, warn};
+
+use super::replicator::Replicator;
+use crate::cluster::controller::decide::losses::Losses;
+use crate::types::TopicIdPartition;
+
+/// Partitions that come within this time are one request.
+const GATHER: Duration = Duration::from_millis(5);
+
+/// Pause after a request that the quorum did not answer.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// A leader leaves once in this time. If the disks of all replicas are full, the leader would change with each write otherwise.
+const ONCE_IN: Duration = Duration::from_secs(60);
+
+pub(super) async fn keep(replicator: &Replicator) {
+    let wishes = &replicator.replicas.wishes.leave;
+    let mut left: HashMap<TopicIdPartition, Instant> = HashMap::new();
+    loop {
+        wishes.some().await;
+        sleep(GATHER).await;
+        left.retain(|_, at| at.elapsed() < ONCE_IN);
+        let mut ids = wishes.take();
+        let leads = |id: &TopicIdPartition| {
+            let partition = replicator.replicas.partition(id.topic_id, id.partition);
+            partition.is_some_and(|partition| partition.check_leader(-1).is_ok())
+        };
+        ids.retain(|id| !left.contains_key(id) || !leads(id));
+        if ids.is_empty() {
+            continue;
+        }
+        match replicator.cluster.leave_isr(ids.clone()).await {
+            Ok(partitions) => {
+                let now = Instant::now();
+                left.extend(ids.into_iter().map(|id| (id, now)));
+                if partitions > 0 {
+                    warn!(
+                        partitions,
+                        "this broker cannot store records, so other replicas lead; it follows when it can"
+                    );
+                }
+            }
+            Err(error) => {
+                warn!(%error, partitions = ids.len(), "cannot leave the in-sync replicas; trying again");
+                ids.into_iter().for_each(|id| wishes.add(id));
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Tells the quorum which replicas may have lost records.
+pub(super) async fn confess(replicator: &Replicator) {
+    let wishes = &replicator.replicas.wishes.lost;
+    loop {
+        wishes.some().await;
+        sleep(GATHER).await;
+        let damaged = wishes.take();
+        match replicator.cluster.report_losses(Losses { damaged: damaged.clone(), ..Losses::default() }).await {
+            Ok(0) => {}
+            Ok(partitions) => {
+                error!(partitions, "this broker may have lost records, so other replicas lead; it copies them again");
+            }
+            Err(error) => {
+                warn!(%error, partitions = damaged.len(), "cannot tell the quorum that records may be lost; trying again");
+                damaged.into_iter().for_each(|id| wishes.add(id));
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,491 @@
+//! All partitions of this broker. They are created, configured, led and deleted as the metadata image says.
+//!
+//! Nothing here waits for a log directory. Each partition is created on its own and retried on its own (`creation.rs`), so a full or broken directory delays
+//! nothing else.
+
+mod creation;
+mod moves;
+mod stock;
+mod strays;
+#[cfg(test)]
+mod tests;
+
+use arc_swap::ArcSwap;
+use metrics::Gauge;
+use parking_lot::{Mutex, RwLock};
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+use tracing::{error, info, warn};
+use uuid::Uuid;
+
+use super::followers::AbsentBrokers;
+use super::gathered::Gathered;
+use super::partition::{IsrMetrics, Partition, PartitionParts, ReplicaError};
+use super::pending_isr::Wishes;
+use super::rows;
+use super::throttle::Throttles;
+use crate::cluster::metadata::delta::Delta;
+use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::record::{NO_LEADER, PartitionState, ResourceKind};
+use crate::config::{BrokerConfig, TopicConfig};
+use crate::log::partition_log::{Place, Standing};
+use crate::metrics::{Registry, TopicMetrics, table};
+use crate::store::{Durability, PartitionRow, RecordStore, StoreError, Write};
+use crate::types::lease::Lease;
+use crate::types::{BrokerId, TopicIdPartition, task};
+use creation::Creating;
+pub use moves::Move;
+use moves::Moves;
+use stock::Missing;
+use strays::Stray;
+
+/// The cluster's format since which nobody can go back to a version that does not read the newest format of a store.
+const NEWEST_STORES_SINCE: u8 = 5;
+
+/// Finds a topic's configuration: the topic's own, the dynamic and static configuration of the broker, the defaults.
+pub type ResolveConfig = Arc<dyn Fn(&MetadataImage, &str) -> Arc<TopicConfig> + Send + Sync>;
+
+/// The broker's current configuration.
+pub type SharedConfig = Arc<ArcSwap<BrokerConfig>>;
+
+pub struct ReplicaOptions {
+    pub broker_id: BrokerId,
+    /// Of this process. See [`ReplicaManager::may_lead`].
+    pub incarnation_id: Uuid,
+    /// One per log directory.
+    pub stores: Vec<Arc<dyn RecordStore>>,
+    pub resolve_config: ResolveConfig,
+    pub config: SharedConfig,
+    /// Whether an acks=all write to a partition with one replica is synced before the answer.
+    pub sync_sole_replica: bool,
+    /// `replica.lag.time.max.ms`
+    pub lag_time_max: Duration,
+    pub metrics: Arc<Registry>,
+    pub lease: Arc<Lease>,
+}
+
+type Partitions = HashMap<TopicIdPartition, Arc<Partition>, ahash::RandomState>;
+
+pub struct ReplicaManager {
+    options: ReplicaOptions,
+    partitions: RwLock<Partitions>,
+    changes: AtomicU64,
+    /// Partitions that this broker should have, but that no log directory has yet. Locked before `partitions`.
+    creating: Mutex<HashMap<TopicIdPartition, Creating, ahash::RandomState>>,
+    /// Partitions that a store had at start, and that no image has contained yet.
+    found: RwLock<HashMap<TopicIdPartition, Found, ahash::RandomState>>,
+    /// How many partitions a store had at start that an image contains. `None` after [`Self::set_strays_aside`].
+    recognised: Mutex<Option<usize>>,
+    /// Partitions that may have to follow another leader.
+    pub(super) led_anew: Gathered<TopicIdPartition>,
+    pub(super) wishes: Arc<Wishes>,
+    absent: Arc<AbsentBrokers>,
+    isr: IsrMetrics,
+    throttles: Arc<Throttles>,
+    moves: Moves,
+    missing: Missing,
+    /// Metadata changes that failed in a log directory.
+    failures: Gauge,
+}
+
+/// A partition in a store at start.
+#[derive(Clone, Debug)]
+struct Found {
+    /// Index of the store.
+    store: usize,
+    row: PartitionRow,
+    standing: Standing,
+    /// Set if the metadata does not contain the partition.
+    stray: Option<Stray>,
+}
+
+impl ReplicaManager {
+    /// Reads the partitions of the stores. Blocks.
+    pub fn open(options: ReplicaOptions) -> Result<Self, StoreError> {
+        let (mut found, mut futures): (HashMap<_, Found, _>, HashMap<_, Found, _>) = Default::default();
+        for (index, store) in options.stores.iter().enumerate() {
+            for row in store.partitions()? {
+                let standing = Standing::read(&**store, row.local_id)?;
+                let same = if standing == Standing::Future { &mut futures } else { &mut found };
+                let mut held = Found { store: index, row, standing, stray: None };
+                if let Some(other) = same.remove(&held.row.id) {
+                    let (kept, left) = newer(&options.stores, held, other)?;
+                    leave(&options.stores, &kept, &left);
+                    held = kept;
+                }
+                same.insert(held.row.id, held);
+            }
+        }
+        let throttles = Arc::new(Throttles::default());
+        throttles.set(&options.config.load());
+        let moves = Moves::new(Arc::clone(&options.config), options.stores.len(), futures);
+        let counter = |metric| options.metrics.counter(metric, &[]);
+        let isr = IsrMetrics { shrinks: counter(&table::ISR_SHRINKS), expands: counter(&table::ISR_EXPANDS) };
+        let failures = options.metrics.gauge(&table::METADATA_ERROR_COUNT, &[]);
+        Ok(Self {
+            options,
+            partitions: RwLock::default(),
+            changes: AtomicU64::new(0),
+            creating: Mutex::default(),
+            found: RwLock::new(found),
+            recognised: Mutex::new(Some(0)),
+            led_anew: Gathered::default(),
+            wishes: Arc::default(),
+            absent: Arc::default(),
+            isr,
+            throttles,
+            moves,
+            missing: Missing::default(),
+            failures,
+        })
+    }
+
+    pub fn broker_id(&self) -> BrokerId {
+        self.options.broker_id
+    }
+
+    pub fn stores(&self) -> &[Arc<dyn RecordStore>] {
+        &self.options.stores
+    }
+
+    /// Has the stores write what [`Partition::queue`] has queued.
+    pub fn write_queued(&self) {
+        self.options.stores.iter().for_each(|store| store.write_queued());
+    }
+
+    pub fn partition(&self, topic_id: Uuid, partition: i32) -> Option<Arc<Partition>> {
+        self.partitions.read().get(&TopicIdPartition { topic_id, partition }).cloned()
+    }
+
+    /// The partition that a request is about. The metadata image must contain it.
+    ///
+    /// # Errors
+    /// [`ReplicaError::Offline`] when it could not be created yet, [`ReplicaError::NotHere`] when this broker has no replica of it.
+    pub fn hosted(&self, topic_id: Uuid, partition: i32) -> Result<Arc<Partition>, ReplicaError> {
+        self.partition(topic_id, partition).ok_or_else(|| {
+            let id = TopicIdPartition { topic_id, partition };
+            match self.creation_error(&id) {
+                Some(error) => ReplicaError::Offline { id, error },
+                None => ReplicaError::NotHere(id),
+            }
+        })
+    }
+
+    /// In any order.
+    pub fn partitions(&self) -> Vec<Arc<Partition>> {
+        self.partitions.read().values().cloned().collect()
+    }
+
+    /// Grows after each change of the partitions or of their configuration. So who works on a few of them need not look at all again and again.
+    pub fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    /// Applies an image. Call it for every delta, in order. The first delta contains everything.
+    ///
+    /// Does not wait. The returned future ends when the new partitions are served and the old ones are deleted, or when the first attempt has failed. Dropping
+    /// the future changes nothing. Must be called inside the runtime.
+    pub fn apply(self: &Arc<Self>, image: &MetadataImage, delta: &Delta) -> impl Future<Output = ()> + Send + use<> {
+        if image.format_version() >= NEWEST_STORES_SINCE {
+            self.options.stores.iter().for_each(|store| store.allow_newest_format());
+        }
+        let mut changes = Changes::default();
+        for (topic_id, topic) in &delta.topics_deleted {
+            for partition in 0..topic.partition_count() {
+                self.give_up(&TopicIdPartition { topic_id: *topic_id, partition }, &mut changes);
+            }
+        }
+        for topic in delta.topics_created.iter().filter_map(|id| image.topic_by_id(id)) {
+            let shared = self.shared(image, topic);
+            for (partition, state) in (0..).zip(&topic.partitions) {
+                self.place(image, topic, partition, state, &shared, &mut changes);
+            }
+        }
+        for changed in &delta.partitions {
+            let Some(topic) = image.topic_by_id(&changed.topic_id) else { continue };
+            let Some(state) = topic.partition(changed.partition) else { continue };
+            let shared = self.shared(image, topic);
+            self.place(image, topic, changed.partition, state, &shared, &mut changes);
+        }
+        self.reconfigure(image, delta);
+        self.note_brokers(image, delta);
+        let mut under_way = self.delete(changes.gone);
+        under_way.extend(self.create(self.missing.hold(changes.new), image.offset()));
+        async move {
+            for task in under_way {
+                // After a panic there is nothing to wait for either.
+                let _ = task.await;
+            }
+        }
+    }
+
+    /// Tells the partitions that this broker leads which other brokers do not work any more, and which do again.
+    fn note_brokers(&self, image: &MetadataImage, delta: &Delta) {
+        let (back, lost): (Vec<BrokerId>, Vec<BrokerId>) = delta.brokers.iter().partition(|id| image.is_active(**id));
+        {
+            let mut absent = self.absent.write();
+            absent.retain(|id| !back.contains(id));
+            absent.extend(&lost);
+        }
+        if back.is_empty() && lost.is_empty() {
+            return;
+        }
+        for partition in self.partitions() {
+            lost.iter().for_each(|broker| partition.follower_lost(*broker));
+            if !back.is_empty() {
+                partition.followers_are_back();
+            }
+        }
+    }
+
+    fn shared(&self, image: &MetadataImage, topic: &Topic) -> TopicShared {
+        TopicShared {
+            config: (self.options.resolve_config)(image, &topic.name),
+            metrics: self.options.metrics.topic(&topic.name),
+        }
+    }
+
+    /// Whether the image has the registration of this process. An earlier process may have led partitions. Its leader epochs must not go on, because this process may
+    /// lack records of them (after a power failure) and would give their offsets to others.
+    pub fn may_lead(&self, image: &MetadataImage) -> bool {
+        let registered = image.broker(self.options.broker_id);
+        registered.is_some_and(|broker| broker.incarnation_id == self.options.incarnation_id)
+    }
+
+    fn without_old_leader(&self, image: &MetadataImage, state: &PartitionState) -> PartitionState {
+        let is_old = state.leader == self.options.broker_id && !self.may_lead(image);
+        PartitionState { leader: if is_old { NO_LEADER } else { state.leader }, ..state.clone() }
+    }
+
+    fn place(
+        &self,
+        image: &MetadataImage,
+        topic: &Topic,
+        partition: i32,
+        state: &PartitionState,
+        shared: &TopicShared,
+        changes: &mut Changes,
+    ) {
+        let id = TopicIdPartition { topic_id: topic.id, partition };
+        if !state.replicas.contains(&self.options.broker_id) {
+            return self.give_up(&id, changes);
+        }
+        let wanted = Wanted {
+            topic: Arc::clone(&topic.name),
+            metrics: Arc::clone(&shared.metrics),
+            state: self.without_old_leader(image, state),
+            config: Arc::clone(&shared.config),
+        };
+        let mut creating = self.creating.lock();
+        if self.is_without_hope(state) && !self.has(&id) {
+            creating.remove(&id);
+            return;
+        }
+        if let Some(under_way) = creating.get_mut(&id) {
+            under_way.wanted = wanted;
+            return;
+        }
+        let known = self.partitions.read().get(&id).cloned();
+        if let Some(known) = known {
+            // After the lock, because it may wait for the partition's state to load.
+            drop(creating);
+            known.set_leadership(&wanted.state);
+            self.led_anew.add(id);
+            return;
+        }
+        if let Some(found) = self.found.write().remove(&id) {
+            if found.stray.is_some() {
+                self.unmark(&found);
+            }
+            self.recognise();
+            let partition = self.serve(found.store, &found.row, wanted);
+            partition.iter().for_each(|partition| self.continue_move(partition));
+            return;
+        }
+        creating.insert(id, Creating::new(wanted));
+        changes.new.push(id);
+    }
+
+    /// Whether a log directory has the partition.
+    fn has(&self, id: &TopicIdPartition) -> bool {
+        self.partitions.read().contains_key(id) || self.found.read().contains_key(id)
+    }
+
+    /// The metadata contains a partition that was set aside.
+    fn unmark(&self, found: &Found) {
+        let Some(store) = self.options.stores.get(found.store) else { return };
+        let id = found.row.id;
+        let done = move |result: Result<(), StoreError>| {
+            if let Err(error) = result {
+                warn!(partition = %id, %error, "a partition that was set aside is in use again, but its mark could not be removed; the next start removes it");
+            }
+        };
+        if let Err(error) = store.submit(strays::unmark(found.row.local_id), Durability::Written, Box::new(done)) {
+            warn!(partition = %id, %error, "a partition that was set aside is in use again, but its mark could not be removed; the next start removes it");
+        }
+    }
+
+    fn serve(&self, store: usize, row: &PartitionRow, wanted: Wanted) -> Option<Arc<Partition>> {
+        let store = self.options.stores.get(store)?;
+        let parts = PartitionParts {
+            topic: wanted.topic,
+            broker_id: self.options.broker_id,
+            config: wanted.config,
+            sync_sole_replica: self.options.sync_sole_replica,
+            lag_time_max: self.options.lag_time_max,
+            wishes: Arc::clone(&self.wishes),
+            absent: Arc::clone(&self.absent),
+            metrics: wanted.metrics,
+            isr: self.isr.clone(),
+            throttles: Arc::clone(&self.throttles),
+            lease: Arc::clone(&self.options.lease),
+        };
+        let partition = Arc::new(Partition::open(Arc::clone(store), row, parts));
+        partition.set_leadership(&wanted.state);
+        self.partitions.write().insert(row.id, Arc::clone(&partition));
+        self.changes.fetch_add(1, Ordering::Release);
+        if wanted.state.replicas.len() > 1 {
+            self.led_anew.add(row.id);
+        }
+        Some(partition)
+    }
+
+    /// The topic was deleted, or the partition was moved to other brokers.
+    fn give_up(&self, id: &TopicIdPartition, changes: &mut Changes) {
+        self.moves.forget(id);
+        let mut creating = self.creating.lock();
+        creating.remove(id);
+        let gone = self.partitions.write().remove(id);
+        if let Some(partition) = gone {
+            changes.gone.push(partition);
+            // Its fetcher must end, too, or it asks the leader for ever.
+            self.led_anew.add(*id);
+        }
+        self.changes.fetch_add(1, Ordering::Release);
+    }
+
+    /// Stops the partitions and starts to delete their records. Each log directory has a task.
+    fn delete(&self, gone: Vec<Arc<Partition>>) -> Vec<JoinHandle<()>> {
+        gone.iter().for_each(|partition| partition.stop());
+        let places: Vec<Arc<Place>> = gone.iter().map(|partition| partition.log().end()).collect();
+        let mut tasks = Vec::new();
+        for store in &self.options.stores {
+            let here = places.iter().filter(|place| Arc::ptr_eq(&place.store, store));
+            let writes: Vec<Write> = here.map(|place| Write::Delete { local_id: place.local_id }).collect();
+            if writes.is_empty() {
+                continue;
+            }
+            let (store, failures, partitions) = (Arc::clone(store), self.failures.clone(), writes.len());
+            tasks.push(task::spawn(async move {
+                let log_dir = store.path().display();
+                match submit_and_wait(&store, writes).await {
+                    Ok(()) => info!(partitions, %log_dir, "deleted partitions"),
+                    Err(error) => {
+                        failures.increment(1.0);
+                        error!(partitions, %log_dir, %error, "cannot delete partitions; the next start sets them aside and deletes them later");
+                    }
+                }
+            }));
+        }
+        tasks
+    }
+
+    fn reconfigure(&self, image: &MetadataImage, delta: &Delta) {
+        let all = delta.configs.iter().any(|resource| resource.kind == ResourceKind::Broker);
+        if all {
+            self.throttles.set(&self.options.config.load());
+        }
+        let topics: Vec<&str> =
+            delta.configs.iter().filter(|r| r.kind == ResourceKind::Topic).map(|r| r.name.as_ref()).collect();
+        if !all && topics.is_empty() {
+            return;
+        }
+        let mut resolved: HashMap<Arc<str>, Arc<TopicConfig>> = HashMap::new();
+        let mut config_of = |topic: &Arc<str>| {
+            let is_changed = all || topics.contains(&topic.as_ref());
+            let resolve = || (self.options.resolve_config)(image, topic);
+            is_changed.then(|| Arc::clone(resolved.entry(Arc::clone(topic)).or_insert_with(resolve)))
+        };
+        // These first: they join the others when they are created.
+        for creating in self.creating.lock().values_mut() {
+            if let Some(config) = config_of(&creating.wanted.topic) {
+                creating.wanted.config = config;
+            }
+        }
+        for partition in self.partitions() {
+            if let Some(config) = config_of(partition.topic()) {
+                partition.set_config(config);
+            }
+        }
+        self.changes.fetch_add(1, Ordering::Release);
+    }
+}
+
+/// Sorts two copies of a partition in different log directories: the one that counts comes first. There are three reasons for two copies: a crash after a move, a
+/// directory that failed while it created the partition, which was then created in another one, and a directory that was not there for some time.
+fn newer(stores: &[Arc<dyn RecordStore>], one: Found, other: Found) -> Result<(Found, Found), StoreError> {
+    let rank = |found: &Found| {
+        let store = stores.get(found.store).ok_or(StoreError::Closed)?;
+        // A copy that has moved has the row of the first one.
+        let created_at = rows::read(&**store, found.row.local_id)?.number(rows::CREATED_AT);
+        Ok::<_, StoreError>((created_at, found.standing, found.row.log_end_offset))
+    };
+    Ok(if rank(&one)? > rank(&other)? { (one, other) } else { (other, one) })
+}
+
+/// Removes a copy of a partition that is served from another log directory, if it is empty or from before a move. Another copy with records stays.
+fn leave(stores: &[Arc<dyn RecordStore>], kept: &Found, left: &Found) {
+    let path = |found: &Found| stores.get(found.store).map(|store| store.path().display().to_string());
+    let (id, serves, other) = (left.row.id, path(kept), path(left));
+    if left.row.log_end_offset > 0 && left.standing == kept.standing && left.standing != Standing::Future {
+        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the copy with more records and ignoring the other one");
+        return;
+    }
+    let done = move |result: Result<(), StoreError>| {
+        if let Err(error) = result {
+            warn!(partition = %id, ?other, %error, "cannot remove the old copy of a partition that is served from another log directory");
+        }
+    };
+    let delete = Write::Delete { local_id: left.row.local_id };
+    if let Some(Err(error)) = stores.get(left.store).map(|s| s.submit(delete, Durability::Written, Box::new(done))) {
+        warn!(partition = %id, %error, "cannot remove the old copy of a partition that is served from another log directory");
+    }
+}
+
+/// The partitions that an image adds to this broker and removes from it.
+#[derive(Default)]
+struct Changes {
+    new: Vec<TopicIdPartition>,
+    gone: Vec<Arc<Partition>>,
+}
+
+/// Shared by all partitions of a topic.
+struct TopicShared {
+    config: Arc<TopicConfig>,
+    metrics: Arc<TopicMetrics>,
+}
+
+/// What the newest image says about a partition of this broker.
+struct Wanted {
+    topic: Arc<str>,
+    metrics: Arc<TopicMetrics>,
+    state: PartitionState,
+    config: Arc<TopicConfig>,
+}
+
+async fn submit_and_wait(store: &Arc<dyn RecordStore>, writes: Vec<Write>) -> Result<(), StoreError> {
+    let (sender, receiver) = oneshot::channel();
+    // Not synced, because the metadata log is. The next start creates missing partitions.
+    store.submit_all(
+        writes,
+        Durability::Written,
+        Box::new(move |result| {
+            let _ = sender.send(result);
+        }),
+    )?;
+    receiver.await.unwrap_or(Err(StoreError::Closed))
+}

@@ -1,0 +1,99 @@
+//! What this broker still has of its replicas at a start, compared with what the quorum counts on.
+//!
+//! Until the quorum has registered the broker and knows what is missing, no replica is created in the place of one that is not there: its log directory may only not be
+//! mounted.
+
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tracing::{error, info};
+
+use super::ReplicaManager;
+use crate::cluster::controller::decide::losses::{Losses, is_counted_on, is_given_up};
+use crate::cluster::{MetadataImage, PartitionState};
+use crate::store::StoreError;
+use crate::types::TopicIdPartition;
+
+/// Replicas that are not in any log directory. They are created when the quorum knows. `None`: at once.
+#[derive(Default)]
+pub(super) struct Missing(Mutex<Option<Vec<TopicIdPartition>>>);
+
+impl Missing {
+    /// Takes what has to wait, and returns the rest.
+    pub(super) fn hold(&self, ids: Vec<TopicIdPartition>) -> Vec<TopicIdPartition> {
+        match self.0.lock().as_mut() {
+            Some(held) => {
+                held.extend(ids);
+                Vec::new()
+            }
+            None => ids,
+        }
+    }
+}
+
+impl ReplicaManager {
+    /// Has new replicas wait for [`Self::create_missing`]. Call it before the first image.
+    pub fn wait_for_registration(&self) {
+        self.missing.0.lock().get_or_insert_default();
+    }
+
+    /// Whether there is nothing to copy or to lead, because nobody has the partition and nobody counts on this broker.
+    pub(super) fn is_without_hope(&self, state: &PartitionState) -> bool {
+        !state.has_leader() && !is_counted_on(state, self.options.broker_id)
+    }
+
+    /// Compares the log directories with the metadata. `lacks_directory` says whether one is missing that this broker had when it was registered before. `was_repaired`
+    /// says whether `ottla store repair` may have cut records out. Blocks.
+    ///
+    /// # Errors
+    /// When a log directory cannot be read.
+    pub fn losses(
+        &self,
+        image: &MetadataImage,
+        lacks_directory: bool,
+        was_repaired: bool,
+    ) -> Result<Losses, StoreError> {
+        let own_id = self.options.broker_id;
+        let mut losses = Losses::default();
+        if lacks_directory {
+            let counts = |id: &TopicIdPartition| image.partition(id).is_some_and(|state| is_counted_on(state, own_id));
+            losses.gone = self.missing.0.lock().iter().flatten().copied().filter(counts).collect();
+        }
+        for partition in self.partitions() {
+            let id = partition.id();
+            let Some(state) = image.partition(&id) else { continue };
+            if is_given_up(state, own_id) {
+                losses.back.push(id);
+            } else if was_repaired && state.replicas.len() > 1 && partition.find_gap()?.is_some() {
+                losses.damaged.push(id);
+            }
+        }
+        if !losses.gone.is_empty() {
+            let is_sole = |id: &&TopicIdPartition| image.partition(id).is_some_and(|state| state.replicas.len() == 1);
+            let (partitions, only_here) = (losses.gone.len(), losses.gone.iter().filter(is_sole).count());
+            error!(
+                partitions,
+                only_here,
+                "a log directory is not there that this broker had before, or it is empty. Other brokers have the records of replicated partitions, and this one copies them. Partitions that were only there stay offline: mount the directory and restart this broker, or, if the records are lost for good, begin them anew with `ottla leader-election --election-type unclean --all-topic-partitions`"
+            );
+        }
+        if !losses.back.is_empty() {
+            info!(partitions = losses.back.len(), "partitions are there again that were missing at the last start");
+        }
+        Ok(losses)
+    }
+
+    /// The quorum knows what is missing: creates the replicas that this broker should have.
+    pub fn create_missing(self: &Arc<Self>, metadata_offset: i64) {
+        let missing = self.missing.0.lock().take().unwrap_or_default();
+        if !missing.is_empty() {
+            self.create(missing, metadata_offset);
+        }
+    }
+
+    /// A log directory has failed, so nobody knows which of its newest records the disk has. Others must not count on them.
+    pub fn directory_failed(&self, directory: usize) {
+        let Some(store) = self.options.stores.get(directory) else { return };
+        let there = self.partitions().into_iter().filter(|partition| partition.log().is_in(store));
+        there.filter(|partition| partition.leadership().replicas > 1).for_each(|one| self.wishes.lost.add(one.id()));
+    }
+}

@@ -1,0 +1,396 @@
+//! Gets damaged records from other replicas, and puts them into their place in the log ([`crate::log::patch`]).
+//!
+//! Any replica may have them, also one that does not lead, is not in sync, or has damage of its own. So replicas that are
+//! damaged in different places mend each other, even while nobody leads. A replica is asked with a Fetch from
+//! [`MENDER_ID`]. An older version answers that as it answers a consumer, which is enough for committed records.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::{BrokerId as WireBrokerId, FetchRequest};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, error, info, warn};
+
+use super::leaders::LeaderConnection;
+use super::partition::{LeaderLog, Location, Outcome, Partition, ReplicaError};
+use super::replicator::Replicator;
+use super::rows;
+use crate::cluster::PartitionState;
+use crate::cluster::controller::decide::losses::is_counted_on;
+use crate::log::LogError;
+use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
+use crate::store::Replacement;
+use crate::types::task::JoinSet;
+use crate::types::{BrokerId, LeaderEpoch};
+
+/// The replica id in a mender's Fetch. Kafka's tools use it to read from any replica; they send no broker epoch.
+pub const MENDER_ID: BrokerId = -2;
+
+/// So many partitions are mended at the same time.
+const AT_ONCE: usize = 4;
+/// The pause between two attempts. It doubles, up to the second value.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LAST_PAUSE: Duration = Duration::from_secs(1);
+/// The pause after an attempt that has failed, or that was only about records that nobody had.
+const LONG_PAUSE: Duration = Duration::from_secs(5);
+/// A replica that is silent for so long is not asked again before the next attempt.
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// A long hole is filled in steps of this size.
+const STEP_BYTES: usize = 8 * PATCH_BYTES;
+/// A damaged run is replaced in one step. If it was compacted, a replica that is not compacted yet may have far more.
+const MOST_BYTES: usize = 128 * PATCH_BYTES;
+
+pub(super) async fn keep(replicator: &Arc<Replicator>) {
+    // Until then, the quorum may not know of the gaps that a repair has left.
+    while own_epoch(replicator).is_none() {
+        sleep(FIRST_PAUSE).await;
+    }
+    find_missing_files(replicator).await;
+    let (replicas, turns) = (&replicator.replicas, Arc::new(Semaphore::new(AT_ONCE)));
+    let mut tasks = JoinSet::new();
+    loop {
+        replicas.wishes.mend.some().await;
+        for id in replicas.wishes.mend.take() {
+            if let Some(partition) = replicas.partition(id.topic_id, id.partition).filter(|one| one.begin_mending()) {
+                tasks.spawn(mend(Arc::clone(replicator), partition, Arc::clone(&turns)));
+            }
+        }
+        while tasks.try_join_next().is_some() {}
+    }
+}
+
+/// This broker's epoch, if the cluster has let this process in.
+fn own_epoch(replicator: &Replicator) -> Option<i64> {
+    let image = replicator.cluster.image();
+    let own = image.broker(replicator.replicas.broker_id())?;
+    (own.is_active() && own.incarnation_id == replicator.cluster.incarnation_id()).then_some(own.epoch)
+}
+
+/// Nobody may read a follower's old records for a long time. Meanwhile the cluster would count on them.
+async fn find_missing_files(replicator: &Replicator) {
+    let mut replicated = replicator.replicas.partitions();
+    replicated.retain(|partition| partition.leadership().replicas > 1);
+    for store in replicator.replicas.stores() {
+        let here = replicated.iter().filter(|partition| partition.log().is_in(store));
+        let here: HashMap<_, _> = here.map(|partition| (partition.log().place().local_id, partition)).collect();
+        if here.is_empty() {
+            continue;
+        }
+        match store.find_missing().await {
+            Ok(missing) => {
+                for (local_id, error) in missing {
+                    if let Some(partition) = here.get(&local_id) {
+                        partition.read_failed(&error.into());
+                    }
+                }
+            }
+            Err(error) => warn!(log_dir = %store.path().display(), %error, "cannot look for missing record files"),
+        }
+    }
+}
+
+/// Tries until the partition has no gap.
+async fn mend(replicator: Arc<Replicator>, partition: Arc<Partition>, turns: Arc<Semaphore>) {
+    let mut pause = FIRST_PAUSE;
+    while !partition.is_gone() && !partition.end_mending() {
+        let Ok(turn) = turns.acquire().await else { return };
+        let (begun, had_gap) = (Instant::now(), partition.gap().is_some());
+        let result = match Attempt::new(&replicator, &partition) {
+            Some(attempt) => attempt.run().await,
+            None => Ok(()),
+        };
+        drop(turn);
+        let (topic, index) = (partition.topic(), partition.id().partition);
+        let wait = match result {
+            Err(error) if !is_passing(&error) => {
+                warn!(%topic, partition = index, %error, "cannot mend damaged records; trying again");
+                LONG_PAUSE
+            }
+            _ if !had_gap => LONG_PAUSE,
+            _ if partition.gap().is_none() => {
+                info!(%topic, partition = index, "this replica has all records again that any replica has");
+                Duration::ZERO
+            }
+            // Long attempts that fail must leave the disks to others.
+            _ => pause.max(begun.elapsed().min(LONG_PAUSE)),
+        };
+        sleep(wait).await;
+        pause = (pause * 2).min(LAST_PAUSE);
+    }
+}
+
+fn is_passing(error: &ReplicaError) -> bool {
+    matches!(
+        error,
+        ReplicaError::FencedLeaderEpoch { .. } | ReplicaError::Unknown(_) | ReplicaError::Log(LogError::Truncating(_))
+    )
+}
+
+/// What another replica has said about the offsets of a patch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Answer {
+    /// It has sent all that it has, and it has no damage there.
+    Whole,
+    /// It has sent all that it has, but it may lack records too.
+    Partial,
+    Silent,
+}
+
+/// One attempt to mend a partition.
+struct Attempt<'a> {
+    replicator: &'a Replicator,
+    partition: &'a Partition,
+    state: PartitionState,
+    own_epoch: i64,
+    /// The other replicas, the leader first.
+    others: Vec<BrokerId>,
+    /// `None` for a replica that has not answered.
+    connections: HashMap<BrokerId, Option<Box<dyn LeaderConnection>>>,
+    /// Whether the leader has confirmed that this log is a beginning of its own.
+    follows_leader: bool,
+    /// Whether offsets without records are normal in this log.
+    is_compacted: bool,
+    /// Below this offset, each run gets a patch of its own, so that a lost run holds up no other.
+    singly_below: i64,
+}
+
+impl<'a> Attempt<'a> {
+    fn new(replicator: &'a Replicator, partition: &'a Partition) -> Option<Self> {
+        let (image, own_epoch) = (replicator.cluster.image(), own_epoch(replicator)?);
+        let state = image.partition(&partition.id())?.clone();
+        let mut others: Vec<BrokerId> = state.replicas.to_vec();
+        // A broker that people have unregistered does not come back.
+        others.retain(|id| *id != replicator.replicas.broker_id() && image.broker(*id).is_some());
+        others.sort_by_key(|id| *id != state.leader);
+        let connections = others.iter().filter(|id| !image.is_active(**id)).map(|id| (*id, None)).collect();
+        let is_compacted = partition.config().cleanup_compact;
+        let (follows_leader, singly_below) = (false, 0);
+        Some(Self {
+            replicator,
+            partition,
+            state,
+            own_epoch,
+            others,
+            connections,
+            follows_leader,
+            is_compacted,
+            singly_below,
+        })
+    }
+
+    async fn run(mut self) -> Result<(), ReplicaError> {
+        let (partition, log) = (self.partition, self.partition.log());
+        let Some(_unchanged) = log.keep_content() else { return Ok(()) };
+        self.is_compacted |= log.clean_end()? > log.start_offset();
+        // Without a gap, the fetcher changes the log.
+        if partition.gap().is_some() && self.others.contains(&self.state.leader) {
+            self.follows_leader = self.compare_with_leader().await?;
+        }
+        for mut offsets in partition.damage().awaited.into_iter().chain(partition.take_wanted()) {
+            while !offsets.is_empty() {
+                let Some(next) = self.step(offsets.clone()).await? else { return Ok(()) };
+                offsets.start = next;
+            }
+        }
+        let end_offset = log.end_offset();
+        while let Some(from) = partition.damage().unchecked_from.filter(|from| *from < end_offset) {
+            if self.step(from..end_offset).await?.is_none() {
+                return Ok(());
+            }
+        }
+        self.finish(end_offset).await
+    }
+
+    /// Removes the records that the leader does not have, as each follower does. Nobody has a copy of those.
+    async fn compare_with_leader(&mut self) -> Result<bool, ReplicaError> {
+        let (log, leader_epoch) = (self.partition.log(), self.state.leader_epoch);
+        loop {
+            let (end_offset, Some(last)) = (log.end_offset(), log.latest_epoch()?) else { return Ok(false) };
+            let Some(data) = self.fetch(self.state.leader, end_offset, last.epoch).await else { return Ok(false) };
+            let (epoch, diverges_at) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
+            let location = match data.error_code {
+                0 if epoch >= 0 => Location::Diverges { epoch, end_offset: diverges_at },
+                0 => Location::Continues,
+                _ if end_offset < data.log_start_offset => Location::Outside,
+                _ => return Ok(false),
+            };
+            let (high_watermark, log_start_offset) = (data.high_watermark, data.log_start_offset);
+            let leader = LeaderLog { location, high_watermark, log_start_offset, log_end_offset: high_watermark };
+            self.partition.follow_leader(&leader, leader_epoch).await?;
+            if location == Location::Continues || (log.end_offset(), log.latest_epoch()?) == (end_offset, Some(last)) {
+                return Ok(location == Location::Continues);
+            }
+        }
+    }
+
+    /// Deals with the first of these offsets. Returns where to go on, or `None` if the store has changed the runs meanwhile.
+    async fn step(&mut self, offsets: Range<i64>) -> Result<Option<i64>, ReplicaError> {
+        let (partition, log) = (self.partition, self.partition.log());
+        let live = offsets.start.max(log.start_offset())..offsets.end.min(log.end_offset());
+        if live.is_empty() {
+            partition.note_mended(offsets.clone(), Outcome::Done);
+            return Ok(Some(offsets.end));
+        }
+        let most_runs = if live.start < self.singly_below { 1 } else { PATCH_RUNS };
+        let mut patch = log.begin_patch(live, most_runs).await?;
+        let outcome = self.fill(&mut patch).await?;
+        let (end, damage) = (patch.offsets.end, patch.damage.clone());
+        if outcome != Outcome::Done && damage.is_some() {
+            // The runs stay, so that readers get an error and do not skip the records.
+            if patch.run_count() > 1 {
+                self.singly_below = end;
+                return Ok(Some(offsets.start));
+            }
+        } else if !patch.apply(log).await? {
+            return Ok(None);
+        }
+        if partition.note_mended(offsets.start..end, outcome) {
+            let (topic, index, from, to) = (partition.topic(), partition.id().partition, offsets.start, end - 1);
+            match (outcome, damage) {
+                (Outcome::Lost, Some(error)) => {
+                    error!(%topic, partition = index, from, to, %error, "no replica has these damaged records; to go on without them, stop one of the brokers and run `ottla store repair`");
+                }
+                (Outcome::Awaited, _) => {
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer");
+                }
+                _ => {}
+            }
+        }
+        Ok(Some(end))
+    }
+
+    /// Asks the other replicas for what the patch lacks.
+    async fn fill(&mut self, patch: &mut Patch) -> Result<Outcome, ReplicaError> {
+        let (is_damaged, has_holes) = (patch.damage.is_some(), self.partition.damage().has_holes);
+        // Behind a mended part of a compacted log, this one may have dropped a tombstone whose old value is back.
+        if !is_damaged && !has_holes && !self.is_compacted {
+            return Ok(Outcome::Done);
+        }
+        let mut answers = Vec::new();
+        for source in self.others.clone() {
+            if patch.first_missing(patch.offsets.start).is_some() || (self.is_compacted && answers.is_empty()) {
+                answers.push((source, self.copy(source, patch).await?));
+            }
+        }
+        if patch.first_missing(patch.offsets.start).is_none() || (!is_damaged && !has_holes) {
+            return Ok(Outcome::Done);
+        }
+        let all_have_answered = answers.iter().all(|(_, answer)| *answer != Answer::Silent);
+        let is_leader = |id: BrokerId| self.follows_leader && id == self.state.leader;
+        // A follower may have copied a hole from a repaired leader. But what the leader lacks, the partition lacks.
+        let is_final = |(id, answer): &(BrokerId, Answer)| {
+            *answer == Answer::Whole && (is_leader(*id) || all_have_answered || self.is_compacted)
+        };
+        let is_last = self.state.leader == self.replicator.replicas.broker_id()
+            && !self.others.iter().any(|id| is_counted_on(&self.state, *id));
+        Ok(match is_damaged {
+            _ if answers.iter().any(is_final) => Outcome::Done,
+            // People have agreed to lose these records.
+            false if all_have_answered || is_last => Outcome::Done,
+            // Records that are not committed go when another replica leads.
+            true if all_have_answered && patch.offsets.end <= self.partition.high_watermark() => Outcome::Lost,
+            _ => Outcome::Awaited,
+        })
+    }
+
+    /// Adds what one replica has to the patch.
+    async fn copy(&mut self, source: BrokerId, patch: &mut Patch) -> Result<Answer, ReplicaError> {
+        let (mut at, mut answer) = (patch.offsets.start, Answer::Whole);
+        // A compacted batch may lack records without lacking offsets.
+        while let Some(from) = if self.is_compacted { Some(at) } else { patch.first_missing(at) }
+            && from < patch.offsets.end
+        {
+            let Some(mut data) = self.fetch(source, from, -1).await else { return Ok(Answer::Silent) };
+            let records = data.records.take().unwrap_or_default();
+            match ResponseError::try_from_code(data.error_code) {
+                // Only an older version sends nothing.
+                None if records.is_empty() && data.last_stable_offset >= patch.offsets.end => return Ok(answer),
+                None => {}
+                Some(ResponseError::CorruptMessage) => answer = Answer::Partial,
+                Some(ResponseError::OffsetOutOfRange) => return Ok(Answer::Partial),
+                Some(_) => return Ok(Answer::Silent),
+            }
+            let aborted = data.aborted_transactions.iter().flatten().map(|one| (one.producer_id.0, one.first_offset));
+            let added = match patch.add(self.partition.log(), &records, &aborted.collect::<Vec<_>>()) {
+                Err(LogError::Batch(_)) => return Ok(Answer::Silent),
+                added => added?,
+            };
+            if added.differs && !(self.follows_leader && source == self.state.leader) {
+                answer = Answer::Partial;
+            }
+            let Some(end_offset) = added.end_offset.filter(|end| *end > from) else { return Ok(Answer::Silent) };
+            at = end_offset;
+            if patch.damage.is_none() && patch.added_bytes() >= STEP_BYTES {
+                patch.offsets.end = patch.offsets.end.min(at);
+            } else if patch.added_bytes() >= MOST_BYTES && at < patch.offsets.end {
+                return Ok(Answer::Silent);
+            }
+        }
+        Ok(answer)
+    }
+
+    /// The log is searched up to its end.
+    async fn finish(&self, end_offset: i64) -> Result<(), ReplicaError> {
+        let (damage, place) = (self.partition.damage(), self.partition.log().place());
+        if damage.has_holes {
+            let noted = rows::read(&*place.store, place.local_id).map_err(LogError::from)?;
+            let lacks_end = noted.number(rows::LOST_END).is_some() || noted.number(rows::GAP) >= Some(end_offset);
+            if lacks_end && !self.state.has_leader() {
+                // The election must know that this log was longer.
+                return Ok(());
+            }
+            if damage.awaited.is_empty() {
+                // Not as a write: a crash that takes the patches back must bring these rows back too.
+                let state = vec![rows::row(rows::GAP, None), rows::row(rows::LOST_END, None)];
+                let done = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
+                place.store.replace(done).await.map_err(LogError::from)?;
+            }
+        }
+        self.partition.note_checked(end_offset);
+        Ok(())
+    }
+
+    /// `None` if the replica does not answer.
+    async fn fetch(&mut self, source: BrokerId, offset: i64, last_epoch: LeaderEpoch) -> Option<PartitionData> {
+        let (request, leaders) = (self.request(source, offset, last_epoch), &self.replicator.leaders);
+        let known = match self.connections.insert(source, None) {
+            Some(None) => return None,
+            known => known.flatten(),
+        };
+        let ask = async move {
+            let connection = match known {
+                Some(connection) => connection,
+                None => leaders.connect(source).await?,
+            };
+            let answer = connection.fetch(&request).await;
+            answer.map(|answer| (connection, answer))
+        };
+        let answered = timeout(ANSWER_WITHIN, ask).await.ok()?;
+        let (connection, answer) = answered.inspect_err(|error| debug!(source, %error, "cannot ask a replica")).ok()?;
+        self.connections.insert(source, Some(connection));
+        answer.responses.into_iter().next()?.partitions.into_iter().next()
+    }
+
+    fn request(&self, source: BrokerId, offset: i64, last_epoch: LeaderEpoch) -> FetchRequest {
+        let id = self.partition.id();
+        // The leader's answer counts more, so it must still lead.
+        let leader_epoch = if source == self.state.leader { self.state.leader_epoch } else { -1 };
+        let wanted = FetchPartition::default()
+            .with_partition(id.partition)
+            .with_current_leader_epoch(leader_epoch)
+            .with_fetch_offset(offset)
+            .with_last_fetched_epoch(last_epoch)
+            .with_partition_max_bytes(PATCH_BYTES as i32);
+        let mender = ReplicaState::default().with_replica_id(WireBrokerId(MENDER_ID));
+        FetchRequest::default()
+            .with_replica_state(mender.with_replica_epoch(self.own_epoch))
+            .with_isolation_level(1)
+            .with_session_epoch(-1)
+            .with_topics(vec![FetchTopic::default().with_topic_id(id.topic_id).with_partitions(vec![wanted])])
+    }
+}

@@ -1,0 +1,26 @@
+//! This broker's partitions: who leads them, how far consumers may read, and who waits for what. The only room that
+//! uses both the metadata image and the logs.
+
+mod chosen;
+pub mod compactor;
+mod cut_off;
+mod fetcher;
+pub mod followers;
+mod gathered;
+mod in_sync;
+pub mod leaders;
+mod leaving;
+pub mod manager;
+pub mod mender;
+mod orphans;
+pub mod partition;
+pub mod pending_isr;
+pub mod produced;
+pub mod replicator;
+pub mod rows;
+pub mod throttle;
+pub mod waiters;
+
+pub use chosen::Chosen;
+pub use manager::ReplicaManager;
+pub use partition::Partition;

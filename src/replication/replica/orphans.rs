@@ -1,0 +1,90 @@
+//! Tells the quorum what this broker has of partitions that nobody leads.
+
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use super::manager::ReplicaManager;
+use super::replicator::Replicator;
+use crate::cluster::MetadataImage;
+use crate::cluster::controller::decide::log_ends::ReplicaEnd;
+use crate::log::LogError;
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// How often the metadata are looked at.
+const LOOK: Duration = Duration::from_millis(100);
+
+/// How often the same is told again. A leader of the quorum that has restarted knows nothing, and may lead in the same epoch.
+const AGAIN: Duration = Duration::from_secs(2);
+
+pub(super) async fn tell(replicator: &Replicator) {
+    let (replicas, cluster) = (&replicator.replicas, &replicator.cluster);
+    let mut told = None;
+    let mut told_at = Instant::now();
+    let mut seen = None;
+    let mut is_quiet = true;
+    loop {
+        sleep(LOOK).await;
+        let image = cluster.image();
+        let status = cluster.quorum_status();
+        // Until this process is let in, it may not have found the gaps that a repair has left.
+        let own = image.broker(replicas.broker_id());
+        let own = own.filter(|broker| broker.is_active() && broker.incarnation_id == cluster.incarnation_id());
+        let epoch = own.map_or(-1, |broker| broker.epoch);
+        // A new leader of the quorum knows nothing.
+        let now = (status.leader_id, status.leader_epoch, epoch);
+        if is_quiet && seen == Some((image.offset(), now)) {
+            continue;
+        }
+        seen = Some((image.offset(), now));
+        let ends = ends(replicas, &image);
+        is_quiet = ends.is_empty();
+        let news = Some((now, ends));
+        if is_quiet || epoch < 0 || (news == told && told_at.elapsed() < AGAIN) {
+            continue;
+        }
+        let Some((_, ends)) = &news else { continue };
+        match cluster.tell_ends(epoch, ends.clone()).await {
+            Ok(()) => (told, told_at) = (news, Instant::now()),
+            Err(error) => debug!(%error, "cannot tell the quorum what this broker has of partitions without a leader"),
+        }
+    }
+}
+
+fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<ReplicaEnd> {
+    let orphans = image.topics().flat_map(|topic| {
+        let states = (0..).zip(&topic.partitions);
+        let own = states.filter(|(_, state)| !state.has_leader() && state.replicas.contains(&replicas.broker_id()));
+        own.map(|(partition, state)| (TopicIdPartition { topic_id: topic.id, partition }, state.leader_epoch))
+    });
+    let end = |(id, leader_epoch): (TopicIdPartition, LeaderEpoch)| {
+        let partition = replicas.partition(id.topic_id, id.partition);
+        let is_synced = partition.as_ref().is_some_and(|partition| partition.config().flush_messages == 1);
+        let gap = partition.as_ref().and_then(|partition| partition.gap());
+        let committed = partition.as_ref().map_or(0, |partition| partition.high_watermark());
+        let last = match partition.map(|partition| last(&partition)).transpose() {
+            Ok(last) => last.flatten(),
+            Err(error) => {
+                debug!(%error, partition = %id, "cannot read how far the log goes");
+                return None;
+            }
+        };
+        Some(ReplicaEnd { id, leader_epoch, last, is_synced, gap, committed })
+    };
+    orphans.filter_map(end).collect()
+}
+
+/// The epoch of the last record, and the offset after it.
+fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, i64)>, LogError> {
+    let log = partition.log();
+    let end_offset = log.end_offset();
+    if end_offset == 0 {
+        return Ok(None);
+    }
+    let epoch = match log.epoch_at(end_offset - 1)? {
+        Some(epoch) => epoch,
+        // Retention has removed all records.
+        None => log.latest_epoch()?.map_or(-1, |latest| latest.epoch),
+    };
+    Ok(Some((epoch, end_offset)))
+}

@@ -1,0 +1,787 @@
+//! A partition on this broker: its log, its leader and its high watermark.
+//!
+//! ```text
+//!   log start offset     high watermark        log end offset
+//!          |                   |                     |
+//!   -------+-------------------+---------------------+
+//!            consumers read        written here, not yet on every in-sync replica
+//! ```
+
+mod damage;
+mod lease;
+mod listeners;
+mod replication;
+mod transactions;
+
+use damage::Gap;
+pub use damage::{Offer, Outcome};
+pub use replication::{LeaderLog, Location};
+
+use arc_swap::ArcSwap;
+use bytes::BytesMut;
+use metrics::Counter;
+use parking_lot::{Mutex, RwLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::Duration;
+use thiserror::Error;
+use tokio::sync::Notify;
+use tracing::warn;
+
+use super::cut_off::SILENCE;
+use super::followers::AbsentBrokers;
+use super::followers::Followers;
+use super::pending_isr::Wishes;
+use super::rows;
+use super::throttle::{Listed, Throttles};
+use super::waiters::{FetchWaiters, OffsetWait, OffsetWaiters, Subscribers};
+use crate::cluster::PartitionState;
+use crate::cluster::controller::decide::losses::is_counted_on;
+use crate::config::TopicConfig;
+use crate::log::append::BatchInfo;
+use crate::log::partition_log::AppendRequest;
+use crate::log::producers::AppendOrigin;
+use crate::log::unstable::Unstable;
+use crate::log::{Appended, LogError, LogListener, PartitionLog};
+use crate::metrics::TopicMetrics;
+use crate::store::{Durability, PartitionRow, RecordStore, Retention, StoreError};
+use crate::types::budget::Reservation;
+use crate::types::lease::Lease;
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
+
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum ReplicaError {
+    #[error("this broker does not lead partition {topic}-{partition}")]
+    NotLeader { topic: Arc<str>, partition: i32 },
+    #[error("leader epoch {got} is older than the partition's epoch {current}")]
+    FencedLeaderEpoch { got: LeaderEpoch, current: LeaderEpoch },
+    #[error("leader epoch {got} is newer than the partition's epoch {current}")]
+    UnknownLeaderEpoch { got: LeaderEpoch, current: LeaderEpoch },
+    #[error("{topic}-{partition} has {in_sync} in-sync replicas, but needs {needed} (min.insync.replicas)")]
+    NotEnoughReplicas { topic: Arc<str>, partition: i32, in_sync: usize, needed: usize },
+    #[error("broker {replica} has no replica of {topic}-{partition}")]
+    NotReplica { replica: BrokerId, topic: Arc<str>, partition: i32 },
+    #[error("partition {0} is not on this broker any more")]
+    Unknown(TopicIdPartition),
+    #[error("this broker has no replica of partition {0}")]
+    NotHere(TopicIdPartition),
+    #[error("partition {id} cannot be created in the log directories: {error}")]
+    Offline { id: TopicIdPartition, error: StoreError },
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// From the metadata image.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Leadership {
+    /// -1: none.
+    pub leader: BrokerId,
+    pub leader_epoch: LeaderEpoch,
+    pub partition_epoch: i32,
+    /// The number of replicas. 0 before the first image.
+    pub replicas: usize,
+    /// The number of in-sync replicas.
+    pub in_sync: usize,
+}
+
+impl From<&PartitionState> for Leadership {
+    fn from(state: &PartitionState) -> Self {
+        Self {
+            leader: state.leader,
+            leader_epoch: state.leader_epoch,
+            partition_epoch: state.partition_epoch,
+            replicas: state.replicas.len(),
+            in_sync: state.isr.len(),
+        }
+    }
+}
+
+/// Which replicas must have a write before it is acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    None,
+    Leader,
+    All,
+    /// As `All`, but the only replica does not sync the write. For what may be lost in a power failure.
+    AllUnsynced,
+}
+
+/// How far the log and its copies are, and who waits for more. Separate from [`Partition`], because the log owns it.
+struct Progress {
+    /// Whether this broker has the only replica. Then its log alone decides the high watermark. Changes only within `written.with_reached`.
+    is_only_replica: AtomicBool,
+    /// Set while this broker leads a partition with several replicas. Locked after `written`, before `committed`.
+    followers: Mutex<Option<Box<Followers>>>,
+    /// The end of the log.
+    written: OffsetWaiters,
+    /// The high watermark.
+    committed: OffsetWaiters,
+    /// Transactions between the last stable offset and the high watermark.
+    unstable: Unstable,
+    /// Consumers' fetches. They wait for the high watermark, or for the last stable offset.
+    fetches: FetchWaiters,
+    /// Followers, which copy up to the end of the log.
+    subscribers: Subscribers,
+    /// Another replica may have deleted the same records as this leader.
+    low_watermark: Notify,
+}
+
+impl Progress {
+    fn commit(&self, offset: i64, bytes: usize) {
+        let before = self.committed.reached();
+        self.committed.advance(offset, || ());
+        self.fetches.grew(bytes, self.unstable.committed(before, offset.max(before), bytes));
+    }
+
+    /// Moves the high watermark as far as the other replicas allow. `end_offset` is the end of the log, which must not change meanwhile.
+    fn commit_replicated(&self, followers: &mut Followers, end_offset: i64) {
+        if let Some(high_watermark) = followers.high_watermark(end_offset)
+            && high_watermark > self.committed.reached()
+        {
+            debug_assert!(high_watermark <= end_offset, "nothing is committed that is not written here: {followers:?}");
+            self.commit(high_watermark, followers.take_committed(high_watermark));
+            self.subscribers.note();
+        }
+    }
+
+    /// Changes what is known about the followers. This can move the high watermark.
+    fn with_followers(&self, change: impl FnOnce(&mut Followers)) {
+        self.written.with_reached(|end_offset| {
+            if let Some(followers) = self.followers.lock().as_mut() {
+                change(followers);
+                self.commit_replicated(followers, end_offset);
+            }
+        });
+        self.low_watermark.notify_waiters();
+    }
+
+    fn fail(&self, error: &ReplicaError) {
+        self.written.fail(error);
+        self.committed.fail(error);
+        self.interrupt_fetches();
+    }
+
+    fn interrupt_fetches(&self) {
+        self.low_watermark.notify_waiters();
+        self.fetches.interrupt();
+        self.subscribers.wake();
+    }
+}
+
+impl LogListener for Progress {
+    fn written(&self, end_offset: i64, bytes: usize) {
+        self.written.advance(end_offset, || {
+            if self.is_only_replica.load(Ordering::Acquire) {
+                return self.commit(end_offset, bytes);
+            }
+            if let Some(followers) = self.followers.lock().as_mut() {
+                followers.appended(end_offset, bytes);
+                self.commit_replicated(followers, end_offset);
+            }
+        });
+        self.subscribers.wake();
+    }
+
+    fn truncated(&self, end_offset: i64) {
+        // Nothing is committed that is not written here, at any time.
+        self.committed.go_back(end_offset);
+        self.written.go_back(end_offset);
+        self.interrupt_fetches();
+    }
+
+    fn failed(&self, error: &StoreError) {
+        self.fail(&ReplicaError::Store(error.clone()));
+    }
+
+    fn unstable(&self) -> &Unstable {
+        &self.unstable
+    }
+}
+
+pub struct Partition {
+    topic: Arc<str>,
+    broker_id: BrokerId,
+    log: Arc<PartitionLog>,
+    progress: Arc<Progress>,
+    leadership: RwLock<Leadership>,
+    /// The leader's high watermark in its last answer to this follower.
+    leader_offset: AtomicI64,
+    /// Where the log ended when this broker became the leader.
+    epoch_start_offset: AtomicI64,
+    config: ArcSwap<TopicConfig>,
+    /// Whether an acks=all write to the only replica is synced before the answer (`ottla.sync.single.replica`).
+    sync_sole_replica: bool,
+    /// `replica.lag.time.max.ms`
+    lag_time_max: Duration,
+    wishes: Arc<Wishes>,
+    absent: Arc<AbsentBrokers>,
+    metrics: Arc<TopicMetrics>,
+    isr: IsrMetrics,
+    throttles: Arc<Throttles>,
+    listed: Listed,
+    lease: Arc<Lease>,
+    /// Whether this broker will have the only replica. Then it syncs what it copies, because the others delete it.
+    will_be_alone: AtomicBool,
+    /// Whether the quorum may make this replica leader, because it should have all records.
+    is_counted_on: AtomicBool,
+    gap: Gap,
+    /// The partition was deleted, or moved to other brokers.
+    gone: AtomicBool,
+}
+
+pub struct PartitionParts {
+    pub topic: Arc<str>,
+    pub broker_id: BrokerId,
+    pub config: Arc<TopicConfig>,
+    pub sync_sole_replica: bool,
+    pub lag_time_max: Duration,
+    pub wishes: Arc<Wishes>,
+    pub absent: Arc<AbsentBrokers>,
+    pub metrics: Arc<TopicMetrics>,
+    pub isr: IsrMetrics,
+    pub throttles: Arc<Throttles>,
+    pub lease: Arc<Lease>,
+}
+
+/// Counts how often partitions lost and gained in-sync replicas.
+#[derive(Clone)]
+pub struct IsrMetrics {
+    pub shrinks: Counter,
+    pub expands: Counter,
+}
+
+impl Partition {
+    pub fn open(store: Arc<dyn RecordStore>, row: &PartitionRow, parts: PartitionParts) -> Self {
+        let PartitionParts {
+            topic,
+            broker_id,
+            config,
+            sync_sole_replica,
+            lag_time_max,
+            wishes,
+            absent,
+            metrics,
+            isr,
+            throttles,
+            lease,
+        } = parts;
+        let progress = Arc::new(Progress {
+            is_only_replica: AtomicBool::new(false),
+            followers: Mutex::default(),
+            written: OffsetWaiters::starting_at(row.log_end_offset),
+            committed: OffsetWaiters::starting_at(row.log_start_offset),
+            unstable: Unstable::default(),
+            fetches: FetchWaiters::default(),
+            subscribers: Subscribers::default(),
+            low_watermark: Notify::new(),
+        });
+        let listener: Arc<dyn LogListener> = Arc::<Progress>::clone(&progress);
+        let log = Arc::new(PartitionLog::open(store, row, listener));
+        let listed = Listed::default();
+        listed.set(&config, row.id.partition, broker_id);
+        let leadership =
+            RwLock::new(Leadership { leader: -1, leader_epoch: -1, partition_epoch: -1, replicas: 0, in_sync: 0 });
+        Self {
+            topic,
+            broker_id,
+            log,
+            progress,
+            leadership,
+            leader_offset: AtomicI64::new(0),
+            epoch_start_offset: AtomicI64::new(0),
+            config: ArcSwap::new(config),
+            sync_sole_replica,
+            lag_time_max,
+            wishes,
+            absent,
+            metrics,
+            isr,
+            throttles,
+            listed,
+            lease,
+            will_be_alone: AtomicBool::new(false),
+            is_counted_on: AtomicBool::new(true),
+            gap: Gap::default(),
+            gone: AtomicBool::new(false),
+        }
+    }
+
+    pub fn topic(&self) -> &Arc<str> {
+        &self.topic
+    }
+
+    pub fn metrics(&self) -> &TopicMetrics {
+        &self.metrics
+    }
+
+    pub fn id(&self) -> TopicIdPartition {
+        self.log.id()
+    }
+
+    pub fn log(&self) -> &Arc<PartitionLog> {
+        &self.log
+    }
+
+    pub fn config(&self) -> Arc<TopicConfig> {
+        self.config.load_full()
+    }
+
+    pub fn set_config(&self, config: Arc<TopicConfig>) {
+        self.listed.set(&config, self.id().partition, self.broker_id);
+        self.config.store(config);
+        self.progress.with_followers(|followers| followers.set_min_in_sync(self.min_in_sync()));
+    }
+
+    fn min_in_sync(&self) -> usize {
+        usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1)
+    }
+
+    pub fn leadership(&self) -> Leadership {
+        *self.leadership.read()
+    }
+
+    /// Applies the partition's state from the image. If this broker becomes the leader, a new epoch begins at the end of its log. No append runs at the same time.
+    pub fn set_leadership(&self, state: &PartitionState) {
+        let next = Leadership::from(state);
+        let mut current = self.leadership.write();
+        if current.replicas == 0 && next.replicas > 1 {
+            // The other replicas may not have all of this log.
+            self.progress.commit(self.stored_high_watermark(), 0);
+        }
+        let before = std::mem::replace(&mut *current, next);
+        let (led, leads) = (before.leader == self.broker_id, next.leader == self.broker_id);
+        if leads && led {
+            match next.in_sync.cmp(&before.in_sync) {
+                std::cmp::Ordering::Less => self.isr.shrinks.increment(1),
+                std::cmp::Ordering::Greater => {
+                    self.isr.expands.increment(1);
+                    self.tell_gap_again();
+                }
+                std::cmp::Ordering::Equal => {}
+            }
+        }
+        let is_removed = |id: &BrokerId| state.rare.as_ref().is_some_and(|rare| rare.removing_replicas.contains(id));
+        let will_be_alone = state.replicas.iter().all(|id| *id == self.broker_id || is_removed(id));
+        self.will_be_alone.store(will_be_alone, Ordering::Release);
+        self.is_counted_on.store(is_counted_on(state, self.broker_id), Ordering::Release);
+        let (was_alone, is_alone) = (before.replicas == 1, next.replicas == 1);
+        if before.replicas > 0 && was_alone != is_alone && leads && self.sync_sole_replica {
+            // Either the other replicas delete their records now. Or they come, and partitions of this store no longer share their fate.
+            let _ = self.log.begin_flush(Box::new(|_| {}));
+        }
+        let is_new_epoch = before.leader_epoch < next.leader_epoch;
+        if leads && is_new_epoch {
+            self.lead_with_gap(state);
+            // Nobody has led before the first epoch.
+            self.log.begin_leader_epoch(next.leader_epoch, next.replicas > 1 && next.leader_epoch > 0);
+            let absent = self.absent.read();
+            if state.isr.iter().any(|id| absent.contains(id)) {
+                self.wishes.change.add(self.id());
+            }
+        }
+        let epoch_start_offset = if leads { self.log.next_offset() } else { 0 };
+        if is_new_epoch {
+            self.epoch_start_offset.store(epoch_start_offset, Ordering::Release);
+        }
+        self.progress.written.with_reached(|end_offset| {
+            let is_only_replica = leads && next.replicas == 1;
+            self.progress.is_only_replica.store(is_only_replica, Ordering::Release);
+            let mut followers = self.progress.followers.lock();
+            if is_only_replica {
+                *followers = None;
+                // Everything written so far is now committed, because no other replica needs it.
+                return self.progress.commit(end_offset, 0);
+            }
+            match followers.as_mut().filter(|_| leads && !is_new_epoch) {
+                Some(followers) => followers.update(self.broker_id, state),
+                None => {
+                    let new = || Box::new(Followers::new(self.broker_id, state, self.lag_time_max, epoch_start_offset));
+                    *followers = leads.then(new);
+                }
+            }
+            if let Some(followers) = followers.as_mut() {
+                followers.set_min_in_sync(self.min_in_sync());
+                if next.in_sync == 1 && !(led && before.in_sync == 1) && self.sync_sole_replica {
+                    followers.set_syncing(self.sync_written());
+                }
+                self.progress.commit_replicated(followers, end_offset);
+            }
+        });
+        if led && !leads {
+            // The next leader may not have these records.
+            self.progress.committed.interrupt(&self.not_leader());
+        }
+        if before.leader != next.leader || is_new_epoch {
+            self.progress.interrupt_fetches();
+        }
+        self.invariants(next);
+    }
+
+    /// Starts to sync everything that is written. Records that only this replica has must survive a power failure before they are acknowledged.
+    fn sync_written(&self) -> bool {
+        let progress = Arc::clone(&self.progress);
+        let done = move |_| {
+            progress.with_followers(|followers| followers.set_syncing(false));
+        };
+        self.log.begin_flush(Box::new(done)).is_ok()
+    }
+
+    /// The partition is deleted or moved. Waiting requests get an error.
+    pub fn stop(&self) {
+        self.gone.store(true, Ordering::Release);
+        self.leadership.write().leader = -1;
+        self.progress.fail(&ReplicaError::Unknown(self.id()));
+    }
+
+    /// Whether the partition was deleted or moved to other brokers.
+    pub fn is_gone(&self) -> bool {
+        self.gone.load(Ordering::Acquire)
+    }
+
+    pub fn high_watermark(&self) -> i64 {
+        self.progress.committed.reached()
+    }
+
+    /// Whether records from before this leader may be committed although the high watermark is still below them. A new leader learns it from its followers' first fetches.
+    pub fn has_old_high_watermark(&self) -> bool {
+        self.high_watermark() < self.epoch_start_offset.load(Ordering::Acquire)
+    }
+
+    /// Waits until all records that were appended so far are committed, by this leader and by those before it.
+    pub async fn all_committed(&self) -> Result<(), ReplicaError> {
+        self.progress.committed.wait_for(self.log.next_offset()).done().await
+    }
+
+    /// The high watermark from the last append. If the store cannot read it, the start of the log is safe: it rises again.
+    fn stored_high_watermark(&self) -> i64 {
+        let (start, end) = (self.log.start_offset(), self.log.end_offset());
+        let place = self.log.place();
+        let stored = match rows::read(&*place.store, place.local_id) {
+            Ok(rows) => rows.number(rows::HIGH_WATERMARK),
+            Err(error) => {
+                warn!(partition = %self.id(), %error, "cannot read the high watermark; it starts at the beginning of the log");
+                None
+            }
+        };
+        stored.unwrap_or(start).min(end).max(start)
+    }
+
+    fn not_leader(&self) -> ReplicaError {
+        ReplicaError::NotLeader { topic: Arc::clone(&self.topic), partition: self.id().partition }
+    }
+
+    /// Checks that this broker leads the partition in the epoch that the client knows (-1: any), by the rules of
+    /// KIP-320.
+    pub fn check_leader(&self, current_leader_epoch: LeaderEpoch) -> Result<Leadership, ReplicaError> {
+        let leadership = self.leadership();
+        self.check(&leadership, current_leader_epoch).map(|()| leadership)
+    }
+
+    /// As [`Self::check_leader`], for consumers that may read from any replica (KIP-392).
+    pub fn check_replica(&self, current_leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        self.check_epoch(&self.leadership(), current_leader_epoch)
+    }
+
+    fn check(&self, leadership: &Leadership, current_leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        self.check_epoch(leadership, current_leader_epoch)?;
+        if leadership.leader == self.broker_id { Ok(()) } else { Err(self.not_leader()) }
+    }
+
+    fn check_epoch(&self, leadership: &Leadership, current_leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        if self.gone.load(Ordering::Acquire) {
+            return Err(ReplicaError::Unknown(self.id()));
+        }
+        let (got, current) = (current_leader_epoch, leadership.leader_epoch);
+        if got >= 0 && got < current {
+            return Err(ReplicaError::FencedLeaderEpoch { got, current });
+        }
+        if got >= 0 && got > current {
+            return Err(ReplicaError::UnknownLeaderEpoch { got, current });
+        }
+        Ok(())
+    }
+
+    /// Appends validated batches as leader in this epoch (-1: any). The returned future completes when the write may be
+    /// acknowledged. `memory` is held until the records are written.
+    pub fn append(
+        &self,
+        records: BytesMut,
+        batches: &[BatchInfo],
+        origin: AppendOrigin,
+        acks: Acks,
+        expected_leader_epoch: LeaderEpoch,
+        memory: Option<Arc<Reservation>>,
+    ) -> Result<(Appended, OffsetWait), ReplicaError> {
+        let queued = self.queue(records, batches, origin, acks, expected_leader_epoch, memory);
+        self.log.write_queued();
+        queued
+    }
+
+    /// Like [`Self::append`], but the records may be written only after [`super::ReplicaManager::write_queued`].
+    pub fn queue(
+        &self,
+        records: BytesMut,
+        batches: &[BatchInfo],
+        origin: AppendOrigin,
+        acks: Acks,
+        expected_leader_epoch: LeaderEpoch,
+        memory: Option<Arc<Reservation>>,
+    ) -> Result<(Appended, OffsetWait), ReplicaError> {
+        // Locked until the append has its offsets, so the leader cannot change before.
+        let leadership = self.leadership.read();
+        self.check(&leadership, expected_leader_epoch)?;
+        if leadership.replicas > 1 && self.lease.is_over() && self.commits_nothing(SILENCE) {
+            // Another broker may lead, and would not have the records.
+            return Err(self.not_leader());
+        }
+        let config = self.config.load();
+        let needed = self.min_in_sync().min(leadership.replicas);
+        let waits_for_all = matches!(acks, Acks::All | Acks::AllUnsynced);
+        if waits_for_all && leadership.in_sync < needed {
+            let (topic, partition) = (Arc::clone(&self.topic), self.id().partition);
+            return Err(ReplicaError::NotEnoughReplicas { topic, partition, in_sync: leadership.in_sync, needed });
+        }
+        // No other replica has this write, so only a sync protects it from a power failure.
+        let must_sync = acks == Acks::All && leadership.in_sync == 1 && self.sync_sole_replica;
+        let durability = if must_sync { Durability::Synced } else { Durability::Written };
+        let appended = self.log.append(AppendRequest {
+            records,
+            batches,
+            leader_epoch: leadership.leader_epoch,
+            origin,
+            durability,
+            flush_messages: config.flush_messages,
+            memory,
+            row: (leadership.replicas > 1).then(|| rows::row(rows::HIGH_WATERMARK, Some(self.high_watermark()))),
+        });
+        let appended = appended.inspect_err(|error| self.leave_if_refused(error, leadership.replicas))?;
+        let wait = match acks {
+            // An acks=0 write has no answer. But its request counts until the records are written.
+            Acks::None | Acks::Leader => self.progress.written.wait_for(appended.last_offset + 1),
+            Acks::All | Acks::AllUnsynced => self.progress.committed.wait_for(appended.last_offset + 1),
+        };
+        Ok((appended, wait))
+    }
+
+    /// If the log directory takes no records, other replicas should do it alone.
+    fn leave_if_refused(&self, error: &LogError, replicas: usize) {
+        if replicas <= 1 {
+            return;
+        }
+        match error {
+            LogError::Store(StoreError::LowSpace { .. }) => self.wishes.leave.add(self.id()),
+            // A write has failed, and it may not be the only one.
+            LogError::Store(StoreError::ReadOnly { .. }) => self.wishes.lost.add(self.id()),
+            _ => {}
+        }
+    }
+
+    /// Removes records after the topic's retention (`cleanup.policy=delete`). Returns the new log start offset if it
+    /// has moved.
+    pub async fn retain(&self, now_ms: i64) -> Result<Option<i64>, ReplicaError> {
+        let config = self.config();
+        if !config.cleanup_delete || self.gone.load(Ordering::Acquire) {
+            return Ok(None);
+        }
+        let retention = Retention {
+            older_than_ms: (config.retention_ms >= 0).then(|| now_ms.saturating_sub(config.retention_ms)),
+            keep_bytes: u64::try_from(config.retention_bytes).ok(),
+            end_offset: self.high_watermark(),
+        };
+        if retention.older_than_ms.is_none() && retention.keep_bytes.is_none() {
+            return Ok(None);
+        }
+        Ok(self.log.retain(retention).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::metadata::record::RarePartitionState;
+    use crate::config::Settings;
+    use crate::config::broker::BrokerConfig;
+    use crate::log::fixtures::{build, plain, settle};
+    use crate::metrics::Registry;
+    use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
+    use crate::replica::followers::FollowerFetch;
+    use crate::sim::memory_store::MemoryStore;
+    use crate::store::{LocalId, Write};
+    use std::sync::atomic::AtomicI32;
+
+    pub(super) const ME: BrokerId = 1;
+
+    /// A partition with the first `replicas` of the brokers 1, 2 and 3. The first `in_sync` of them are in sync.
+    pub(super) fn led_by(
+        leader: BrokerId,
+        leader_epoch: LeaderEpoch,
+        replicas: usize,
+        in_sync: usize,
+    ) -> PartitionState {
+        static CHANGES: AtomicI32 = AtomicI32::new(0);
+        let first = |count| [ME, 2, 3].into_iter().take(count).collect();
+        let partition_epoch = CHANGES.fetch_add(1, Ordering::Relaxed);
+        let new = PartitionState::new(first(replicas), first(in_sync)).unwrap();
+        PartitionState { leader, leader_epoch, partition_epoch, ..new }
+    }
+
+    /// Opens the partition as after a restart.
+    pub(super) fn open(store: &Arc<MemoryStore>) -> Partition {
+        settle(&**store);
+        let rows = store.partitions().unwrap();
+        let registry = Registry::new();
+        let counter = registry.counter(&crate::metrics::table::ISR_SHRINKS, &[]);
+        let parts = PartitionParts {
+            topic: "topic".into(),
+            broker_id: ME,
+            config: Arc::clone(&BrokerConfig::new(Settings::default()).unwrap().topic_defaults),
+            sync_sole_replica: true,
+            lag_time_max: Duration::from_secs(30),
+            wishes: Arc::default(),
+            absent: Arc::default(),
+            metrics: registry.topic(&"topic".into()),
+            isr: IsrMetrics { shrinks: counter.clone(), expands: counter },
+            throttles: Arc::default(),
+            lease: Arc::new(Lease::new(Duration::from_secs(9))),
+        };
+        let store: Arc<dyn RecordStore> = Arc::<MemoryStore>::clone(store);
+        Partition::open(store, &rows[0], parts)
+    }
+
+    pub(super) fn fixture() -> (Arc<MemoryStore>, Partition) {
+        let store = Arc::new(MemoryStore::new());
+        let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
+        store.submit(Write::Create { local_id: LocalId(1), id }, Durability::Written, Box::new(|_| {})).unwrap();
+        let partition = open(&store);
+        (store, partition)
+    }
+
+    fn append(partition: &Partition) -> Result<OffsetWait, ReplicaError> {
+        let records = build(&plain(&[1]));
+        let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+        partition.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None).map(|(_, wait)| wait)
+    }
+
+    #[tokio::test]
+    async fn a_sole_replica_commits_what_it_has_written() {
+        let (store, partition) = fixture();
+        partition.set_leadership(&led_by(ME, 0, 1, 1));
+        append(&partition).unwrap().done().await.unwrap();
+        assert_eq!(partition.high_watermark(), 1);
+        let partition = open(&store);
+        partition.set_leadership(&led_by(ME, 1, 1, 1));
+        assert_eq!(partition.high_watermark(), 1);
+    }
+
+    /// A broker that is shut down leaves all in-sync replicas, but goes on fetching until its process ends.
+    #[tokio::test]
+    async fn the_last_fetches_of_a_broker_that_stops_do_not_hold_back_the_high_watermark() {
+        let (_store, partition) = fixture();
+        partition.set_leadership(&led_by(ME, 0, 2, 1));
+        let fetch = |fetch_offset| FollowerFetch {
+            replica: 2,
+            broker_epoch: 7,
+            fetch_offset,
+            last_fetched_epoch: -1,
+            log_start_offset: 0,
+        };
+        append(&partition).unwrap().done().await.unwrap();
+        partition.absent.write().insert(2);
+        partition.locate(&fetch(1)).unwrap();
+        append(&partition).unwrap().done().await.unwrap();
+        partition.absent.write().remove(&2);
+        partition.locate(&fetch(2)).unwrap();
+        let mut wait = std::pin::pin!(append(&partition).unwrap().done());
+        assert!(tokio::time::timeout(Duration::from_millis(20), &mut wait).await.is_err(), "it has nearly caught up");
+        partition.locate(&fetch(3)).unwrap();
+        wait.await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_partition_with_several_replicas_starts_with_the_stored_high_watermark() {
+        let (store, partition) = fixture();
+        partition.set_leadership(&led_by(ME, 0, 3, 1));
+        append(&partition).unwrap().done().await.unwrap();
+        partition.set_leadership(&led_by(ME, 0, 3, 3));
+        // The other replicas do not have these records.
+        let _waits = [append(&partition).unwrap(), append(&partition).unwrap()];
+        settle(&*store);
+        assert_eq!((partition.high_watermark(), partition.log().end_offset()), (1, 3));
+        let partition = open(&store);
+        partition.set_leadership(&led_by(2, 1, 3, 2));
+        assert_eq!((partition.high_watermark(), partition.log().end_offset()), (1, 3));
+    }
+
+    #[tokio::test]
+    async fn a_former_leader_fails_uncommitted_records_and_its_high_watermark_can_go_back() {
+        let (store, partition) = fixture();
+        partition.set_leadership(&led_by(ME, 0, 3, 1));
+        append(&partition).unwrap().done().await.unwrap();
+        append(&partition).unwrap().done().await.unwrap();
+        partition.set_leadership(&led_by(ME, 0, 3, 3));
+        let lost = append(&partition).unwrap();
+        partition.set_leadership(&led_by(2, 1, 3, 3));
+        assert!(matches!(lost.done().await, Err(ReplicaError::NotLeader { .. })));
+        assert!(matches!(append(&partition), Err(ReplicaError::NotLeader { .. })));
+        // After an unclean election, even committed records can be truncated.
+        partition.log().truncate(1).await.unwrap();
+        assert_eq!((partition.high_watermark(), partition.log().end_offset()), (1, 1));
+        partition.set_leadership(&led_by(ME, 2, 3, 3));
+        let again = append(&partition).unwrap();
+        settle(&*store);
+        assert!(matches!(again, OffsetWait::Waiting(_)), "acknowledged because of the truncated record");
+        assert_eq!(partition.high_watermark(), 1);
+        partition.set_leadership(&led_by(ME, 2, 3, 1));
+        again.done().await.unwrap();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_leader_cannot_change_in_the_middle_of_an_append() {
+        let (store, partition) = fixture();
+        let partition = Arc::new(partition);
+        partition.set_leadership(&led_by(ME, 0, 1, 1));
+        append(&partition).unwrap();
+        let late = Arc::clone(&partition);
+        let (sender, changed) = std::sync::mpsc::channel();
+        store.after_next_submit(move || {
+            let next = std::thread::spawn(move || {
+                late.set_leadership(&led_by(2, 1, 1, 1));
+                sender.send(()).unwrap();
+            });
+            let until = std::time::Instant::now() + std::time::Duration::from_millis(100);
+            while !next.is_finished() && std::time::Instant::now() < until {
+                std::thread::yield_now();
+            }
+            assert!(!next.is_finished(), "the leader changed in the middle of an append");
+        });
+        append(&partition).unwrap();
+        changed.recv().unwrap();
+        assert!(matches!(append(&partition), Err(ReplicaError::NotLeader { .. })));
+    }
+
+    #[tokio::test]
+    async fn what_only_this_broker_will_have_is_synced_while_it_is_copied() {
+        let store = Arc::new(MemoryStore::with_power_failures());
+        let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
+        store.submit(Write::Create { local_id: LocalId(1), id }, Durability::Synced, Box::new(|_| {})).unwrap();
+        let partition = open(&store);
+        let end_after_power_failure = || store.after_power_failure().partitions().unwrap()[0].log_end_offset;
+        let mut state = led_by(2, 0, 2, 2);
+        partition.set_leadership(&state);
+        let batch = |offset: i64| {
+            let mut records = build(&plain(&[1]));
+            stamp(&mut records, offset, 0, TimestampType::CreateTime, 1).unwrap();
+            records.freeze()
+        };
+        partition.append_replicated(&batch(0), 0).unwrap().done().await.unwrap();
+        assert_eq!(end_after_power_failure(), 0, "the other one has it, too");
+        let removing_replicas = [2].into_iter().collect();
+        state.rare = Some(Box::new(RarePartitionState { removing_replicas, ..RarePartitionState::default() }));
+        state.partition_epoch += 1000;
+        partition.set_leadership(&state);
+        partition.append_replicated(&batch(1), 0).unwrap().done().await.unwrap();
+        assert_eq!(end_after_power_failure(), 2);
+    }
+}

@@ -1,0 +1,306 @@
+//! A replica that lacks records in the middle of its log: its disk has changed bytes or cannot read them, or
+//! `ottla store repair` has cut them out. It gives up its place among the in-sync replicas, unless it is the last one,
+//! until [`crate::replica::mender`] has got these records from other replicas. It keeps all that it has.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use tracing::{error, warn};
+
+use super::{Partition, ReplicaError, rows};
+use crate::cluster::PartitionState;
+use crate::cluster::controller::decide::losses::is_counted_on;
+use crate::log::LogError;
+use crate::log::patch::PATCH_RUNS;
+use crate::store::StoreError;
+use crate::types::LeaderEpoch;
+
+const NONE: i64 = i64::MAX;
+
+/// Where records may be missing.
+pub(super) struct Gap {
+    /// The first offset. It follows from `damage`.
+    from: AtomicI64,
+    /// Whether some of them were not committed. Maybe nobody else has those, and then nobody can get in sync with this leader.
+    stops_followers: AtomicBool,
+    /// In a box, because few partitions have any.
+    damage: Mutex<Option<Box<Damage>>>,
+}
+
+/// What a replica knows of its damage.
+#[derive(Clone, Debug, Default)]
+pub struct Damage {
+    /// From here on, the log must still be searched for missing records.
+    pub unchecked_from: Option<i64>,
+    /// Missing records that a replica may have which has not answered.
+    pub awaited: Vec<Range<i64>>,
+    /// Damaged records that no replica has. So this one is as good as the others, and may be in sync.
+    pub lost: Vec<Range<i64>>,
+    /// Whether a repair has cut records out. Unlike damaged ones, they are missing without an error.
+    pub has_holes: bool,
+    was_repaired: bool,
+    /// Whether a reader has met lost records since the last attempt to get them.
+    wants_lost: bool,
+    has_mender: bool,
+}
+
+/// How an attempt to get some records has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Done,
+    Awaited,
+    Lost,
+}
+
+/// What a replica has of some offsets, for another one that lacks them.
+#[derive(Default)]
+pub struct Offer {
+    pub batches: Vec<Bytes>,
+    /// Producer and first offset of the aborted transactions among them.
+    pub aborted: Vec<(i64, i64)>,
+    /// Whether this replica may lack some of the records between them.
+    pub is_partial: bool,
+    /// As [`super::Location::Diverges`].
+    pub diverging: Option<(LeaderEpoch, i64)>,
+}
+
+impl Default for Gap {
+    fn default() -> Self {
+        Self { from: AtomicI64::new(NONE), stops_followers: AtomicBool::new(false), damage: Mutex::default() }
+    }
+}
+
+impl Damage {
+    fn gap(&self) -> Option<i64> {
+        self.awaited.iter().map(|offsets| offsets.start).chain(self.unchecked_from).min()
+    }
+
+    fn check_from(&mut self, offset: i64) {
+        self.unchecked_from = Some(self.unchecked_from.map_or(offset, |known| known.min(offset)));
+    }
+}
+
+fn holds(ranges: &[Range<i64>], offset: i64) -> bool {
+    ranges.iter().any(|offsets| offsets.contains(&offset))
+}
+
+fn remove(ranges: &mut Vec<Range<i64>>, gone: &Range<i64>) {
+    let around = |known: &Range<i64>| [known.start..known.end.min(gone.start), known.start.max(gone.end)..known.end];
+    *ranges = ranges.iter().flat_map(around).filter(|offsets| !offsets.is_empty()).collect();
+}
+
+fn add(ranges: &mut Vec<Range<i64>>, new: Range<i64>) {
+    match ranges.last_mut().filter(|last| last.end == new.start) {
+        Some(last) => last.end = new.end,
+        None => ranges.push(new),
+    }
+}
+
+impl Partition {
+    /// The first offset that may be missing here, although the log goes on.
+    pub fn gap(&self) -> Option<i64> {
+        Some(self.gap.from.load(Ordering::Acquire)).filter(|offset| *offset != NONE)
+    }
+
+    pub fn damage(&self) -> Damage {
+        self.look_at_damage(Damage::clone)
+    }
+
+    fn look_at_damage<T: Default>(&self, look: impl FnOnce(&Damage) -> T) -> T {
+        self.gap.damage.lock().as_deref().map(look).unwrap_or_default()
+    }
+
+    fn change_damage<T>(&self, change: impl FnOnce(&mut Damage) -> T) -> T {
+        let mut damage = self.gap.damage.lock();
+        let damage = damage.get_or_insert_default();
+        let result = change(damage);
+        let gap = damage.gap().unwrap_or(NONE);
+        let before = self.gap.from.swap(gap, Ordering::AcqRel);
+        if gap < before || (gap == NONE && before != NONE) {
+            self.wishes.gaps.fetch_add(1, Ordering::Release);
+        }
+        if gap == NONE {
+            self.gap.stops_followers.store(false, Ordering::Release);
+        }
+        result
+    }
+
+    /// Reads whether `ottla store repair` has left a gap. Blocks.
+    pub fn find_gap(&self) -> Result<Option<i64>, StoreError> {
+        let place = self.log.place();
+        if let Some(offset) = rows::read(&*place.store, place.local_id)?.number(rows::GAP) {
+            self.change_damage(|damage| {
+                damage.check_from(offset);
+                (damage.has_holes, damage.was_repaired) = (true, true);
+            });
+            self.wishes.mend.add(self.id());
+        }
+        Ok(self.gap())
+    }
+
+    /// Whether a repair had left a gap at the start. A crash may bring it back, even if it is closed now.
+    pub fn was_repaired(&self) -> bool {
+        self.look_at_damage(|damage| damage.was_repaired)
+    }
+
+    /// A read has failed. If records are damaged, this replica leaves the in-sync replicas, and copies them from others.
+    /// Returns whether the reader should try again, because that is under way.
+    pub fn read_failed(&self, error: &LogError) -> bool {
+        let offset = match error {
+            LogError::DamagedRecords { offset, .. } => Some(*offset),
+            _ => error.failed_run().map(|run| run.base_offset),
+        };
+        let Some(offset) = offset.filter(|_| self.leadership().replicas > 1) else { return false };
+        let offset = offset.max(self.log.start_offset());
+        if self.is_lost(offset) {
+            self.change_damage(|damage| damage.wants_lost = true);
+            self.wishes.mend.add(self.id());
+            return false;
+        }
+        // Consumers try again and again. Nothing here may wait for a disk each time.
+        let is_awaited = self.look_at_damage(|damage| holds(&damage.awaited, offset));
+        let is_known = self.look_at_damage(|damage| damage.unchecked_from.is_some_and(|known| known <= offset));
+        if !is_awaited && !is_known {
+            // `ottla store repair` may have left an earlier gap that nobody has read yet.
+            if !self.was_repaired()
+                && let Err(error) = self.find_gap()
+            {
+                warn!(partition = %self.id(), %error, "cannot read where records are missing");
+            }
+            self.change_damage(|damage| damage.check_from(offset));
+            error!(topic = %self.topic, partition = self.id().partition, offset, %error, "records are damaged; this broker copies them from another replica");
+            self.wishes.lost.add(self.id());
+            self.wishes.mend.add(self.id());
+        }
+        if offset >= self.high_watermark() && !self.gap.stops_followers.swap(true, Ordering::AcqRel) {
+            self.wishes.lost.add(self.id());
+        }
+        !is_awaited
+    }
+
+    /// As [`Self::read_failed`]. Returns the error for the client: it gives up on corrupt records, so it hears of those
+    /// only if no other replica has delivered them.
+    pub fn error_for_reader(&self, error: LogError) -> LogError {
+        match self.read_failed(&error) {
+            true => StoreError::Io { file: format!("partition {}", self.id()), what: error.to_string() }.into(),
+            false => error,
+        }
+    }
+
+    /// Whether the record at this offset is damaged, and no other replica has it.
+    pub fn is_lost(&self, offset: i64) -> bool {
+        self.look_at_damage(|damage| holds(&damage.lost, offset))
+    }
+
+    /// How far a reader may go that wants everything below `end_offset`. Nothing would tell it of the records that a
+    /// repair has cut out, so it waits until the other replicas were asked for them.
+    pub fn checked_end(&self, end_offset: i64) -> i64 {
+        if self.gap().is_none() {
+            return end_offset;
+        }
+        let unchecked_from = self.look_at_damage(|damage| damage.unchecked_from.filter(|_| damage.has_holes));
+        unchecked_from.map_or(end_offset, |offset| offset.min(end_offset))
+    }
+
+    /// Returns false if a mender works on this partition already.
+    pub(in crate::replica) fn begin_mending(&self) -> bool {
+        self.change_damage(|damage| !std::mem::replace(&mut damage.has_mender, true))
+    }
+
+    /// Returns false if the mender must go on.
+    pub(in crate::replica) fn end_mending(&self) -> bool {
+        self.change_damage(|damage| {
+            damage.has_mender = damage.gap().is_some() || damage.wants_lost;
+            !damage.has_mender
+        })
+    }
+
+    /// The lost records, if somebody has wanted them since the last call.
+    pub(in crate::replica) fn take_wanted(&self) -> Vec<Range<i64>> {
+        self.change_damage(|damage| match std::mem::take(&mut damage.wants_lost) {
+            true => damage.lost.clone(),
+            false => Vec::new(),
+        })
+    }
+
+    /// The mender has dealt with these offsets. Returns whether the outcome is a new one for them.
+    pub(in crate::replica) fn note_mended(&self, offsets: Range<i64>, outcome: Outcome) -> bool {
+        self.change_damage(|damage| {
+            let (was_lost, was_awaited) = (holds(&damage.lost, offsets.start), holds(&damage.awaited, offsets.start));
+            remove(&mut damage.lost, &offsets);
+            remove(&mut damage.awaited, &offsets);
+            if damage.unchecked_from.is_some_and(|offset| offsets.contains(&offset)) {
+                damage.unchecked_from = Some(offsets.end);
+            }
+            match outcome {
+                Outcome::Done => return true,
+                Outcome::Awaited if !was_lost => add(&mut damage.awaited, offsets),
+                Outcome::Awaited | Outcome::Lost => add(&mut damage.lost, offsets),
+            }
+            !was_lost && (!was_awaited || outcome == Outcome::Lost)
+        })
+    }
+
+    /// The mender has searched the log up to its end, which was at `end_offset`.
+    pub(in crate::replica) fn note_checked(&self, end_offset: i64) {
+        self.change_damage(|damage| {
+            damage.unchecked_from = damage.unchecked_from.filter(|offset| *offset < end_offset);
+            damage.has_holes &= damage.gap().is_some();
+        });
+    }
+
+    /// What this replica has from `from_offset` on, whether it leads or not, and even between damaged batches. With
+    /// `last_epoch`, it only compares its log with one that ends there.
+    pub async fn offer(
+        &self,
+        from_offset: i64,
+        last_epoch: LeaderEpoch,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Offer, ReplicaError> {
+        self.check_replica(leader_epoch)?;
+        if last_epoch >= 0 {
+            return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
+        }
+        let (start, end) = (self.log.start_offset(), self.log.end_offset());
+        if from_offset.max(start) >= end {
+            return Err(LogError::OffsetOutOfRange { offset: from_offset, start, end }.into());
+        }
+        let has_holes = self.look_at_damage(|damage| damage.has_holes);
+        let patch = self.log.begin_patch(from_offset.max(start)..end, PATCH_RUNS).await?;
+        if let Some(error) = &patch.damage {
+            self.read_failed(error);
+        }
+        let is_partial = has_holes || patch.damage.is_some() || from_offset < self.log.start_offset();
+        let (batches, aborted) = patch.offer(&self.log)?;
+        let aborted = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
+        Ok(Offer { batches, aborted, is_partial, diverging: None })
+    }
+
+    /// This replica leads, and others are in sync or let in again. Until now, nobody could take over.
+    pub(super) fn tell_gap_again(&self) {
+        if self.gap().is_some() {
+            self.wishes.lost.add(self.id());
+        }
+    }
+
+    /// This replica follows a leader that has committed everything below `committed`. The quorum must not make it leader
+    /// while it lacks some of that.
+    pub(in crate::replica) fn follow_with_gap(&self, committed: i64) {
+        if self.gap().is_some_and(|gap| gap < committed) && self.is_counted_on.load(Ordering::Acquire) {
+            self.wishes.lost.add(self.id());
+        }
+    }
+
+    pub(super) fn stops_followers(&self) -> bool {
+        self.gap.stops_followers.load(Ordering::Acquire)
+    }
+
+    /// This replica begins to lead. If somebody has more, that one takes over when it is in sync.
+    pub(super) fn lead_with_gap(&self, state: &PartitionState) {
+        self.gap.stops_followers.store(false, Ordering::Release);
+        if state.replicas.iter().any(|id| *id != self.broker_id && is_counted_on(state, *id)) {
+            self.tell_gap_again();
+        }
+    }
+}

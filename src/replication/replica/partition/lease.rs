@@ -1,0 +1,138 @@
+//! What a leader does while its lease is over. Another broker may lead by now, or the quorum may only be down.
+//!
+//! Fetches do not tell which: after a pause of the process, old ones wait in its sockets. Only a follower that copies a
+//! new record does. So `acks=1` waits for the in-sync replicas, as `acks=all` does.
+
+use std::time::Duration;
+
+use super::{Partition, ReplicaError};
+use crate::replica::waiters::OffsetWait;
+
+impl Partition {
+    /// What an `acks=1` write still waits for after it is written. Ask just before the answer: the process or the disk
+    /// may have stood still since the append.
+    ///
+    /// # Errors
+    /// Another broker leads now, and may not have the records.
+    pub fn confirm_written(&self, last_offset: i64) -> Result<OffsetWait, ReplicaError> {
+        let leadership = self.leadership.read();
+        if leadership.replicas <= 1 {
+            return Ok(OffsetWait::Passed);
+        }
+        self.check(&leadership, -1)?;
+        Ok(if self.lease.is_over() { self.progress.committed.wait_for(last_offset + 1) } else { OffsetWait::Passed })
+    }
+
+    /// Ends writes that wait for followers in vain. Another broker may lead, and the producers should ask for it.
+    pub fn end_hopeless_writes(&self, silence: Duration) {
+        if self.commits_nothing(silence) {
+            self.progress.committed.interrupt(&self.not_leader());
+        }
+    }
+
+    /// Whether only the quorum could move the high watermark: too few replicas are in sync, or none of the others has
+    /// fetched for this time.
+    pub(super) fn commits_nothing(&self, silence: Duration) -> bool {
+        let followers = self.progress.followers.lock();
+        followers.as_ref().is_some_and(|followers| followers.are_too_few() || followers.are_silent(silence))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use std::sync::Arc;
+    use tokio::time::{Instant, advance};
+
+    use super::super::Acks;
+    use super::super::tests::{ME, fixture, led_by};
+    use super::*;
+    use crate::log::append::BatchInfo;
+    use crate::log::fixtures::{build, plain, settle};
+    use crate::log::producers::AppendOrigin;
+    use crate::protocol::record_batch::BatchView;
+    use crate::replica::followers::FollowerFetch;
+    use crate::sim::memory_store::MemoryStore;
+
+    const PAUSE: Duration = Duration::from_secs(14);
+
+    struct Leader(Arc<MemoryStore>, Partition);
+
+    impl Leader {
+        /// Leads three replicas, with a new lease.
+        fn new(in_sync: usize) -> Self {
+            let (store, partition) = fixture();
+            partition.lease.renew(Instant::now());
+            partition.set_leadership(&led_by(ME, 0, 3, in_sync));
+            Self(store, partition)
+        }
+
+        /// Writes a record with `acks=1`, and returns its offset.
+        fn write(&self) -> Result<i64, ReplicaError> {
+            let records = build(&plain(&[1]));
+            let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+            let (appended, _) = self.1.append(records, &[info], AppendOrigin::Client, Acks::Leader, -1, None)?;
+            settle(&*self.0);
+            Ok(appended.last_offset)
+        }
+
+        fn is_acknowledged(&self, offset: i64) -> bool {
+            let wait = self.1.confirm_written(offset);
+            wait.is_ok_and(|wait| wait.done().now_or_never() == Some(Ok(())))
+        }
+
+        fn followers_fetch(&self, fetch_offset: i64) {
+            for replica in [2, 3] {
+                let fetch = FollowerFetch {
+                    replica,
+                    broker_epoch: 7,
+                    fetch_offset,
+                    last_fetched_epoch: -1,
+                    log_start_offset: 0,
+                };
+                self.1.locate(&fetch).unwrap();
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn fetches_from_before_a_pause_acknowledge_nothing() {
+        let leader = Leader::new(3);
+        let before = leader.write().unwrap();
+        assert!(leader.is_acknowledged(before));
+        advance(PAUSE).await;
+        assert!(!leader.is_acknowledged(before), "its answer was not sent before the pause");
+        leader.followers_fetch(before + 1);
+        let after = leader.write().unwrap();
+        assert!(!leader.is_acknowledged(after));
+        let waiting = leader.1.confirm_written(after).unwrap();
+        leader.1.set_leadership(&led_by(2, 1, 3, 3));
+        leader.1.lease.renew(Instant::now());
+        assert!(matches!(waiting.done().await, Err(ReplicaError::NotLeader { .. })));
+        assert!(!leader.is_acknowledged(after));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_partition_takes_records_while_only_the_quorum_is_down() {
+        let leader = Leader::new(3);
+        leader.followers_fetch(0);
+        advance(PAUSE).await;
+        let offset = leader.write().unwrap();
+        leader.followers_fetch(offset + 1);
+        assert!(leader.is_acknowledged(offset));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_leader_that_nobody_has_heard_for_long_accepts_nothing() {
+        let leader = Leader::new(3);
+        leader.write().unwrap();
+        advance(PAUSE).await;
+        assert!(matches!(leader.write(), Err(ReplicaError::NotLeader { .. })), "another broker may lead by now");
+        leader.1.set_leadership(&led_by(ME, 0, 3, 1));
+        assert!(leader.is_acknowledged(leader.write().unwrap()), "no other one can lead");
+        let mut config = (*leader.1.config()).clone();
+        config.min_insync_replicas = 2;
+        leader.1.set_config(Arc::new(config));
+        assert!(matches!(leader.write(), Err(ReplicaError::NotLeader { .. })), "an eligible replica can lead");
+    }
+}

@@ -1,0 +1,298 @@
+//! What leader and followers do with a partition that has several replicas.
+
+use bytes::Bytes;
+use parking_lot::RwLockReadGuard;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tracing::info;
+
+use super::{Leadership, Partition, ReplicaError, rows};
+use crate::log::LogError;
+use crate::protocol::record_batch::{BatchView, Batches};
+use crate::replica::followers::{Awaited, FollowerFetch, Followers};
+use crate::replica::waiters::OffsetWait;
+use crate::store::BoxFuture;
+use crate::store::StoreError;
+use crate::types::topic_name::is_internal;
+use crate::types::{BrokerId, LeaderEpoch};
+
+/// How a follower's log ends, as its leader sees it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// The leader has the same records up to there.
+    Continues,
+    /// Both logs are equal up to the end of this epoch at most (KIP-595).
+    Diverges { epoch: LeaderEpoch, end_offset: i64 },
+    /// The leader's log begins later, or ends earlier.
+    Outside,
+}
+
+/// What a follower learns about its leader's log.
+#[derive(Clone, Copy, Debug)]
+pub struct LeaderLog {
+    pub location: Location,
+    pub high_watermark: i64,
+    pub log_start_offset: i64,
+    /// Only known if the location is [`Location::Outside`].
+    pub log_end_offset: i64,
+}
+
+impl Partition {
+    /// Compares a follower's log with this leader's. If this log continues the follower's, notes that the follower has everything below its fetch offset.
+    pub fn locate(&self, fetch: &FollowerFetch) -> Result<Location, ReplicaError> {
+        let log = &self.log;
+        if fetch.fetch_offset < log.start_offset() {
+            return Ok(Location::Outside);
+        }
+        if fetch.last_fetched_epoch >= 0
+            && let Some((epoch, end_offset)) = log.diverging_epoch(fetch.last_fetched_epoch, fetch.fetch_offset)?
+        {
+            return Ok(Location::Diverges { epoch, end_offset });
+        }
+        let (mut location, mut is_replica) = (Location::Continues, true);
+        self.progress.written.with_reached(|end_offset| {
+            if fetch.fetch_offset > end_offset {
+                return location = Location::Outside;
+            }
+            let mut followers = self.progress.followers.lock();
+            let Some(followers) = followers.as_mut().filter(|followers| followers.contains(fetch.replica)) else {
+                return is_replica = false;
+            };
+            followers.fetched(fetch, end_offset, self.absent.read().contains(&fetch.replica));
+            self.progress.commit_replicated(followers, end_offset);
+            if followers.has_newcomer(self.high_watermark()) {
+                self.wishes.change.add(self.id());
+            }
+        });
+        if is_replica {
+            self.progress.low_watermark.notify_waiters();
+            return Ok(location);
+        }
+        let (topic, partition) = (Arc::clone(&self.topic), self.id().partition);
+        Err(ReplicaError::NotReplica { replica: fetch.replica, topic, partition })
+    }
+
+    /// Waits until the other replicas have deleted all records before `offset`, too, except those whose brokers do not work (KIP-107). Until then, another leader could
+    /// bring the records back. Returns the smallest offset at which a replica's log starts.
+    pub async fn deleted_everywhere(&self, offset: i64, works: impl Fn(BrokerId) -> bool) -> Result<i64, ReplicaError> {
+        // Followers learn it from the answers to their fetches.
+        self.progress.subscribers.wake();
+        loop {
+            let moved = self.progress.low_watermark.notified();
+            self.check_leader(-1)?;
+            let others = self.progress.followers.lock().as_ref().and_then(|followers| followers.low_watermark(&works));
+            let own = self.log.start_offset();
+            let low_watermark = others.map_or(own, |others| others.min(own));
+            if low_watermark >= offset {
+                return Ok(low_watermark);
+            }
+            moved.await;
+        }
+    }
+
+    /// What always holds between two steps while the leader does not change. Debug builds check it.
+    pub(super) fn invariants(&self, leadership: Leadership) {
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let leads = leadership.leader == self.broker_id;
+        self.progress.written.with_reached(|end_offset| {
+            let high_watermark = self.high_watermark();
+            debug_assert!(!leads || high_watermark <= end_offset, "{}: {high_watermark} > {end_offset}", self.id());
+            let is_only_replica = self.progress.is_only_replica.load(Ordering::Acquire);
+            debug_assert_eq!(is_only_replica, leads && leadership.replicas == 1, "{leadership:?}");
+            let followers = self.progress.followers.lock();
+            debug_assert_eq!(followers.is_some(), leads && leadership.replicas > 1, "{leadership:?}");
+            if let Some(followers) = followers.as_ref() {
+                followers.invariants(self.broker_id);
+            }
+        });
+    }
+
+    /// What acks=all writes to this partition wait for besides this broker's disk. `None` if there is nothing, or if this broker does not lead.
+    pub fn awaited(&self) -> Option<Awaited> {
+        let end_offset = self.progress.written.reached();
+        let followers = self.progress.followers.lock();
+        followers.as_ref().filter(|_| self.high_watermark() < end_offset)?.awaited(end_offset)
+    }
+
+    /// Counts bytes that a follower gets from this leader.
+    pub fn sent_to_follower(&self, bytes: u64) {
+        self.metrics.copied_out(bytes);
+        if self.listed.as_leader.load(Ordering::Relaxed) {
+            self.throttles.leader.count(bytes);
+        }
+    }
+
+    /// Whether a follower gets no records now, because this leader has sent too much. That is never so for followers in sync.
+    pub fn holds_back(&self, follower: BrokerId) -> bool {
+        let is_behind = || !self.progress.followers.lock().as_ref().is_some_and(|known| known.is_in_sync(follower));
+        self.listed.as_leader.load(Ordering::Relaxed) && !self.throttles.leader.wait().is_zero() && is_behind()
+    }
+
+    /// How long this follower must not fetch, because this broker has fetched too much. Zero if it has all committed records.
+    pub fn fetches_after(&self) -> Duration {
+        match self.listed.as_follower.load(Ordering::Relaxed) && self.replica_lag().is_some_and(|lag| lag > 0) {
+            true => self.throttles.follower.wait(),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// As [`Followers::nearest`]. `None` if this broker does not lead the partition.
+    pub fn nearest_follower(&self, candidates: &[BrokerId], offset: i64) -> Option<BrokerId> {
+        self.progress.followers.lock().as_ref().and_then(|followers| followers.nearest(candidates, offset))
+    }
+
+    /// The in-sync replicas that this leader wants, with their broker epochs, if they should change. `is_eligible` says whether a broker of this epoch may be in sync.
+    pub fn wanted_isr(
+        &self,
+        own_broker_epoch: i64,
+        is_eligible: impl Fn(BrokerId, i64) -> bool,
+    ) -> Option<(Leadership, Vec<(BrokerId, i64)>)> {
+        let leadership = self.leadership.read();
+        let mut wanted = None;
+        self.progress.written.with_reached(|end_offset| {
+            if let Some(followers) = self.progress.followers.lock().as_mut() {
+                let offsets = (end_offset, self.high_watermark());
+                wanted = followers.ask((self.broker_id, own_broker_epoch), offsets, is_eligible);
+            }
+        });
+        wanted.map(|wanted| (*leadership, wanted))
+    }
+
+    /// The quorum does not want the change from [`Self::wanted_isr`], and the in-sync replicas stay as they are.
+    pub fn isr_refused(&self) {
+        self.progress.with_followers(Followers::refused);
+    }
+
+    /// Other brokers are let in again. If they have caught up, they can be in sync. If they never can, one of them may take over.
+    pub fn followers_are_back(&self) {
+        if self.leadership().leader == self.broker_id && self.stops_followers() {
+            self.tell_gap_again();
+        }
+        let has_newcomer = |followers: &Followers| followers.has_newcomer(self.high_watermark());
+        if self.progress.followers.lock().as_deref().is_some_and(has_newcomer) {
+            self.wishes.change.add(self.id());
+        }
+    }
+
+    /// The broker does not work any more. The high watermark does not wait for it if it is not in sync.
+    pub fn follower_lost(&self, broker: BrokerId) {
+        self.progress.with_followers(|followers| followers.lost(broker));
+    }
+
+    /// Whether this log must start over before it can take these batches. The leader's log may start in the middle of a batch. If this log ends there and has records, the
+    /// batch does not fit.
+    pub fn is_outdated(&self, records: &Bytes, leader_start_offset: i64) -> bool {
+        let (start_offset, end_offset) = (self.log.start_offset(), self.log.end_offset());
+        let begins_before = || BatchView::parse(records).is_ok_and(|first| first.header.base_offset < end_offset);
+        start_offset < end_offset && end_offset <= leader_start_offset && begins_before()
+    }
+
+    /// Appends batches that were fetched from the leader of this epoch. The returned future completes when they are written.
+    /// They may be written only after [`crate::log::PartitionLog::write_queued`].
+    /// `others_in_sync` counts the in-sync replicas besides this one.
+    pub fn queue_replicated(
+        &self,
+        records: &Bytes,
+        leader_epoch: LeaderEpoch,
+        others_in_sync: impl FnOnce() -> usize,
+    ) -> Result<OffsetWait, ReplicaError> {
+        let unchanged = self.check_follower(leader_epoch)?;
+        let row = rows::row(rows::HIGH_WATERMARK, Some(self.high_watermark()));
+        let will_be_alone = self.will_be_alone.load(Ordering::Acquire) && self.sync_sole_replica;
+        let flush_messages = if will_be_alone { 1 } else { self.config.load().flush_messages };
+        let replicas = unchanged.replicas;
+        let mut appended = self.log.append_replicated(records, row.clone(), flush_messages);
+        if let Err(LogError::Store(StoreError::LowSpace { free_bytes, needed_bytes })) = appended {
+            // With too few in-sync replicas, no transaction could end. So this one keeps up, but leaves half of the
+            // reserve to what coordinators write.
+            let is_needed = others_in_sync() < self.min_in_sync().min(replicas);
+            if self.are_from_coordinator(records) || (is_needed && free_bytes >= needed_bytes / 2) {
+                appended = self.log.append_replicated_in_reserve(records, row, flush_messages);
+            }
+        }
+        drop(unchanged);
+        let end_offset = appended.inspect_err(|error| self.leave_if_refused(error, replicas))?;
+        self.metrics.copied_in(records.len() as u64);
+        if self.listed.as_follower.load(Ordering::Relaxed) {
+            self.throttles.follower.count(records.len() as u64);
+        }
+        Ok(self.progress.written.wait_for(end_offset))
+    }
+
+    /// Whether a coordinator has written these batches. The leader takes those on a full disk, too.
+    fn are_from_coordinator(&self, records: &Bytes) -> bool {
+        is_internal(self.topic())
+            || Batches::new(records).all(|batch| batch.is_ok_and(|batch| batch.header.attributes.is_control()))
+    }
+
+    #[cfg(any(test, feature = "testing"))]
+    pub fn append_replicated(&self, records: &Bytes, leader_epoch: LeaderEpoch) -> Result<OffsetWait, ReplicaError> {
+        let queued = self.queue_replicated(records, leader_epoch, || usize::MAX);
+        self.log.write_queued();
+        queued
+    }
+
+    /// Adapts this log to the leader's: removes what the leader does not have, or takes over its high watermark and start.
+    pub async fn follow_leader(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        let (id, log) = (self.id(), &self.log);
+        let changed: Option<BoxFuture<Result<(), LogError>>> = {
+            // The change is queued before this broker can become the leader.
+            let _unchanged = self.check_follower(leader_epoch)?;
+            let end_offset = log.end_offset();
+            self.leader_offset.store(leader.high_watermark, Ordering::Relaxed);
+            match leader.location {
+                Location::Continues => {
+                    let committed = leader.high_watermark.min(end_offset);
+                    if committed > self.high_watermark() {
+                        self.progress.commit(committed, 1);
+                    }
+                    None
+                }
+                Location::Diverges { epoch, end_offset: most } => {
+                    let cut = log.diverges_at(epoch, most)?;
+                    info!(partition = %id, from = end_offset, to = cut, "removing records that the leader does not have");
+                    Some(Box::pin(log.truncate(cut)))
+                }
+                Location::Outside if end_offset <= leader.log_start_offset => {
+                    let start = leader.log_start_offset;
+                    info!(partition = %id, from = end_offset, to = start, "the leader no longer has the next records; starting over");
+                    Some(Box::pin(log.start_over_at(start)))
+                }
+                Location::Outside => Some(Box::pin(log.truncate(leader.log_end_offset))),
+            }
+        };
+        if let Some(changed) = changed {
+            changed.await?;
+        }
+        if leader.log_start_offset > log.start_offset() {
+            log.advance_start_offset(leader.log_start_offset.min(log.end_offset())).await?;
+        }
+        Ok(())
+    }
+
+    /// How many committed records this follower lacks, as Kafka counts them. `None` if it does not follow another broker.
+    pub fn replica_lag(&self) -> Option<i64> {
+        let leadership = self.leadership();
+        let follows = leadership.replicas > 1 && leadership.leader != self.broker_id;
+        follows.then(|| (self.leader_offset.load(Ordering::Relaxed) - self.log.end_offset()).max(0))
+    }
+
+    /// Checks that this broker follows the leader of this epoch. That cannot change while the result lives.
+    pub(super) fn check_follower(
+        &self,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<RwLockReadGuard<'_, Leadership>, ReplicaError> {
+        let leadership = self.leadership.read();
+        if self.is_gone() {
+            return Err(ReplicaError::Unknown(self.id()));
+        }
+        let (got, current) = (leader_epoch, leadership.leader_epoch);
+        if got != current || leadership.leader == self.broker_id {
+            return Err(ReplicaError::FencedLeaderEpoch { got, current });
+        }
+        Ok(leadership)
+    }
+}

@@ -1,0 +1,38 @@
+//! Numbers that the store keeps for a whole partition, by name.
+
+use bytes::Bytes;
+
+use crate::store::{LocalId, RecordStore, StateKind, StateRow, StoreError};
+
+/// The metadata offset at which the partition was created.
+pub const CREATED_AT: &[u8] = b"created-at";
+/// When the partition was set aside, in milliseconds since 1970.
+pub const STRAY_SINCE: &[u8] = b"stray-since";
+/// Set on a partition that was set aside although its topic may never have been deleted. It is never removed.
+pub const STRAY_KEPT: &[u8] = b"stray-kept";
+/// The high watermark at the last append, of a partition with several replicas.
+pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
+/// The first offset that may be missing within the log, because `ottla store repair` has removed records. The replica copies them from another one.
+pub const GAP: &[u8] = crate::store::recovery::check::GAP;
+/// Set if the log may have been longer before the repair.
+pub const LOST_END: &[u8] = crate::store::recovery::check::LOST_END;
+
+/// `None` deletes the row.
+pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {
+    let value = number.map(|number| Bytes::copy_from_slice(&number.to_be_bytes()));
+    StateRow { kind: StateKind::Partition, key: Bytes::from_static(name), value }
+}
+
+pub struct Rows(Vec<(Bytes, Bytes)>);
+
+/// Reads the index, so it may block.
+pub fn read(store: &dyn RecordStore, local_id: LocalId) -> Result<Rows, StoreError> {
+    store.state(local_id, StateKind::Partition).map(Rows)
+}
+
+impl Rows {
+    pub fn number(&self, name: &[u8]) -> Option<i64> {
+        let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
+        value.as_ref().try_into().ok().map(i64::from_be_bytes)
+    }
+}

@@ -1,0 +1,8 @@
+//! The bytes of record files: how write groups are laid out, checked and read back.
+
+pub(super) mod checksum;
+pub mod dump;
+pub(super) mod far_copy;
+pub(super) mod record_file;
+pub(super) mod walk;
+pub(super) mod write_group;

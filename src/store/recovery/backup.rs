@@ -1,0 +1,518 @@
+//! Copies log directories, for `ottla store backup`. A broker may write to them meanwhile.
+//!
+//! Full record files never change. So the backup gets hard links to them, and they stay there even if the broker removes them. Only the file that is written now, the
+//! copy of the index and the metadata are really copied. The backup has no index: the first start makes one from its copy ([`super::rebuild`]).
+//!
+//! The order matters. The index's copy comes first, and then all record files that are there at that moment. If one has gone in between, everything begins again.
+//! Then the logs of all directories are cut at one moment ([`super::moment`]). The metadata come last.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, Permissions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use uuid::Uuid;
+
+use super::moment::{self, End};
+use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
+use crate::format::record_file::{FILE_HEADER_BYTES, FIRST_MOVED_FILE, FileHeader, file_id_of, file_name};
+use crate::format::walk::{Cursor, Walked};
+use crate::index::copy;
+use crate::io::{Disk, Folder, Through, sync_folder};
+use crate::reclaim::spare;
+use crate::write::spool::replay;
+
+/// How often to begin again because the broker has removed a file.
+const ATTEMPTS: usize = 100;
+
+/// A broker that works needs a moment to drain its spool.
+const SPOOL_WAIT: Duration = Duration::from_secs(60);
+
+/// How long a broker may take to tell a moment, and how often it is asked in vain.
+const ANSWER_WAIT: Duration = Duration::from_secs(5);
+const MOST_UNANSWERED: usize = 6;
+
+/// How often to look for a moment in which a broker that does not answer writes nothing.
+const QUIET_LOOKS: usize = 10;
+
+/// How much of a file is in memory at once.
+const PIECE_BYTES: usize = 1024 * 1024;
+
+/// What a folder with links to all record files may take.
+const LINKS_BYTES: u64 = 512 * 1024;
+
+/// The folder with the metadata quorum (`cluster/quorum/storage.rs`).
+const QUORUM: &str = "quorum";
+
+/// A log directory, and the place of its copy, which must not exist.
+pub struct Place {
+    pub from: PathBuf,
+    pub to: PathBuf,
+}
+
+impl Place {
+    fn unfinished(&self) -> PathBuf {
+        beside(&self.to, ".unfinished")
+    }
+
+    fn failed(&self, error: &io::Error) -> io::Error {
+        io::Error::new(error.kind(), format!("from {} to {}: {error}", self.from.display(), self.to.display()))
+    }
+}
+
+/// Opens the copy of the quorum's folder, and notes in it that it is from a backup.
+pub type MarkRestored = fn(&Path) -> io::Result<()>;
+
+/// Copies log directories as they are at one moment. `copied` names small files and folders. `notes` are small files that each copy gets, with their content.
+/// Returns the size of each one's records.
+///
+/// # Errors
+/// When something cannot be read or written. Then there is no copy.
+pub fn back_up_all(
+    places: &[Place],
+    copied: &[&str],
+    notes: &[(&str, &str)],
+    mark: MarkRestored,
+) -> io::Result<Vec<u64>> {
+    if let Some(Place { to, .. }) = places.iter().find(|place| place.to.exists()) {
+        return Err(io::Error::other(format!("{} exists already; name a new folder", to.display())));
+    }
+    let each =
+        |step: &dyn Fn(&Place) -> io::Result<()>| places.iter().try_for_each(|at| step(at).map_err(|e| at.failed(&e)));
+    let saved = (|| {
+        each(&|place| {
+            remove_folder(&place.unfinished())?;
+            fs::create_dir_all(parent(&place.to))?;
+            make_folder_like(&place.from, &place.unfinished())
+        })?;
+        let bytes = save_records(places)?;
+        // The metadata come last. Topics that are newer than the records are empty then; records without a topic would be set aside.
+        each(&|place| save_the_rest(&place.from, &place.unfinished(), copied, notes, mark))?;
+        each(&|place| fs::rename(place.unfinished(), &place.to).and_then(|()| sync_folder(parent(&place.to))))?;
+        Ok(bytes)
+    })();
+    for place in places {
+        // What is left takes only space, and the next backup removes it.
+        let _ = remove_folder(&place.unfinished());
+    }
+    saved
+}
+
+#[cfg(test)]
+pub fn back_up(from: &Path, to: &Path, copied: &[&str], notes: &[(&str, &str)]) -> io::Result<Vec<u64>> {
+    back_up_all(&[Place { from: from.to_owned(), to: to.to_owned() }], copied, notes, |_| Ok(()))
+}
+
+fn save_the_rest(
+    from: &Path,
+    to: &Path,
+    copied: &[&str],
+    notes: &[(&str, &str)],
+    mark: MarkRestored,
+) -> io::Result<()> {
+    for name in copied.iter().chain([&PROPERTIES]) {
+        copy_tree(&from.join(name), &to.join(name))?;
+    }
+    for (name, text) in notes {
+        let mut file = File::create(to.join(name))?;
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+    }
+    if from.join(QUORUM).try_exists()? {
+        save_quorum(&from.join(QUORUM), &to.join(QUORUM), mark)?;
+    }
+    sync_folder(to)
+}
+
+/// Copies a file or a folder, if it exists.
+fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::metadata(from) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+        Ok(found) if found.is_dir() => {
+            make_folder_like(from, to)?;
+            names(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
+            sync_folder(to)
+        }
+        Ok(_) => copy(from, to, u64::MAX).map(drop),
+    }
+}
+
+/// The copy is at no time open to more people than the original. Its owner can always write to it.
+fn make_folder_like(original: &Path, path: &Path) -> io::Result<()> {
+    let mode = (fs::metadata(original)?.mode() & 0o777) | 0o700;
+    fs::DirBuilder::new().mode(mode).create(path)?;
+    // The umask may have taken some away. Not every file system has modes.
+    let _ = fs::set_permissions(path, Permissions::from_mode(mode));
+    Ok(())
+}
+
+/// As [`make_folder_like`], for a file.
+fn make_file_like(original: &Path, path: &Path) -> io::Result<File> {
+    let mode = fs::metadata(original)?.mode() & 0o777;
+    let file = File::options().write(true).create(true).truncate(true).mode(mode).open(path)?;
+    let _ = file.set_permissions(Permissions::from_mode(mode));
+    Ok(file)
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn beside(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.file_name().unwrap_or_default().to_owned();
+    name.push(suffix);
+    path.with_file_name(name)
+}
+
+fn remove_folder(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn names(folder: &Path) -> io::Result<BTreeSet<String>> {
+    let mut names = BTreeSet::new();
+    for entry in fs::read_dir(folder)? {
+        names.extend(entry?.file_name().into_string().ok());
+    }
+    Ok(names)
+}
+
+/// Copies the first `length` bytes of a file, and makes them durable.
+fn copy(from: &Path, to: &Path, length: u64) -> io::Result<u64> {
+    let mut file = make_file_like(from, to)?;
+    let copied = io::copy(&mut File::open(from)?.take(length), &mut file)?;
+    file.sync_all()?;
+    Ok(copied)
+}
+
+/// As [`copy`], past the page cache.
+fn copy_from_device(disk: &Folder, name: &str, mut file: File, length: u64) -> io::Result<u64> {
+    let (from, mut position) = (disk.open_for_read(name, Through::Device)?, 0);
+    while position < length {
+        let piece =
+            from.read_at(position, usize::try_from(length - position).unwrap_or(usize::MAX).min(PIECE_BYTES))?;
+        if piece.is_empty() {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        file.write_all(&piece)?;
+        position += piece.len() as u64;
+    }
+    file.sync_all()?;
+    Ok(position)
+}
+
+/// The records of one log directory, on their way into its backup.
+struct Records<'a> {
+    place: &'a Place,
+    store_id: Uuid,
+    /// Links need the same file system. If the backup is on another one, this folder holds the files until they are copied.
+    held: Option<PathBuf>,
+}
+
+impl<'a> Records<'a> {
+    /// `None` for a folder that has only metadata.
+    fn of(place: &'a Place) -> io::Result<Option<Self>> {
+        let (from, to) = (&place.from, place.unfinished());
+        if !from.join(PROPERTIES).try_exists()? && !from.join("records").try_exists()? {
+            return Ok(None);
+        }
+        let store_id = read_or_make_properties(from).map_err(io::Error::other)?.store_id;
+        empty_spool(from)?;
+        let held = match fs::hard_link(from.join(PROPERTIES), to.join("link.probe")) {
+            Ok(()) => fs::remove_file(to.join("link.probe")).map(|()| None)?,
+            Err(_) => Some(from.join("backup.unfinished")),
+        };
+        if held.is_some() {
+            // A volume that is full needs its backup most. The broker takes this space back.
+            spare::release(from, LINKS_BYTES);
+        }
+        Ok(Some(Self { place, store_id, held }))
+    }
+
+    fn linked(&self) -> PathBuf {
+        self.held.clone().unwrap_or_else(|| self.place.unfinished()).join("records")
+    }
+
+    /// Links the files of the log that are newer than [`link_all`]. Returns false if one has come and gone meanwhile.
+    fn link_newer(&self) -> io::Result<bool> {
+        let (records, linked) = (self.place.from.join("records"), self.linked());
+        let newest = log_files(&linked)?.last().copied().unwrap_or(0);
+        for file_id in newest + 1..=log_files(&records)?.last().copied().unwrap_or(0) {
+            match fs::hard_link(records.join(file_name(file_id)), linked.join(file_name(file_id))) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
+                linked => linked?,
+            }
+        }
+        Ok(true)
+    }
+
+    /// Where the log ends in the linked files. The last file with a group is the one that is written now. Those after it are only prepared.
+    fn end(&self) -> io::Result<End> {
+        // The page cache can hold what was there before a direct write of the broker.
+        let disk = Folder::new(&self.linked(), true)?;
+        for file_id in log_files(&self.linked())?.into_iter().rev() {
+            let end = written_end(&disk, file_id)?;
+            if end > FILE_HEADER_BYTES as u64 {
+                return Ok((file_id, end));
+            }
+        }
+        Ok((0, 0))
+    }
+
+    /// Whether the linked files have everything up to an end that the broker has told.
+    fn reaches(&self, (file_id, position): End) -> io::Result<bool> {
+        empty_spool(&self.place.from)?;
+        let linked = self.linked();
+        if !self.link_newer()? || (file_id != 0 && !log_files(&linked)?.contains(&file_id)) {
+            return Ok(false);
+        }
+        Ok(file_id == 0 || written_end(&Folder::new(&linked, true)?, file_id)? >= position)
+    }
+
+    fn save(&self, end: End) -> io::Result<u64> {
+        let saved = self.place.unfinished().join("records");
+        fs::create_dir_all(&saved)?;
+        let bytes = keep_whole(&self.linked(), &saved, self.store_id, end, self.held.is_some())?;
+        fs::set_permissions(&saved, fs::metadata(self.place.from.join("records"))?.permissions()).ok();
+        sync_folder(&saved).map(|()| bytes)
+    }
+}
+
+impl Drop for Records<'_> {
+    fn drop(&mut self) {
+        if let Some(held) = &self.held {
+            // The next backup tries it again.
+            let _ = remove_folder(held);
+        }
+    }
+}
+
+fn log_files(records: &Path) -> io::Result<BTreeSet<u64>> {
+    Ok(names(records)?.iter().filter_map(|name| file_id_of(name)).filter(|id| *id < FIRST_MOVED_FILE).collect())
+}
+
+/// Does a step for each directory. An error says in which one it was.
+fn for_all<T>(all: &[&Records], step: impl Fn(&Records) -> io::Result<T>) -> io::Result<Vec<T>> {
+    all.iter().map(|records| step(records).map_err(|error| records.place.failed(&error))).collect()
+}
+
+fn save_records(places: &[Place]) -> io::Result<Vec<u64>> {
+    let found = places.iter().map(|place| Records::of(place).map_err(|error| place.failed(&error)));
+    let found = found.collect::<io::Result<Vec<Option<Records>>>>()?;
+    let all: Vec<&Records> = found.iter().flatten().collect();
+    let mut ends = link_at_one_moment(&all)?.into_iter();
+    let save = |records: &Option<Records>| match records.as_ref().and_then(|records| Some((records, ends.next()?))) {
+        Some((records, end)) => records.save(end).map_err(|error| records.place.failed(&error)),
+        None => Ok(0),
+    };
+    found.iter().map(save).collect()
+}
+
+/// Links all files, and returns where each log ends at one moment after that.
+fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<End>> {
+    let mut unanswered = 0;
+    for _ in 0..ATTEMPTS {
+        if for_all(all, |records| link_all(&records.place.from.join("records"), &records.linked()))?.contains(&false) {
+            continue;
+        }
+        if all.len() == 1 {
+            return for_all(all, |records| records.end());
+        }
+        let directories = all.iter().map(|records| records.place.from.as_path());
+        let in_use: Vec<&Path> =
+            directories.filter(|path| matches!(lock(path), Err(OpenError::InUse { .. }))).collect();
+        if let Some(told) = moment::ask(&in_use, ANSWER_WAIT) {
+            let end = |records: &Records| match in_use.iter().zip(&told).find(|(path, _)| **path == records.place.from)
+            {
+                Some((_, end)) => Ok(records.reaches(*end)?.then_some(*end)),
+                None => records.end().map(Some),
+            };
+            match for_all(all, end)?.into_iter().collect() {
+                Some(ends) => return Ok(ends),
+                None => continue,
+            }
+        }
+        if let Some(ends) = quiet_ends(all)? {
+            return Ok(ends);
+        }
+        unanswered += 1;
+        if unanswered == MOST_UNANSWERED {
+            return Err(io::Error::other(
+                "the broker writes all the time, and does not tell one moment for all its log directories. It may be of an older version. Upgrade it, or stop it for the backup",
+            ));
+        }
+    }
+    Err(io::Error::other("the broker removes record files all the time; try again, or stop it first"))
+}
+
+/// The ends of the logs, if none of them grows for a moment. A power failure in that moment would have left the same.
+fn quiet_ends(all: &[&Records]) -> io::Result<Option<Vec<End>>> {
+    let mut before = None;
+    for _ in 0..QUIET_LOOKS {
+        if for_all(all, |records| records.link_newer())?.contains(&false) {
+            return Ok(None);
+        }
+        let now = Some(for_all(all, |records| records.end())?);
+        if now == before {
+            return Ok(now);
+        }
+        before = now;
+    }
+    Ok(None)
+}
+
+/// Afterwards the record files have all that was acknowledged before the call.
+fn empty_spool(from: &Path) -> io::Result<()> {
+    let records = from.join("records");
+    if !replay::is_in(&records) {
+        return Ok(());
+    }
+    let disk = Folder::new(&records, true)?;
+    match lock(from) {
+        Ok(_killed) => replay::replay(&disk, from, |_| {}).map_err(io::Error::other),
+        Err(OpenError::InUse { .. }) => replay::wait_until_drained(&disk, SPOOL_WAIT),
+        Err(error) => Err(io::Error::other(error)),
+    }
+}
+
+/// Links the copy of the index and then all record files. Returns false if a file has gone meanwhile.
+fn link_all(records: &Path, linked: &Path) -> io::Result<bool> {
+    remove_folder(linked)?;
+    fs::create_dir_all(linked)?;
+    let before = names(records)?;
+    let link = |name: &String| match fs::hard_link(records.join(name), linked.join(name)) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(error),
+    };
+    for name in before.iter().filter(|name| copy::is_copy(name)) {
+        // The broker goes on writing to the file behind the link. Only what is there now counts.
+        if !link(name)? {
+            return Ok(false);
+        }
+        let length = fs::metadata(linked.join(name))?.len();
+        fs::write(linked.join(format!("{name}.length")), length.to_string())?;
+    }
+    let now = names(records)?;
+    for name in now.iter().filter(|name| file_id_of(name).is_some()) {
+        if !link(name)? {
+            return Ok(false);
+        }
+    }
+    let after = names(records)?;
+    Ok(before.union(&now).all(|name| after.contains(name)))
+}
+
+/// Puts copies in the place of links to files that the broker still writes to. With `all`, copies everything to `saved`.
+fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: End, all: bool) -> io::Result<u64> {
+    let mut whole = None;
+    for copy in copy::find_in(linked, store_id)? {
+        let name = copy.path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
+        let length = fs::read_to_string(linked.join(format!("{name}.length")))?;
+        whole = whole.or(copy.up_to(length.parse().map_err(io::Error::other)?)?.map(|until| (name, until)));
+    }
+    let Some((index_name, index_bytes)) = whole else {
+        let what = "there is no copy of the index yet; start the broker with this version of ottla once, and try again";
+        return Err(io::Error::other(what));
+    };
+    let names = names(linked)?;
+    let files: BTreeSet<u64> = names.iter().filter_map(|name| file_id_of(name)).collect();
+    // The page cache can hold what was there before a direct write of the broker.
+    let disk = Folder::new(linked, true)?;
+    let newest_moved = files.range(FIRST_MOVED_FILE..).next_back().copied();
+    let mut bytes = 0;
+    for name in names {
+        let (source, target) = (linked.join(&name), saved.join(&name));
+        let length = match (file_id_of(&name), log_end) {
+            _ if name == index_name => Some(index_bytes),
+            (Some(file_id), _) if Some(file_id) == newest_moved => Some(u64::MAX),
+            (Some(file_id), (last, end)) if file_id == last => {
+                // The link must not be written to: it is the broker's own file.
+                let own = beside(&target, ".tmp");
+                bytes += copy_from_device(&disk, &name, make_file_like(&source, &own)?, end)?;
+                fs::rename(own, &target)?;
+                continue;
+            }
+            (Some(file_id), _) if file_id >= FIRST_MOVED_FILE => None,
+            (Some(file_id), (last, _)) if file_id < last => None,
+            _ => {
+                fs::remove_file(source)?;
+                continue;
+            }
+        };
+        bytes += match length {
+            Some(length) => {
+                let own = beside(&target, ".tmp");
+                let copied = copy(&source, &own, length)?;
+                fs::rename(own, &target)?;
+                copied
+            }
+            None if all => copy(&source, &target, u64::MAX)?,
+            None => {
+                let file = File::open(&source)?;
+                file.sync_all()?;
+                file.metadata()?.len()
+            }
+        };
+    }
+    Ok(bytes)
+}
+
+/// Where the complete groups of a record file end. The broker may be writing the ones behind.
+fn written_end(disk: &Folder, file_id: u64) -> io::Result<u64> {
+    let name = file_name(file_id);
+    let mut ended_at = None;
+    loop {
+        let file = disk.open_for_read(&name, Through::Device)?;
+        let Ok(header) = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?) else { return Ok(0) };
+        let mut walked = Walked::new(file, header.seed).map_err(io::Error::other)?;
+        let start = FILE_HEADER_BYTES as u64;
+        let (mut position, mut synced_through) = (start, 0);
+        while let Some(group) = walked.group_at(position).map_err(io::Error::other)? {
+            synced_through = synced_through.max(group.header.synced_through);
+            position = group.end;
+        }
+        let mut end = start;
+        let mut next = None;
+        while let Some((header, _)) = walked.header(end).map_err(io::Error::other)? {
+            let cursor = Cursor { file_id, position: end, sequence: header.sequence, group_crc: header.previous_crc };
+            next = Some(header.sequence);
+            let Some(group) = walked.group(&cursor, synced_through).map_err(io::Error::other)? else { break };
+            (end, next) = (group.end, Some(header.sequence + 1));
+        }
+        let Some(next) = next else { return Ok(end) };
+        let is_damaged = walked.any_block(end, |header| header.is_some_and(|header| header.synced_through >= next));
+        if !is_damaged.map_err(io::Error::other)? {
+            return Ok(end);
+        }
+        if ended_at == Some(end) {
+            return Err(io::Error::other(format!("{name} is damaged at byte {end}; see `ottla store check`")));
+        }
+        // The broker may have written more meanwhile.
+        ended_at = Some(end);
+    }
+}
+
+/// Copies the metadata, and marks them as a backup. Their database may be open: while no file appears or goes, it only adds to the ends of files.
+fn save_quorum(from: &Path, to: &Path, mark: MarkRestored) -> io::Result<()> {
+    let is_data = |name: &String| !name.starts_with("LOG") && name != "LOCK";
+    let mut last_error = None;
+    for _ in 0..ATTEMPTS {
+        remove_folder(to)?;
+        make_folder_like(from, to)?;
+        let before: BTreeSet<String> = names(from)?.into_iter().filter(is_data).collect();
+        let copied = before.iter().try_for_each(|name| copy(&from.join(name), &to.join(name), u64::MAX).map(drop));
+        let after: BTreeSet<String> = names(from)?.into_iter().filter(is_data).collect();
+        if before == after && copied.is_ok() {
+            match mark(to) {
+                Ok(()) => return sync_folder(to),
+                Err(error) => last_error = Some(error),
+            }
+        }
+    }
+    Err(last_error.unwrap_or_else(|| io::Error::other("the metadata changes all the time; try again")))
+}

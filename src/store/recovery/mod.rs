@@ -1,0 +1,374 @@
+//! Finds the end of the log at every start. Reads the record files from the position that the index knows, and applies the groups that it finds there.
+//!
+//! Everything after the first broken group is cut off, in all partitions and files. The exception: a later group says that the broken one was on stable
+//! storage. Then it is damage: nothing is cut or written, and the store opens read-only. The index never proves what a record file contains.
+//! Every step can be repeated, so a crash during recovery does no harm.
+
+pub mod backup;
+pub mod check;
+pub mod moment;
+#[cfg(test)]
+mod moment_tests;
+pub(super) mod rebuild;
+#[cfg(test)]
+mod rebuild_tests;
+
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+use super::StoreError;
+use super::format::record_file::{
+    FILE_HEADER_BYTES, FIRST_MOVED_FILE, FileHeader, Seed, file_id_of, file_name, padded,
+};
+use super::format::walk::{Cursor, Walked, failed, follows};
+use super::index::apply::Applier;
+use super::index::values::Position;
+use super::io::{BLOCK_BYTES, Disk, Through};
+use super::write::writer::{Current, LogEnd};
+
+/// The result of recovery.
+pub(super) struct Recovered {
+    pub end: LogEnd,
+    /// Larger than the id of every file that the log has or had.
+    pub next_file_id: u64,
+    /// Larger than the id of every file with moved runs.
+    pub next_moved_file_id: u64,
+    /// The last file, if the writer can continue in it.
+    pub current: Option<Current>,
+    pub groups_applied: u64,
+    /// Files that the index does not need. They are removed like other dead files, because the index's copy may still need them.
+    pub leftovers: Vec<u64>,
+    /// Set if synced bytes are broken. Then the store must not write.
+    pub damage: Option<StoreError>,
+}
+
+pub(super) struct Recovery<'a> {
+    disk: &'a dyn Disk,
+    store_id: Uuid,
+    applier: &'a mut Applier,
+    /// Whether the last stop was clean.
+    clean: bool,
+    /// Whether the index was lost, and could not be made again.
+    index_is_lost: bool,
+    cut_damage: bool,
+    /// Files that are synced and removed from the page cache already.
+    settled: Mutex<BTreeSet<u64>>,
+}
+
+impl<'a> Recovery<'a> {
+    pub(super) fn new(
+        disk: &'a dyn Disk,
+        store_id: Uuid,
+        applier: &'a mut Applier,
+        clean: bool,
+        index_is_lost: bool,
+        cut_damage: bool,
+    ) -> Self {
+        Recovery { disk, store_id, applier, clean, index_is_lost, cut_damage, settled: Mutex::default() }
+    }
+
+    pub(super) fn run(mut self, indexed: Option<Position>) -> Result<Recovered, StoreError> {
+        let names = self.disk.list().map_err(|error| failed(0, &error))?;
+        let mut file_ids: BTreeSet<u64> = names.iter().filter_map(|name| file_id_of(name)).collect();
+        let moved_file_ids = file_ids.split_off(&FIRST_MOVED_FILE);
+        let next_moved_file_id = moved_file_ids.last().map_or(FIRST_MOVED_FILE, |file_id| *file_id + 1);
+        let highest = file_ids.last().copied().unwrap_or(0).max(self.applier.highest_log_file_id());
+        let mut cursor = match indexed {
+            Some(at) => {
+                Cursor { file_id: at.file_id, position: at.position, sequence: at.sequence, group_crc: at.group_crc }
+            }
+            None => Cursor { file_id: 0, position: 0, sequence: 1, group_crc: 0 },
+        };
+        let next_file_id = highest.max(cursor.file_id) + 1;
+        let begun_at = cursor.sequence;
+        let mut walked = match cursor.file_id {
+            0 => None,
+            file_id if file_ids.contains(&file_id) => Some(self.open(file_id)?),
+            file_id if self.cut_damage => {
+                tracing::warn!(file = file_name(file_id), "going on without a record file that is missing");
+                // The log continues in whatever file has the next group.
+                (cursor.file_id, cursor.position) = (0, 0);
+                None
+            }
+            file_id => return Err(missing(file_id)),
+        };
+        self.report_missing(&file_ids, &moved_file_ids);
+        let lost_end = match &mut walked {
+            Some(walked) => lost_end(walked, &cursor)?,
+            None => None,
+        };
+        // New groups never go behind a part that is lost.
+        self.clean &= lost_end.is_none();
+        let synced_through = self.scout(&file_ids, cursor)?;
+        loop {
+            if let Some(walked) = &mut walked {
+                // The index may get a position in this file, even if its first group is incomplete and it has no live run.
+                self.applier.note_file(walked.seed);
+                self.walk(walked, &mut cursor, synced_through)?;
+            }
+            match self.follow(&file_ids, &cursor)? {
+                Some(next) => {
+                    self.applier.note_length(cursor.file_id, cursor.position);
+                    cursor.file_id = next.seed.file_id;
+                    cursor.position = FILE_HEADER_BYTES as u64;
+                    walked = Some(next);
+                }
+                None => break,
+            }
+        }
+        let damage = match lost_end {
+            Some(lost_end) => Some(lost_end),
+            None => self.damage_after(&file_ids, &cursor)?,
+        };
+        let groups_applied = cursor.sequence - begun_at;
+        let end = LogEnd {
+            sequence: cursor.sequence,
+            group_crc: cursor.group_crc,
+            file_id: cursor.file_id,
+            position: cursor.position,
+        };
+        if let (Some(damage), true) = (&damage, self.index_is_lost) {
+            tracing::error!(%damage, "there are record files that the index does not know");
+            return Err(missing_index(&cursor));
+        }
+        let damage = damage.filter(|damage| {
+            if self.cut_damage {
+                tracing::warn!(%damage, "removing everything after the damage");
+            }
+            !self.cut_damage
+        });
+        let (mut current, mut leftovers) = (None, Vec::new());
+        if damage.is_none() {
+            leftovers = self.settle_moved_files(&moved_file_ids)?;
+            leftovers.extend(self.cut(&mut file_ids, indexed.map_or(0, |at| at.file_id), &cursor)?);
+            current = match walked {
+                Some(walked) if self.clean && groups_applied == 0 => self.reuse(walked, &cursor)?,
+                Some(walked) => self.seal(walked, &cursor)?,
+                None => None,
+            };
+        }
+        Ok(Recovered { end, next_file_id, next_moved_file_id, current, groups_applied, leftovers, damage })
+    }
+
+    /// Opens a file to read its groups. Syncs it first, and then reads from the device. So recovery uses no data that exists only in the page cache after a
+    /// failed sync of the last process.
+    fn open(&self, file_id: u64) -> Result<Walked, StoreError> {
+        let file = self.disk.open(&file_name(file_id)).map_err(|error| failed(file_id, &error))?;
+        if !self.clean && !self.settled.lock().contains(&file_id) {
+            file.sync().map_err(|error| failed(file_id, &error))?;
+            file.drop_cache();
+            self.settled.lock().insert(file_id);
+        }
+        let mut walked = Walked::new(file, Seed { file_id, salt: 0 })?;
+        walked.seed.salt = match self.applier.salt(file_id) {
+            Some(salt) => salt,
+            None => {
+                let header = walked.read(0, FILE_HEADER_BYTES)?;
+                let header = FileHeader::decode(header).and_then(|header| match header {
+                    FileHeader { store_id, seed } if store_id == self.store_id && seed.file_id == file_id => Ok(header),
+                    _ => Err("it belongs to another store or is another file renamed".to_owned()),
+                });
+                let damaged = |what| StoreError::Damaged { file: file_name(file_id), position: 0, what };
+                header.map_err(damaged)?.seed.salt
+            }
+        };
+        Ok(walked)
+    }
+
+    /// Applies complete groups from the cursor on. Leaves the cursor after the last one.
+    fn walk(&mut self, walked: &mut Walked, cursor: &mut Cursor, synced_through: u64) -> Result<(), StoreError> {
+        while let Some(group) = walked.group(cursor, synced_through)? {
+            self.applier.apply(walked.seed.file_id, &group.entries, &group.positions)?;
+            self.applier.publish(&group.entries, |_, _| {});
+            cursor.position = group.end;
+            cursor.sequence += 1;
+            cursor.group_crc = group.crc;
+        }
+        Ok(())
+    }
+
+    /// Follows the group headers to the end. Returns the last group that was surely synced. The runs of groups up to there need no reading now: a broken one is
+    /// not an incomplete write, and its readers will get an error.
+    fn scout(&self, file_ids: &BTreeSet<u64>, mut cursor: Cursor) -> Result<u64, StoreError> {
+        let mut synced_through = 0;
+        let mut walked = match cursor.file_id {
+            0 => None,
+            file_id => Some(self.open(file_id)?),
+        };
+        loop {
+            if let Some(walked) = &mut walked {
+                while let Some((header, crc)) = walked.header(cursor.position)?.filter(|(h, _)| follows(h, &cursor)) {
+                    let Some(end) = header.used_end(cursor.position) else { break };
+                    synced_through = synced_through.max(header.synced_through);
+                    cursor.position = padded(end);
+                    cursor.sequence += 1;
+                    cursor.group_crc = crc;
+                }
+            }
+            let Some(next) = self.follow(file_ids, &cursor)? else { return Ok(synced_through) };
+            cursor.file_id = next.seed.file_id;
+            cursor.position = FILE_HEADER_BYTES as u64;
+            walked = Some(next);
+        }
+    }
+
+    /// The file in which the log continues: its first group is the next one.
+    fn follow(&self, file_ids: &BTreeSet<u64>, cursor: &Cursor) -> Result<Option<Walked>, StoreError> {
+        for file_id in file_ids.range(cursor.file_id + 1..) {
+            let mut walked = match self.open(*file_id) {
+                Ok(walked) => walked,
+                // The file has no header, because a crash interrupted its creation.
+                Err(StoreError::Damaged { .. }) => continue,
+                // A file that cannot be opened, synced or read now may still contain the next group. So this is an error, and nothing is cut.
+                Err(error) => return Err(error),
+            };
+            let first = Cursor { file_id: *file_id, position: FILE_HEADER_BYTES as u64, ..*cursor };
+            if walked.header(first.position)?.is_some_and(|(header, _)| follows(&header, &first)) {
+                return Ok(Some(walked));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Looks after the end of the log for damage: a group that says that the broken one was synced, or a used file without a header.
+    fn damage_after(&self, file_ids: &BTreeSet<u64>, cursor: &Cursor) -> Result<Option<StoreError>, StoreError> {
+        for file_id in file_ids.range(cursor.file_id..) {
+            let start = if *file_id == cursor.file_id { cursor.position } else { FILE_HEADER_BYTES as u64 };
+            match self.open(*file_id) {
+                Ok(mut walked) => {
+                    if walked.any_block(start, |header| header.is_some_and(|h| h.synced_through >= cursor.sequence))? {
+                        let what = format!("group {} was synced and is broken or gone", cursor.sequence);
+                        let (file, position) = (file_name(cursor.file_id), cursor.position);
+                        return Ok(Some(StoreError::Damaged { file, position, what }));
+                    }
+                }
+                Err(error @ StoreError::Damaged { .. }) => {
+                    let file = self
+                        .disk
+                        .open_for_read(&file_name(*file_id), Through::Cache)
+                        .map_err(|e| failed(*file_id, &e))?;
+                    let mut walked = Walked::new(file, Seed { file_id: *file_id, salt: 0 })?;
+                    if walked.holds_anything(start)? {
+                        return Ok(Some(error));
+                    }
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Says which files with live records are missing. Their readers get an error, and everything else is served.
+    fn report_missing(&self, file_ids: &BTreeSet<u64>, moved_file_ids: &BTreeSet<u64>) {
+        for (file_id, live_bytes) in self.applier.live_files() {
+            if !file_ids.contains(&file_id) && !moved_file_ids.contains(&file_id) {
+                tracing::error!(
+                    file = file_name(file_id),
+                    bytes = live_bytes,
+                    "a record file is missing; put it back, or let `ottla store repair` remove its records from the index"
+                );
+            }
+        }
+    }
+
+    /// Removes the files after the end, the newest first, so that a crash leaves a log without gaps. Returns dead files before `indexed_file_id`.
+    fn cut(&self, file_ids: &mut BTreeSet<u64>, indexed_file_id: u64, cursor: &Cursor) -> Result<Vec<u64>, StoreError> {
+        let behind = file_ids.split_off(&(cursor.file_id + 1));
+        // Whatever went wrong: a file with live records is never removed.
+        let (needed, behind): (Vec<u64>, Vec<u64>) =
+            behind.into_iter().partition(|file_id| self.applier.live_files().any(|(live, _)| live == *file_id));
+        for file_id in behind.iter().rev() {
+            self.disk.remove(&file_name(*file_id)).map_err(|error| failed(*file_id, &error))?;
+        }
+        if !behind.is_empty() {
+            self.disk.sync_names().map_err(|error| failed(cursor.file_id, &error))?;
+        }
+        file_ids.extend(needed);
+        // Files without a row, before the index's position: they were dead, but a crash prevented their removal. Later files without a row must stay, because
+        // the next start begins at the same position until the index is flushed.
+        let before = file_ids.range(..indexed_file_id).copied();
+        Ok(before.filter(|file_id| self.applier.salt(*file_id).is_none()).collect())
+    }
+
+    /// Returns the files with moved runs that the index does not know, and cuts the others to their used length. After a clean stop, that is done already.
+    fn settle_moved_files(&self, file_ids: &BTreeSet<u64>) -> Result<Vec<u64>, StoreError> {
+        let mut unknown = Vec::new();
+        for file_id in file_ids {
+            let Some(length_bytes) = self.applier.length_bytes(*file_id) else {
+                unknown.push(*file_id);
+                continue;
+            };
+            if self.clean {
+                continue;
+            }
+            let settle = || {
+                let name = file_name(*file_id);
+                if self.disk.open(&name)?.len()? <= length_bytes {
+                    return Ok(());
+                }
+                self.disk.unshare(&name)?;
+                self.disk.open(&name)?.set_len(length_bytes)
+            };
+            settle().map_err(|error| failed(*file_id, &error))?;
+        }
+        Ok(unknown)
+    }
+
+    /// Cuts the last file after the last complete group. The next group goes to a new file with a new salt.
+    fn seal(&mut self, walked: Walked, cursor: &Cursor) -> Result<Option<Current>, StoreError> {
+        let file_id = cursor.file_id;
+        self.applier.note_length(file_id, cursor.position);
+        if walked.length > cursor.position {
+            let cut = || {
+                self.disk.unshare(&file_name(file_id))?;
+                let file = self.disk.open(&file_name(file_id))?;
+                file.set_len(cursor.position)?;
+                file.sync()
+            };
+            cut().map_err(|error| failed(file_id, &error))?;
+        }
+        Ok(None)
+    }
+
+    /// The last file, if it has room for more groups. After a clean stop nothing follows its last group.
+    fn reuse(&self, walked: Walked, cursor: &Cursor) -> Result<Option<Current>, StoreError> {
+        let room = walked.length.saturating_sub(cursor.position);
+        if room < BLOCK_BYTES as u64 {
+            return Ok(None);
+        }
+        let file = self.disk.open(&file_name(cursor.file_id)).map_err(|error| failed(cursor.file_id, &error))?;
+        Ok(Some(Current { file, seed: walked.seed, size_bytes: walked.length, position: cursor.position }))
+    }
+}
+
+/// Damage if the file has less than the index knows. The index is flushed only after the record files are on stable storage.
+fn lost_end(walked: &mut Walked, indexed: &Cursor) -> Result<Option<StoreError>, StoreError> {
+    let last_block = indexed.position.saturating_sub(BLOCK_BYTES as u64);
+    if last_block < FILE_HEADER_BYTES as u64 || walked.read(last_block, BLOCK_BYTES)?.iter().any(|byte| *byte != 0) {
+        return Ok(None);
+    }
+    // Records may end with zeros, too. The groups tell.
+    let mut position = FILE_HEADER_BYTES as u64;
+    while position < indexed.position
+        && let Some(group) = walked.group_at(position)?
+    {
+        position = group.end;
+    }
+    let what = format!("the index knows records up to byte {}, but the file has less", indexed.position);
+    let file = file_name(indexed.file_id);
+    Ok((position < indexed.position).then_some(StoreError::Damaged { file, position, what }))
+}
+
+fn missing(file_id: u64) -> StoreError {
+    let what = "it is missing, and the index knows records in it; put it back, restore the folder from a backup, or let `ottla store repair` go on without it".into();
+    StoreError::Io { file: file_name(file_id), what }
+}
+
+fn missing_index(cursor: &Cursor) -> StoreError {
+    let what = format!(
+        "the index is lost, there is no copy of it, and the record files alone do not say all it knew (group {} is not there). Nothing is removed. Restore the folder from a backup; or, if other brokers have replicas of everything in it, move it away and start with an empty one",
+        cursor.sequence
+    );
+    StoreError::Io { file: "index".into(), what }
+}

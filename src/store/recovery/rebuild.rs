@@ -1,0 +1,126 @@
+//! Opens the index. If it is lost or damaged, makes it again from its copy ([`crate::index::copy`]).
+//!
+//! The new index is complete before it takes the place of the old one. So every step can be repeated after a crash.
+
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::time::Instant;
+use uuid::Uuid;
+
+use crate::StoreError;
+use crate::folder::{damaged_index, forget_damaged_index, note_lost_index, take_clean_stop};
+use crate::format::record_file::{file_id_of, file_name};
+use crate::index::copy;
+use crate::index::{Index, tells_of_shortage};
+use crate::io::{Disk, sync_folder};
+use crate::options::StoreOptions;
+
+/// An index of up to this size is read completely before the store opens. Larger ones are read in the background, and damage is repaired at the next start.
+const CHECKED_BYTES: u64 = 32 * 1024 * 1024;
+
+/// Opens the index, and begins to keep a copy of it. Returns whether it was made again.
+pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk) -> Result<(Index, bool), StoreError> {
+    let path = options.path.join("index");
+    let why = match damaged_index(&options.path) {
+        Some(why) => why,
+        None if !path.join("CURRENT").exists() => "it is missing".to_owned(),
+        None => match open_checked(options, store_id) {
+            Ok(index) if fits(&index, disk)? => return Ok((index, false)),
+            Ok(_) => "it is older than the record files".to_owned(),
+            // That says nothing about the index.
+            Err(error) if tells_of_shortage(&error.to_string()) => return Err(error),
+            Err(error) => error.to_string(),
+        },
+    };
+    let begun = Instant::now();
+    let is_made = make_again(options, store_id, disk).map_err(|error| failed(&path, &error))?;
+    if !is_made && !path.join("CURRENT").exists() && has_record_files(disk).map_err(|error| failed(&path, &error))? {
+        // An empty index looks like a new one at the next start.
+        note_lost_index(&options.path).map_err(|error| failed(&path, &error))?;
+    }
+    let index = open_checked(options, store_id)?;
+    if is_made {
+        let partitions = index.partitions()?.len();
+        tracing::warn!(
+            path = %options.path.display(),
+            why,
+            partitions,
+            took_ms = begun.elapsed().as_millis() as u64,
+            "the index of this log directory was lost or damaged; made it again from its copy, with all records"
+        );
+    }
+    Ok((index, is_made))
+}
+
+/// Whether the file is there in which the log goes on after the index's position.
+fn fits(index: &Index, disk: &dyn Disk) -> Result<bool, StoreError> {
+    let Some(file_id) = index.position()?.map(|position| position.file_id).filter(|file_id| *file_id != 0) else {
+        return Ok(true);
+    };
+    let names = disk.list().map_err(|error| failed(Path::new("records"), &error))?;
+    Ok(names.contains(&file_name(file_id)))
+}
+
+fn has_record_files(disk: &dyn Disk) -> io::Result<bool> {
+    Ok(disk.list()?.iter().any(|name| file_id_of(name).is_some()))
+}
+
+fn failed(path: &Path, error: &io::Error) -> StoreError {
+    StoreError::Io { file: path.display().to_string(), what: error.to_string() }
+}
+
+fn open_checked(options: &StoreOptions, store_id: Uuid) -> Result<Index, StoreError> {
+    let path = options.path.join("index");
+    let index = Index::open(&path, options.index_cache_bytes)?;
+    let all_read = index.keep_copy(&options.path, store_id).map_err(|error| failed(&path, &error))?;
+    if index.size_bytes()? <= CHECKED_BYTES
+        && let Ok(Err(what)) = all_read.recv()
+    {
+        return Err(StoreError::Io { file: path.display().to_string(), what });
+    }
+    Ok(index)
+}
+
+/// Puts a new index in the place of the old one. Returns false if there is no copy that can be used.
+fn make_again(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk) -> io::Result<bool> {
+    let (path, unfinished) = (options.path.join("index"), options.path.join("index.new"));
+    let there: HashSet<u64> = disk.list()?.iter().filter_map(|name| file_id_of(name)).collect();
+    for copy in copy::find(&options.path, store_id)? {
+        remove_folder(&unfinished)?;
+        let missing = {
+            let index = Index::open(&unfinished, options.index_cache_bytes).map_err(io::Error::other)?;
+            copy.replay(|changes| index.apply_copied(changes).map_err(io::Error::other))?;
+            index.flush(true).map_err(io::Error::other)?;
+            first_missing(&index, &there).map_err(io::Error::other)?
+        };
+        if let Some(file_id) = missing.filter(|_| !options.cut_damage) {
+            tracing::error!(copy = %copy.path.display(), missing = file_name(file_id), "cannot make the index again from this copy: a record file that it needs is missing");
+            continue;
+        }
+        // The copy may be from before the last clean stop.
+        take_clean_stop(&options.path)?;
+        remove_folder(&path)?;
+        fs::rename(&unfinished, &path)?;
+        forget_damaged_index(&options.path)?;
+        sync_folder(&options.path)?;
+        return Ok(true);
+    }
+    remove_folder(&unfinished)?;
+    Ok(false)
+}
+
+/// A record file that the index needs and that is not there.
+fn first_missing(index: &Index, there: &HashSet<u64>) -> Result<Option<u64>, StoreError> {
+    let log_file_id = index.position()?.map(|position| position.file_id).filter(|file_id| *file_id != 0);
+    let with_runs = index.files()?.into_iter().filter(|(_, file)| file.live_bytes > 0).map(|(file_id, _)| file_id);
+    Ok(log_file_id.into_iter().chain(with_runs).find(|file_id| !there.contains(file_id)))
+}
+
+fn remove_folder(path: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,183 @@
+//! A store that has lost a part of its folder, and backups of a store in use.
+
+use crate::recovery::backup;
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::conformance::{append_of, block_on, content, create, row, write, write_all};
+use crate::disk::{DiskStore, StoreOptions};
+use crate::*;
+
+fn options(path: &Path) -> StoreOptions {
+    StoreOptions {
+        record_file_bytes: 256 * 1024,
+        flush_bytes: 100_000,
+        flush_interval: Duration::from_millis(20),
+        dead_file_wait: Duration::ZERO,
+        spare_waste_bytes: Some(0),
+        free_space_floor_bytes: Some(0),
+        ballast_bytes: Some(0),
+        ..StoreOptions::new(path)
+    }
+}
+
+fn open(path: &Path) -> DiskStore {
+    DiskStore::open(options(path)).expect("open")
+}
+
+/// All records and rows, read from disk.
+type Content = BTreeMap<LocalId, (PartitionRow, Vec<u8>, Vec<(Bytes, Bytes)>)>;
+
+fn everything(store: &DiskStore) -> Content {
+    let all = |local_id| ReadRequest {
+        local_id,
+        from_offset: 0,
+        end_offset: i64::MAX,
+        max_bytes: usize::MAX,
+        most_bytes: usize::MAX,
+    };
+    let rows = store.partitions().expect("partitions").into_iter();
+    rows.map(|row| {
+        let runs = block_on(store.read(all(row.local_id))).expect("read");
+        let bytes: Vec<Bytes> = runs.into_iter().flat_map(|run| run.pieces).collect();
+        (row.local_id, (row.clone(), bytes.concat(), store.state(row.local_id, StateKind::Producer).expect("state")))
+    })
+    .collect()
+}
+
+/// A store whose first record files are gone, with the creation of its partitions. Some runs were moved, and one was replaced.
+fn used(path: &Path) -> Content {
+    let store = open(path);
+    let (long, short) = (create(&store, 0), create(&store, 1));
+    write(&store, Write::State { local_id: short, state: vec![row("early", Some("row"))] }).expect("state");
+    for offset in 0..400 {
+        let append =
+            |id, length| Write::Append(Append { leader_epoch: offset as i32, ..append_of(id, offset, 1, length) });
+        write_all(&store, vec![append(long, 5000), append(short, 50)]).expect("append");
+    }
+    let first = block_on(store.list_runs(short, 3, 1)).expect("runs");
+    let replacement = Replacement { local_id: short, replaced: first, runs: Vec::new(), state: Vec::new() };
+    assert!(block_on(store.replace(replacement)).expect("replace"));
+    write(&store, Write::SetLogStart { local_id: long, log_start_offset: 350, state: Vec::new() }).expect("start");
+    let until = Instant::now() + Duration::from_secs(20);
+    while path.join("records/1.rec").exists() {
+        assert!(Instant::now() < until, "the first record file stays");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    let content = everything(&store);
+    block_on(store.close()).expect("close");
+    content
+}
+
+#[test]
+fn a_lost_or_damaged_index_is_made_again() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    let before = used(path);
+    assert!(before.values().any(|(row, _, state)| row.id.partition == 1 && !state.is_empty()));
+    let tables = || {
+        let files = fs::read_dir(path.join("index")).expect("index").flatten().map(|entry| entry.path());
+        let mut files: Vec<_> = files.filter(|path| path.extension().is_some_and(|kind| kind == "sst")).collect();
+        files.sort();
+        files
+    };
+    let flip = |part: usize| {
+        let table =
+            tables().into_iter().max_by_key(|path| fs::metadata(path).map_or(0, |data| data.len())).expect("a table");
+        let mut bytes = fs::read(&table).expect("read");
+        let at = bytes.len() * part / 10;
+        bytes[at] ^= 0xFF;
+        fs::write(table, bytes).expect("write");
+    };
+    let faults: Vec<Box<dyn Fn()>> = vec![
+        Box::new(|| fs::remove_dir_all(path.join("index")).expect("remove")),
+        Box::new(|| fs::remove_file(&tables()[0]).expect("remove")),
+        Box::new(|| fs::remove_file(path.join("index/CURRENT")).expect("remove")),
+        Box::new(|| flip(1)),
+        Box::new(|| flip(5)),
+        Box::new(|| fs::remove_file(path.join("store.properties")).expect("remove")),
+    ];
+    for (number, fault) in faults.iter().enumerate() {
+        fault();
+        let store = open(path);
+        assert!(everything(&store) == before, "fault {number}");
+        assert_eq!(store.health(), Health::Writable);
+        if number % 2 == 0 {
+            block_on(store.close()).expect("close");
+        }
+    }
+}
+
+#[test]
+fn without_a_copy_nothing_is_removed() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    used(path);
+    let files = || {
+        let files = fs::read_dir(path.join("records")).expect("records").flatten();
+        let files = files.map(|file| (file.file_name(), file.metadata().expect("metadata").len()));
+        files.filter(|(name, _)| !name.to_string_lossy().contains(".index")).collect::<BTreeMap<_, _>>()
+    };
+    for entry in fs::read_dir(path.join("records")).expect("records").flatten() {
+        if entry.file_name().to_string_lossy().contains(".index") {
+            fs::remove_file(entry.path()).expect("remove");
+        }
+    }
+    fs::remove_dir_all(path.join("index")).expect("remove");
+    let before = files();
+    for cut_damage in [false, false, true, true, false] {
+        let error = DiskStore::open(StoreOptions { cut_damage, ..options(path) }).err().expect("refused").to_string();
+        assert!(error.contains("index is lost") && error.contains("Nothing is removed"), "{error}");
+        assert_eq!(files(), before);
+    }
+}
+
+#[test]
+fn a_backup_of_a_store_in_use_has_everything_from_before_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("log");
+    let store = Arc::new(open(&path));
+    let (kept, short_lived) = (create(&*store, 0), create(&*store, 1));
+    let (written, stops) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicBool::new(false)));
+    let writer = std::thread::spawn({
+        let (store, written, stops) = (store.clone(), written.clone(), stops.clone());
+        move || {
+            for offset in 0.. {
+                let append = |id, length| {
+                    Write::Append(Append { leader_epoch: offset as i32, ..append_of(id, offset, 1, length) })
+                };
+                let log_start_offset = (offset - 20).max(0);
+                let start = Write::SetLogStart { local_id: short_lived, log_start_offset, state: Vec::new() };
+                write_all(&*store, vec![append(kept, 500), append(short_lived, 20_000), start]).expect("written");
+                written.store(offset + 1, Ordering::Release);
+                if stops.load(Ordering::Acquire) {
+                    return;
+                }
+            }
+        }
+    });
+    for number in 0..6 {
+        std::thread::sleep(Duration::from_millis(150));
+        let before = written.load(Ordering::Acquire);
+        let to = folder.path().join(format!("backup{number}"));
+        backup::back_up(&path, &to, &[], &[("last.run", "backup\n")]).expect("a backup");
+        assert!(backup::back_up(&path, &to, &[], &[]).is_err(), "it does not replace an earlier one");
+        let restored = open(&to);
+        assert_eq!(restored.health(), Health::Writable);
+        let everything = everything(&restored);
+        let (row, bytes, _) = &everything[&kept];
+        assert!(row.log_end_offset >= before, "{} of {before}", row.log_end_offset);
+        let wanted: Vec<u8> = (0..row.log_end_offset).flat_map(|offset| content(kept, offset, 500)).collect();
+        assert!(*bytes == wanted, "backup {number}");
+        assert!(restored.check(|_, _| ()).expect("check").is_empty());
+        // Both go on, although they share files.
+        write(&restored, Write::Append(append_of(kept, row.log_end_offset, 1, 500))).expect("append");
+    }
+    stops.store(true, Ordering::Release);
+    writer.join().expect("the writer");
+    assert!(store.check(|_, _| ()).expect("check").is_empty());
+}

@@ -1,0 +1,135 @@
+//! Reads the spool of another process: one that has ended, or a broker that is being backed up.
+
+use bytes::Bytes;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::{DRAIN_WAIT, MOST_SLOTS, NAME, SLOT_BYTES, place_in};
+use crate::StoreError;
+use crate::folder::{has_spool_mark, unmark_spool};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, GroupHeader, file_name, padded};
+use crate::format::walk::{Cursor, Walked};
+use crate::io::{BLOCK_BYTES, Disk, DiskFile, Through, WriteMode};
+use crate::write::file_manager::aligned;
+
+/// The complete groups of one slot.
+struct Slot {
+    /// The record file that they belong to.
+    file: Arc<dyn DiskFile>,
+    position: u64,
+    bytes: Vec<u8>,
+}
+
+impl Slot {
+    /// `None` if it names no record file that exists.
+    fn read(disk: &dyn Disk, spool: &dyn DiskFile, number: u64) -> io::Result<Option<Self>> {
+        let start = number * SLOT_BYTES + BLOCK_BYTES as u64;
+        let header = spool.read_at(number * SLOT_BYTES, BLOCK_BYTES)?;
+        let Some((file_id, position)) = place_in(&header) else { return Ok(None) };
+        let Some(file) = if_found(disk.open(&file_name(file_id)))? else { return Ok(None) };
+        let Ok(FileHeader { seed, .. }) = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?) else {
+            return Ok(None);
+        };
+        // A start may have cut the file after it read this spool. Groups behind the end do not count.
+        let mut walked = Walked::new(file.clone(), seed).map_err(io::Error::other)?;
+        let mut bytes = Vec::new();
+        while let Some(group_position) = position.checked_add(bytes.len() as u64).filter(|at| *at < walked.length) {
+            let at = start + bytes.len() as u64;
+            let first = spool.read_at(at, BLOCK_BYTES)?;
+            let Some((header, _)) = GroupHeader::decode(&first, seed, group_position) else { break };
+            let Some(length) = header.used_end(group_position).map(|end| padded(end) - group_position) else { break };
+            let group = spool.read_at(at, length.min(SLOT_BYTES) as usize)?;
+            walked.suppose(group_position, group.clone());
+            let cursor =
+                Cursor { file_id, position: group_position, sequence: header.sequence, group_crc: header.previous_crc };
+            if group.len() as u64 != length || walked.group(&cursor, 0).map_err(io::Error::other)?.is_none() {
+                break;
+            }
+            bytes.extend_from_slice(&group);
+        }
+        Ok(Some(Slot { file, position, bytes }))
+    }
+
+    /// The parts that the record file does not have, with their positions.
+    fn lacking(&self) -> io::Result<Vec<(u64, Bytes)>> {
+        let stored = self.file.read_at(self.position, self.bytes.len())?;
+        let mut stored = stored.chunks(BLOCK_BYTES);
+        let lacks: Vec<bool> = self.bytes.chunks(BLOCK_BYTES).map(|block| stored.next() != Some(block)).collect();
+        let (mut parts, mut from) = (Vec::new(), 0);
+        for alike in lacks.chunk_by(|one, next| one == next) {
+            let to = from + alike.len() * BLOCK_BYTES;
+            if let Some(part) = self.bytes.get(from..to).filter(|_| alike.first() == Some(&true)) {
+                parts.push((self.position + from as u64, aligned(part)));
+            }
+            from = to;
+        }
+        Ok(parts)
+    }
+}
+
+fn if_found<T>(opened: io::Result<T>) -> io::Result<Option<T>> {
+    match opened {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => opened.map(Some),
+    }
+}
+
+/// Returns whether there is a spool.
+fn each_slot(disk: &dyn Disk, mut each: impl FnMut(Slot) -> io::Result<()>) -> io::Result<bool> {
+    let Some(spool) = if_found(disk.open_for_read(NAME, Through::Cache))? else { return Ok(false) };
+    for number in 0..spool.len()?.div_ceil(SLOT_BYTES).min(MOST_SLOTS) {
+        Slot::read(disk, &*spool, number)?.map_or(Ok(()), &mut each)?;
+    }
+    Ok(true)
+}
+
+/// Writes what the spool has to the record files, and removes it. The caller has locked the log directory `path`. It can be repeated after a crash.
+///
+/// Calls `on_loss` if there should be a spool and is none.
+pub(crate) fn replay(disk: &dyn Disk, path: &Path, on_loss: fn(&Path)) -> Result<(), StoreError> {
+    let complete = |slot: Slot| {
+        // After a failed sync, the page cache may have what the device lacks.
+        slot.file.sync()?;
+        slot.file.drop_cache();
+        // Blocks that are there already may be synced. A power failure during a second write could destroy them.
+        for (position, part) in slot.lacking()? {
+            slot.file.write_at(&part, position, WriteMode::Direct)?;
+        }
+        slot.file.sync()
+    };
+    let replayed = each_slot(disk, complete).and_then(|is_there| {
+        if !is_there && has_spool_mark(path) {
+            tracing::error!(
+                path = %path.join("records").join(NAME).display(),
+                "this file was removed after the broker was killed, so the newest records of this log directory may be lost; partitions with other replicas copy them from there"
+            );
+            on_loss(path);
+        }
+        unmark_spool(path)?;
+        if is_there { disk.remove(NAME).and_then(|()| disk.sync_names()) } else { Ok(()) }
+    });
+    replayed.map_err(|error| StoreError::Io { file: NAME.into(), what: error.to_string() })
+}
+
+/// Whether this folder of record files has a spool.
+pub(crate) fn is_in(records: &Path) -> bool {
+    records.join(NAME).exists()
+}
+
+/// Waits until a running broker has drained what its spool has now.
+pub(crate) fn wait_until_drained(disk: &dyn Disk, longest: Duration) -> io::Result<()> {
+    let deadline = Instant::now() + longest;
+    let wait = |slot: Slot| {
+        while !slot.lacking()?.is_empty() {
+            if Instant::now() >= deadline {
+                let what = "the broker does not write its newest records to the disk; stop it, and try again";
+                return Err(io::Error::other(what));
+            }
+            std::thread::sleep(DRAIN_WAIT / 10);
+        }
+        Ok(())
+    };
+    each_slot(disk, wait).map(drop)
+}

@@ -1,0 +1,196 @@
+//! The spool in a store on a real disk. Crashes on a simulated one are in `sim/store_faults.rs`.
+
+use std::fs;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::mpsc;
+
+use super::*;
+use crate::conformance::{append_of, block_on, content, create};
+use crate::disk::{DiskStore, StoreOptions};
+use crate::recovery::backup;
+use crate::{Durability, Health, LocalId, ReadRequest, RecordStore, Write};
+
+const BATCH_BYTES: usize = 10_000;
+/// Exists when the store has said that it may lack records.
+const LOSS: &str = "loss";
+
+/// Nothing is synced in the background, and readers find nothing in memory.
+fn open(path: &Path) -> DiskStore {
+    let options = StoreOptions {
+        on_failure: |path| fs::write(path.join(LOSS), "").expect("a file"),
+        spool_from_bytes_per_s: 0,
+        sync_step_bytes: u64::MAX,
+        flush_bytes: u64::MAX,
+        cache_bytes: 0,
+        free_space_floor_bytes: Some(0),
+        ..StoreOptions::new(path)
+    };
+    DiskStore::open(options).expect("open")
+}
+
+fn append(store: &DiskStore, local_id: LocalId) {
+    let (sender, receiver) = mpsc::channel();
+    let write = Write::Append(append_of(local_id, end_of(store, local_id), 1, BATCH_BYTES));
+    store.submit(write, Durability::Written, Box::new(move |result| drop(sender.send(result)))).expect("accepted");
+    receiver.recv().expect("done is called").expect("written");
+}
+
+fn end_of(store: &DiskStore, local_id: LocalId) -> i64 {
+    let rows = store.partitions().expect("partitions");
+    rows.iter().find(|row| row.local_id == local_id).expect("the partition").log_end_offset
+}
+
+fn assert_whole(store: &DiskStore, local_id: LocalId, end_offset: i64) {
+    let request = ReadRequest { local_id, from_offset: 0, end_offset, max_bytes: usize::MAX, most_bytes: usize::MAX };
+    let runs = block_on(store.read(request)).expect("read");
+    let found: Vec<u8> = runs.iter().flat_map(|run| run.pieces.concat()).collect();
+    let wanted: Vec<u8> = (0..end_offset).flat_map(|offset| content(local_id, offset, BATCH_BYTES)).collect();
+    assert!(found == wanted, "{} of {} bytes", found.len(), wanted.len());
+    assert_eq!(store.health(), Health::Writable);
+    assert!(!store.path().join(LOSS).exists());
+}
+
+/// A store that spools.
+fn spooling(path: &Path) -> (DiskStore, LocalId) {
+    let store = open(path);
+    store.allow_newest_format();
+    let local_id = create(&store, 0);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while store.backlog().state.lock().file.is_none() {
+        assert!(Instant::now() < deadline, "there is no spool: has the temporary folder no direct IO?");
+        append(&store, local_id);
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    (store, local_id)
+}
+
+/// Leaves a folder as a kill does, with ten appends only in the spool. Returns the end offset.
+fn killed(path: &Path) -> (LocalId, i64) {
+    let (store, local_id) = spooling(path);
+    let backlog = store.backlog();
+    backlog.drain().expect("drained");
+    let no_drain = backlog.draining.lock();
+    (0..10).for_each(|_| append(&store, local_id));
+    assert_eq!(backlog.state.lock().groups.len(), 10);
+    backlog.state.lock().failure = Some((0, "the process is killed".to_owned()));
+    drop(no_drain);
+    (local_id, end_of(&store, local_id))
+}
+
+#[test]
+fn readers_get_what_is_only_in_the_spool() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (store, local_id) = spooling(folder.path());
+    let backlog = store.backlog();
+    let no_drain = backlog.draining.lock();
+    (0..10).for_each(|_| append(&store, local_id));
+    assert_whole(&store, local_id, end_of(&store, local_id));
+    drop(no_drain);
+    backlog.drain().expect("drained");
+    assert_whole(&store, local_id, end_of(&store, local_id));
+}
+
+#[test]
+fn a_start_after_a_kill_replays_the_spool() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (local_id, end_offset) = killed(folder.path());
+    assert_whole(&open(folder.path()), local_id, end_offset);
+    assert!(!replay::is_in(&folder.path().join("records")));
+}
+
+#[test]
+fn a_torn_group_ends_the_replay() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (local_id, end_offset) = killed(folder.path());
+    let spool = fs::File::options().write(true).open(folder.path().join("records").join(NAME)).expect("a spool");
+    spool.write_all_at(b"torn", spool.metadata().expect("a length").len() - 5000).expect("write");
+    let store = open(folder.path());
+    assert_eq!(end_of(&store, local_id), end_offset - 1);
+    assert_whole(&store, local_id, end_offset - 1);
+}
+
+/// Its groups have the same sequence numbers as those that were written after the start without it.
+#[test]
+fn a_lost_spool_is_noticed_and_changes_nothing_if_it_comes_back_later() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (local_id, end_offset) = killed(folder.path());
+    let (spool, away) = (folder.path().join("records").join(NAME), folder.path().join("away"));
+    fs::rename(&spool, &away).expect("rename");
+    let store = open(folder.path());
+    assert_eq!(end_of(&store, local_id), end_offset - 10);
+    fs::remove_file(folder.path().join(LOSS)).expect("the store has noticed the loss");
+    append(&store, local_id);
+    drop(store);
+    fs::rename(&away, &spool).expect("rename");
+    let store = open(folder.path());
+    assert_eq!(end_of(&store, local_id), end_offset - 9);
+    assert_whole(&store, local_id, end_offset - 9);
+}
+
+#[test]
+fn there_is_no_spool_before_it_is_allowed_and_after_a_clean_stop() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let store = open(folder.path());
+    let local_id = create(&store, 1);
+    (0..10).for_each(|_| append(&store, local_id));
+    assert!(!store.backlog().state.lock().is_wanted && !replay::is_in(&folder.path().join("records")));
+    drop(store);
+    let properties = || fs::read_to_string(folder.path().join("store.properties")).expect("properties");
+    assert!(properties().contains("version=1"), "older programs can open it");
+    let (store, local_id) = spooling(folder.path());
+    assert!(properties().contains("version=2"), "older programs would lose records");
+    (0..10).for_each(|_| append(&store, local_id));
+    let end_offset = end_of(&store, local_id);
+    block_on(store.close()).expect("close");
+    drop(store);
+    assert!(!replay::is_in(&folder.path().join("records")));
+    assert_whole(&open(folder.path()), local_id, end_offset);
+}
+
+#[test]
+fn a_backup_has_what_was_in_the_spool() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [killed_path, path, first, second] = ["killed", "running", "1", "2"].map(|name| folder.path().join(name));
+    let (local_id, end_offset) = killed(&killed_path);
+    backup::back_up(&killed_path, &first, &[], &[]).expect("a backup");
+    assert_whole(&open(&first), local_id, end_offset);
+    assert_whole(&open(&killed_path), local_id, end_offset);
+
+    let (store, local_id) = spooling(&path);
+    let backlog = store.backlog();
+    let no_drain = backlog.draining.lock();
+    (0..10).for_each(|_| append(&store, local_id));
+    std::thread::scope(|scope| {
+        let backup = scope.spawn(|| backup::back_up(&path, &second, &[], &[]));
+        // Time for a backup that does not wait.
+        std::thread::sleep(Duration::from_millis(300));
+        drop(no_drain);
+        backup.join().expect("no panic").expect("a backup");
+    });
+    assert_whole(&open(&second), local_id, end_of(&store, local_id));
+}
+
+#[test]
+fn groups_follow_each_other_in_a_slot_and_drained_slots_are_used_again() {
+    const BLOCK: u64 = BLOCK_BYTES as u64;
+    let file = crate::sim::disk::SimDisk::default().create("1.rec", 0).expect("a file");
+    let mut state = State::default();
+    let add = |state: &mut State, position, length_bytes| {
+        let at = state.room_for((1, position), length_bytes, 3)?;
+        let bytes = vec![0; length_bytes as usize].into();
+        state.groups.push_back((Spooled { file: file.clone(), file_id: 1, position, bytes }, at));
+        Some(at)
+    };
+    assert_eq!(add(&mut state, 0, SLOT_BYTES), None, "too long for a slot");
+    assert_eq!(add(&mut state, 0, BLOCK), Some(BLOCK));
+    assert_eq!(add(&mut state, BLOCK, SLOT_BYTES - 2 * BLOCK), Some(2 * BLOCK));
+    assert_eq!(add(&mut state, SLOT_BYTES - BLOCK, BLOCK), Some(SLOT_BYTES + BLOCK), "the first slot is full");
+    assert_eq!(add(&mut state, 2 * SLOT_BYTES, BLOCK), Some(2 * SLOT_BYTES + BLOCK), "a group between is elsewhere");
+    assert_eq!(add(&mut state, 3 * SLOT_BYTES, BLOCK), None, "all slots are in use");
+    assert_eq!(state.next_write(usize::MAX).len(), 3);
+    state.groups.pop_front();
+    assert_eq!(add(&mut state, 3 * SLOT_BYTES, BLOCK), None, "the first slot still has a group");
+    state.groups.pop_front();
+    assert_eq!(add(&mut state, 3 * SLOT_BYTES, BLOCK), Some(BLOCK));
+}

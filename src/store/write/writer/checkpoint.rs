@@ -1,0 +1,89 @@
+//! Checkpoints: the index is flushed after the record files are synced.
+
+use std::time::{Duration, Instant};
+
+use super::{CHECKPOINT_BATCH_BYTES, Checkpoint, LogEnd, Writer};
+use crate::StoreError;
+use crate::index::values::Position;
+
+impl Writer {
+    /// Whether there are so many changes that the index must be flushed.
+    pub(super) fn is_flush_due(&self) -> bool {
+        self.next_flush().is_some_and(|at| at <= Instant::now())
+    }
+
+    /// When the index must be flushed, if there are enough changes.
+    pub(super) fn next_flush(&self) -> Option<Instant> {
+        let options = &self.shared.options;
+        if self.applier.batch_bytes() >= CHECKPOINT_BATCH_BYTES {
+            return Some(self.last_checkpoint);
+        }
+        // Only a flush frees dead files, and fast clients need their space soon.
+        let pause = if self.applier.has_dead_file() { Duration::ZERO } else { options.flush_pause };
+        (self.since_checkpoint_bytes >= options.flush_bytes).then(|| self.last_checkpoint + pause)
+    }
+
+    /// Flushes the index as it is now, after the record files are synced. Without `wait`, both happen in the background.
+    pub(super) fn checkpoint(&mut self, wait: bool) -> Result<(), StoreError> {
+        if wait {
+            self.finish_checkpoint(true)?;
+            self.sync_written()?;
+        }
+        // Only one flush runs at a time. A memtable can hold far more than what arrives in the meantime.
+        let hurry = self.applier.batch_bytes() >= 4 * CHECKPOINT_BATCH_BYTES;
+        if !wait && !hurry && (self.shared.index.flush_pending()? || self.shared.index.lacks_descriptors()) {
+            return Ok(());
+        }
+        let flush_bytes = 2 * self.applier.batch_bytes() as u64;
+        // The disk may have filled up since the last look.
+        if wait || self.applier.has_dead_file() || self.shared.has_room_for(flush_bytes) {
+            self.shared.make_room_for(flush_bytes);
+        }
+        if !wait && !self.shared.has_room_for(flush_bytes) {
+            // On a full disk the flush would fail and make the index unusable. It happens later, when there is space.
+            return Ok(());
+        }
+        let position = self.position();
+        let dead = self.applier.checkpoint(&position)?;
+        self.last_checkpoint = Instant::now();
+        self.since_checkpoint_bytes = 0;
+        self.dirty_since = None;
+        self.checkpoint = Some(Checkpoint { below: self.end.sequence, dead });
+        if self.synced_below < self.end.sequence {
+            self.shared.index.hold();
+        }
+        match wait {
+            true => self.flush_index(true),
+            false => self.finish_checkpoint(false),
+        }
+    }
+
+    /// Flushes the index if the record files are synced. If they are not, `must_end` syncs them now. Clients have to wait for that also if they have filled the
+    /// memory for the newest runs.
+    pub(super) fn finish_checkpoint(&mut self, must_end: bool) -> Result<(), StoreError> {
+        let Some(Checkpoint { below, .. }) = &self.checkpoint else { return Ok(()) };
+        if self.synced_below < *below {
+            if !must_end && self.since_checkpoint_bytes < self.shared.options.cache_bytes as u64 {
+                if self.syncing.is_none() {
+                    self.begin_sync();
+                }
+                return Ok(());
+            }
+            self.sync_written()?;
+        }
+        self.flush_index(false)
+    }
+
+    fn flush_index(&mut self, wait: bool) -> Result<(), StoreError> {
+        self.shared.index.flush(wait)?;
+        self.shared.index.release()?;
+        self.condemned.extend(self.checkpoint.take().into_iter().flat_map(|checkpoint| checkpoint.dead));
+        self.tail.shrink(&self.shared.table, Instant::now());
+        Ok(())
+    }
+
+    fn position(&self) -> Position {
+        let LogEnd { sequence, group_crc, file_id, position } = self.end;
+        Position { file_id, position, sequence, group_crc, next_local_id: self.applier.next_local_id() }
+    }
+}
