@@ -31,9 +31,9 @@ fi
 DOCKER_API_VERSION="$(docker version --format '{{.Server.APIVersion}}')" || exit 1
 export DOCKER_API_VERSION
 
-LOG="$(mktemp)"
+LOGS="$(mktemp -d)"
 clean_up() {
-  rm -f "$LOG"
+  rm -rf "$LOGS"
   local left
   left="$(docker ps --all --quiet --filter label=org.testcontainers=true --filter "ancestor=$IMAGE")"
   # shellcheck disable=SC2086
@@ -50,58 +50,81 @@ has_documented_line() {
   return 1
 }
 
-# Prints the results of a language in its runner's format.
-python_tests() {
-  local venv="$CACHE/testcontainers-python" pins
+# LANGUAGE_build installs and compiles, which takes minutes the first time. LANGUAGE_tests prints the results in its
+# runner's format.
+VENV="$CACHE/testcontainers-python"
+python_build() {
+  local pins
   pins="$(sha256sum python/requirements.txt | cut -c1-16)"
-  if [ "$(cat "$venv/pins" 2>/dev/null)" != "$pins" ]; then
-    rm -rf "$venv"
-    python3 -m venv "$venv" && "$venv/bin/pip" install --quiet --disable-pip-version-check -r python/requirements.txt || return 1
-    echo "$pins" >"$venv/pins"
-  fi
-  "$venv/bin/python" -m pytest -q --disable-warnings --tb=short -p no:cacheprovider -rA --show-capture=no python
+  [ "$(cat "$VENV/pins" 2>/dev/null)" != "$pins" ] || return 0
+  rm -rf "$VENV"
+  python3 -m venv "$VENV" && "$VENV/bin/pip" install --quiet --disable-pip-version-check -r python/requirements.txt && echo "$pins" >"$VENV/pins"
 }
-go_tests() { (cd go && go test -count=1 -timeout 180s -v ./...); }
+python_tests() { "$VENV/bin/python" -m pytest -q --disable-warnings --tb=short -p no:cacheprovider -rA --show-capture=no python; }
+
+# go vet would analyse every dependency.
+go_build() { go -C go test -c -vet=off -o "$LOGS/go.test"; }
+go_tests() { (cd go && "$LOGS/go.test" -test.timeout 600s -test.v); }
+
+# Maven and the tests end before the optimising compiler pays off.
+export MAVEN_OPTS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC ${MAVEN_OPTS:-}"
+java_build() { rm -rf java/target/surefire-reports; }
 java_tests() {
-  rm -rf java/target/surefire-reports
   (cd java && mvn -B -q -Dstyle.color=never test)
   local status=$?
-  # Maven does not print tests that passed.
+  # Maven does not print tests that passed. It ends its output with terminal codes, and without a line break.
+  echo
   grep -hoE '<testcase name="[^"]*"' java/target/surefire-reports/TEST-*.xml | sed 's/^/TESTCASE /'
   grep -hoE '<(failure|error|skipped)[ >/]' java/target/surefire-reports/TEST-*.xml | sed 's/^/BAD /'
   return "$status"
 }
-# librdkafka takes minutes to compile, so its target folder is outside the clone, beside that of compat-tests/rust.
-rust_tests() {
-  (cd rust && CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$CACHE/rdkafka-target}" cargo test --locked --test modules -- --test-threads=2)
-}
 
-BAD=0
-for language in "${LANGUAGES[@]}"; do
-  case "$language" in
+# librdkafka takes minutes to compile, so its target folder is outside the clone, beside that of compat-tests/rust.
+cargo_test() { (cd rust && CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$CACHE/rdkafka-target}" cargo test --locked --test modules "$@"); }
+rust_build() { cargo_test --no-run; }
+rust_tests() { cargo_test -- --test-threads=2; }
+
+# Sets the tool of a language, and how its runner marks tests.
+describe() {
+  case "$1" in
     python) tool=python3 passing='^PASSED ' failing='^(FAILED|ERROR|SKIPPED|XFAIL|XPASS) ' ;;
     go) tool=go passing='^--- PASS' failing='^--- (FAIL|SKIP)' ;;
     java) tool=mvn passing='^TESTCASE ' failing='^BAD ' ;;
     rust) tool=cargo passing='^test .* \.\.\. ok$' failing='^test .* \.\.\. (FAILED|ignored)' ;;
-    *) echo "there is no language $language; there are: python, go, java, rust"; exit 2 ;;
+    *) echo "there is no language $1; there are: python, go, java, rust"; exit 2 ;;
   esac
-  : >"$LOG"
-  status=1
+}
+
+# The tests mostly wait for containers, so all languages run at once. No compiler runs beside them.
+BUILT=()
+for language in "${LANGUAGES[@]}"; do
+  describe "$language"
+  : >"$LOGS/$language"
   if ! command -v "$tool" >/dev/null; then
     echo "$tool is not installed"
-  elif has_documented_line "$language"; then
-    "${language}_tests" 2>&1 | tee "$LOG"
-    status=${PIPESTATUS[0]}
-    # Maven ends its output with terminal codes, which would appear before the next line.
-    sed -i $'s/\x1b\\[[0-9;]*m//g' "$LOG"
+  elif has_documented_line "$language" && "${language}_build"; then
+    BUILT+=("$language")
   fi
-  passed=$(grep -cE "$passing" "$LOG")
-  failed=$(grep -cE "$failing" "$LOG")
+done
+for language in "${BUILT[@]}"; do
+  { "${language}_tests" >"$LOGS/$language" 2>&1 && touch "$LOGS/$language.ok"; } &
+done
+wait
+
+BAD=0
+SUMMARY=()
+for language in "${LANGUAGES[@]}"; do
+  describe "$language"
+  log="$LOGS/$language"
+  sed -i $'s/\x1b\\[[0-9;]*m//g' "$log"
+  cat "$log"
+  passed=$(grep -cE "$passing" "$log")
+  failed=$(grep -cE "$failing" "$log")
   # Java's test cases are counted whether they passed or not.
   [ "$language" != java ] || passed=$((passed - failed))
-  if [ "$failed" -eq 0 ] && { [ "$status" -ne 0 ] || [ "$passed" -eq 0 ]; }; then failed=1; fi
+  if [ "$failed" -eq 0 ] && { [ ! -e "$log.ok" ] || [ "$passed" -eq 0 ]; }; then failed=1; fi
   [ "$failed" -eq 0 ] || BAD=1
-  RESULTS+=("Testcontainers for $language: $passed passed, $failed failed")
+  SUMMARY+=("Testcontainers for $language: $passed passed, $failed failed")
 done
-printf '%s\n' "${RESULTS[@]}"
+printf '%s\n' "${SUMMARY[@]}"
 exit "$BAD"

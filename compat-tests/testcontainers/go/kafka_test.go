@@ -57,7 +57,7 @@ func produce(t *testing.T, brokers []string, topic string, from, to int) {
 	producer := client(t, brokers, kgo.DefaultProduceTopic(topic), kgo.AllowAutoTopicCreation())
 	for number := from; number < to; number++ {
 		record := kgo.StringRecord(fmt.Sprintf("record %d", number))
-		if err := producer.ProduceSync(within(t, 20*time.Second), record).FirstErr(); err != nil {
+		if err := producer.ProduceSync(within(t, 60*time.Second), record).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -69,7 +69,7 @@ func consume(t *testing.T, brokers []string, topic string, count int) map[string
 	consumer := client(t, brokers, kgo.ConsumeTopics(topic), kgo.ConsumerGroup("readers of "+topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.DisableAutoCommit())
 	values := map[string]int{}
-	bounded := within(t, 20*time.Second)
+	bounded := within(t, 60*time.Second)
 	for len(values) < count {
 		fetches := consumer.PollFetches(bounded)
 		if errs := fetches.Errors(); len(errs) > 0 {
@@ -86,7 +86,7 @@ func consume(t *testing.T, brokers []string, topic string, count int) map[string
 func exchange(t *testing.T, brokers []string, topic string) {
 	t.Helper()
 	admin := kadm.NewClient(client(t, brokers))
-	created, err := admin.CreateTopic(within(t, 20*time.Second), 3, 1, nil, topic)
+	created, err := admin.CreateTopic(within(t, 60*time.Second), 3, 1, nil, topic)
 	if err != nil || created.Err != nil {
 		t.Fatal(err, created.Err)
 	}
@@ -102,7 +102,7 @@ func exchange(t *testing.T, brokers []string, topic string) {
 func TestRun(t *testing.T) {
 	started, brokers := start(t, kafka.WithClusterID(clusterID))
 	exchange(t, brokers, "run")
-	metadata, err := kadm.NewClient(client(t, brokers)).Metadata(within(t, 20*time.Second))
+	metadata, err := kadm.NewClient(client(t, brokers)).Metadata(within(t, 60*time.Second))
 	if err != nil {
 		t.Fatal(err)
 	}

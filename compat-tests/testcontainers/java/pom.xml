@@ -59,7 +59,7 @@
         <configuration>
           <failIfNoTests>true</failIfNoTests>
           <trimStackTrace>true</trimStackTrace>
-          <argLine>-Xmx256m -Dorg.slf4j.simpleLogger.defaultLogLevel=warn</argLine>
+          <argLine>-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Dorg.slf4j.simpleLogger.defaultLogLevel=warn</argLine>
           <systemPropertyVariables>
             <!-- Engines that are older than the module's default speak this version of Docker's API. -->
             <api.version>${env.DOCKER_API_VERSION}</api.version>

@@ -16,7 +16,7 @@ from testcontainers.core.network import Network
 
 CLUSTER_ID = "MkU3OEVBNTcwNTJENDM2Qk"
 
-pytestmark = pytest.mark.timeout(60)
+pytestmark = pytest.mark.timeout(240)
 
 
 def free_port():
@@ -35,13 +35,13 @@ def exchange(bootstrap, topic):
     producer = KafkaProducer(bootstrap_servers=bootstrap, acks="all")
     for value in sent:
         producer.send(topic, key=value, value=value)
-    producer.flush(timeout=20)
+    producer.flush(timeout=60)
     producer.close()
     assert read(bootstrap, topic, len(sent)) == sent
 
 
 def read(bootstrap, topic, count):
-    consumer = KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=f"readers-{uuid.uuid4()}", auto_offset_reset="earliest", consumer_timeout_ms=15000)
+    consumer = KafkaConsumer(topic, bootstrap_servers=bootstrap, group_id=f"readers-{uuid.uuid4()}", auto_offset_reset="earliest", consumer_timeout_ms=60000)
     values = set()
     for record in consumer:
         values.add(record.value)
@@ -88,12 +88,12 @@ def test_librdkafka():
         failed = []
         for number in range(30):
             producer.produce("letters", key=str(number), value=f"letter {number}", on_delivery=lambda error, _: error and failed.append(error))
-        assert producer.flush(20) == 0 and not failed
+        assert producer.flush(60) == 0 and not failed
         consumer = Consumer({**servers, "group.id": "readers", "auto.offset.reset": "earliest"})
         consumer.subscribe(["letters"])
         records = []
         while len(records) < 30:
-            record = consumer.poll(15)
+            record = consumer.poll(60)
             assert record is not None and record.error() is None, f"{len(records)} of 30 came"
             records.append(record.value().decode())
         consumer.close()
@@ -128,12 +128,12 @@ def test_a_restart_keeps_records():
 
 def produce(bootstrap, topic, value):
     producer = KafkaProducer(bootstrap_servers=bootstrap, acks="all")
-    producer.send(topic, value=value).get(timeout=20)
+    producer.send(topic, value=value).get(timeout=60)
     producer.close()
 
 
 def wait_until_served(bootstrap):
-    ends = time.monotonic() + 20
+    ends = time.monotonic() + 60
     while True:
         try:
             return KafkaAdminClient(bootstrap_servers=bootstrap).close()

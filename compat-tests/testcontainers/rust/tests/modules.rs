@@ -15,7 +15,7 @@ use testcontainers_modules::testcontainers::core::ContainerPort;
 use testcontainers_modules::testcontainers::runners::AsyncRunner;
 use testcontainers_modules::testcontainers::{ContainerAsync, Image, ImageExt};
 
-const LIMIT: Duration = Duration::from_secs(20);
+const LIMIT: Duration = Duration::from_secs(60);
 
 async fn bootstrap<I: Image>(started: &ContainerAsync<I>, port: ContainerPort) -> String {
     format!("127.0.0.1:{}", started.get_host_port_ipv4(port).await.unwrap())

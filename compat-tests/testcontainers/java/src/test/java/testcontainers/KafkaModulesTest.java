@@ -26,10 +26,10 @@ import org.testcontainers.kafka.KafkaContainer;
 import org.testcontainers.utility.DockerImageName;
 
 /** Clients only know the address that the module returns. */
-@Timeout(90)
+@Timeout(240)
 @SuppressWarnings("deprecation")
 class KafkaModulesTest {
-  private static final Duration LIMIT = Duration.ofSeconds(20);
+  private static final Duration LIMIT = Duration.ofSeconds(60);
 
   @Test
   void apacheKafka() throws Exception {
@@ -84,7 +84,7 @@ class KafkaModulesTest {
       start(kafka);
       exchange(kafka.getBootstrapServers(), "kraft");
       try (var admin = Admin.create(Map.of("bootstrap.servers", kafka.getBootstrapServers()))) {
-        assertEquals(id, admin.describeCluster().clusterId().get(20, TimeUnit.SECONDS));
+        assertEquals(id, admin.describeCluster().clusterId().get(60, TimeUnit.SECONDS));
       }
     }
   }
@@ -128,14 +128,14 @@ class KafkaModulesTest {
 
   private static void exchange(String bootstrap, String topic) throws Exception {
     try (var admin = Admin.create(Map.of("bootstrap.servers", bootstrap))) {
-      admin.createTopics(List.of(new NewTopic(topic, 3, (short) 1))).all().get(20, TimeUnit.SECONDS);
+      admin.createTopics(List.of(new NewTopic(topic, 3, (short) 1))).all().get(60, TimeUnit.SECONDS);
     }
     Set<String> sent = new HashSet<>();
     var serializer = new StringSerializer();
     try (var producer = new KafkaProducer<>(Map.of("bootstrap.servers", bootstrap, "acks", "all"), serializer, serializer)) {
       for (int number = 0; number < 30; number++) {
         sent.add("record " + number);
-        producer.send(new ProducerRecord<>(topic, "key " + number, "record " + number)).get(20, TimeUnit.SECONDS);
+        producer.send(new ProducerRecord<>(topic, "key " + number, "record " + number)).get(60, TimeUnit.SECONDS);
       }
     }
     assertEquals(sent, read(bootstrap, topic, 30));
