@@ -17,6 +17,8 @@ const LAYERS: &[&[&str]] = &[
     &["sim"],
     &["embedded"],
     &["node"],
+    &["web"],
+    &["status"],
     &["cli", "net"],
     &["tools"],
     &["api"],
@@ -52,6 +54,7 @@ const LENGTH_EXCEPTIONS: &[(&str, &str)] = &[("protocol/schema/responses.rs", "a
 
 /// These rooms handle bytes from the network or the disk, so they must not panic.
 const NO_PANIC_ROOMS: &[&str] = &[
+    "web",
     "net",
     "api",
     "share",

@@ -24,6 +24,8 @@ mod net;
 mod node;
 #[cfg(test)]
 mod sim;
+mod status;
+mod web;
 
 pub use embedded::EmbeddedBroker;
 pub use node::NodeError;

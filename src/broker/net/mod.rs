@@ -8,10 +8,9 @@ mod frames;
 pub mod handshake;
 #[doc(hidden)]
 pub mod hot_path;
-pub mod http;
 pub mod limits;
 pub mod listener;
-mod newcomers;
+pub mod newcomers;
 mod outbox;
 mod overflow;
 pub mod request_memory;

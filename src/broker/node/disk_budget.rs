@@ -9,7 +9,6 @@
 mod claim;
 mod survey;
 
-use parking_lot::Mutex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::sync::Arc;
@@ -20,6 +19,7 @@ use crate::api::Broker;
 use crate::log::LogError;
 use crate::metrics::table;
 use crate::replica::Partition;
+use crate::status::losses::{Danger, Loss, Losses};
 use crate::store::{Health, RecordStore, Retention};
 use claim::{Claim, Inherited};
 use survey::Survey;
@@ -41,65 +41,11 @@ const SOON_S: f64 = 3.0;
 const RECLAIMED_AFTER_S: f64 = 1.0;
 /// How often to say in the log that records were deleted.
 const TOLD_EVERY: Duration = Duration::from_secs(60);
-/// How long a loss appears on `/why`.
-const TOLD_FOR: Duration = Duration::from_secs(3600);
-const MOST_TOLD: usize = 100;
 
 /// A group is warned when it will lose records within this time.
 const WARNED_BEFORE: Duration = Duration::from_secs(3600);
 /// The warning is repeated after this time.
 const WARNED_AGAIN: Duration = Duration::from_secs(600);
-
-/// A group that will lose records unless it reads faster.
-#[derive(Clone, Debug)]
-pub struct Danger {
-    pub group: Arc<str>,
-    /// The number of unread records in all its partitions.
-    pub records: i64,
-    /// When it will lose the first of them, at the current rate.
-    pub in_time: Duration,
-}
-
-/// Records that a group lost before it read them.
-#[derive(Clone, Debug)]
-pub struct Loss {
-    pub group: Arc<str>,
-    pub topic: Arc<str>,
-    pub partition: i32,
-    pub records: i64,
-    pub at: Instant,
-}
-
-/// The groups that have recently lost records, and those that will soon.
-#[derive(Default)]
-pub struct Losses {
-    lost: Mutex<Vec<Loss>>,
-    dangers: Mutex<Vec<Danger>>,
-}
-
-impl Losses {
-    pub fn dangers(&self) -> Vec<Danger> {
-        self.dangers.lock().clone()
-    }
-
-    pub fn lately(&self) -> Vec<Loss> {
-        let mut losses = self.lost.lock();
-        losses.retain(|loss| loss.at.elapsed() < TOLD_FOR);
-        losses.clone()
-    }
-
-    fn note(&self, loss: Loss) {
-        let mut losses = self.lost.lock();
-        let same =
-            |one: &&mut Loss| one.group == loss.group && one.topic == loss.topic && one.partition == loss.partition;
-        if let Some(known) = losses.iter_mut().find(same) {
-            known.records += loss.records;
-            known.at = loss.at;
-        } else if losses.len() < MOST_TOLD {
-            losses.push(loss);
-        }
-    }
-}
 
 /// How fast a log directory fills.
 #[derive(Default)]
@@ -273,7 +219,7 @@ impl Budget {
                 warn!(%group, records, in_s = in_time.as_secs(), "the disk's budget is nearly full: the group loses records unless it reads them first (ottla.disk.budget.bytes)");
             }
         }
-        *self.losses.dangers.lock() = dangers;
+        self.losses.set_dangers(dangers);
     }
 
     /// Deletes the oldest records of these partitions until `wanted_bytes` are free. Returns how many bytes it deleted.

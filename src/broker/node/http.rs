@@ -9,11 +9,11 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::NodeError;
-use super::pages::NodePages;
 use crate::config::BrokerConfig;
 use crate::config::listener::BindAddress;
-use crate::net::http;
 use crate::security::tls::ServerTls;
+use crate::web::pages::NodePages;
+use crate::web::{guard, server};
 
 /// How long to wait before trying again to listen on a port that another process has.
 const PORT_PAUSE: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ impl Http {
         let Some(address) = config.metrics_address() else { return Ok(None) };
         let is_default = config.origin("metrics.address").is_none();
         let listener = listen(&address, is_default).await?;
-        super::page_guard::log_open_pages(config);
+        guard::log_open_pages(config);
         let (end, mut ended) = watch::channel(false);
         let served = tokio::spawn(async move {
             let listener = match listener {
@@ -44,7 +44,7 @@ impl Http {
                     listener = free_port(&address) => listener,
                 },
             };
-            http::serve(listener, Arc::new(pages), tls, ended).await;
+            server::serve(listener, Arc::new(pages), tls, ended).await;
         });
         Ok(Some(Self { end, served }))
     }
@@ -59,7 +59,7 @@ impl Http {
 /// Returns `None` if another process has the default port. Apache Kafka has no such port, and its files for several brokers on
 /// one machine name none, so these brokers must start.
 async fn listen(address: &BindAddress, is_default: bool) -> Result<Option<TcpListener>, NodeError> {
-    let source = match http::bind(address).await {
+    let source = match server::bind(address).await {
         Ok(listener) => return Ok(Some(listener)),
         Err(error) => error,
     };
@@ -80,7 +80,7 @@ async fn listen(address: &BindAddress, is_default: bool) -> Result<Option<TcpLis
 async fn free_port(address: &BindAddress) -> TcpListener {
     loop {
         tokio::time::sleep(PORT_PAUSE).await;
-        if let Ok(listener) = http::bind(address).await {
+        if let Ok(listener) = server::bind(address).await {
             info!(port = address.port, "HTTP is on: the port is free now");
             return listener;
         }

@@ -35,6 +35,7 @@ use crate::peers::leader::Caller;
 use crate::peers::link::Links;
 use crate::replica::Partition;
 use crate::security::sasl::first_users::{self, FirstUser};
+use crate::status::shared_addresses::{DIFFERENT_ADDRESSES, shared_addresses};
 use crate::store::{Health, RecordStore, disk};
 use crate::types::BrokerId;
 use crate::types::id::{uuid_from_text, uuid_text};
@@ -265,9 +266,6 @@ pub(super) async fn open_cluster(
     Ok(Cluster::open(options).await?)
 }
 
-/// Advice for brokers with one address.
-pub(super) const DIFFERENT_ADDRESSES: &str = "give each broker an address of its own in advertised.listeners";
-
 /// Pause between two looks at whether this controller has its vote.
 const VOTE_CHECK: Duration = Duration::from_millis(500);
 
@@ -393,15 +391,4 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
         warn!("{sentence}: {DIFFERENT_ADDRESSES}");
     }
     Ok(())
-}
-
-/// Sentences about other brokers that advertise an address of this one. Clients and followers would reach the wrong one.
-pub(super) fn shared_addresses(image: &MetadataImage, own_id: BrokerId) -> Vec<String> {
-    let own: Vec<&Endpoint> = image.broker(own_id).into_iter().flat_map(|own| &own.endpoints).collect();
-    let others = image.brokers().filter(|other| other.id != own_id && !other.fenced);
-    let shared = others.flat_map(|other| {
-        let same = |one: &&Endpoint| own.iter().any(|own| (&own.host, own.port) == (&one.host, one.port));
-        other.endpoints.iter().filter(same).map(|one| (other.id, one))
-    });
-    shared.map(|(id, one)| format!("broker {id} advertises {}:{} too, like this one", one.host, one.port)).collect()
 }

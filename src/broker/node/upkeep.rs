@@ -9,14 +9,16 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
 use super::NodeError;
-use super::disk_budget::{self, Losses};
-use super::gauges::{self, Workers};
-use super::lag::{self, Lags};
+use super::disk_budget;
 use crate::api::Broker;
 use crate::cluster::controller::decide::tokens;
 use crate::metrics::registry::UPKEEP;
 use crate::replica::compactor::{Compactor, CompactorParts};
 use crate::replica::{Chosen, Partition};
+use crate::status::few_replicas;
+use crate::status::gauges::{self, Workers};
+use crate::status::lag::{self, Lags};
+use crate::status::losses::Losses;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 /// The maximum interval between checks of partitions that were set aside.
@@ -45,7 +47,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(share_states(Arc::clone(broker))),
         Box::pin(delegation_tokens(Arc::clone(broker))),
         Box::pin(disk_budget::keep(Arc::clone(broker), losses)),
-        Box::pin(super::few_replicas::watch(Arc::clone(broker))),
+        Box::pin(few_replicas::watch(Arc::clone(broker))),
         Box::pin(lag::watch(Arc::clone(broker), lags)),
     ]
 }

@@ -47,6 +47,7 @@ pub const ROOMS: &[Room] = &[
     Room { name: "replica", module: "ottla_replication::replica", folders: &[] },
     Room { name: "security", module: "ottla_base::security", folders: &[] },
     Room { name: "share", module: "ottla_coordinators::share", folders: &[] },
+    Room { name: "status", module: "ottla::status", folders: &[] },
     Room {
         name: "store",
         module: "ottla_store",
@@ -54,6 +55,7 @@ pub const ROOMS: &[Room] = &[
     },
     Room { name: "transaction", module: "ottla_coordinators::transaction", folders: &[] },
     Room { name: "types", module: "ottla_base::types", folders: &[] },
+    Room { name: "web", module: "ottla::web", folders: &[] },
 ];
 
 /// The logger of a module. A library's modules are their own loggers.

@@ -16,13 +16,13 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-use super::disk_budget::{Danger, Loss, Losses};
+use super::few_replicas;
 use super::lag::Lags;
-use super::{few_replicas, membership};
+use super::losses::{Danger, Loss, Losses};
+use super::shared_addresses::{DIFFERENT_ADDRESSES, shared_addresses};
 use crate::api::Broker;
 use crate::api::request::connections::Closed;
 use crate::api::request::context::{Connection, api_name};
-use crate::net::http::WhyAsked;
 use crate::net::limits::{Blocked, BlockedBy, ConnectionLimits};
 use crate::store::Health;
 use groups::{GroupReport, Statuses};
@@ -31,6 +31,16 @@ use groups::{GroupReport, Statuses};
 const CLOSED_LATELY: Duration = Duration::from_secs(600);
 /// Maximum number of client ids listed when the requested one is unknown.
 const MOST_NAMED: usize = 20;
+
+/// The question to `/why`. Without a client and a group, it asks about all clients with problems.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct WhyAsked {
+    /// A client id, a host, or an address with its port.
+    pub client: Option<String>,
+    pub group: Option<String>,
+    /// Plain text instead of JSON.
+    pub as_text: bool,
+}
 
 /// One reason why a client waits or was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -246,10 +256,8 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
     findings.extend(broker.cluster.wrong_clocks().into_iter().map(|sentence| {
         Finding::new("wrong_clock", sentence, "set the clocks of both machines, for example with NTP")
     }));
-    let shared = membership::shared_addresses(&broker.cluster.image(), broker.id);
-    findings.extend(
-        shared.into_iter().map(|sentence| Finding::new("shared_address", sentence, membership::DIFFERENT_ADDRESSES)),
-    );
+    let shared = shared_addresses(&broker.cluster.image(), broker.id);
+    findings.extend(shared.into_iter().map(|sentence| Finding::new("shared_address", sentence, DIFFERENT_ADDRESSES)));
     findings.extend(transactions::unfinished(broker));
     findings.extend(uncreated_partitions(broker).map(|sentence| {
         let advice = "make space in the log directories or repair them; the broker then creates the partitions by itself. Until then their clients get KAFKA_STORAGE_ERROR and retry";
@@ -261,7 +269,7 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
 }
 
 /// A sentence about the partitions that this broker should have but cannot create, if there are any.
-pub(super) fn uncreated_partitions(broker: &Broker) -> Option<String> {
+pub fn uncreated_partitions(broker: &Broker) -> Option<String> {
     let uncreated = broker.replicas.uncreated();
     let first = uncreated.first()?;
     let waited = readable(uncreated.iter().map(|one| one.since.elapsed()).max().unwrap_or_default());
@@ -404,7 +412,7 @@ fn millis(duration: Duration) -> u64 {
 }
 
 /// A duration for people, with a fitting unit.
-pub(super) fn readable(duration: Duration) -> String {
+pub fn readable(duration: Duration) -> String {
     match duration.as_millis() {
         ms @ 0..=9_999 => format!("{ms} ms"),
         _ if duration.as_secs() < 600 => format!("{} s", duration.as_secs()),

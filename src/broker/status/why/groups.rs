@@ -14,7 +14,7 @@ use crate::group::classic::status::{GroupStatus, MemberStatus};
 use crate::group::consumer;
 use crate::group::kinds::GroupState;
 use crate::group::streams::StreamsState;
-use crate::node::lag::{Behind, Lags, Trend};
+use crate::status::lag::{Behind, Lags, Trend};
 
 /// Maximum number of members listed by name.
 const MOST_NAMED: usize = 5;

@@ -5,17 +5,18 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::disk_budget::Losses;
-use super::lag::{self, Lags};
-use super::progress::Progress;
-use super::why::{self, readable};
+use super::auth::{Guard, Login, Verdict};
+use super::server::{Condition, Durability, Pages};
 use crate::api::users::page_login::{PageLogins, Refusal};
 use crate::config::BrokerConfig;
 use crate::metrics::Registry;
-use crate::net::http::{Condition, Durability, Guard, Login, Pages, Verdict, WhyAsked};
 use crate::net::limits::ConnectionLimits;
 use crate::net::request_memory::RequestMemory;
 use crate::net::settings::{BODY_GRACE, BODY_TIME};
+use crate::status::lag::{self, Lags};
+use crate::status::losses::Losses;
+use crate::status::progress::Progress;
+use crate::status::why::{self, WhyAsked, readable};
 use crate::store::Health;
 
 /// The broker is unhealthy if no request gets memory for this long. It has closed the connections of slow clients by then,
@@ -102,7 +103,7 @@ impl Pages for NodePages {
     }
 
     fn guard(&self) -> Option<Guard> {
-        super::page_guard::of(&self.config)
+        super::guard::of(&self.config)
     }
 
     fn log_in(&self, login: Login) -> BoxFuture<'static, Verdict> {
@@ -127,10 +128,10 @@ impl Pages for NodePages {
 
 #[cfg(test)]
 mod tests {
-    use super::super::progress::Step;
     use super::*;
     use crate::config::Settings;
     use crate::net::settings::ConnectionQuotas;
+    use crate::status::progress::Step;
 
     fn pages() -> NodePages {
         let config = Arc::new(BrokerConfig::new(Settings::default()).unwrap());

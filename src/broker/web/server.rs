@@ -3,16 +3,13 @@
 //!
 //! The content comes from [`Pages`]. Request bodies are not read.
 
-mod door;
-
-pub use door::{Guard, Login, Verdict};
-
-use super::newcomers::Newcomers;
+use super::auth::{self, Caller, Guard, Login, Verdict};
 use crate::config::listener::BindAddress;
 use crate::metrics::nameless::without_names;
+use crate::net::newcomers::Newcomers;
 use crate::security::tls::{ServerTls, explain};
+use crate::status::why::WhyAsked;
 use bytes::Bytes;
-use door::Caller;
 use futures_util::future::BoxFuture;
 use http_body_util::Full;
 use hyper::body::Incoming;
@@ -67,16 +64,6 @@ pub struct Durability {
     pub name: &'static str,
     /// The same as a sentence.
     pub meaning: &'static str,
-}
-
-/// The question to `/why`. Without a client and a group, it asks about all clients with problems.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct WhyAsked {
-    /// A client id, a host, or an address with its port.
-    pub client: Option<String>,
-    pub group: Option<String>,
-    /// Plain text instead of JSON.
-    pub as_text: bool,
 }
 
 impl WhyAsked {
@@ -248,9 +235,9 @@ async fn requests(
     }
 }
 
-const TEXT: &str = "text/plain; charset=utf-8";
+pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 const JSON: &str = "application/json";
-type Answer = Response<Full<Bytes>>;
+pub(super) type Answer = Response<Full<Bytes>>;
 
 async fn answer(request: &Request<Incoming>, caller: Caller, pages: Arc<dyn Pages>) -> Answer {
     if request.method() != Method::GET && request.method() != Method::HEAD {
@@ -259,7 +246,7 @@ async fn answer(request: &Request<Incoming>, caller: Caller, pages: Arc<dyn Page
         return response;
     }
     let path = request.uri().path().to_owned();
-    let refusal = door::refusal(&path, caller, request.headers(), &*pages).await;
+    let refusal = auth::refusal(&path, caller, request.headers(), &*pages).await;
     // A scraper that may see no names still gets the other series.
     if let Some(refusal) = refusal.filter(|_| path != "/metrics") {
         return refusal.answer();
@@ -323,7 +310,7 @@ fn status(condition: &Condition) -> StatusCode {
     if condition.is_good() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
-fn page(status: StatusCode, content_type: &'static str, body: String) -> Answer {
+pub(super) fn page(status: StatusCode, content_type: &'static str, body: String) -> Answer {
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -497,7 +484,7 @@ mod tests {
                 let header = format!("Basic {}", STANDARD.encode(login));
                 headers.insert(AUTHORIZATION, header.parse().unwrap());
             }
-            let refusal = door::refusal("/why", caller, &headers, &pages).await.map(door::Refusal::answer);
+            let refusal = auth::refusal("/why", caller, &headers, &pages).await.map(auth::Refusal::answer);
             let is_asked = refusal.as_ref().is_some_and(|answer| answer.headers().contains_key(WWW_AUTHENTICATE));
             let status = refusal.map_or(200, |answer| answer.status().as_u16());
             assert_eq!(is_asked, status == 401);

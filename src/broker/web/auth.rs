@@ -2,7 +2,7 @@
 //!
 //! Passwords must not cross a network as plain text. So a caller from elsewhere is only asked for one over TLS.
 
-use super::{Answer, Pages, TEXT, page};
+use super::server::{Answer, Pages, TEXT, page};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hyper::StatusCode;

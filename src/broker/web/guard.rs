@@ -3,9 +3,9 @@
 use std::net::IpAddr;
 use tracing::{info, warn};
 
+use super::auth::Guard;
 use crate::config::BrokerConfig;
 use crate::config::listener::Listener;
-use crate::net::http::Guard;
 
 /// `None` for a broker that tells everybody everything on its listeners, too.
 pub fn of(config: &BrokerConfig) -> Option<Guard> {
