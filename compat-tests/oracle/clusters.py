@@ -22,13 +22,13 @@ import brokers
 from wire.connection import Closed, Connection, Silent
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "cluster"))
-from nodes import CLUSTER_ID, Node, free_ports, until
+from nodes import CLUSTER_ID, Node, crashes, free_ports, until
 
 ROLES = {1: "broker", 2: "broker,controller", 3: "broker", 4: "controller"}
 BROKERS, FOLLOWER, LEADER = (1, 2, 3), 2, 4
 
 # The limit for everything that starts or stops a node. Only a fault reaches it.
-PATIENCE_S = 180
+PATIENCE_S = 400
 
 METADATA_LOG = {"Topics": [{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}]}
 
@@ -152,23 +152,22 @@ class Cluster:
 
 
 @contextlib.contextmanager
-def running(*kinds: type[Node]) -> Iterator[list[Cluster]]:
-    """One cluster of each kind. All nodes start at the same time. After an error, their folders stay."""
-    folder = pathlib.Path(tempfile.mkdtemp(prefix="oracle-clusters-"))
-    ports = iter(free_ports(len(kinds) * (len(ROLES) + 2)))
-    clusters = [Cluster(kind, folder / f"{number}-{kind.__name__.lower()}", ports) for number, kind in enumerate(kinds, 1)]
-    nodes = [node for cluster in clusters for node in cluster.nodes.values()]
+def running(kind: type[Node]) -> Iterator[Cluster]:
+    """All nodes start at the same time. After an error, their folders stay."""
+    folder = pathlib.Path(tempfile.mkdtemp(prefix=f"oracle-cluster-{kind.__name__.lower()}-"))
+    cluster = Cluster(kind, folder, iter(free_ports(len(ROLES) + 2)))
+    nodes = cluster.nodes.values()
     try:
         with concurrent.futures.ThreadPoolExecutor(len(nodes)) as pool:
             list(pool.map(lambda node: node.start(), nodes))
-        for cluster in clusters:
-            cluster.until_whole()
-            cluster.add_follower()
-        yield clusters
+        cluster.until_whole()
+        cluster.add_follower()
+        yield cluster
     except BaseException:
         print(f"the nodes' logs are in {folder}")
         raise
     finally:
         for node in nodes:
             node.kill()
+    assert not crashes, f"{crashes[0]}; the nodes' logs are in {folder}"
     shutil.rmtree(folder)

@@ -6,8 +6,10 @@ unusual requests.
     compare.py --start --acls             starts both with an authorizer, for scenarios about what clients may do
     compare.py --oracle H:P --ottla H:P   uses running brokers
     compare.py --self-check               compares Kafka with Kafka. Each difference needs a rule in wire/normal.py, or a scenario that is less random
-    compare.py --self-check --prove       then also changes every field of every answer, one at a time. The comparison must notice each change
+    compare.py ... --prove                then also changes every field of the second broker's answers, one at a time. The comparison must notice each change
     compare.py ... --alter Produce:BaseOffset   changes this field in the second broker's answers. The table must show it
+
+With --start and --cluster, Kafka's answers come from recordings (recordings.py). Kafka starts only if one is missing or disagrees with Ottla.
 
 Prints a table of APIs and versions, then each difference with its path and both values. The exit code is 0 if permitted.toml lists all differences.
 """
@@ -16,32 +18,22 @@ import argparse
 import collections
 import concurrent.futures
 import contextlib
+import copy
 import dataclasses
+import functools
 import json
 import pathlib
 import sys
-import traceback
 import uuid
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE))
 
-import brokers  # noqa: E402
-import clusters  # noqa: E402
+import recordings  # noqa: E402
 import scenarios  # noqa: E402
+from playing import KafkaRecordings, Played, Target, normalised, play, started  # noqa: E402
 from wire.difference import Difference, Permitted, differences  # noqa: E402
 from wire.normal import State, normalise  # noqa: E402
-from wire.session import Session  # noqa: E402
-
-BROKER_SETTINGS = {"num.partitions": "2", "auto.create.topics.enable": "true", "group.min.session.timeout.ms": "1000", "group.initial.rebalance.delay.ms": "0",
-    # The scenarios write records from 2023, which must not expire during a slow run.
-    "log.initial.task.delay.ms": "86400000",
-    "log.cleaner.backoff.ms": "200",
-    # A group of the new protocol gets each new assignment at once.
-    "group.consumer.assignment.interval.ms": "0"}
-
-# Everybody may do everything until the first ACLs exist, so that scenarios can make them.
-ACL_SETTINGS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
 
 
 @dataclasses.dataclass
@@ -50,27 +42,16 @@ class Outcome:
 
     scenario: scenarios.Scenario
     version: int
+    oracle: Played
+    other: Played
+    is_from_recording: bool = False
     steps: list = dataclasses.field(default_factory=list)
     differences: list = dataclasses.field(default_factory=list)
     transcript: list = dataclasses.field(default_factory=list)
-    session: Session = None
 
-
-def play(scenario, version, address, run_id, cluster):
-    """Runs a scenario on one broker. Returns (its session or None, error text or None). After an error, the earlier steps still count."""
-    try:
-        session = Session(address, scenario.name.replace(".", "-").replace("_", "-"), version, run_id, cluster)
-    except OSError as e:
-        return None, f"cannot connect to {address}: {e}"
-    try:
-        scenario.run(session)
-        return session, None
-    except Exception as e:  # a scenario that fails on an unexpected answer is a result, and the others must continue
-        where = traceback.extract_tb(e.__traceback__)[-1]
-        spot = next((f for f in reversed(traceback.extract_tb(e.__traceback__)) if "/scenarios/" in f.filename), where)
-        return session, f"{type(e).__name__}: {e} (line {spot.lineno} of {pathlib.Path(spot.filename).name})"
-    finally:
-        session.close()
+    def places(self, permitted: Permitted) -> set[tuple[str, str, str]]:
+        """Where the brokers differ without permission."""
+        return {(d.api, d.label, d.path) for d in self.differences if permitted.reason(d) is None}
 
 
 def other_value(value):
@@ -104,60 +85,106 @@ def field_names(answer):
     return set().union(*map(field_names, answer)) if isinstance(answer, list) else set()
 
 
-def prove(outcomes, oracle):
-    """Changes every field of every answer, one at a time, and checks that the comparison notices. Returns the fields that it did not notice."""
+def prove(outcomes):
+    """Changes every field of the second broker's answers, one at a time, and checks that the comparison with the first broker's notices. Returns the fields that it
+    did not notice."""
     unnoticed, tried = collections.Counter(), 0
     for outcome in outcomes:
-        for step in outcome.session.steps:
-            normal = normalise(State(oracle, outcome.session), step.api, step.answer)
+        session = outcome.other.session
+        if not session:
+            continue
+        state = State(session.address, session)
+        for (*_, expected), step in zip(outcome.oracle.answers, session.steps, strict=False):
+            seen_before = copy.deepcopy(state.seen)
+            # An answer that differs already would prove nothing.
+            if any(differences(step.api, expected, normalise(state, step.api, step.answer))):
+                continue
             for name in sorted(field_names(step.answer)):
                 changed, count = alter(step.answer, name)
                 tried += bool(count)
-                if count and not any(differences(step.api, normal, normalise(State(oracle, outcome.session), step.api, changed))):
+                earlier = copy.copy(state)
+                earlier.seen = copy.deepcopy(seen_before)
+                if count and not any(differences(step.api, expected, normalise(earlier, step.api, changed))):
                     unnoticed[(step.api, name)] += 1
     print(f"{tried} altered answers compared, {sum(unnoticed.values())} not noticed")
     return unnoticed
 
 
-def compare_one(scenario, version, oracle, ottla, cluster_at, altered):
+def compare_live(scenario, version, oracle, other, altered):
     run_id = uuid.uuid4().hex[:6]
     with concurrent.futures.ThreadPoolExecutor(2) as pool:
-        (asked, left_error), (asked_too, right_error) = pool.map(lambda address: play(scenario, version, address, run_id, cluster_at.get(address)), (oracle, ottla))
-    left, right = (session.steps if session else [] for session in (asked, asked_too))
-    outcome = Outcome(scenario, version, session=asked)
-    if altered:
+        left, right = pool.map(lambda target: play(scenario, version, target, run_id), (oracle, other))
+    return with_differences(Outcome(scenario, version, left, right), altered)
+
+
+def compare_with_recording(scenario, version, recorded, other, altered):
+    return with_differences(Outcome(scenario, version, recorded, play(scenario, version, other, recorded.run_id), is_from_recording=True), altered)
+
+
+def with_differences(outcome, altered):
+    """Fills in the steps, the differences and the transcript."""
+    scenario, version, left, right = outcome.scenario, outcome.version, outcome.oracle, outcome.other
+    steps = right.session.steps if right.session else []
+    if altered and steps:
         api, _, field = altered.partition(":")
-        for step in right:
+        for step in steps:
             if step.api == api:
                 step.answer, _ = alter(step.answer, field)
+        right.answers = normalised(right.session)
     here = lambda api, v, label, path, a, b: outcome.differences.append(Difference(api, v, scenario.name, label, path, a, b))  # noqa: E731
-    if left_error or right_error:
-        here(scenario.api, version, "(the scenario)", "<scenario>", left_error or "ran to its end", right_error or "ran to its end")
-    if not (asked and asked_too):
-        return outcome
-    left_state, right_state = State(oracle, asked), State(ottla, asked_too)
-    for a, b in zip(left, right, strict=False):
-        outcome.steps.append((a.api, a.version, a.label))
-        if (a.label, a.api, a.version) != (b.label, b.api, b.version):
-            here(scenario.api, version, a.label, "<next step>", a.label, b.label)
+    if left.error or right.error:
+        here(scenario.api, version, "(the scenario)", "<scenario>", left.error or "ran to its end", right.error or "ran to its end")
+    for (label, api, v, expected), (*_, answer), step in zip(left.answers, right.answers, steps, strict=False):
+        outcome.steps.append((api, v, label))
+        if (label, api, v) != (step.label, step.api, step.version):
+            here(scenario.api, version, label, "<next step>", label, step.label)
             break
-        answers = normalise(left_state, a.api, a.answer), normalise(right_state, b.api, b.answer)
-        outcome.transcript.append({"scenario": scenario.name, "step": a.label, "api": a.api, "version": a.version, "request": a.request, "oracle": answers[0], "ottla": answers[1]})
-        for path, x, y in differences(a.api, *answers):
-            here(a.api, a.version, a.label, path or "<answer>", x, y)
+        outcome.transcript.append({"scenario": scenario.name, "step": label, "api": api, "version": v, "request": step.request, "oracle": expected, "ottla": answer})
+        for path, x, y in differences(api, expected, answer):
+            here(api, v, label, path or "<answer>", x, y)
     return outcome
 
 
 def without_chance(outcome, permitted, repeat):
-    """Both brokers do work in the background, so a busy machine can change an answer. This repeats a scenario that differs, and keeps the differences that come again."""
-    if not any(permitted.reason(d) is None for d in outcome.differences):
+    """Both brokers do work in the background, so a busy machine can change an answer. This repeats a scenario that differs on two live brokers, and keeps the
+    differences that come again."""
+    if not outcome.places(permitted):
         return outcome
-    again = {(d.api, d.label, d.path) for d in repeat().differences}
+    again = repeat()
+    first, second = outcome.places(permitted), again.places(permitted)
     for d in outcome.differences:
-        if (d.api, d.label, d.path) not in again:
-            print(f"only in the first of two runs: {d.api} v{d.version}  {d.scenario} / {d.label}  {d.path}: {short(d.oracle)} and {short(d.other)}")
-    outcome.differences = [d for d in outcome.differences if (d.api, d.label, d.path) in again]
-    return outcome
+        if (d.api, d.label, d.path) in first - second:
+            when = "with the recording" if outcome.is_from_recording else "in the first of two runs"
+            print(f"only {when}: {d.api} v{d.version}  {d.scenario} / {d.label}  {d.path}: {short(d.oracle)} and {short(d.other)}")
+    # A run with a recording counts as the first of two only if the live brokers show the same values. The recording may be wrong, and so may a Kafka that has just
+    # started.
+    if outcome.is_from_recording and any(d not in outcome.differences and permitted.reason(d) is None for d in again.differences):
+        return without_chance(again, permitted, repeat)
+    again.differences = [d for d in again.differences if (d.api, d.label, d.path) not in second - first]
+    return again
+
+
+def compare_all(work, oracle, other, stored, permitted, args):
+    """Compares each (scenario, version) of `work`. `oracle()` starts the first broker when it is first called. `stored` is None if recordings do not apply."""
+    recorded = {w: stored and stored.read(*w) for w in work}
+    if not all(recorded.values()):
+        oracle()
+
+    def live(w):
+        outcome = compare_live(*w, oracle(), other, args.alter)
+        # A scenario that failed or timed out has a difference, but an entry of permitted.toml might cover it.
+        if stored and not outcome.oracle.error and not outcome.places(permitted):
+            stored.write(*w, outcome.oracle)
+        return outcome
+
+    def first(w):
+        return compare_with_recording(*w, recorded[w], other, args.alter) if recorded[w] else live(w)
+
+    together = [w for w in work if not w[0].alone]
+    with concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
+        firsts = list(pool.map(first, together))
+    outcomes = [without_chance(outcome, permitted, functools.partial(live, w)) for w, outcome in zip(together, firsts, strict=True)]
+    return outcomes + [without_chance(first(w), permitted, functools.partial(live, w)) for w in work if w[0].alone]
 
 
 def spans(versions):
@@ -204,22 +231,6 @@ def report(outcomes, permitted, names):
     return sum(found.values())
 
 
-@contextlib.contextmanager
-def addresses(args):
-    """Yields the addresses of both brokers, and the cluster at each address if there are clusters."""
-    if args.cluster:
-        with clusters.running(clusters.Kafka, clusters.Kafka if args.self_check else clusters.Ottla) as (oracle, other):
-            yield oracle.bootstrap, other.bootstrap, {oracle.bootstrap: oracle, other.bootstrap: other}
-        return
-    if args.start or args.self_check:
-        second = brokers.Kafka if args.self_check else brokers.Ottla
-        settings = {**BROKER_SETTINGS, **(ACL_SETTINGS if args.acls else {})}
-        with brokers.Kafka(settings=settings) as oracle, second(settings=settings) as other:
-            yield oracle.bootstrap, other.bootstrap, {}
-    else:
-        yield args.oracle, args.ottla, {}
-
-
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--oracle", default="127.0.0.1:9093")
@@ -228,6 +239,7 @@ def main():
     parser.add_argument("--cluster", action="store_true", help="start a cluster of both, and run the scenarios that need one")
     parser.add_argument("--acls", action="store_true", help="run the scenarios that need an authorizer; with --start, the brokers get one")
     parser.add_argument("--newest", action="store_true", help="only the newest version of each scenario")
+    parser.add_argument("--live", action="store_true", help=recordings.LIVE_HELP)
     parser.add_argument("--self-check", action="store_true")
     parser.add_argument("--prove", action="store_true")
     parser.add_argument("--alter", metavar="API:FIELD")
@@ -244,18 +256,23 @@ def main():
     if not work:
         sys.exit("no scenario chosen")
     permitted = Permitted("/dev/null" if args.no_permitted or args.self_check else HERE / "permitted.toml")
-    with addresses(args) as (oracle, ottla, cluster_at), concurrent.futures.ThreadPoolExecutor(args.jobs) as pool:
-        compare_again = lambda w: compare_one(*w, oracle, ottla, cluster_at, args.alter)  # noqa: E731
-        together = [w for w in work if not w[0].alone]
-        outcomes = [without_chance(outcome, permitted, lambda w=w: compare_again(w)) for w, outcome in zip(together, list(pool.map(compare_again, together)), strict=True)]
-        outcomes += [without_chance(compare_again(w), permitted, lambda w=w: compare_again(w)) for w in work if w[0].alone]
+    starts = args.start or args.cluster or args.self_check
+    stored = KafkaRecordings(args.cluster, args.acls, args.live) if starts and not args.self_check else None
+    with contextlib.ExitStack() as running:
+        def target(kind, address):
+            return running.enter_context(started(kind, args.cluster, args.acls)) if starts else Target(address)
+
+        other = target("kafka" if args.self_check else "ottla", args.ottla)
+        outcomes = compare_all(work, functools.cache(lambda: target("kafka", args.oracle)), other, stored, permitted, args)
     if args.transcript:
         with open(args.transcript, "w") as file:
             for outcome in outcomes:
                 file.writelines(json.dumps(step, default=lambda v: v.hex() if isinstance(v, bytes) else str(v)) + "\n" for step in outcome.transcript)
     bad = report(outcomes, permitted, ("kafka", "kafka too" if args.self_check else "ottla"))
+    if stored:
+        print(f"Kafka's answers came from recordings in {sum(outcome.is_from_recording for outcome in outcomes)} of {len(outcomes)} scenarios, counting each version")
     if args.prove:
-        unnoticed = prove(outcomes, oracle)
+        unnoticed = prove(outcomes)
         for (api, name), count in sorted(unnoticed.items()):
             print(f"not noticed: {api} {name}, {count} times")
         bad += len(unnoticed)

@@ -120,6 +120,7 @@ run() {
         fresh-machine | package | first-command) count "$part" "scripts/tests/$part.sh" ;;
         oracle)
             check "schema of the protocol" python3 "$folder/rust_schema.py" --check
+            check "oracle, recordings" "$(compat-tests/python/venv.sh)" -m pytest -q "$folder/test_recordings.py"
             check oracle "$folder/compare" --start
             check "oracle, rights" "$folder/compare" --start --acls --newest
             check "oracle, three nodes" "$folder/compare" --cluster
