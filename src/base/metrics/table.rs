@@ -512,6 +512,10 @@ metrics! {
         "Writes that wait for the store's writer.";
     STORE_READ_BYTES, "ottla_store_read_bytes_total", Counter, ["from"], CLOSED,
         "Bytes of records read, from memory or from disk.";
+    STORE_READ_WAY_BYTES, "ottla_store_read_way_bytes_total", Counter, ["way"], CLOSED,
+        "Bytes of records read, by their way: memory, scan, load or read_ahead.";
+    STORE_WRITE_WAY_BYTES, "ottla_store_write_way_bytes_total", Counter, ["way"], CLOSED,
+        "Bytes of write groups, by their way: page_cache, spool, direct, overflow or durable.";
     RECORDS_LOST_TO_BUDGET, "ottla_records_lost_to_disk_budget_total", Counter, ["consumergroup", "topic"], NAMES,
         "Records that were deleted to keep the disk's budget before the group had read them.";
     STORE_MOVED_BYTES, "ottla_store_moved_bytes_total", Counter, [], 1,
