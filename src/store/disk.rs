@@ -33,7 +33,7 @@ use super::reclaim::mover::Mover;
 use super::reclaim::spare;
 use super::recovery::Recovery;
 use super::recovery::rebuild::open_index;
-use super::write::file_manager::Maker;
+use super::write::file_manager::FileManager;
 use super::write::queue::Shared;
 use super::write::spool::replay::replay;
 use super::write::spool::{Backlog, Spool};
@@ -146,12 +146,13 @@ impl DiskStore {
             }
             None => false,
         });
-        let maker =
-            Maker::start(disk.clone(), store_id, recovered.next_file_id, reserves, on_space).map_err(refused)?;
-        let maker = maker.removing_after(shared.index.clone());
+        let file_manager =
+            FileManager::start(disk.clone(), store_id, recovered.next_file_id, reserves, on_space).map_err(refused)?;
+        let file_manager = file_manager.removing_after(shared.index.clone());
         if let Some(copy) = shared.index.copy().filter(|_| recovered.damage.is_none()) {
             copy.settle();
-            maker.remove(recovered.leftovers.iter().map(|id| DeadFile { file_id: *id, length_bytes: 0 }).collect());
+            file_manager
+                .remove(recovered.leftovers.iter().map(|id| DeadFile { file_id: *id, length_bytes: 0 }).collect());
         }
         let mover = Mover::new(shared.clone(), disk.clone(), store_id, recovered.next_moved_file_id);
         shared.moves.start(move || mover.run()).map_err(failed)?;
@@ -159,7 +160,7 @@ impl DiskStore {
         let current_bytes = recovered.current.as_ref().map_or(0, |current| current.size_bytes);
         shared.note_used_bytes(applier.full_bytes() + current_bytes, applier.trapped_bytes());
         let dirty = recovered.groups_applied > 0;
-        let writer = Writer::new(shared.clone(), applier, maker, spool, recovered.end, recovered.current, dirty);
+        let writer = Writer::new(shared.clone(), applier, file_manager, spool, recovered.end, recovered.current, dirty);
         let pool = IoPool::new("store-read", shared.options.read_threads);
         // Later the system may give no threads. Reads then share this one.
         pool.start(Box::new(|| {})).map_err(refused)?;

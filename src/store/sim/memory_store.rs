@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 use super::Random;
 use crate::types::piece::Piece;
 use crate::types::{TopicIdPartition, task};
-use crate::write::accepted_offsets::Ends;
+use crate::write::accepted_offsets::AcceptedOffsets;
 use crate::{
     Append, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement,
     Retention, Run, RunInfo, Select, Space, StateKind, StateRow, StoreError, Write,
@@ -180,7 +180,7 @@ struct Queued {
 }
 
 struct Queue {
-    ends: Ends,
+    accepted_offsets: AcceptedOffsets,
     items: VecDeque<Queued>,
     health: Health,
     /// If set, the next write fails with this reason.
@@ -265,16 +265,16 @@ impl MemoryStore {
         synced: Option<HashMap<LocalId, Partition>>,
         pace: Option<Random>,
     ) -> Self {
-        let mut ends = Ends::default();
+        let mut accepted_offsets = AcceptedOffsets::default();
         for (local_id, partition) in &partitions {
-            ends.restore(*local_id, partition.log_start_offset, partition.log_end_offset);
+            accepted_offsets.restore(*local_id, partition.log_start_offset, partition.log_end_offset);
         }
         let next_local_id = partitions.keys().map(|local_id| local_id.0 + 1).max().unwrap_or(1);
         let shared = Arc::new(Shared {
             path: PathBuf::from("/memory"),
             next_local_id: AtomicU64::new(next_local_id),
             queue: Mutex::new(Queue {
-                ends,
+                accepted_offsets,
                 items: VecDeque::new(),
                 health: Health::Writable,
                 fail_next: None,
@@ -505,7 +505,7 @@ impl RecordStore for MemoryStore {
             return Err(StoreError::Io { file: "/memory".into(), what: "no new partitions".into() });
         }
         let queue = &mut *guard;
-        queue.ends.accept(&writes, &queue.health)?;
+        queue.accepted_offsets.accept(&writes, &queue.health)?;
         queue.items.push_back(Queued { writes, durability, done });
         drop(guard);
         self.shared.begin_write();

@@ -18,11 +18,11 @@ struct Offsets {
 
 /// The offsets of every partition after the last accepted write.
 #[derive(Default)]
-pub(crate) struct Ends {
+pub(crate) struct AcceptedOffsets {
     partitions: HashMap<LocalId, Offsets>,
 }
 
-impl Ends {
+impl AcceptedOffsets {
     /// Adds a partition that existed when the store was opened.
     pub(crate) fn restore(&mut self, local_id: LocalId, log_start_offset: i64, log_end_offset: i64) {
         self.partitions.insert(local_id, Offsets { log_start_offset, log_end_offset });

@@ -45,7 +45,7 @@ enum Job {
     Stop,
 }
 
-/// The result of [`Maker::sync`]: how long it took, or which file could not be synced.
+/// The result of [`FileManager::sync`]: how long it took, or which file could not be synced.
 pub(crate) type Synced = Result<Duration, (u64, io::Error)>;
 
 enum Next {
@@ -84,7 +84,7 @@ impl Unsynced {
 }
 
 /// Handle of the helper threads. Only the writer uses it.
-pub(crate) struct Maker {
+pub(crate) struct FileManager {
     jobs: Sender<Job>,
     /// `None` after the stop.
     syncs: Option<Sender<Unsynced>>,
@@ -104,7 +104,7 @@ struct Worker {
     on_space: OnSpace,
 }
 
-impl Maker {
+impl FileManager {
     /// `on_space` is called with the free space and returns whether there is too little.
     pub(crate) fn start(
         disk: Arc<dyn Disk>,
@@ -126,12 +126,12 @@ impl Maker {
         let thread = spawn("store-files", move || worker.run(receiver))?;
         let sync_thread = spawn("store-sync", move || for_syncs.sync_all(&to_sync))?;
         let (syncs, thread, sync_thread) = (Some(syncs), Some(thread), Some(sync_thread));
-        Ok(Maker { jobs, syncs, shared, index: None, thread, sync_thread })
+        Ok(FileManager { jobs, syncs, shared, index: None, thread, sync_thread })
     }
 
     /// Removes files only when the copy of this index is durable.
     pub(crate) fn removing_after(self, index: Arc<Index>) -> Self {
-        Maker { index: Some(index), ..self }
+        FileManager { index: Some(index), ..self }
     }
 
     fn send(&self, job: Job) {
@@ -364,11 +364,12 @@ mod tests {
     fn waiting_for_a_file_fails_if_the_helper_thread_has_panicked() {
         let disk = SimDisk::default();
         let reserves = Reserves { floor_bytes: 0, ballast_bytes: 0 };
-        let mut maker = Maker::start(Arc::new(disk.clone()), Uuid::nil(), 1, reserves, Box::new(|_| false)).unwrap();
-        assert_eq!(maker.take(0).unwrap().seed.file_id, 1);
+        let mut file_manager =
+            FileManager::start(Arc::new(disk.clone()), Uuid::nil(), 1, reserves, Box::new(|_| false)).unwrap();
+        assert_eq!(file_manager.take(0).unwrap().seed.file_id, 1);
         disk.set_faults(Faults { panic_in_write: Some(0), ..Faults::default() });
-        assert!(maker.take(0).err().unwrap().to_string().contains("gone"));
-        assert!(maker.take(0).is_err());
-        maker.stop();
+        assert!(file_manager.take(0).err().unwrap().to_string().contains("gone"));
+        assert!(file_manager.take(0).is_err());
+        file_manager.stop();
     }
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::accepted_offsets::Ends;
+use super::accepted_offsets::AcceptedOffsets;
 use crate::index::Index;
 use crate::index::table::Table;
 use crate::io::BLOCK_BYTES;
@@ -47,7 +47,7 @@ pub(crate) enum Moved {
 }
 
 struct Queue {
-    ends: Ends,
+    accepted_offsets: AcceptedOffsets,
     items: Vec<Item>,
     /// The size of the records in `items`.
     bytes: usize,
@@ -129,16 +129,16 @@ impl Shared {
         next_local_id: u64,
         damage: Option<&StoreError>,
     ) -> Self {
-        let mut ends = Ends::default();
+        let mut accepted_offsets = AcceptedOffsets::default();
         for (local_id, value) in table.values() {
-            ends.restore(local_id, value.log_start_offset, value.log_end_offset);
+            accepted_offsets.restore(local_id, value.log_start_offset, value.log_end_offset);
         }
         let health = match damage {
             Some(damage) => Health::ReadOnly { reason: damage.to_string() },
             None => Health::Writable,
         };
         let queue = Queue {
-            ends,
+            accepted_offsets,
             items: Vec::new(),
             bytes: 0,
             enough_bytes: 0,
@@ -236,7 +236,7 @@ impl Shared {
             }
             health => health,
         };
-        parts.ends.accept(&writes, health)?;
+        parts.accepted_offsets.accept(&writes, health)?;
         queue.bytes += record_bytes(&writes);
         queue.items.push(Item { writes, durability, done: Waiter::new(done) });
         Ok(())

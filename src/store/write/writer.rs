@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::burst::Burst;
-use super::file_manager::Maker;
+use super::file_manager::FileManager;
 use super::in_flight::{Content, GATHERED, Group, InFlight, write_to};
 use super::queue::{Item, Moved, Shared, Taken, Waiter};
 use super::spool::{Room, Spool, Spooled};
@@ -78,7 +78,7 @@ struct Full {
 pub(crate) struct Writer {
     shared: Arc<Shared>,
     applier: Applier,
-    maker: Maker,
+    file_manager: FileManager,
     spool: Spool,
     tail: TailBudget,
     current: Option<Current>,
@@ -170,7 +170,7 @@ impl Writer {
     pub(crate) fn new(
         shared: Arc<Shared>,
         applier: Applier,
-        maker: Maker,
+        file_manager: FileManager,
         spool: Spool,
         end: LogEnd,
         current: Option<Current>,
@@ -185,7 +185,7 @@ impl Writer {
             tail,
             shared,
             applier,
-            maker,
+            file_manager,
             spool,
             current,
             unsynced: Vec::new(),
@@ -221,7 +221,7 @@ impl Writer {
         let shared = self.shared.clone();
         let work = move || {
             if self.current.is_none() && self.shared.read_only().is_none() {
-                self.maker.prepare(self.affordable_file_bytes(0));
+                self.file_manager.prepare(self.affordable_file_bytes(0));
             }
             loop {
                 self.shared.wait(self.idle_wait(), self.enough_bytes());
@@ -557,7 +557,7 @@ impl Writer {
             || (self.applier.has_dead_file() && self.last_checkpoint.elapsed() >= self.dead_file_wait())
         {
             self.checkpoint(false)?;
-            self.maker.check_space();
+            self.file_manager.check_space();
         }
         self.remove_condemned()?;
         self.ask_for_moves();
@@ -627,10 +627,10 @@ impl Writer {
         // Threads that read may wait for this, and the store waits for them.
         let _ = self.shared.index.release();
         if closing.is_some() && result.is_ok() {
-            self.maker.remove(std::mem::take(&mut self.condemned));
+            self.file_manager.remove(std::mem::take(&mut self.condemned));
             self.spool.close();
         }
-        self.maker.stop();
+        self.file_manager.stop();
         if let Some(closer) = closing {
             let result = result.and_then(|()| mark_clean_stop(&self.shared.path));
             let _ = closer.send(result);

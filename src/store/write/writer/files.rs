@@ -29,7 +29,7 @@ impl Writer {
             && current.position + needed <= current.size_bytes
         {
             if current.position + needed > current.size_bytes / 2 {
-                self.maker.prepare(self.affordable_file_bytes(0));
+                self.file_manager.prepare(self.affordable_file_bytes(0));
             }
             return Ok(());
         }
@@ -58,13 +58,13 @@ impl Writer {
             if self.synced_below < self.sequence {
                 self.unsynced.push(Full { file: full, below: self.sequence });
             } else {
-                self.maker.seal(full.file, full.position);
+                self.file_manager.seal(full.file, full.position);
             }
         }
         self.applier.note_file(seed);
         self.shared.reader.note_file(seed);
         self.note_used_bytes();
-        self.maker.check_space();
+        self.file_manager.check_space();
         Ok(())
     }
 
@@ -73,7 +73,7 @@ impl Writer {
         let mut is_told = false;
         let mut size_bytes = self.affordable_file_bytes(needed);
         loop {
-            let error = match self.maker.take(size_bytes) {
+            let error = match self.file_manager.take(size_bytes) {
                 Ok(file) => return Ok(file),
                 Err(error) => error,
             };

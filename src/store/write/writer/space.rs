@@ -21,9 +21,9 @@ impl Writer {
         if !self.condemned.is_empty() && !self.shared.index.flush_pending()? {
             let dead = std::mem::take(&mut self.condemned);
             dead.iter().for_each(|file| self.shared.reader.forget_file(file.file_id));
-            self.maker.remove(dead);
+            self.file_manager.remove(dead);
         }
-        if self.removing_bytes != self.maker.removing_bytes() {
+        if self.removing_bytes != self.file_manager.removing_bytes() {
             self.note_used_bytes();
         }
         Ok(())
@@ -52,7 +52,7 @@ impl Writer {
     }
 
     pub(super) fn note_used_bytes(&mut self) {
-        self.removing_bytes = self.maker.removing_bytes();
+        self.removing_bytes = self.file_manager.removing_bytes();
         let current_bytes = self.current.as_ref().map_or(0, |file| file.size_bytes);
         // A file counts until it is removed, or else the disk would seem to shrink, and old records be deleted.
         let dead = self.checkpoint.iter().flat_map(|checkpoint| &checkpoint.dead).chain(&self.condemned);

@@ -32,7 +32,7 @@ impl Writer {
 
     /// Has the helper thread make everything durable that is written so far.
     pub(super) fn begin_sync(&mut self) {
-        self.maker.sync(self.to_sync());
+        self.file_manager.sync(self.to_sync());
         self.syncing = Some(Syncing { below: self.written_below(), bytes: self.unsynced_bytes });
     }
 
@@ -41,7 +41,7 @@ impl Writer {
         if self.syncing.is_none() {
             return Ok(());
         }
-        let Some(synced) = self.maker.synced(wait) else { return Ok(()) };
+        let Some(synced) = self.file_manager.synced(wait) else { return Ok(()) };
         let took = synced.map_err(|(file_id, error)| failed("syncing", file_id, &error))?;
         self.shared.options.metrics.sync_ms.record(took.as_secs_f64() * 1000.0);
         self.next_sync = Instant::now() + self.shared.options.sync_pause.max(SYNC_PAUSE * took);
@@ -70,6 +70,6 @@ impl Writer {
     pub(super) fn note_synced(&mut self, below: u64) {
         self.synced_below = self.synced_below.max(below);
         let synced = self.unsynced.iter().take_while(|full| full.below <= self.synced_below).count();
-        self.unsynced.drain(..synced).for_each(|full| self.maker.seal(full.file.file, full.file.position));
+        self.unsynced.drain(..synced).for_each(|full| self.file_manager.seal(full.file.file, full.file.position));
     }
 }
