@@ -245,7 +245,7 @@ impl Node {
         let declared = bootstrap::declared(&config)?;
         let (directories, unusable) = directories(&config)?;
         let identity = Identity::settle(&config, &directories)?;
-        directories.iter().for_each(|directory| crate::store::reclaim::spare::prepare_start(directory));
+        directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
         let doors = Doors::new(&config)?;
         let server = Server::bind(&endpoints(&config.listeners, &doors), NetSettings::of(&config))?;
         let metrics = Registry::new();

@@ -29,7 +29,7 @@ use super::io::pool::IoPool;
 use super::io::{Disk, Folder, sync_folder};
 use super::read::Reader;
 use super::reclaim::move_jobs::Job;
-use super::reclaim::mover::Mover;
+use super::reclaim::mover::{Mover, MoverContext};
 use super::reclaim::spare;
 use super::recovery::Recovery;
 use super::recovery::rebuild::open_index;
@@ -52,6 +52,8 @@ pub struct DiskStore {
     shared: Arc<Shared>,
     pool: IoPool,
     writer: Mutex<Option<JoinHandle<()>>>,
+    #[cfg(test)]
+    backlog: Arc<Backlog>,
     _lock: File,
 }
 
@@ -116,7 +118,7 @@ impl DiskStore {
         let next_local_id = applier.next_local_id();
         let backlog = Arc::<Backlog>::default();
         let spool = Spool::new(disk.clone(), properties.clone(), backlog.clone(), &options);
-        let mut reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog, &options);
+        let mut reader = Reader::new(disk.clone(), index.clone(), table.clone(), backlog.clone(), &options);
         let full_files = applier.full_files(recovered.end.file_id);
         reader.first_files = full_files.map(|(file_id, file)| (file_id, file.length_bytes)).collect();
         applier.seeds().for_each(|seed| reader.note_file(seed));
@@ -154,7 +156,15 @@ impl DiskStore {
             file_manager
                 .remove(recovered.leftovers.iter().map(|id| DeadFile { file_id: *id, length_bytes: 0 }).collect());
         }
-        let mover = Mover::new(shared.clone(), disk.clone(), store_id, recovered.next_moved_file_id);
+        let context = MoverContext {
+            options: shared.options.clone(),
+            index: shared.index.clone(),
+            table: shared.table.clone(),
+            reader: shared.reader.clone(),
+            moves: shared.moves.clone(),
+            writer: shared.clone(),
+        };
+        let mover = Mover::new(context, disk.clone(), store_id, recovered.next_moved_file_id);
         shared.moves.start(move || mover.run()).map_err(failed)?;
         // Before the writer counts, somebody may ask how much space there is for records.
         let current_bytes = recovered.current.as_ref().map_or(0, |current| current.size_bytes);
@@ -166,7 +176,14 @@ impl DiskStore {
         pool.start(Box::new(|| {})).map_err(refused)?;
         let write = move || writer.run();
         let writer = std::thread::Builder::new().name("store-writer".into()).spawn(write).map_err(failed)?;
-        Ok(DiskStore { shared, pool, writer: Mutex::new(Some(writer)), _lock: lock })
+        Ok(DiskStore {
+            shared,
+            pool,
+            writer: Mutex::new(Some(writer)),
+            #[cfg(test)]
+            backlog,
+            _lock: lock,
+        })
     }
 
     pub(super) fn reader(&self) -> &Reader {
@@ -181,7 +198,7 @@ impl DiskStore {
 
     #[cfg(test)]
     pub(super) fn backlog(&self) -> Arc<Backlog> {
-        self.shared.reader.backlog.clone()
+        self.backlog.clone()
     }
 
     #[cfg(test)]
@@ -349,7 +366,7 @@ impl RecordStore for DiskStore {
         self.shared.allow_newest_format();
     }
 
-    fn written_end(&self) -> Option<super::recovery::moment::End> {
+    fn written_end(&self) -> Option<super::WrittenEnd> {
         Some(self.shared.reader.written())
     }
 

@@ -21,6 +21,11 @@ const FIRST_VERSION: u32 = 1;
 const SECOND_VERSION: u32 = 2;
 pub(super) const PROPERTIES: &str = "store.properties";
 const CLEAN_STOP: &str = "clean-stop";
+/// A file in `records` that only takes up space. When the disk is full, it is removed, so that there is room to delete
+/// something.
+pub(super) const BALLAST: &str = "ballast";
+/// The name of the spool in `records`.
+pub(super) const SPOOL: &str = "spool";
 /// Exists while the folder has a spool.
 const SPOOL_MARK: &str = "has-spool";
 /// Says why the next start must make the index again.

@@ -11,25 +11,32 @@
 
 use ottla_base::{config, metrics, types};
 
+pub mod check;
 pub mod disk;
 mod folder;
-pub mod format;
+mod format;
 #[doc(hidden)]
 pub mod hot_path;
-pub mod index;
+mod index;
 pub mod io;
 pub mod offline;
 mod options;
-pub mod read;
-pub mod reclaim;
-pub mod recovery;
+mod read;
+mod reclaim;
+mod recovery;
 #[cfg(any(test, feature = "testing"))]
 pub mod sim;
 pub mod telemetry;
-pub mod write;
+mod write;
 
 #[cfg(test)]
 pub(crate) mod conformance;
+
+// The folders are private, so that the compiler finds unused code. This is what other crates need of them.
+pub use format::dump;
+pub use index::{PREALLOCATED_BYTES, tells_of_shortage};
+pub use reclaim::spare;
+pub use recovery::{backup, moment};
 
 use bytes::Bytes;
 use std::future::Future;
@@ -68,6 +75,19 @@ pub enum StateKind {
     AbortedTransaction = 3,
     /// Small values that the room above keeps for the whole partition, for example its high watermark.
     Partition = 4,
+}
+
+impl StateKind {
+    /// The kind for a stored byte.
+    fn from_byte(byte: u8) -> Option<Self> {
+        match byte {
+            1 => Some(Self::Producer),
+            2 => Some(Self::LeaderEpoch),
+            3 => Some(Self::AbortedTransaction),
+            4 => Some(Self::Partition),
+            _ => None,
+        }
+    }
 }
 
 /// The longest key of a [`StateRow`].
@@ -288,6 +308,9 @@ impl Retention {
 
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
+/// The id of a record file, and the position in it where the log ends.
+pub type WrittenEnd = (u64, u64);
+
 /// The state of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Health {
@@ -476,7 +499,7 @@ pub trait RecordStore: Send + Sync + 'static {
     fn allow_newest_format(&self) {}
 
     /// Where the writes end that are done, for a backup. `None` if the store has no record files.
-    fn written_end(&self) -> Option<recovery::moment::End> {
+    fn written_end(&self) -> Option<WrittenEnd> {
         None
     }
 

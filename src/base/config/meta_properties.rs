@@ -36,7 +36,7 @@ pub const JOINED: &str = "secure/joined";
 /// Names the broker's last registration (`node/last_run.rs`).
 pub const LAST_REGISTRATION: &str = "last.registration";
 
-/// Exists after `ottla store repair` (`store/recovery/check.rs`), until the quorum knows that records may be missing.
+/// Exists after `ottla store repair` (`store/check.rs`), until the quorum knows that records may be missing.
 pub const REPAIRED: &str = "repaired";
 
 /// Files of Kafka's records or metadata. A directory that is only formatted has none of them.

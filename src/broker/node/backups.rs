@@ -11,7 +11,7 @@ use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP};
 use crate::config::{BrokerConfig, ConfigError};
 use crate::store::RecordStore;
-use crate::store::recovery::moment;
+use crate::store::moment;
 use crate::types::BrokerId;
 
 /// Answers `ottla store backup`. A single log directory needs no answer.

@@ -11,7 +11,7 @@ use super::partition_log::Unheard;
 use super::patch::{PATCH_RUNS, Patch};
 use super::{LogError, PartitionLog};
 use crate::protocol::record_batch::BatchHeader;
-use crate::store::recovery::check;
+use crate::store::check;
 use crate::store::{LocalId, RecordStore, StoreError};
 
 /// Removes what is damaged in these runs, each named by its base offset, and notes that their partitions lack records.

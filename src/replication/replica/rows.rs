@@ -13,9 +13,9 @@ pub const STRAY_KEPT: &[u8] = b"stray-kept";
 /// The high watermark at the last append, of a partition with several replicas.
 pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 /// The first offset that may be missing within the log, because `ottla store repair` has removed records. The replica copies them from another one.
-pub const GAP: &[u8] = crate::store::recovery::check::GAP;
+pub const GAP: &[u8] = crate::store::check::GAP;
 /// Set if the log may have been longer before the repair.
-pub const LOST_END: &[u8] = crate::store::recovery::check::LOST_END;
+pub const LOST_END: &[u8] = crate::store::check::LOST_END;
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

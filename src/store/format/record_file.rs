@@ -14,11 +14,10 @@
 
 use uuid::Uuid;
 
-use crate::index::keys::state_kind;
 use crate::io::BLOCK_BYTES;
 use crate::types::LeaderEpoch;
 use crate::types::crc::{crc32c, crc32c_append};
-use crate::{LocalId, StateRow};
+use crate::{LocalId, StateKind, StateRow};
 use bytes::Bytes;
 
 pub(crate) const FILE_HEADER_BYTES: usize = BLOCK_BYTES;
@@ -314,7 +313,7 @@ pub(crate) fn decode_rows(mut bytes: Bytes, count: u32) -> Option<Vec<StateRow>>
         let mut row = bytes.split_to(ROW_HEADER_BYTES + key_bytes + value_bytes).split_off(ROW_HEADER_BYTES);
         let key = row.split_to(key_bytes);
         rows.push(StateRow {
-            kind: state_kind(kind)?,
+            kind: StateKind::from_byte(kind)?,
             key,
             value: match has_value {
                 0 if row.is_empty() => None,
@@ -361,7 +360,6 @@ impl FieldsMut<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::StateKind;
 
     const SEED: Seed = Seed { file_id: 3, salt: 0x1234_5678_9ABC_DEF0 };
 

@@ -9,8 +9,8 @@ use super::record_file::{
 };
 use super::write_group::{Change, Entry};
 use crate::StoreError;
+use crate::io::errors::is_loss;
 use crate::io::{BLOCK_BYTES, DiskFile};
-use crate::read::unreadable::is_loss;
 
 /// Reads from the file have this size.
 const WINDOW_BYTES: usize = 256 * 1024;

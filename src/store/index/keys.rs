@@ -133,17 +133,6 @@ impl AsRef<[u8]> for StateKey {
     }
 }
 
-/// The kind for a stored byte.
-pub(crate) fn state_kind(byte: u8) -> Option<StateKind> {
-    match byte {
-        1 => Some(StateKind::Producer),
-        2 => Some(StateKind::LeaderEpoch),
-        3 => Some(StateKind::AbortedTransaction),
-        4 => Some(StateKind::Partition),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -193,10 +182,10 @@ mod tests {
     #[test]
     fn every_state_kind_is_found_by_its_byte() {
         for byte in 0..=255 {
-            if let Some(kind) = state_kind(byte) {
+            if let Some(kind) = StateKind::from_byte(byte) {
                 assert_eq!(kind as u8, byte);
             }
         }
-        assert_eq!(state_kind(StateKind::Partition as u8), Some(StateKind::Partition));
+        assert_eq!(StateKind::from_byte(StateKind::Partition as u8), Some(StateKind::Partition));
     }
 }

@@ -33,7 +33,7 @@ use crate::types::blocking::SlowMutex;
 use crate::types::open_files::{check_descriptors, patiently};
 use copy::{AllRead, IndexCopy};
 use fresh::{Fresh, Rows};
-use keys::{MetaKey, MetaKind, RunKey, StateKey, partition_prefix, state_kind};
+use keys::{MetaKey, MetaKind, RunKey, StateKey, partition_prefix};
 use runs::Edit;
 use state::HeldState;
 use values::{FileValue, Malformed, PartitionValue, Position, RunValue, encode_deleted};
@@ -41,7 +41,7 @@ use values::{FileValue, Malformed, PartitionValue, Position, RunValue, encode_de
 pub(super) const RUNS: &str = "runs";
 pub(super) const STATE: &str = "state";
 
-/// At this size RocksDB would flush on its own. [`super::write::writer`] flushes long before.
+/// At this size RocksDB would flush on its own. The writer flushes long before.
 const MEMTABLE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
 /// RocksDB takes memtable memory in steps of this size. They are small so that an idle store needs almost no memory.
 const ARENA_BLOCK_BYTES: usize = 64 * 1024;
@@ -414,8 +414,8 @@ impl Index {
         {
             let (key, _) = entry.map_err(|error| self.failed(error))?;
             match key.split_at_checked(keys::STATE_KEY_PREFIX_BYTES) {
-                Some((&[.., kind], rest)) if state_kind(kind).is_some() => {
-                    keys.extend(state_kind(kind).map(|kind| (kind, rest.into())));
+                Some((&[.., kind], rest)) if StateKind::from_byte(kind).is_some() => {
+                    keys.extend(StateKind::from_byte(kind).map(|kind| (kind, rest.into())));
                 }
                 _ => return Err(self.malformed(Malformed::key(&key))),
             }

@@ -4,7 +4,8 @@
 //! memory are short, so its errors are those of the disk.
 
 pub(super) mod buffers;
-pub mod group_memory;
+pub(super) mod errors;
+pub(super) mod group_memory;
 pub(super) mod pool;
 
 use bytes::Bytes;
@@ -26,6 +27,8 @@ use super::Space;
 use crate::types::open_files::patiently;
 use crate::types::piece::SendSource;
 use buffers::Buffers;
+
+pub use group_memory::huge_pages;
 
 /// Positions and lengths of writes are multiples of this. All usual devices accept that for direct IO.
 pub const BLOCK_BYTES: usize = 4096;

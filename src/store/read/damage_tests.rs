@@ -6,11 +6,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use super::test_consumer::consume;
+use crate::check::Broken;
 use crate::conformance::{append_of, block_on, content, create, write};
 use crate::disk::{DiskStore, StoreOptions};
 use crate::format::record_file::file_name;
 use crate::index::values::RunValue;
-use crate::recovery::check::Broken;
 use crate::*;
 
 const RUN_BYTES: usize = 100_000;

@@ -5,15 +5,15 @@
 
 #[cfg(test)]
 pub(crate) mod damage_tests;
-pub(super) mod drop_behind;
-pub(super) mod loaded;
-pub(super) mod parts;
-pub(super) mod read_ahead;
-pub(super) mod scan;
+mod drop_behind;
+mod loaded;
+mod parts;
+mod read_ahead;
+mod scan;
 mod scanning;
 #[cfg(test)]
 pub(crate) mod test_consumer;
-pub(super) mod unreadable;
+mod unreadable;
 
 use ahash::HashMap;
 use bytes::Bytes;
@@ -32,7 +32,6 @@ use super::index::table::Table;
 use super::index::values::{PartitionValue, Row, RunValue, UNKNOWN_TIMESTAMP};
 use super::io::{Disk, DiskFile, Through};
 use super::options::StoreOptions;
-use super::write::spool::Backlog;
 use super::{LocalId, ReadRequest, Retention, Run, RunInfo, Select, StoreError};
 use crate::types::piece::{FileSlice, Piece, SendSource};
 use drop_behind::DropBehind;
@@ -67,12 +66,21 @@ pub(super) struct Ahead {
     scans: Option<LocalId>,
 }
 
+/// The write groups that count as written, but are only in the spool so far.
+pub(super) trait SpooledGroups: Send + Sync {
+    /// A part of a record file, if it is not there yet.
+    fn find(&self, file_id: u64, position: u64, length: usize) -> Option<Bytes>;
+
+    /// The file and the position of the oldest group.
+    fn first(&self) -> Option<(u64, u64)>;
+}
+
 /// What the store needs for reads.
 pub(super) struct Reader {
     pub(super) disk: Arc<dyn Disk>,
     index: Arc<Index>,
     table: Arc<Table>,
-    pub(super) backlog: Arc<Backlog>,
+    spool: Arc<dyn SpooledGroups>,
     /// The salt of every record file that has a row in the index.
     salts: RwLock<HashMap<u64, u64>>,
     open: Mutex<HashMap<(u64, Through), Arc<dyn DiskFile>>>,
@@ -94,7 +102,7 @@ impl Reader {
         disk: Arc<dyn Disk>,
         index: Arc<Index>,
         table: Arc<Table>,
-        backlog: Arc<Backlog>,
+        spool: Arc<dyn SpooledGroups>,
         options: &StoreOptions,
     ) -> Self {
         let scan_bytes = if disk.has_direct_io() { options.scan_bytes } else { 0 };
@@ -102,7 +110,7 @@ impl Reader {
             disk,
             index,
             table,
-            backlog,
+            spool,
             salts: RwLock::default(),
             open: Mutex::default(),
             first_files: Vec::new(),
@@ -170,7 +178,7 @@ impl Reader {
         }
         // In this order: the writer puts a group into the spool before it counts as written.
         let written = *self.written.lock();
-        let (current, position) = self.backlog.first().map_or(written, |first| first.min(written));
+        let (current, position) = self.spool.first().map_or(written, |first| first.min(written));
         match file_id.cmp(&current) {
             cmp::Ordering::Less => u64::MAX,
             cmp::Ordering::Equal => position,
@@ -520,7 +528,7 @@ impl Reader {
 
     /// A run's batches, after comparing the checksum. Also returns whether the page cache has the same correct bytes.
     pub(super) fn read_run(&self, base_offset: i64, run: &RunValue) -> Result<(Bytes, bool), StoreError> {
-        if let Some(spooled) = self.backlog.find(run.file_id, run.position, run.length_bytes as usize) {
+        if let Some(spooled) = self.spool.find(run.file_id, run.position, run.length_bytes as usize) {
             // A slice would keep the memory of many groups in use.
             return Ok((Bytes::copy_from_slice(&spooled), false));
         }

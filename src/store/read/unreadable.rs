@@ -1,34 +1,15 @@
 //! Runs that cannot be read: why not, what is left of them, and which ones lie in files that are gone.
 
 use bytes::Bytes;
-use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::io;
 
 use super::{Reader, end_of};
 use crate::format::record_file::file_name;
 use crate::index::values::RunValue;
+use crate::io::errors::{is_loss, is_shortage};
 use crate::io::{BLOCK_BYTES, Through};
 use crate::{LocalId, StoreError};
-
-/// What devices and file systems say of bad sectors and wrong checksums.
-const LOSSES: [Errno; 4] = [Errno::IO, Errno::BADMSG, Errno::NODATA, Errno::ILSEQ];
-/// What XFS and ext4 say of their own damaged structures (`EUCLEAN`).
-const DAMAGED_FILE_SYSTEM: i32 = 117;
-const SHORTAGES: [Errno; 6] = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::NOBUFS, Errno::AGAIN, Errno::INTR];
-
-/// Whether the bytes are gone for good.
-pub(crate) fn is_loss(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::NotFound
-        || error.raw_os_error() == Some(DAMAGED_FILE_SYSTEM)
-        || Errno::from_io_error(error).is_some_and(|errno| LOSSES.contains(&errno))
-}
-
-/// Whether the error says nothing about the file, and passes by itself.
-fn is_shortage(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::OutOfMemory
-        || Errno::from_io_error(error).is_some_and(|errno| SHORTAGES.contains(&errno))
-}
 
 impl Reader {
     /// The error for a run that the device has not delivered.

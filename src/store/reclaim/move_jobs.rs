@@ -1,5 +1,6 @@
 //! The jobs of the mover ([`super::mover`]): the writer and compaction add them, and the mover's thread takes them.
 
+use ahash::HashSet;
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::io;
@@ -31,6 +32,8 @@ pub(crate) struct Moves {
     /// The limit for copying.
     bytes_per_s: AtomicU64,
     thread: Mutex<Option<JoinHandle<()>>>,
+    /// Files with damage. They stay as they are until a repair.
+    damaged_files: Mutex<HashSet<u64>>,
 }
 
 impl Default for Moves {
@@ -40,6 +43,7 @@ impl Default for Moves {
             changed: Condvar::new(),
             bytes_per_s: AtomicU64::new(u64::MAX),
             thread: Mutex::default(),
+            damaged_files: Mutex::default(),
         }
     }
 }
@@ -76,6 +80,15 @@ impl Moves {
     pub(crate) fn set_bytes_per_s(&self, bytes_per_s: u64) {
         self.bytes_per_s.store(bytes_per_s, Ordering::Relaxed);
         self.changed.notify_all();
+    }
+
+    /// Excludes a file from moves. Returns whether this is new.
+    pub(crate) fn leave_alone(&self, file_id: u64) -> bool {
+        self.damaged_files.lock().insert(file_id)
+    }
+
+    pub(crate) fn is_left_alone(&self, file_id: u64) -> bool {
+        self.damaged_files.lock().contains(&file_id)
     }
 
     /// Ends the thread after its current step. Drops the jobs that it has not begun.

@@ -13,16 +13,19 @@ use std::time::Instant;
 use uuid::Uuid;
 
 use self::source::{LiveRun, Round, Source};
-use super::move_jobs::Job;
+use super::move_jobs::{Job, Moves};
 use super::relocation::{Relocation, Relocations};
 use super::spare;
+use crate::format::new_file::{NewFile, make_file};
 use crate::format::record_file::{ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, file_id_of, file_name};
 use crate::format::write_group::{Change, Entry, GROUP_TARGET_BYTES, GroupPlace, group_bytes, lay_out};
+use crate::index::Index;
+use crate::index::table::Table;
 use crate::index::values::RunValue;
 use crate::io::group_memory::Room;
 use crate::io::{BLOCK_BYTES, Disk, WriteMode};
-use crate::write::file_manager::{NewFile, make_file};
-use crate::write::queue::{Moved, Shared};
+use crate::options::StoreOptions;
+use crate::read::Reader;
 use crate::{LocalId, Replacement, StoreError};
 
 /// After this many copied bytes the mover syncs them and asks for an update of the index.
@@ -34,6 +37,39 @@ const JOINED_SPAN_MS: i64 = 10 * 60 * 1000;
 
 /// The smallest file for moved runs, so that many small jobs do not create many small files.
 const SMALLEST_OUTPUT_BYTES: u64 = 4 * 1024 * 1024;
+
+/// Messages from the mover to the writer.
+pub(crate) enum Moved {
+    Runs(Relocations),
+    /// The mover has finished this file.
+    FileIsFull(u64),
+}
+
+/// What the mover asks of the writer, which changes the index and knows the free space.
+pub(crate) trait WriterLink: Send + Sync {
+    /// Sends a message to the writer.
+    fn submit_moved(&self, moved: Moved) -> Result<(), StoreError>;
+
+    /// Whether the disk has room to flush this many bytes of the index. The budget for records does not count: only a
+    /// flush lets dead files go.
+    fn has_room_for(&self, bytes: u64) -> bool;
+
+    /// Frees spare space for such a flush, if the disk is full. Blocks.
+    fn make_room_for(&self, bytes: u64);
+
+    /// Whether dead files must be removed soon.
+    fn is_short_of_space(&self) -> bool;
+}
+
+/// What the mover shares with the rest of its store.
+pub(crate) struct MoverContext {
+    pub options: StoreOptions,
+    pub index: Arc<Index>,
+    pub table: Arc<Table>,
+    pub reader: Arc<Reader>,
+    pub moves: Arc<Moves>,
+    pub writer: Arc<dyn WriterLink>,
+}
 
 /// The file for copied runs.
 struct Output {
@@ -55,7 +91,7 @@ struct Copied {
 }
 
 pub(crate) struct Mover {
-    shared: Arc<Shared>,
+    shared: MoverContext,
     disk: Arc<dyn Disk>,
     store_id: Uuid,
     next_file_id: u64,
@@ -71,7 +107,7 @@ pub(crate) struct Mover {
 }
 
 impl Mover {
-    pub(crate) fn new(shared: Arc<Shared>, disk: Arc<dyn Disk>, store_id: Uuid, next_file_id: u64) -> Self {
+    pub(crate) fn new(shared: MoverContext, disk: Arc<dyn Disk>, store_id: Uuid, next_file_id: u64) -> Self {
         let output_bytes = SMALLEST_OUTPUT_BYTES.min(shared.options.record_file_bytes);
         Mover {
             output_bytes,
@@ -116,7 +152,7 @@ impl Mover {
         self.unsynced_bytes = 0;
         self.close_output();
         if !self.shared.moves.is_stopped() {
-            tracing::warn!(path = %self.shared.path.display(), %error, "cannot move records to free disk space; trying again later");
+            tracing::warn!(path = %self.shared.options.path.display(), %error, "cannot move records to free disk space; trying again later");
         }
     }
 
@@ -147,15 +183,15 @@ impl Mover {
         runs.sort_unstable_by_key(|run| (run.local_id, run.base_offset));
         let live_bytes: u64 = runs.iter().map(|run| u64::from(run.row.length_bytes)).sum();
         let largest = self.shared.options.record_file_bytes;
-        self.output_bytes = match self.shared.is_short_of_space() {
+        self.output_bytes = match self.shared.writer.is_short_of_space() {
             // Each group is padded, and there may be one for every few runs.
             true => live_bytes + live_bytes / 8,
             false => (live_bytes + live_bytes / 8).max(SMALLEST_OUTPUT_BYTES),
         }
         .min(largest);
-        if spare::has_surplus(&self.shared.path, self.output_bytes) {
+        if spare::has_surplus(&self.shared.options.path, self.output_bytes) {
             // A file may be a little larger than planned.
-            self.shared.make_room_for(self.output_bytes + self.output_bytes / 8 + 16 * BLOCK_BYTES as u64);
+            self.shared.writer.make_room_for(self.output_bytes + self.output_bytes / 8 + 16 * BLOCK_BYTES as u64);
         }
         let (begun, mut bytes) = (Instant::now(), 0);
         let mut rest = &runs[..];
@@ -190,8 +226,8 @@ impl Mover {
     /// Excludes a damaged file from later moves. Its correct runs stay readable.
     fn leave_alone(&self, error: &StoreError) {
         let (StoreError::Damaged { file, .. } | StoreError::BrokenRun { file, .. }) = error else { return };
-        if file_id_of(file).is_some_and(|file_id| self.shared.leave_alone(file_id)) {
-            tracing::error!(path = %self.shared.path.display(), %error, "a record file is damaged; its space cannot be freed before a repair");
+        if file_id_of(file).is_some_and(|file_id| self.shared.moves.leave_alone(file_id)) {
+            tracing::error!(path = %self.shared.options.path.display(), %error, "a record file is damaged; its space cannot be freed before a repair");
         }
     }
 
@@ -306,7 +342,7 @@ impl Mover {
             None => {
                 let size_bytes = self.output_bytes.max(needed + FILE_HEADER_BYTES as u64);
                 // An attempt that fails would take the space of a flush for a moment.
-                if !self.shared.has_room_for(size_bytes) {
+                if !self.shared.writer.has_room_for(size_bytes) {
                     return Err(failed(self.next_file_id, &std::io::ErrorKind::StorageFull.into()));
                 }
                 let file = make_file(&*self.disk, self.store_id, self.next_file_id, size_bytes)
@@ -382,7 +418,7 @@ impl Mover {
             let done = Box::new(move |result| {
                 let _ = sender.send(result);
             });
-            self.shared.submit_moved(Moved::Runs(Relocations { place, items: items.to_vec(), done }))?;
+            self.shared.writer.submit_moved(Moved::Runs(Relocations { place, items: items.to_vec(), done }))?;
             // A writer that stops drops the sender.
             happened += receiver.recv().unwrap_or(Err(StoreError::Closed))?;
         }
@@ -402,7 +438,7 @@ impl Mover {
         }
         if output.is_known {
             // This fails only when the store stops, and then it does not matter.
-            let _ = self.shared.submit_moved(Moved::FileIsFull(file_id));
+            let _ = self.shared.writer.submit_moved(Moved::FileIsFull(file_id));
         }
     }
 

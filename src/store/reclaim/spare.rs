@@ -1,6 +1,6 @@
 //! Space that a node owns, so that it can start and delete something when other programs have filled the volume.
 //!
-//! The ballast ([`crate::write::file_manager`]) goes as soon as the volume is full, and the other program may take that space, too.
+//! The ballast ([`BALLAST`]) goes as soon as the volume is full, and the other program may take that space, too.
 //! The file `.spare` gives its space in small steps, and only to work that cannot wait: a start, a write of the quorum,
 //! a record file for accepted writes, and a move or a flush that frees files. All of this blocks, and none of it has to succeed.
 
@@ -9,11 +9,9 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-use crate::folder::{PROPERTIES, lock, take_clean_stop};
+use crate::folder::{BALLAST, PROPERTIES, SPOOL, lock, take_clean_stop};
 use crate::format::record_file::{FIRST_MOVED_FILE, file_id_of, file_name};
 use crate::io::{BLOCK_BYTES, space_of};
-use crate::write::file_manager::BALLAST;
-use crate::write::spool::replay;
 
 /// With the dot, no version takes it for somebody else's file.
 const SPARE: &str = ".spare";
@@ -115,7 +113,7 @@ fn open(directory: &Path) -> io::Result<(File, u64)> {
 fn free_unwritten(directory: &Path) -> io::Result<()> {
     let records = directory.join("records");
     // The start writes a spool's records into that space, and then removes the spool.
-    if !directory.join(PROPERTIES).exists() || replay::is_in(&records) {
+    if !directory.join(PROPERTIES).exists() || records.join(SPOOL).exists() {
         return Ok(());
     }
     let _locked = lock(directory).map_err(io::Error::other)?;

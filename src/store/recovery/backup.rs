@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::moment::{self, End};
+use super::moment;
+use crate::WrittenEnd;
 use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
 use crate::format::record_file::{FILE_HEADER_BYTES, FIRST_MOVED_FILE, FileHeader, file_id_of, file_name};
 use crate::format::walk::{Cursor, Walked};
@@ -251,7 +252,7 @@ impl<'a> Records<'a> {
     }
 
     /// Where the log ends in the linked files. The last file with a group is the one that is written now. Those after it are only prepared.
-    fn end(&self) -> io::Result<End> {
+    fn end(&self) -> io::Result<WrittenEnd> {
         // The page cache can hold what was there before a direct write of the broker.
         let disk = Folder::new(&self.linked(), true)?;
         for file_id in log_files(&self.linked())?.into_iter().rev() {
@@ -264,7 +265,7 @@ impl<'a> Records<'a> {
     }
 
     /// Whether the linked files have everything up to an end that the broker has told.
-    fn reaches(&self, (file_id, position): End) -> io::Result<bool> {
+    fn reaches(&self, (file_id, position): WrittenEnd) -> io::Result<bool> {
         empty_spool(&self.place.from)?;
         let linked = self.linked();
         if !self.link_newer()? || (file_id != 0 && !log_files(&linked)?.contains(&file_id)) {
@@ -273,7 +274,7 @@ impl<'a> Records<'a> {
         Ok(file_id == 0 || written_end(&Folder::new(&linked, true)?, file_id)? >= position)
     }
 
-    fn save(&self, end: End) -> io::Result<u64> {
+    fn save(&self, end: WrittenEnd) -> io::Result<u64> {
         let saved = self.place.unfinished().join("records");
         fs::create_dir_all(&saved)?;
         let bytes = keep_whole(&self.linked(), &saved, self.store_id, end, self.held.is_some())?;
@@ -313,7 +314,7 @@ fn save_records(places: &[Place]) -> io::Result<Vec<u64>> {
 }
 
 /// Links all files, and returns where each log ends at one moment after that.
-fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<End>> {
+fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<WrittenEnd>> {
     let mut unanswered = 0;
     for _ in 0..ATTEMPTS {
         if for_all(all, |records| link_all(&records.place.from.join("records"), &records.linked()))?.contains(&false) {
@@ -350,7 +351,7 @@ fn link_at_one_moment(all: &[&Records]) -> io::Result<Vec<End>> {
 }
 
 /// The ends of the logs, if none of them grows for a moment. A power failure in that moment would have left the same.
-fn quiet_ends(all: &[&Records]) -> io::Result<Option<Vec<End>>> {
+fn quiet_ends(all: &[&Records]) -> io::Result<Option<Vec<WrittenEnd>>> {
     let mut before = None;
     for _ in 0..QUIET_LOOKS {
         if for_all(all, |records| records.link_newer())?.contains(&false) {
@@ -408,7 +409,7 @@ fn link_all(records: &Path, linked: &Path) -> io::Result<bool> {
 }
 
 /// Puts copies in the place of links to files that the broker still writes to. With `all`, copies everything to `saved`.
-fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: End, all: bool) -> io::Result<u64> {
+fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, all: bool) -> io::Result<u64> {
     let mut whole = None;
     for copy in copy::find_in(linked, store_id)? {
         let name = copy.path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();

@@ -5,7 +5,6 @@
 //! Every step can be repeated, so a crash during recovery does no harm.
 
 pub mod backup;
-pub mod check;
 pub mod moment;
 #[cfg(test)]
 mod moment_tests;

@@ -15,10 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-use crate::RecordStore;
-
-/// The id of a record file, and the position in it where the log ends.
-pub type End = (u64, u64);
+use crate::{RecordStore, WrittenEnd};
 
 const PREFIX: &str = ".backup-";
 const REQUEST: &str = ".request";
@@ -51,7 +48,7 @@ pub fn answer(stores: &[Arc<dyn RecordStore>]) {
 }
 
 /// Ends only grow. So if none has changed between two looks, all were like this between them.
-fn ends_now(stores: &[Arc<dyn RecordStore>]) -> Vec<Option<End>> {
+fn ends_now(stores: &[Arc<dyn RecordStore>]) -> Vec<Option<WrittenEnd>> {
     let look = || stores.iter().map(|store| store.written_end()).collect::<Vec<_>>();
     let mut before = look();
     loop {
@@ -64,7 +61,7 @@ fn ends_now(stores: &[Arc<dyn RecordStore>]) -> Vec<Option<End>> {
 }
 
 /// Asks the broker that uses these directories. `None` if it does not answer for all of them: it may be of an older version, or a disk may be full.
-pub(crate) fn ask(directories: &[&Path], patience: Duration) -> Option<Vec<End>> {
+pub(crate) fn ask(directories: &[&Path], patience: Duration) -> Option<Vec<WrittenEnd>> {
     let stem = format!("{PREFIX}{}", Uuid::new_v4());
     let request = directories.first()?.join(format!("{stem}{REQUEST}"));
     let read = |directory: &&Path| {

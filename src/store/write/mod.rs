@@ -1,9 +1,9 @@
 //! The way of a write: the queue, the writer's thread, and how groups reach their file.
 
 pub(crate) mod accepted_offsets;
-pub(super) mod burst;
+mod burst;
 pub(super) mod file_manager;
-pub(super) mod in_flight;
+mod in_flight;
 pub(super) mod queue;
 pub(super) mod spool;
 pub(super) mod writer;

@@ -1,6 +1,5 @@
 //! The queue of writes, and everything else that callers, writer, mover and readers of a store share.
 
-use ahash::HashSet;
 use parking_lot::{Condvar, Mutex};
 use smallvec::SmallVec;
 use std::io;
@@ -18,7 +17,7 @@ use crate::io::BLOCK_BYTES;
 use crate::options::{Reserves, StoreOptions};
 use crate::read::Reader;
 use crate::reclaim::move_jobs::Moves;
-use crate::reclaim::relocation::Relocations;
+use crate::reclaim::mover::{Moved, WriterLink};
 use crate::reclaim::spare;
 use crate::{Done, Durability, Health, LocalId, Space, StoreError, Write};
 
@@ -37,13 +36,6 @@ pub(crate) struct Item {
     pub writes: SmallVec<[Write; 1]>,
     pub durability: Durability,
     pub done: Waiter,
-}
-
-/// Messages from the mover to the writer.
-pub(crate) enum Moved {
-    Runs(Relocations),
-    /// The mover has finished this file.
-    FileIsFull(u64),
 }
 
 struct Queue {
@@ -89,8 +81,8 @@ pub(crate) struct Shared {
     reserves: Reserves,
     pub index: Arc<Index>,
     pub table: Arc<Table>,
-    pub reader: Reader,
-    pub moves: Moves,
+    pub reader: Arc<Reader>,
+    pub moves: Arc<Moves>,
     queue: Mutex<Queue>,
     wake: Condvar,
     next_local_id: AtomicU64,
@@ -114,8 +106,6 @@ pub(crate) struct Shared {
     /// Whether somebody has tried to add records since the start.
     in_demand: AtomicBool,
     may_use_newest_format: AtomicBool,
-    /// Files with damage. They stay as they are until a repair.
-    damaged_files: Mutex<HashSet<u64>>,
 }
 
 impl Shared {
@@ -157,8 +147,8 @@ impl Shared {
             reserves,
             index,
             table,
-            reader,
-            moves: Moves::default(),
+            reader: Arc::new(reader),
+            moves: Arc::default(),
             queue: Mutex::new(queue),
             wake: Condvar::new(),
             next_local_id: AtomicU64::new(next_local_id),
@@ -174,7 +164,6 @@ impl Shared {
             space_comes: AtomicBool::new(false),
             in_demand: AtomicBool::new(false),
             may_use_newest_format: AtomicBool::new(false),
-            damaged_files: Mutex::default(),
         }
     }
 
@@ -263,21 +252,6 @@ impl Shared {
         half_bytes - half_bytes % BLOCK_BYTES as u64
     }
 
-    /// Sends a message from the mover to the writer.
-    pub(crate) fn submit_moved(&self, moved: Moved) -> Result<(), StoreError> {
-        let mut queue = self.queue.lock();
-        if queue.is_closed || queue.writer_is_gone {
-            return Err(StoreError::Closed);
-        }
-        if let Health::ReadOnly { reason } = &queue.health {
-            return Err(StoreError::ReadOnly { reason: reason.clone() });
-        }
-        queue.moved.push(moved);
-        drop(queue);
-        self.wake.notify_one();
-        Ok(())
-    }
-
     /// Waits up to `wait` for something to do. Writes count only when they have `enough_bytes` together.
     pub(crate) fn wait(&self, wait: Option<Duration>, enough_bytes: usize) {
         let mut queue = self.queue.lock();
@@ -346,18 +320,6 @@ impl Shared {
 
     pub(crate) fn is_low_on_space(&self) -> bool {
         matches!(self.queue.lock().health, Health::LowSpace { .. })
-    }
-
-    /// Whether the disk has room to flush this many bytes of the index. The budget for records does not count: only a flush lets dead files go.
-    pub(crate) fn has_room_for(&self, bytes: u64) -> bool {
-        !self.is_low_on_space() || self.usable_bytes.load(Ordering::Relaxed) > bytes + SMALLEST_FLUSH_BYTES
-    }
-
-    /// Frees spare space for such a flush, if the disk is full. Blocks.
-    pub(crate) fn make_room_for(&self, bytes: u64) {
-        let released_bytes = spare::release(&self.path, bytes + SMALLEST_FLUSH_BYTES + BLOCK_BYTES as u64);
-        let usable_bytes = self.usable_bytes.load(Ordering::Relaxed);
-        self.usable_bytes.store(usable_bytes.saturating_add(released_bytes), Ordering::Relaxed);
     }
 
     /// Drops the mover's messages. Those who wait for an answer see that the sender is gone.
@@ -455,12 +417,6 @@ impl Shared {
         self.is_short_of_space() && !self.space_comes.load(Ordering::Relaxed)
     }
 
-    /// Whether dead files must be removed soon.
-    pub(crate) fn is_short_of_space(&self) -> bool {
-        let floor_bytes = self.reserves.floor_bytes;
-        self.free_bytes() < floor_bytes + floor_bytes / 2
-    }
-
     pub(crate) fn space(&self) -> Result<Space, StoreError> {
         self.space.lock().clone().map_err(|what| StoreError::Io { file: self.path.display().to_string(), what })
     }
@@ -497,15 +453,6 @@ impl Shared {
         is_low
     }
 
-    /// Excludes a file from moves. Returns whether this is new.
-    pub(crate) fn leave_alone(&self, file_id: u64) -> bool {
-        self.damaged_files.lock().insert(file_id)
-    }
-
-    pub(crate) fn is_left_alone(&self, file_id: u64) -> bool {
-        self.damaged_files.lock().contains(&file_id)
-    }
-
     /// Accepts no more writes. The queued ones are completed.
     pub(crate) fn stop(&self) {
         self.queue.lock().is_closed = true;
@@ -530,6 +477,37 @@ impl Shared {
 
     pub(crate) fn take_closer(&self) -> Option<oneshot::Sender<Result<(), StoreError>>> {
         self.queue.lock().closer.take()
+    }
+}
+
+impl WriterLink for Shared {
+    fn submit_moved(&self, moved: Moved) -> Result<(), StoreError> {
+        let mut queue = self.queue.lock();
+        if queue.is_closed || queue.writer_is_gone {
+            return Err(StoreError::Closed);
+        }
+        if let Health::ReadOnly { reason } = &queue.health {
+            return Err(StoreError::ReadOnly { reason: reason.clone() });
+        }
+        queue.moved.push(moved);
+        drop(queue);
+        self.wake.notify_one();
+        Ok(())
+    }
+
+    fn has_room_for(&self, bytes: u64) -> bool {
+        !self.is_low_on_space() || self.usable_bytes.load(Ordering::Relaxed) > bytes + SMALLEST_FLUSH_BYTES
+    }
+
+    fn make_room_for(&self, bytes: u64) {
+        let released_bytes = spare::release(&self.path, bytes + SMALLEST_FLUSH_BYTES + BLOCK_BYTES as u64);
+        let usable_bytes = self.usable_bytes.load(Ordering::Relaxed);
+        self.usable_bytes.store(usable_bytes.saturating_add(released_bytes), Ordering::Relaxed);
+    }
+
+    fn is_short_of_space(&self) -> bool {
+        let floor_bytes = self.reserves.floor_bytes;
+        self.free_bytes() < floor_bytes + floor_bytes / 2
     }
 }
 

@@ -25,12 +25,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::file_manager::aligned;
-use crate::folder::{Properties, mark_spool, unmark_spool};
+use crate::folder::{Properties, SPOOL, mark_spool, unmark_spool};
+use crate::format::new_file::aligned;
 use crate::io::{BLOCK_BYTES, Disk, DiskFile, WriteMode};
 use crate::options::StoreOptions;
+use crate::read::SpooledGroups;
 
-const NAME: &str = "spool";
 const SLOT_MAGIC: [u8; 8] = *b"OTTLASPL";
 /// A part of the format. Most groups are not much longer than [`crate::format::write_group::GROUP_TARGET_BYTES`].
 pub(crate) const SLOT_BYTES: u64 = 8 * 1024 * 1024;
@@ -131,9 +131,8 @@ pub(crate) struct Backlog {
     draining: Mutex<()>,
 }
 
-impl Backlog {
-    /// A part of a record file, if it is not there yet.
-    pub(crate) fn find(&self, file_id: u64, position: u64, length: usize) -> Option<Bytes> {
+impl SpooledGroups for Backlog {
+    fn find(&self, file_id: u64, position: u64, length: usize) -> Option<Bytes> {
         let state = self.state.lock();
         let holder = state.groups.partition_point(|(group, _)| group.end() <= (file_id, position));
         let (group, _) = state.groups.get(holder).filter(|(group, _)| group.file_id == file_id)?;
@@ -141,11 +140,12 @@ impl Backlog {
         (from + length <= group.bytes.len()).then(|| group.bytes.slice(from..from + length))
     }
 
-    /// The file and the position of the oldest group.
-    pub(crate) fn first(&self) -> Option<(u64, u64)> {
+    fn first(&self) -> Option<(u64, u64)> {
         self.state.lock().groups.front().map(|(group, _)| (group.file_id, group.position))
     }
+}
 
+impl Backlog {
     /// Writes all groups that are there now to their record files. Blocks. The error names the file.
     pub(crate) fn drain(&self) -> Result<(), (u64, io::Error)> {
         let _alone = self.draining.lock();
@@ -219,8 +219,8 @@ impl Home {
         let make = || {
             // The last removal may have failed.
             unmark_spool(&self.path)?;
-            let _ = self.disk.remove(NAME);
-            let file = self.disk.create(NAME, 0)?;
+            let _ = self.disk.remove(SPOOL);
+            let file = self.disk.create(SPOOL, 0)?;
             self.disk.sync_names()?;
             mark_spool(&self.properties).map(|()| file)
         };
@@ -232,7 +232,7 @@ impl Home {
     /// The spool has nothing that the record files lack. So it does no harm if it stays, or comes back after a crash.
     fn remove(&self, file: Arc<dyn DiskFile>) {
         drop(file);
-        let _ = unmark_spool(&self.path).and_then(|()| self.disk.remove(NAME));
+        let _ = unmark_spool(&self.path).and_then(|()| self.disk.remove(SPOOL));
     }
 }
 

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use super::burst::Burst;
 use super::file_manager::FileManager;
 use super::in_flight::{Content, GATHERED, Group, InFlight, write_to};
-use super::queue::{Item, Moved, Shared, Taken, Waiter};
+use super::queue::{Item, Shared, Taken, Waiter};
 use super::spool::{Room, Spool, Spooled};
 use crate::folder::mark_clean_stop;
 use crate::format::record_file::Seed;
@@ -27,6 +27,7 @@ use crate::index::apply::{Applier, DeadFile};
 use crate::index::table::{TailBudget, TailRun};
 use crate::io::group_memory::{self, GroupMemory};
 use crate::io::{DiskFile, WriteMode};
+use crate::reclaim::mover::Moved;
 use crate::{Durability, RunInfo, StoreError};
 use space::URGENT_WAIT;
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use super::BenchError;
 use super::process::{Usage, of_this_thread};
 use super::report::{Flow, Report};
-use crate::store::io::group_memory::huge_pages;
+use crate::store::io::huge_pages;
 use crate::store::io::{BLOCK_BYTES, Disk, DiskFile, Folder, Through, WriteMode};
 use crate::types::crc::crc32c;
 

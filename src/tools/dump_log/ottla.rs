@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Showing, View};
 use crate::protocol::record_batch::Batches;
 use crate::store::LocalId;
-use crate::store::format::dump::{End, Step, walk};
+use crate::store::dump::{End, Step, walk};
 use crate::{Fault, Terminal};
 
 /// The partition of each local id, as far as the files name it.

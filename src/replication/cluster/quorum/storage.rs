@@ -26,8 +26,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 
 use crate::store::Durability;
-use crate::store::index::{PREALLOCATED_BYTES, tells_of_shortage};
-use crate::store::reclaim::spare;
+use crate::store::spare;
+use crate::store::{PREALLOCATED_BYTES, tells_of_shortage};
 use crate::types::open_files::check_descriptors;
 use torn::Found;
 

@@ -5,13 +5,13 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::MoverContext;
 use crate::format::record_file::{FILE_HEADER_BYTES, Seed, file_name};
 use crate::format::walk::{Walked, failed};
 use crate::format::write_group::Change;
 use crate::index::values::RunValue;
 use crate::io::Through;
-use crate::read::unreadable::is_loss;
-use crate::write::queue::Shared;
+use crate::io::errors::is_loss;
 use crate::{LocalId, StoreError};
 
 /// Longer runs are read when they are copied, and only if they are alive.
@@ -74,7 +74,7 @@ pub(super) struct Source {
 
 impl Source {
     /// `None` if the file is gone, because all its runs were deleted meanwhile.
-    pub(super) fn open(shared: &Shared, file_id: u64) -> Result<Option<Self>, StoreError> {
+    pub(super) fn open(shared: &MoverContext, file_id: u64) -> Result<Option<Self>, StoreError> {
         let Some(salt) = shared.reader.salt(file_id) else { return Ok(None) };
         let open = |through| {
             let file = shared.reader.file(file_id, through).map_err(|error| match is_loss(&error) {
@@ -90,7 +90,12 @@ impl Source {
     }
 
     /// Adds the next live runs to the round, until it takes about `most_bytes` of memory. Returns whether the file has more.
-    pub(super) fn fill(&mut self, shared: &Shared, round: &mut Round, most_bytes: usize) -> Result<bool, StoreError> {
+    pub(super) fn fill(
+        &mut self,
+        shared: &MoverContext,
+        round: &mut Round,
+        most_bytes: usize,
+    ) -> Result<bool, StoreError> {
         let mut found = Vec::new();
         while self.position < self.walked.length && round.memory_bytes <= most_bytes {
             match self.read_group(shared, round, &mut found) {
@@ -111,7 +116,12 @@ impl Source {
         Ok(self.position < self.walked.length)
     }
 
-    fn read_group(&mut self, shared: &Shared, round: &mut Round, found: &mut Vec<Found>) -> Result<(), StoreError> {
+    fn read_group(
+        &mut self,
+        shared: &MoverContext,
+        round: &mut Round,
+        found: &mut Vec<Found>,
+    ) -> Result<(), StoreError> {
         let seed = self.walked.seed;
         let Some(group) = self.walked.group_at(self.position)? else {
             // A full file ends with zeros if it was not cut.
@@ -139,7 +149,12 @@ impl Source {
     }
 
     /// Takes those of a partition's runs that the index has in this place.
-    fn add_live(&self, shared: &Shared, neighbours: &mut [Found], live: &mut Vec<LiveRun>) -> Result<(), StoreError> {
+    fn add_live(
+        &self,
+        shared: &MoverContext,
+        neighbours: &mut [Found],
+        live: &mut Vec<LiveRun>,
+    ) -> Result<(), StoreError> {
         let Some(local_id) = neighbours.first().map(|run| run.local_id) else { return Ok(()) };
         let Some(value) = shared.table.value(local_id) else { return Ok(()) };
         let base_offsets: Vec<i64> = neighbours.iter().map(|run| run.base_offset).collect();

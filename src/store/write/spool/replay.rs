@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{DRAIN_WAIT, MOST_SLOTS, NAME, SLOT_BYTES, place_in};
+use super::{DRAIN_WAIT, MOST_SLOTS, SLOT_BYTES, place_in};
 use crate::StoreError;
-use crate::folder::{has_spool_mark, unmark_spool};
+use crate::folder::{SPOOL, has_spool_mark, unmark_spool};
+use crate::format::new_file::aligned;
 use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, GroupHeader, file_name, padded};
 use crate::format::walk::{Cursor, Walked};
 use crate::io::{BLOCK_BYTES, Disk, DiskFile, Through, WriteMode};
-use crate::write::file_manager::aligned;
 
 /// The complete groups of one slot.
 struct Slot {
@@ -78,7 +78,7 @@ fn if_found<T>(opened: io::Result<T>) -> io::Result<Option<T>> {
 
 /// Returns whether there is a spool.
 fn each_slot(disk: &dyn Disk, mut each: impl FnMut(Slot) -> io::Result<()>) -> io::Result<bool> {
-    let Some(spool) = if_found(disk.open_for_read(NAME, Through::Cache))? else { return Ok(false) };
+    let Some(spool) = if_found(disk.open_for_read(SPOOL, Through::Cache))? else { return Ok(false) };
     for number in 0..spool.len()?.div_ceil(SLOT_BYTES).min(MOST_SLOTS) {
         Slot::read(disk, &*spool, number)?.map_or(Ok(()), &mut each)?;
     }
@@ -102,20 +102,20 @@ pub(crate) fn replay(disk: &dyn Disk, path: &Path, on_loss: fn(&Path)) -> Result
     let replayed = each_slot(disk, complete).and_then(|is_there| {
         if !is_there && has_spool_mark(path) {
             tracing::error!(
-                path = %path.join("records").join(NAME).display(),
+                path = %path.join("records").join(SPOOL).display(),
                 "this file was removed after the broker was killed, so the newest records of this log directory may be lost; partitions with other replicas copy them from there"
             );
             on_loss(path);
         }
         unmark_spool(path)?;
-        if is_there { disk.remove(NAME).and_then(|()| disk.sync_names()) } else { Ok(()) }
+        if is_there { disk.remove(SPOOL).and_then(|()| disk.sync_names()) } else { Ok(()) }
     });
-    replayed.map_err(|error| StoreError::Io { file: NAME.into(), what: error.to_string() })
+    replayed.map_err(|error| StoreError::Io { file: SPOOL.into(), what: error.to_string() })
 }
 
 /// Whether this folder of record files has a spool.
 pub(crate) fn is_in(records: &Path) -> bool {
-    records.join(NAME).exists()
+    records.join(SPOOL).exists()
 }
 
 /// Waits until a running broker has drained what its spool has now.

@@ -103,7 +103,7 @@ fn a_start_after_a_kill_replays_the_spool() {
 fn a_torn_group_ends_the_replay() {
     let folder = tempfile::tempdir().expect("a folder");
     let (local_id, end_offset) = killed(folder.path());
-    let spool = fs::File::options().write(true).open(folder.path().join("records").join(NAME)).expect("a spool");
+    let spool = fs::File::options().write(true).open(folder.path().join("records").join(SPOOL)).expect("a spool");
     spool.write_all_at(b"torn", spool.metadata().expect("a length").len() - 5000).expect("write");
     let store = open(folder.path());
     assert_eq!(end_of(&store, local_id), end_offset - 1);
@@ -115,7 +115,7 @@ fn a_torn_group_ends_the_replay() {
 fn a_lost_spool_is_noticed_and_changes_nothing_if_it_comes_back_later() {
     let folder = tempfile::tempdir().expect("a folder");
     let (local_id, end_offset) = killed(folder.path());
-    let (spool, away) = (folder.path().join("records").join(NAME), folder.path().join("away"));
+    let (spool, away) = (folder.path().join("records").join(SPOOL), folder.path().join("away"));
     fs::rename(&spool, &away).expect("rename");
     let store = open(folder.path());
     assert_eq!(end_of(&store, local_id), end_offset - 10);

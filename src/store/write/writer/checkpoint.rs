@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use super::{CHECKPOINT_BATCH_BYTES, Checkpoint, LogEnd, Writer};
 use crate::StoreError;
 use crate::index::values::Position;
+use crate::reclaim::mover::WriterLink;
 
 impl Writer {
     /// Whether there are so many changes that the index must be flushed.

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use super::{Current, Full, MOST_UNSYNCED, Writer, failed};
 use crate::StoreError;
+use crate::format::new_file::NewFile;
 use crate::format::record_file::FILE_HEADER_BYTES;
 use crate::reclaim::spare;
-use crate::write::file_manager::NewFile;
 
 /// The smallest size of a record file, so that small stores do not need a new file all the time.
 const SMALLEST_FILE_BYTES: u64 = 16 * 1024 * 1024;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use super::Writer;
 use crate::StoreError;
 use crate::reclaim::move_jobs::Job;
+use crate::reclaim::mover::{Moved, WriterLink};
 use crate::reclaim::victims::{Need, victims};
-use crate::write::queue::Moved;
 
 /// At most this many live bytes are copied out of mostly dead files at once.
 const MOST_MOVED_BYTES: u64 = 256 * 1024 * 1024;
@@ -83,7 +83,7 @@ impl Writer {
         }
         let below = self.current.as_ref().map_or(self.end.file_id, |current| current.seed.file_id);
         let unsynced = self.unsynced.first().map_or(below, |full| full.file.seed.file_id.min(below));
-        let files = self.applier.full_files(unsynced).filter(|(file_id, _)| !self.shared.is_left_alone(*file_id));
+        let files = self.applier.full_files(unsynced).filter(|(file_id, _)| !self.shared.moves.is_left_alone(*file_id));
         let need = Need {
             slack_bytes: self.shared.options.spare_waste_bytes.unwrap_or_else(|| self.next_file_bytes(0) / 2),
             most_bytes: MOST_MOVED_BYTES.min(4 * self.next_file_bytes(0)).min(self.shared.options.record_file_bytes),
