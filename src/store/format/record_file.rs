@@ -60,25 +60,59 @@ impl Seed {
     }
 }
 
-/// Ids of files with moved runs begin here. These files are not part of the log of writes, so recovery does not read through them.
-pub(crate) const FIRST_MOVED_FILE: u64 = 1 << 32;
+/// What a record file is for. Each kind has its own range of ids, so the id tells the kind.
+///
+/// Code that treats kinds differently uses a `match` without a wildcard. Then the compiler shows each place that has to
+/// decide about a new kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FileKind {
+    /// `N.rec`: a part of the log of writes. Each continues the one before it, and recovery reads through them.
+    Log,
+    /// `N.moved`: runs that were moved or compacted. Only the index knows which of them count.
+    Moved,
+}
 
-/// The name of a record file: `N.rec` in the log of writes, `N.moved` with moved runs.
-pub(crate) fn file_name(file_id: u64) -> String {
-    match file_id.checked_sub(FIRST_MOVED_FILE) {
-        Some(number) => format!("{number}.moved"),
-        None => format!("{file_id}.rec"),
+impl FileKind {
+    const ALL: [Self; 2] = [Self::Log, Self::Moved];
+
+    pub(crate) fn of(file_id: u64) -> Self {
+        if file_id < Self::Moved.first_id() { Self::Log } else { Self::Moved }
     }
+
+    /// The id of the file with the number 0 in its name. A part of the format.
+    pub(crate) const fn first_id(self) -> u64 {
+        match self {
+            Self::Log => 0,
+            Self::Moved => 1 << 32,
+        }
+    }
+
+    /// Whether the writer fills such files, one after the other.
+    pub(crate) fn is_in_log(self) -> bool {
+        match self {
+            Self::Log => true,
+            Self::Moved => false,
+        }
+    }
+
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Log => ".rec",
+            Self::Moved => ".moved",
+        }
+    }
+}
+
+/// The name of a record file.
+pub(crate) fn file_name(file_id: u64) -> String {
+    let kind = FileKind::of(file_id);
+    format!("{}{}", file_id - kind.first_id(), kind.suffix())
 }
 
 /// The id in the name of a record file; `None` for other names.
 pub(crate) fn file_id_of(name: &str) -> Option<u64> {
-    let number = |text: &str| text.parse::<u64>().ok();
-    let id = match name.strip_suffix(".moved") {
-        Some(text) => number(text)?.checked_add(FIRST_MOVED_FILE)?,
-        None => number(name.strip_suffix(".rec")?)?,
-    };
-    (file_name(id) == name).then_some(id)
+    let id_as = |kind: FileKind| name.strip_suffix(kind.suffix())?.parse::<u64>().ok()?.checked_add(kind.first_id());
+    FileKind::ALL.into_iter().find_map(id_as).filter(|id| file_name(*id) == name)
 }
 
 /// Rounds up to whole blocks.
@@ -440,9 +474,19 @@ mod tests {
     }
 
     #[test]
+    fn the_id_of_a_file_tells_its_kind_and_name() {
+        for (file_id, kind, name) in [
+            (1, FileKind::Log, "1.rec"),
+            ((1 << 32) - 1, FileKind::Log, "4294967295.rec"),
+            (1 << 32, FileKind::Moved, "0.moved"),
+            ((1 << 32) + 12, FileKind::Moved, "12.moved"),
+        ] {
+            assert_eq!((FileKind::of(file_id), &*file_name(file_id), file_id_of(name)), (kind, name, Some(file_id)));
+        }
+    }
+
+    #[test]
     fn other_file_names_are_ignored() {
-        assert_eq!(file_id_of("12.rec"), Some(12));
-        assert_eq!(file_id_of("12.moved"), Some(FIRST_MOVED_FILE + 12));
         for other in ["012.rec", "12.rec.tmp", "-1.rec", "+1.rec", ".rec", "12", "4294967308.rec", "direct-io.probe"] {
             assert_eq!(file_id_of(other), None, "{other}");
         }

@@ -11,7 +11,7 @@ use super::keys::RunKey;
 use super::table::{Slot, Table};
 use super::values::{FileValue, NO_TIMESTAMP, PartitionValue, Position, RunValue};
 use super::{Batch, Index};
-use crate::format::record_file::{FIRST_MOVED_FILE, Seed};
+use crate::format::record_file::{FileKind, Seed};
 use crate::format::write_group::{Change, Entry};
 use crate::{LocalId, StoreError};
 
@@ -123,7 +123,7 @@ impl Applier {
 
     /// The highest id among the files of the log. Files with moved runs have ids of their own.
     pub(crate) fn highest_log_file_id(&self) -> u64 {
-        self.files.range(..FIRST_MOVED_FILE).next_back().map_or(0, |(file_id, _)| *file_id)
+        self.files.keys().copied().rfind(|file_id| FileKind::of(*file_id).is_in_log()).unwrap_or(0)
     }
 
     /// Bytes of the live runs in all files.
@@ -133,8 +133,11 @@ impl Applier {
 
     /// Files that get no more writes: those of the log before `log_file_id`, and finished ones with moved runs.
     pub(crate) fn full_files(&self, log_file_id: u64) -> impl Iterator<Item = (u64, &FileValue)> {
-        let moved = self.files.range(FIRST_MOVED_FILE..).filter(|(file_id, _)| !self.filling.contains(file_id));
-        self.files.range(..log_file_id).chain(moved).map(|(file_id, file)| (*file_id, file))
+        let is_full = move |file_id: u64| match FileKind::of(file_id) {
+            FileKind::Log => file_id < log_file_id,
+            FileKind::Moved => !self.filling.contains(&file_id),
+        };
+        self.files.iter().map(|(file_id, file)| (*file_id, file)).filter(move |(file_id, _)| is_full(*file_id))
     }
 
     /// How much disk space the full files take.

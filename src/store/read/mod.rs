@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use self::scanning::Scanned;
-use super::format::record_file::{FIRST_MOVED_FILE, Seed, file_name};
+use super::format::record_file::{FileKind, Seed, file_name};
 use super::index::Index;
 use super::index::table::Table;
 use super::index::values::{PartitionValue, Row, RunValue, UNKNOWN_TIMESTAMP};
@@ -172,9 +172,10 @@ impl Reader {
     }
 
     fn written_to(&self, file_id: u64) -> u64 {
-        // A file with moved runs: the index has no row for a run before it is written.
-        if file_id >= FIRST_MOVED_FILE {
-            return u64::MAX;
+        match FileKind::of(file_id) {
+            FileKind::Log => {}
+            // The index has no row for a moved run before it is written.
+            FileKind::Moved => return u64::MAX,
         }
         // In this order: the writer puts a group into the spool before it counts as written.
         let written = *self.written.lock();
@@ -460,7 +461,8 @@ impl Reader {
         };
         load(file_id, part.clone());
         // Record files follow each other in the order of time.
-        let length = (self.is_alive(file_id) && file_id < FIRST_MOVED_FILE).then(|| self.length_of(file_id)).flatten();
+        let length =
+            (self.is_alive(file_id) && FileKind::of(file_id).is_in_log()).then(|| self.length_of(file_id)).flatten();
         if let Some(length) = length.filter(|length| part.end > *length) {
             load(file_id + 1, 0..part.end - length);
         }

@@ -10,7 +10,7 @@ use std::io;
 use std::path::Path;
 
 use crate::folder::{BALLAST, PROPERTIES, SPOOL, lock, take_clean_stop};
-use crate::format::record_file::{FIRST_MOVED_FILE, file_id_of, file_name};
+use crate::format::record_file::{FileKind, file_id_of, file_name};
 use crate::io::{BLOCK_BYTES, space_of};
 
 /// With the dot, no version takes it for somebody else's file.
@@ -121,7 +121,7 @@ fn free_unwritten(directory: &Path) -> io::Result<()> {
     take_clean_stop(directory)?;
     let names = fs::read_dir(&records)?.flatten().filter_map(|entry| entry.file_name().into_string().ok());
     let mut file_ids: Vec<u64> =
-        names.filter_map(|name| file_id_of(&name)).filter(|id| *id < FIRST_MOVED_FILE).collect();
+        names.filter_map(|name| file_id_of(&name)).filter(|id| FileKind::of(*id).is_in_log()).collect();
     file_ids.sort_unstable();
     for file_id in file_ids.into_iter().rev().take(2) {
         let file = File::options().write(true).open(records.join(file_name(file_id)))?;

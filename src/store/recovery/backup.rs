@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::moment;
 use crate::WrittenEnd;
 use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
-use crate::format::record_file::{FILE_HEADER_BYTES, FIRST_MOVED_FILE, FileHeader, file_id_of, file_name};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, file_id_of, file_name};
 use crate::format::walk::{Cursor, Walked};
 use crate::index::copy;
 use crate::io::{Disk, Folder, Through, sync_folder};
@@ -293,7 +293,7 @@ impl Drop for Records<'_> {
 }
 
 fn log_files(records: &Path) -> io::Result<BTreeSet<u64>> {
-    Ok(names(records)?.iter().filter_map(|name| file_id_of(name)).filter(|id| *id < FIRST_MOVED_FILE).collect())
+    Ok(names(records)?.iter().filter_map(|name| file_id_of(name)).filter(|id| FileKind::of(*id).is_in_log()).collect())
 }
 
 /// Does a step for each directory. An error says in which one it was.
@@ -424,23 +424,23 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
     let files: BTreeSet<u64> = names.iter().filter_map(|name| file_id_of(name)).collect();
     // The page cache can hold what was there before a direct write of the broker.
     let disk = Folder::new(linked, true)?;
-    let newest_moved = files.range(FIRST_MOVED_FILE..).next_back().copied();
+    let newest_moved = files.iter().copied().rfind(|file_id| FileKind::of(*file_id) == FileKind::Moved);
     let mut bytes = 0;
     for name in names {
         let (source, target) = (linked.join(&name), saved.join(&name));
-        let length = match (file_id_of(&name), log_end) {
+        let length = match (file_id_of(&name).map(|file_id| (FileKind::of(file_id), file_id)), log_end) {
             _ if name == index_name => Some(index_bytes),
-            (Some(file_id), _) if Some(file_id) == newest_moved => Some(u64::MAX),
-            (Some(file_id), (last, end)) if file_id == last => {
+            (Some((FileKind::Moved, file_id)), _) if Some(file_id) == newest_moved => Some(u64::MAX),
+            (Some((FileKind::Log, file_id)), (last, end)) if file_id == last => {
                 // The link must not be written to: it is the broker's own file.
                 let own = beside(&target, ".tmp");
                 bytes += copy_from_device(&disk, &name, make_file_like(&source, &own)?, end)?;
                 fs::rename(own, &target)?;
                 continue;
             }
-            (Some(file_id), _) if file_id >= FIRST_MOVED_FILE => None,
-            (Some(file_id), (last, _)) if file_id < last => None,
-            _ => {
+            (Some((FileKind::Moved, _)), _) => None,
+            (Some((FileKind::Log, file_id)), (last, _)) if file_id < last => None,
+            (Some((FileKind::Log, _)) | None, _) => {
                 fs::remove_file(source)?;
                 continue;
             }

@@ -17,9 +17,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::StoreError;
-use super::format::record_file::{
-    FILE_HEADER_BYTES, FIRST_MOVED_FILE, FileHeader, Seed, file_id_of, file_name, padded,
-};
+use super::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, padded};
 use super::format::walk::{Cursor, Walked, failed, follows};
 use super::index::apply::Applier;
 use super::index::values::Position;
@@ -69,9 +67,14 @@ impl<'a> Recovery<'a> {
 
     pub(super) fn run(mut self, indexed: Option<Position>) -> Result<Recovered, StoreError> {
         let names = self.disk.list().map_err(|error| failed(0, &error))?;
-        let mut file_ids: BTreeSet<u64> = names.iter().filter_map(|name| file_id_of(name)).collect();
-        let moved_file_ids = file_ids.split_off(&FIRST_MOVED_FILE);
-        let next_moved_file_id = moved_file_ids.last().map_or(FIRST_MOVED_FILE, |file_id| *file_id + 1);
+        let (mut file_ids, mut moved_file_ids) = (BTreeSet::<u64>::new(), BTreeSet::<u64>::new());
+        for file_id in names.iter().filter_map(|name| file_id_of(name)) {
+            match FileKind::of(file_id) {
+                FileKind::Log => file_ids.insert(file_id),
+                FileKind::Moved => moved_file_ids.insert(file_id),
+            };
+        }
+        let next_moved_file_id = moved_file_ids.last().map_or(FileKind::Moved.first_id(), |file_id| *file_id + 1);
         let highest = file_ids.last().copied().unwrap_or(0).max(self.applier.highest_log_file_id());
         let mut cursor = match indexed {
             Some(at) => {
