@@ -16,8 +16,8 @@ use ottla::inside::security::{
     Acl, Acls, Asked, Authorizer, Operation, PatternType, Permission, Principal, ResourceType,
 };
 use ottla::inside::store::{
-    Append, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement,
-    Retention, Run, RunInfo, Select, Space, StateKind, StoreError, Write, group_bytes,
+    Append, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement, Retention,
+    Run, RunInfo, Select, StateKind, StoreError, StoreStatus, Write, group_bytes,
 };
 use ottla::inside::types::{Budget, Piece, TopicIdPartition};
 use std::sync::Arc;
@@ -206,7 +206,21 @@ impl LogListener for Unheard {
 /// is always the same.
 struct InstantStore;
 
-impl RecordStore for InstantStore {
+impl StoreStatus for InstantStore {
+    fn queued_writes(&self) -> usize {
+        0
+    }
+
+    fn health(&self) -> Health {
+        Health::Writable
+    }
+
+    fn path(&self) -> &std::path::Path {
+        std::path::Path::new("/nowhere")
+    }
+}
+
+impl LogStore for InstantStore {
     fn partitions(&self) -> Result<Vec<PartitionRow>, StoreError> {
         Ok(Vec::new())
     }
@@ -259,44 +273,12 @@ impl RecordStore for InstantStore {
         Box::pin(async { Err(StoreError::Closed) })
     }
 
-    fn limit_to(&self, _: Option<u64>) -> u64 {
-        u64::MAX
-    }
-
-    fn live_bytes(&self) -> u64 {
-        0
-    }
-
-    fn used_bytes(&self) -> u64 {
-        0
-    }
-
     fn state_from(&self, _: LocalId, _: StateKind, _: &[u8], _: usize) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         Ok(Vec::new())
     }
 
     fn size_bytes(&self, _: LocalId) -> u64 {
         0
-    }
-
-    fn queued_writes(&self) -> usize {
-        0
-    }
-
-    fn health(&self) -> Health {
-        Health::Writable
-    }
-
-    fn space(&self) -> Result<Space, StoreError> {
-        Err(StoreError::Closed)
-    }
-
-    fn path(&self) -> &std::path::Path {
-        std::path::Path::new("/nowhere")
-    }
-
-    fn close(&self) -> BoxFuture<Result<(), StoreError>> {
-        Box::pin(async { Ok(()) })
     }
 }
 

@@ -47,8 +47,8 @@ pub mod security {
 pub mod store {
     pub use crate::store::hot_path::group_bytes;
     pub use crate::store::{
-        Append, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement,
-        Retention, Run, RunInfo, Select, Space, StateKind, StoreError, Write,
+        Append, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement,
+        Retention, Run, RunInfo, Select, StateKind, StoreError, StoreStatus, Write,
     };
 }
 

@@ -13,7 +13,7 @@ use crate::config::meta_properties::REPAIRED;
 use crate::disk::DiskStore;
 use crate::io::sync_folder;
 use crate::types::TopicIdPartition;
-use crate::{Durability, LocalId, RecordStore, StateKind, StateRow, StoreError, Write};
+use crate::{Durability, LocalId, LogStore, StateKind, StateRow, StoreError, StoreStatus, Write};
 
 /// The state row ([`StateKind::Partition`]) with the first offset that a repair found missing, as an `i64` with the highest byte first. Records from there on may be
 /// incomplete.
@@ -83,16 +83,12 @@ impl DiskStore {
 ///
 /// # Errors
 /// When the store cannot be written.
-pub async fn note_gaps(store: &dyn RecordStore, missing: &[(LocalId, i64)]) -> Result<(), StoreError> {
+pub async fn note_gaps(store: &dyn LogStore, missing: &[(LocalId, i64)]) -> Result<(), StoreError> {
     note_lowest(store, GAP, missing).await
 }
 
 /// Stores the lowest of each partition's offsets in a row. An earlier note of a lower offset stays.
-async fn note_lowest(
-    store: &dyn RecordStore,
-    name: &'static [u8],
-    offsets: &[(LocalId, i64)],
-) -> Result<(), StoreError> {
+async fn note_lowest(store: &dyn LogStore, name: &'static [u8], offsets: &[(LocalId, i64)]) -> Result<(), StoreError> {
     let mut lowest: BTreeMap<LocalId, i64> = BTreeMap::new();
     for (local_id, offset) in offsets {
         let known = lowest.entry(*local_id).or_insert(*offset);

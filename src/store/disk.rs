@@ -39,15 +39,15 @@ use super::write::spool::replay::replay;
 use super::write::spool::{Backlog, Spool};
 use super::write::writer::Writer;
 use super::{
-    BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement, Retention, Run,
-    RunInfo, Select, Space, StateKind, StoreError, Write,
+    BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement, Retention, Run,
+    RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
 };
 use crate::types::piece::Piece;
 
 pub use super::folder::{OpenError, has_records};
 pub use super::options::StoreOptions;
 
-/// [`RecordStore`] in a folder. If it is dropped without [`RecordStore::close`], it completes the queued writes, and the next start recovers as after a crash.
+/// [`crate::RecordStore`] in a folder. If it is dropped without [`StoreAdmin::close`], it completes the queued writes, and the next start recovers as after a crash.
 pub struct DiskStore {
     shared: Arc<Shared>,
     pool: IoPool,
@@ -227,7 +227,26 @@ impl Drop for DiskStore {
 fn bytes_of(runs: &[Run]) -> u64 {
     runs.iter().map(|run| run.info.length_bytes).sum()
 }
-impl RecordStore for DiskStore {
+
+impl StoreStatus for DiskStore {
+    fn queued_writes(&self) -> usize {
+        self.shared.queued_writes()
+    }
+
+    fn awaits_space(&self) -> bool {
+        self.shared.awaits_space()
+    }
+
+    fn health(&self) -> Health {
+        self.shared.health()
+    }
+
+    fn path(&self) -> &Path {
+        &self.shared.path
+    }
+}
+
+impl LogStore for DiskStore {
     fn partitions(&self) -> Result<Vec<PartitionRow>, StoreError> {
         let values = self.shared.table.values().into_iter();
         Ok(values
@@ -298,11 +317,6 @@ impl RecordStore for DiskStore {
         self.pool.run(move || shared.reader.read_remains(local_id, base_offset))
     }
 
-    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
-        let shared = self.shared.clone();
-        self.pool.run(move || shared.reader.find_missing())
-    }
-
     fn list_runs(
         &self,
         local_id: LocalId,
@@ -358,26 +372,19 @@ impl RecordStore for DiskStore {
         self.shared.index.state(local_id, kind, from_key, limit)
     }
 
-    fn sync_soon(&self) {
-        self.shared.sync_soon();
-    }
-
-    fn allow_newest_format(&self) {
-        self.shared.allow_newest_format();
-    }
-
-    fn written_end(&self) -> Option<super::WrittenEnd> {
-        Some(self.shared.reader.written())
-    }
-
-    fn queued_writes(&self) -> usize {
-        self.shared.queued_writes()
-    }
-
     fn size_bytes(&self, local_id: LocalId) -> u64 {
         self.shared.table.value(local_id).map_or(0, |value| value.size_bytes)
     }
 
+    fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        self.shared.moves.ask(Job::Replace(replacement, sender));
+        // A mover that stops drops the sender.
+        Box::pin(async move { receiver.await.unwrap_or(Err(StoreError::Closed)) })
+    }
+}
+
+impl StoreSpace for DiskStore {
     fn live_bytes(&self) -> u64 {
         self.shared.live_bytes()
     }
@@ -402,27 +409,27 @@ impl RecordStore for DiskStore {
         self.shared.is_in_demand()
     }
 
-    fn awaits_space(&self) -> bool {
-        self.shared.awaits_space()
-    }
-
-    fn health(&self) -> Health {
-        self.shared.health()
-    }
-
     fn space(&self) -> Result<Space, StoreError> {
         self.shared.space()
     }
+}
 
-    fn path(&self) -> &Path {
-        &self.shared.path
+impl StoreAdmin for DiskStore {
+    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
+        let shared = self.shared.clone();
+        self.pool.run(move || shared.reader.find_missing())
     }
 
-    fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>> {
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        self.shared.moves.ask(Job::Replace(replacement, sender));
-        // A mover that stops drops the sender.
-        Box::pin(async move { receiver.await.unwrap_or(Err(StoreError::Closed)) })
+    fn sync_soon(&self) {
+        self.shared.sync_soon();
+    }
+
+    fn allow_newest_format(&self) {
+        self.shared.allow_newest_format();
+    }
+
+    fn written_end(&self) -> Option<super::WrittenEnd> {
+        Some(self.shared.reader.written())
     }
 
     fn close(&self) -> BoxFuture<Result<(), StoreError>> {
@@ -437,6 +444,7 @@ impl RecordStore for DiskStore {
 mod tests {
     use super::super::conformance::{Subject, block_on, conformance_suite};
     use super::*;
+    use crate::RecordStore;
     use crate::folder::PROPERTIES;
     use std::time::Duration;
 

@@ -12,6 +12,7 @@
 use ottla_base::{config, metrics, types};
 
 pub mod check;
+mod contract;
 pub mod disk;
 mod folder;
 mod format;
@@ -32,6 +33,8 @@ mod write;
 #[cfg(test)]
 pub(crate) mod conformance;
 
+pub use contract::{LogStore, RecordStore, StoreAdmin, StoreSpace, StoreStatus};
+
 // The folders are private, so that the compiler finds unused code. This is what other crates need of them.
 pub use format::dump;
 pub use index::{PREALLOCATED_BYTES, tells_of_shortage};
@@ -43,7 +46,6 @@ use std::future::Future;
 use std::ops::Range;
 use std::pin::Pin;
 
-use crate::types::piece::Piece;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// A partition's number within one log directory. It is never used again, so a re-created topic cannot see old data.
@@ -134,7 +136,7 @@ pub struct CheckedEnd {
 /// all, even after a crash.
 #[derive(Clone, Debug)]
 pub enum Write {
-    /// Creates an empty partition that starts at offset 0. Its `local_id` comes from [`RecordStore::allocate`].
+    /// Creates an empty partition that starts at offset 0. Its `local_id` comes from [`LogStore::allocate`].
     Create {
         local_id: LocalId,
         id: TopicIdPartition,
@@ -371,154 +373,4 @@ pub enum StoreError {
     Closed,
     #[error("the log directory {path} is offline since the start: {reason}")]
     Offline { path: String, reason: String },
-}
-
-/// One log directory. `disk::DiskStore` and `MemoryStore` of the tests pass the same conformance suite.
-///
-/// No function blocks unless its comment says so. The queue has no limit of its own: callers must limit what they submit, as the broker does with its request
-/// memory.
-pub trait RecordStore: Send + Sync + 'static {
-    /// All live partitions. Blocks; for the start.
-    fn partitions(&self) -> Result<Vec<PartitionRow>, StoreError>;
-
-    /// Returns an unused local id. An id comes again only if its `Create` was lost in a crash.
-    fn allocate(&self) -> Result<LocalId, StoreError>;
-
-    /// Queues a write. On an error nothing has happened, and `done` is never called. Otherwise `done` is called once.
-    fn submit(&self, write: Write, durability: Durability, done: Done) -> Result<(), StoreError>;
-
-    /// Like [`Self::submit`], but the write may begin only with [`Self::write_queued`]. So several writes make one group.
-    fn queue(&self, write: Write, durability: Durability, done: Done) -> Result<(), StoreError> {
-        self.submit(write, durability, done)
-    }
-
-    /// Wakes the writer for what is queued.
-    fn write_queued(&self) {}
-
-    /// Like [`Self::submit`], for many writes that are accepted together. `done` is called once for all of them. Used to create topics with thousands of
-    /// partitions.
-    fn submit_all(&self, writes: Vec<Write>, durability: Durability, done: Done) -> Result<(), StoreError>;
-
-    /// Returns the wanted runs without waiting if all of them are in memory. `None` means: ask [`Self::read`]. An empty vector means that the range has no run.
-    fn read_cached(&self, request: &ReadRequest) -> Option<Vec<Run>>;
-
-    /// Reads the wanted runs on the store's own threads, and compares their checksums.
-    fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>>;
-
-    /// Returns the parts that `select` wants, after comparing their checksums. They may end before `max_bytes`. Long
-    /// parts may stay in their file until they are sent. Reads may begin only when one of them is awaited, and then all
-    /// together.
-    fn read_parts(&self, request: ReadRequest, select: Box<dyn Select>) -> BoxFuture<Result<Vec<Piece>, StoreError>>;
-
-    /// What is left of a run that cannot be read, unchecked. Parts that the device does not deliver are zeros, or missing
-    /// at the end.
-    fn read_remains(&self, _local_id: LocalId, _base_offset: i64) -> BoxFuture<Result<Bytes, StoreError>> {
-        Box::pin(async { Ok(Bytes::new()) })
-    }
-
-    /// The partitions with records in files that are missing or too short, each with the error for the first such run.
-    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
-        Box::pin(async { Ok(Vec::new()) })
-    }
-
-    /// Lists up to `limit` runs without reading their batches. The first one holds `from_offset`, or follows it if that lies in a gap.
-    fn list_runs(
-        &self,
-        local_id: LocalId,
-        from_offset: i64,
-        limit: usize,
-    ) -> BoxFuture<Result<Vec<RunInfo>, StoreError>>;
-
-    /// The first run from `from_offset` on whose largest timestamp is at least `timestamp_ms`.
-    fn find_timestamp(
-        &self,
-        local_id: LocalId,
-        timestamp_ms: i64,
-        from_offset: i64,
-    ) -> BoxFuture<Result<Option<RunInfo>, StoreError>>;
-
-    /// The live run with the largest timestamp, and the first one if several have it. A truncated run keeps the timestamp of the complete run.
-    fn max_timestamp(&self, local_id: LocalId) -> BoxFuture<Result<Option<RunInfo>, StoreError>>;
-
-    /// The log start offset if everything was deleted that `retention` allows. Changes nothing.
-    fn retained_from(&self, local_id: LocalId, retention: Retention) -> BoxFuture<Result<i64, StoreError>>;
-
-    /// Replaces runs with new content. Returns false, and changes nothing, if the runs have changed since they were read: then the caller must read them again.
-    /// A crash may bring back the old content.
-    fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>>;
-
-    /// The state rows of one kind, in key order, after the last applied write. Blocks if the index has to read from the disk, but never waits for a write.
-    fn state(&self, local_id: LocalId, kind: StateKind) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
-        self.state_from(local_id, kind, &[], usize::MAX)
-    }
-
-    /// As [`Self::state`], but only up to `limit` rows from this key on.
-    fn state_from(
-        &self,
-        local_id: LocalId,
-        kind: StateKind,
-        from_key: &[u8],
-        limit: usize,
-    ) -> Result<Vec<(Bytes, Bytes)>, StoreError>;
-
-    /// The current [`PartitionRow::size_bytes`]; zero for an unknown partition.
-    fn size_bytes(&self, local_id: LocalId) -> u64;
-
-    /// The sum of [`Self::size_bytes`] over all partitions.
-    fn live_bytes(&self) -> u64;
-
-    /// How much disk space records take: live ones, dead ones that are not removed yet, and space allocated for the next ones. While there are writes, the
-    /// number is at most one second old.
-    fn used_bytes(&self) -> u64;
-
-    /// How much of [`Self::used_bytes`] is dead, but shares a file with live records.
-    fn trapped_bytes(&self) -> u64 {
-        0
-    }
-
-    /// Limits how much disk space records may take. The limit is never larger than the disk less a reserve. Above it, appends are refused. Returns the limit.
-    fn limit_to(&self, budget_bytes: Option<u64>) -> u64;
-
-    /// Notes whether old records are making room for new ones.
-    fn expect_space(&self, _comes: bool) {}
-
-    /// Whether appends are refused now, but will soon be accepted.
-    fn awaits_space(&self) -> bool {
-        false
-    }
-
-    /// Whether somebody has tried to add records since the start. Before that, old records need not make room.
-    fn is_in_demand(&self) -> bool {
-        true
-    }
-
-    /// Has everything that is written so far synced in the background. Other writes do not wait for it.
-    fn sync_soon(&self) {}
-
-    /// Lets the store write what older versions do not read: a spool, and packs in the index. So call this only when nobody can go back to one.
-    fn allow_newest_format(&self) {}
-
-    /// Where the writes end that are done, for a backup. `None` if the store has no record files.
-    fn written_end(&self) -> Option<WrittenEnd> {
-        None
-    }
-
-    /// How many writes wait for the writer.
-    fn queued_writes(&self) -> usize;
-
-    fn health(&self) -> Health;
-
-    /// Why the log directory could not be opened. Its partitions are unknown until a start that can open it.
-    fn offline(&self) -> Option<StoreError> {
-        None
-    }
-
-    /// The result of the last look at the file system. It is a second old, unless the disk stalls.
-    fn space(&self) -> Result<Space, StoreError>;
-
-    /// The folder, for DescribeLogDirs.
-    fn path(&self) -> &std::path::Path;
-
-    /// Completes the queued writes, makes everything durable, and leaves the mark of a clean stop. Later writes get [`StoreError::Closed`].
-    fn close(&self) -> BoxFuture<Result<(), StoreError>>;
 }

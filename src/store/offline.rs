@@ -4,8 +4,8 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 
 use super::{
-    BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement, Retention, Run,
-    RunInfo, Select, Space, StateKind, StoreError, Write,
+    BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement, Retention, Run,
+    RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
 };
 use crate::types::piece::Piece;
 
@@ -30,7 +30,25 @@ impl OfflineStore {
     }
 }
 
-impl RecordStore for OfflineStore {
+impl StoreStatus for OfflineStore {
+    fn queued_writes(&self) -> usize {
+        0
+    }
+
+    fn health(&self) -> Health {
+        Health::ReadOnly { reason: self.reason.clone() }
+    }
+
+    fn offline(&self) -> Option<StoreError> {
+        Some(self.error())
+    }
+
+    fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl LogStore for OfflineStore {
     fn partitions(&self) -> Result<Vec<PartitionRow>, StoreError> {
         Ok(Vec::new())
     }
@@ -86,7 +104,9 @@ impl RecordStore for OfflineStore {
     fn size_bytes(&self, _: LocalId) -> u64 {
         0
     }
+}
 
+impl StoreSpace for OfflineStore {
     fn live_bytes(&self) -> u64 {
         0
     }
@@ -99,26 +119,12 @@ impl RecordStore for OfflineStore {
         0
     }
 
-    fn queued_writes(&self) -> usize {
-        0
-    }
-
-    fn health(&self) -> Health {
-        Health::ReadOnly { reason: self.reason.clone() }
-    }
-
-    fn offline(&self) -> Option<StoreError> {
-        Some(self.error())
-    }
-
     fn space(&self) -> Result<Space, StoreError> {
         Err(self.error())
     }
+}
 
-    fn path(&self) -> &Path {
-        &self.path
-    }
-
+impl StoreAdmin for OfflineStore {
     fn close(&self) -> BoxFuture<Result<(), StoreError>> {
         Box::pin(async { Ok(()) })
     }

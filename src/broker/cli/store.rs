@@ -16,7 +16,7 @@ use crate::store::backup;
 use crate::store::check::Broken;
 use crate::store::disk::{self, DiskStore, StoreOptions};
 use crate::store::spare;
-use crate::store::{Durability, Health, PartitionRow, RecordStore, StoreError, Write};
+use crate::store::{Durability, Health, LogStore, PartitionRow, StoreAdmin, StoreError, StoreStatus, Write};
 use crate::tools::progress::Progress;
 use crate::types::id::uuid_text;
 
@@ -320,9 +320,9 @@ fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -
         block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
     }
     store.mark_repaired().map_err(|error| error.to_string())?;
-    let store: Arc<dyn RecordStore> = Arc::new(store);
+    let store = Arc::new(store);
     let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
-    let removed = block_on(remove_damaged(&store, &places))?.map_err(|error| error.to_string())?;
+    let removed = block_on(remove_damaged(store.clone(), &places))?.map_err(|error| error.to_string())?;
     block_on(store.close())?.map_err(|error| error.to_string())?;
     let records: i64 = broken.iter().map(|found| found.last_offset - found.base_offset + 1).sum();
     if removed > 0 {

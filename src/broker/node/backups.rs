@@ -10,13 +10,13 @@ use crate::cluster::quorum::storage::QuorumStorage;
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP};
 use crate::config::{BrokerConfig, ConfigError};
-use crate::store::RecordStore;
 use crate::store::moment;
+use crate::store::{RecordStore, StoreAdmin};
 use crate::types::BrokerId;
 
 /// Answers `ottla store backup`. A single log directory needs no answer.
 pub(super) async fn tell_moments(stores: Vec<Arc<dyn RecordStore>>) {
-    let stores: Arc<[Arc<dyn RecordStore>]> = stores.into();
+    let stores: Arc<[_]> = stores.into_iter().map(|store| store as Arc<dyn StoreAdmin>).collect();
     while stores.len() > 1 {
         tokio::time::sleep(moment::POLL_INTERVAL).await;
         let stores = Arc::clone(&stores);

@@ -20,7 +20,7 @@ use crate::log::LogError;
 use crate::metrics::table;
 use crate::replica::Partition;
 use crate::status::losses::{Danger, Loss, Losses};
-use crate::store::{Health, RecordStore, Retention};
+use crate::store::{Health, Retention, StoreSpace};
 use claim::{Claim, Inherited};
 use survey::Survey;
 
@@ -106,8 +106,9 @@ pub async fn keep(broker: Arc<Broker>, losses: Arc<Losses>) {
             bytes - (bytes / 32).min(MOST_PREPARED_BYTES)
         });
         let mut dangers = Vec::new();
-        for (number, store) in stores.iter().enumerate() {
-            is_near |= budget.keep_one(number, store, share, &mut dangers).await;
+        for (number, store) in stores.into_iter().enumerate() {
+            let store: Arc<dyn StoreSpace> = store;
+            is_near |= budget.keep_one(number, &store, share, &mut dangers).await;
         }
         budget.warn(dangers);
         tokio::time::sleep(if is_near { NEAR } else { FAR }).await;
@@ -119,7 +120,7 @@ impl Budget {
     async fn keep_one(
         &mut self,
         number: usize,
-        store: &Arc<dyn RecordStore>,
+        store: &Arc<dyn StoreSpace>,
         share: Option<u64>,
         dangers: &mut Vec<Danger>,
     ) -> bool {

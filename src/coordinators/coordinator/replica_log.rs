@@ -238,7 +238,7 @@ mod tests {
     use crate::metrics::{Registry, table};
     use crate::replica::partition::{IsrMetrics, PartitionParts};
     use crate::sim::memory_store::MemoryStore;
-    use crate::store::{Durability, LocalId, RecordStore, Write};
+    use crate::store::{Durability, LocalId, LogStore, Write};
     use crate::types::lease::Lease;
     use std::time::Duration;
 
@@ -263,7 +263,7 @@ mod tests {
             isr: IsrMetrics { shrinks: counter.clone(), expands: counter },
             throttles: Arc::default(),
         };
-        let dynamic: Arc<dyn RecordStore> = Arc::<MemoryStore>::clone(&store);
+        let dynamic: Arc<dyn LogStore> = Arc::<MemoryStore>::clone(&store);
         let partition = Partition::open(dynamic, &store.partitions().unwrap()[0], parts);
         lead(&partition, replicas, in_sync);
         (store, partition)

@@ -4,10 +4,10 @@ use bytes::BytesMut;
 
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
-use crate::store::{Durability, RecordStore, Write};
+use crate::store::{Durability, LogStore, Write};
 
 /// Waits until everything is written and the listener was called.
-pub fn settle(store: &dyn RecordStore) {
+pub fn settle(store: &dyn LogStore) {
     let (sender, receiver) = std::sync::mpsc::channel();
     store
         .submit(

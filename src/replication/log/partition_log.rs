@@ -35,7 +35,8 @@ use super::unstable::Unstable;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::stamp;
 use crate::store::{
-    Append, Done, Durability, PartitionRow, RecordStore, Retention, RunInfo, StateKind, StateRow, StoreError, Write,
+    Append, Done, Durability, LogStore, PartitionRow, Retention, RunInfo, StateKind, StateRow, StoreError, StoreStatus,
+    Write,
 };
 use crate::types::blocking::SlowMutex;
 use crate::types::budget::Reservation;
@@ -207,7 +208,7 @@ pub struct PartitionLog {
 }
 
 impl PartitionLog {
-    pub fn open(store: Arc<dyn RecordStore>, row: &PartitionRow, listener: Arc<dyn LogListener>) -> Self {
+    pub fn open(store: Arc<dyn LogStore>, row: &PartitionRow, listener: Arc<dyn LogListener>) -> Self {
         Self {
             id: row.id,
             place: ArcSwap::from_pointee(Place::new(store, row.local_id)),
@@ -241,8 +242,8 @@ impl PartitionLog {
         self.place.load_full()
     }
 
-    pub fn is_in(&self, store: &Arc<dyn RecordStore>) -> bool {
-        Arc::ptr_eq(&self.place.load().store, store)
+    pub fn is_in(&self, store: &Arc<impl StoreStatus + ?Sized>) -> bool {
+        self.place.load().is_in(store)
     }
 
     /// Whether appends are refused now, but will soon be accepted.

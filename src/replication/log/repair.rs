@@ -12,17 +12,17 @@ use super::patch::{PATCH_RUNS, Patch};
 use super::{LogError, PartitionLog};
 use crate::protocol::record_batch::BatchHeader;
 use crate::store::check;
-use crate::store::{LocalId, RecordStore, StoreError};
+use crate::store::{LocalId, LogStore, StoreError};
 
 /// Removes what is damaged in these runs, each named by its base offset, and notes that their partitions lack records.
 /// Returns how many runs it has replaced.
-pub async fn remove_damaged(store: &Arc<dyn RecordStore>, broken: &[(LocalId, i64)]) -> Result<usize, LogError> {
+pub async fn remove_damaged(store: Arc<dyn LogStore>, broken: &[(LocalId, i64)]) -> Result<usize, LogError> {
     // First the notes: after a crash, a partition may seem to lack records that are there, but never the other way round.
-    check::note_gaps(&**store, broken).await?;
+    check::note_gaps(&*store, broken).await?;
     let mut replaced = 0;
     for row in store.partitions()? {
         if broken.iter().any(|(local_id, _)| *local_id == row.local_id) {
-            let log = PartitionLog::open(Arc::clone(store), &row, Arc::new(Unheard::default()));
+            let log = PartitionLog::open(Arc::clone(&store), &row, Arc::new(Unheard::default()));
             replaced += repair(&log).await?;
         }
     }

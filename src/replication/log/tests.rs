@@ -19,7 +19,7 @@ use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::sim::memory_store::MemoryStore;
-use crate::store::{Durability, RecordStore, StateKind, StateRow, StoreError, Write};
+use crate::store::{Durability, LogStore, StateKind, StateRow, StoreError, Write};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Budget;
 
@@ -71,7 +71,7 @@ fn reopened(store: Arc<MemoryStore>) -> Fixture {
     settle(store.as_ref());
     let heard = Arc::new(Heard::default());
     let row = store.partitions().expect("rows").into_iter().next().expect("row");
-    let as_store: Arc<dyn RecordStore> = Arc::<MemoryStore>::clone(&store);
+    let as_store: Arc<dyn LogStore> = Arc::<MemoryStore>::clone(&store);
     let listener: Arc<dyn LogListener> = Arc::<Heard>::clone(&heard);
     Fixture { store, heard, log: Arc::new(PartitionLog::open(as_store, &row, listener)) }
 }

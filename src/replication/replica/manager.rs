@@ -344,7 +344,7 @@ impl ReplicaManager {
             throttles: Arc::clone(&self.throttles),
             lease: Arc::clone(&self.options.lease),
         };
-        let partition = Arc::new(Partition::open(Arc::clone(store), row, parts));
+        let partition = Arc::new(Partition::open(store.clone(), row, parts));
         partition.set_leadership(&wanted.state);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
         self.changes.fetch_add(1, Ordering::Release);
@@ -374,7 +374,7 @@ impl ReplicaManager {
         let places: Vec<Arc<Place>> = gone.iter().map(|partition| partition.log().end()).collect();
         let mut tasks = Vec::new();
         for store in &self.options.stores {
-            let here = places.iter().filter(|place| Arc::ptr_eq(&place.store, store));
+            let here = places.iter().filter(|place| place.is_in(store));
             let writes: Vec<Write> = here.map(|place| Write::Delete { local_id: place.local_id }).collect();
             if writes.is_empty() {
                 continue;

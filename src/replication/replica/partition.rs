@@ -44,7 +44,7 @@ use crate::log::producers::AppendOrigin;
 use crate::log::unstable::Unstable;
 use crate::log::{Appended, LogError, LogListener, PartitionLog};
 use crate::metrics::TopicMetrics;
-use crate::store::{Durability, PartitionRow, RecordStore, Retention, StoreError};
+use crate::store::{Durability, LogStore, PartitionRow, Retention, StoreError};
 use crate::types::budget::Reservation;
 use crate::types::lease::Lease;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -253,7 +253,7 @@ pub struct IsrMetrics {
 }
 
 impl Partition {
-    pub fn open(store: Arc<dyn RecordStore>, row: &PartitionRow, parts: PartitionParts) -> Self {
+    pub fn open(store: Arc<dyn LogStore>, row: &PartitionRow, parts: PartitionParts) -> Self {
         let PartitionParts {
             topic,
             broker_id,
@@ -646,7 +646,7 @@ mod tests {
             throttles: Arc::default(),
             lease: Arc::new(Lease::new(Duration::from_secs(9))),
         };
-        let store: Arc<dyn RecordStore> = Arc::<MemoryStore>::clone(store);
+        let store: Arc<dyn LogStore> = Arc::<MemoryStore>::clone(store);
         Partition::open(store, &rows[0], parts)
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::store::{LocalId, RecordStore, StateKind, StateRow, StoreError};
+use crate::store::{LocalId, LogStore, StateKind, StateRow, StoreError};
 
 /// The metadata offset at which the partition was created.
 pub const CREATED_AT: &[u8] = b"created-at";
@@ -26,7 +26,7 @@ pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {
 pub struct Rows(Vec<(Bytes, Bytes)>);
 
 /// Reads the index, so it may block.
-pub fn read(store: &dyn RecordStore, local_id: LocalId) -> Result<Rows, StoreError> {
+pub fn read(store: &dyn LogStore, local_id: LocalId) -> Result<Rows, StoreError> {
     store.state(local_id, StateKind::Partition).map(Rows)
 }
 

@@ -32,7 +32,7 @@ use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::Partition;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::partition::{Acks, IsrMetrics, LeaderLog, Location, PartitionParts, ReplicaError};
-use crate::store::{Durability, LocalId, RecordStore, Write};
+use crate::store::{Durability, LocalId, LogStore, Write};
 use crate::types::lease::Lease;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 

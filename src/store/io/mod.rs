@@ -534,7 +534,7 @@ mod tests {
     use crate::conformance::{append_of, block_on, create, write};
     use crate::disk::{DiskStore, StoreOptions};
     use crate::io::group_memory::Room;
-    use crate::{Health, ReadRequest, RecordStore as _, Write};
+    use crate::{Health, LogStore as _, ReadRequest, StoreAdmin as _, StoreStatus as _, Write};
 
     #[test]
     fn parts_arrive_in_order_in_every_mode() {

@@ -263,7 +263,7 @@ impl Reader {
         }
     }
 
-    /// See [`super::RecordStore::read`]. Blocks.
+    /// See [`super::LogStore::read`]. Blocks.
     pub(super) fn read(&self, request: &ReadRequest) -> Result<Vec<Run>, StoreError> {
         self.with_rows(request, false, |rows, filled| self.read_rows(rows, filled))
     }
@@ -286,7 +286,7 @@ impl Reader {
         Ok(runs)
     }
 
-    /// See [`super::RecordStore::read_parts`]. Blocks. Also returns what to read ahead.
+    /// See [`super::LogStore::read_parts`]. Blocks. Also returns what to read ahead.
     pub(super) fn read_parts(
         &self,
         request: &ReadRequest,
@@ -574,7 +574,7 @@ impl Reader {
         rows.map(|row| row.map(|(base_offset, run)| run.info(base_offset))).collect()
     }
 
-    /// See [`super::RecordStore::find_timestamp`]. Uses binary search over the largest timestamps so far. Reads run by run only if a run before the first one
+    /// See [`super::LogStore::find_timestamp`]. Uses binary search over the largest timestamps so far. Reads run by run only if a run before the first one
     /// has a larger timestamp than the wanted one, or if rows of an older version have no such timestamp.
     pub(super) fn find_timestamp(
         &self,

@@ -70,7 +70,7 @@ mod tests {
     use crate::conformance::{append_of, block_on, content, create, write};
     use crate::disk::{DiskStore, StoreOptions};
     use crate::format::record_file::file_name;
-    use crate::{Cut, ReadRequest, RecordStore, RunInfo, Select, StoreError, Write};
+    use crate::{Cut, LogStore, ReadRequest, RunInfo, Select, StoreError, Write};
 
     #[test]
     fn only_what_is_kept_of_a_room_counts() {

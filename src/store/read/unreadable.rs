@@ -26,7 +26,7 @@ impl Reader {
         }
     }
 
-    /// See [`crate::RecordStore::read_remains`]. Blocks.
+    /// See [`crate::LogStore::read_remains`]. Blocks.
     pub(crate) fn read_remains(&self, local_id: LocalId, base_offset: i64) -> Result<Bytes, StoreError> {
         let Some(run) = self.index.run(local_id, base_offset)? else { return Ok(Bytes::new()) };
         let failed = |error: &io::Error| StoreError::Io { file: file_name(run.file_id), what: error.to_string() };
@@ -50,7 +50,7 @@ impl Reader {
         Ok(remains.into())
     }
 
-    /// See [`crate::RecordStore::find_missing`]. Blocks.
+    /// See [`crate::StoreAdmin::find_missing`]. Blocks.
     pub(crate) fn find_missing(&self) -> Result<Vec<(LocalId, StoreError)>, StoreError> {
         let short = |&(file_id, length_bytes): &(u64, u64)| {
             let file = self.disk.open_for_read(&file_name(file_id), Through::Cache);

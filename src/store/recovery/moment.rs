@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-use crate::{RecordStore, WrittenEnd};
+use crate::{StoreAdmin, WrittenEnd};
 
 const PREFIX: &str = ".backup-";
 const REQUEST: &str = ".request";
@@ -30,7 +30,7 @@ fn names(directory: &Path) -> impl Iterator<Item = String> {
 }
 
 /// Answers the requests in these stores' directories. Blocks.
-pub fn answer(stores: &[Arc<dyn RecordStore>]) {
+pub fn answer(stores: &[Arc<dyn StoreAdmin>]) {
     for asked in stores.iter().filter(|store| store.offline().is_none()) {
         for name in names(asked.path()) {
             let Some(stem) = name.strip_suffix(REQUEST) else { continue };
@@ -48,7 +48,7 @@ pub fn answer(stores: &[Arc<dyn RecordStore>]) {
 }
 
 /// Ends only grow. So if none has changed between two looks, all were like this between them.
-fn ends_now(stores: &[Arc<dyn RecordStore>]) -> Vec<Option<WrittenEnd>> {
+fn ends_now(stores: &[Arc<dyn StoreAdmin>]) -> Vec<Option<WrittenEnd>> {
     let look = || stores.iter().map(|store| store.written_end()).collect::<Vec<_>>();
     let mut before = look();
     loop {

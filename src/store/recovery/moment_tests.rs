@@ -9,7 +9,7 @@ use super::backup::{Place, back_up_all};
 use super::moment;
 use crate::conformance::{append_of, create, write};
 use crate::disk::{DiskStore, StoreOptions};
-use crate::{RecordStore, Write};
+use crate::{LogStore, StoreAdmin, Write};
 
 fn open(path: &Path) -> DiskStore {
     let options = StoreOptions {
@@ -58,7 +58,7 @@ fn a_backup_of_two_stores_is_one_moment() {
             }
         });
         scope.spawn(|| {
-            let stores = stores.clone().map(|store| store as Arc<dyn RecordStore>);
+            let stores = stores.clone().map(|store| store as Arc<dyn StoreAdmin>);
             while !stops.load(Ordering::Acquire) {
                 moment::answer(&stores);
                 std::thread::sleep(Duration::from_millis(20));

@@ -22,8 +22,8 @@ use crate::types::piece::Piece;
 use crate::types::{TopicIdPartition, task};
 use crate::write::accepted_offsets::AcceptedOffsets;
 use crate::{
-    Append, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, RecordStore, Replacement,
-    Retention, Run, RunInfo, Select, Space, StateKind, StateRow, StoreError, Write,
+    Append, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement, Retention,
+    Run, RunInfo, Select, Space, StateKind, StateRow, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
 };
 
 /// The reported size of the folder. The store has no real limit.
@@ -212,7 +212,7 @@ struct Shared {
     pace: Option<Mutex<Random>>,
 }
 
-/// [`RecordStore`] in memory. Its thread ends when the store is dropped.
+/// [`crate::RecordStore`] in memory. Its thread ends when the store is dropped.
 pub struct MemoryStore {
     shared: Arc<Shared>,
 }
@@ -320,7 +320,7 @@ impl MemoryStore {
         self.shared.queue.lock().fail_next = Some(reason.to_owned());
     }
 
-    /// If set, [`RecordStore::read_cached`] returns nothing, so callers must use [`RecordStore::read`].
+    /// If set, [`LogStore::read_cached`] returns nothing, so callers must use [`LogStore::read`].
     pub fn set_cold(&self, cold: bool) {
         self.shared.faults.lock().cold = cold;
     }
@@ -470,7 +470,22 @@ fn apply(partitions: &mut HashMap<LocalId, Partition>, write: Write) {
     }
 }
 
-impl RecordStore for MemoryStore {
+impl StoreStatus for MemoryStore {
+    fn queued_writes(&self) -> usize {
+        let queue = self.shared.queue.lock();
+        queue.items.len() + queue.in_flight
+    }
+
+    fn health(&self) -> Health {
+        self.shared.queue.lock().health.clone()
+    }
+
+    fn path(&self) -> &Path {
+        &self.shared.path
+    }
+}
+
+impl LogStore for MemoryStore {
     fn partitions(&self) -> Result<Vec<PartitionRow>, StoreError> {
         let partitions = self.shared.partitions.read();
         let mut rows: Vec<_> = partitions
@@ -534,11 +549,6 @@ impl RecordStore for MemoryStore {
     fn read_remains(&self, local_id: LocalId, base_offset: i64) -> BoxFuture<Result<Bytes, StoreError>> {
         let remains = self.shared.with_partition(local_id, |partition| partition.remains(base_offset));
         Box::pin(async move { remains })
-    }
-
-    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
-        let missing = self.missing();
-        Box::pin(async move { Ok(missing) })
     }
 
     fn read_parts(
@@ -629,6 +639,12 @@ impl RecordStore for MemoryStore {
         })
     }
 
+    fn size_bytes(&self, local_id: LocalId) -> u64 {
+        self.shared.partitions.read().get(&local_id).map_or(0, Partition::size_bytes)
+    }
+}
+
+impl StoreSpace for MemoryStore {
     fn live_bytes(&self) -> u64 {
         self.used_bytes()
     }
@@ -641,29 +657,19 @@ impl RecordStore for MemoryStore {
         budget_bytes.unwrap_or(TOLD_SPACE_BYTES)
     }
 
-    fn sync_soon(&self) {
-        let _ = self.submit(Write::Barrier, Durability::Synced, Box::new(|_| {}));
-    }
-
-    fn queued_writes(&self) -> usize {
-        let queue = self.shared.queue.lock();
-        queue.items.len() + queue.in_flight
-    }
-
-    fn size_bytes(&self, local_id: LocalId) -> u64 {
-        self.shared.partitions.read().get(&local_id).map_or(0, Partition::size_bytes)
-    }
-
-    fn health(&self) -> Health {
-        self.shared.queue.lock().health.clone()
-    }
-
     fn space(&self) -> Result<Space, StoreError> {
         Ok(Space { total_bytes: TOLD_SPACE_BYTES, usable_bytes: TOLD_SPACE_BYTES })
     }
+}
 
-    fn path(&self) -> &Path {
-        &self.shared.path
+impl StoreAdmin for MemoryStore {
+    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
+        let missing = self.missing();
+        Box::pin(async move { Ok(missing) })
+    }
+
+    fn sync_soon(&self) {
+        let _ = self.submit(Write::Barrier, Durability::Synced, Box::new(|_| {}));
     }
 
     fn close(&self) -> BoxFuture<Result<(), StoreError>> {
@@ -687,6 +693,7 @@ impl RecordStore for MemoryStore {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::RecordStore;
     use crate::conformance::{self, Subject, append_of, conformance_suite, create, write};
     use std::sync::mpsc;
 

@@ -14,7 +14,7 @@ use crate::api::request::error_code::ErrorCode;
 use crate::protocol::newer;
 use crate::replica::Partition;
 use crate::replica::manager::Move;
-use crate::store::RecordStore;
+use crate::store::StoreSpace;
 
 pub async fn handle(
     broker: &Arc<Broker>,
@@ -32,7 +32,7 @@ pub async fn handle(
     let mut response = DescribeLogDirsResponse::default();
     for store in broker.replicas.stores() {
         let here = partitions.iter().filter(|p| p.log().is_in(store) && is_wanted(p));
-        let coming = moves.iter().filter(|moving| Arc::ptr_eq(moving.future.store(), store));
+        let coming = moves.iter().filter(|moving| moving.future.is_in(store));
         let coming = coming.filter(|moving| is_wanted(&moving.partition) && !moving.partition.log().is_in(store));
         let described = here.map(|partition| (partition, current(partition)));
         let described = described.chain(coming.map(|moving| (&moving.partition, future(moving))));
@@ -60,7 +60,7 @@ fn future(moving: &Move) -> DescribeLogDirsPartition {
 }
 
 fn describe<'a>(
-    store: &dyn RecordStore,
+    store: &dyn StoreSpace,
     partitions: impl Iterator<Item = (&'a Arc<Partition>, DescribeLogDirsPartition)>,
 ) -> DescribeLogDirsResult {
     let mut result =

@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use super::*;
 use crate::sim::memory_store::{Fault, MemoryStore};
-use crate::store::{LocalId, ReadRequest, RecordStore, RunInfo};
+use crate::store::{LocalId, LogStore, ReadRequest, RunInfo};
 
 const ROUNDS: usize = 10;
 

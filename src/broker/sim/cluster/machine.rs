@@ -161,7 +161,7 @@ impl Machine {
                 directory.is_repaired = true;
                 self.is_changed = true;
                 let store: Arc<dyn RecordStore> = directory.disk.clone();
-                remove_damaged(&store, &broken).await.expect("in memory");
+                remove_damaged(store, &broken).await.expect("in memory");
             }
         }
     }

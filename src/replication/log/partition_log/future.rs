@@ -17,7 +17,9 @@ use super::{Course, Held, LogError, LogListener, PartitionLog, Place, Standing};
 use crate::log::read::{ReadRange, Records};
 use crate::log::unstable::Unstable;
 use crate::protocol::record_batch::{NO_TIMESTAMP, empty_batch};
-use crate::store::{Append, Done, Durability, PartitionRow, RecordStore, StateKind, StateRow, StoreError, Write};
+use crate::store::{
+    Append, Done, Durability, LogStore, PartitionRow, StateKind, StateRow, StoreError, StoreStatus, Write,
+};
 use crate::types::budget::{Budget, Reservation};
 
 /// Bytes per read. A larger batch is read alone.
@@ -67,7 +69,7 @@ impl PartitionLog {
 
 impl FutureLog {
     /// Creates an empty future replica in `store`.
-    pub async fn create(log: Arc<PartitionLog>, store: Arc<dyn RecordStore>) -> Result<Self, StoreError> {
+    pub async fn create(log: Arc<PartitionLog>, store: Arc<dyn LogStore>) -> Result<Self, StoreError> {
         let local_id = store.allocate()?;
         let create = Write::Create { local_id, id: log.id };
         let standing = Write::State { local_id, state: Standing::Future.rows() };
@@ -81,7 +83,7 @@ impl FutureLog {
     }
 
     /// A future replica from before a restart.
-    pub fn open(log: Arc<PartitionLog>, store: Arc<dyn RecordStore>, row: &PartitionRow) -> Self {
+    pub fn open(log: Arc<PartitionLog>, store: Arc<dyn LogStore>, row: &PartitionRow) -> Self {
         log.futures.fetch_add(1, Ordering::AcqRel);
         Self {
             log,
@@ -91,8 +93,12 @@ impl FutureLog {
         }
     }
 
-    pub fn store(&self) -> &Arc<dyn RecordStore> {
+    pub fn store(&self) -> &Arc<dyn LogStore> {
         &self.place.store
+    }
+
+    pub fn is_in(&self, store: &Arc<impl StoreStatus + ?Sized>) -> bool {
+        self.place.is_in(store)
     }
 
     /// The offset after the last copied record.
@@ -372,7 +378,7 @@ async fn read(
 }
 
 /// Submits writes and waits until they are done.
-async fn submit(store: &Arc<dyn RecordStore>, writes: Vec<Write>, durability: Durability) -> Result<(), StoreError> {
+async fn submit(store: &Arc<dyn LogStore>, writes: Vec<Write>, durability: Durability) -> Result<(), StoreError> {
     let (sender, receiver) = oneshot::channel();
     let done = Box::new(move |result| {
         // Nobody waits any more if the move was cancelled.
@@ -405,9 +411,9 @@ mod tests {
     use crate::store::{ReadRequest, Replacement};
 
     /// A log in a store of its own, and another store.
-    async fn two_stores() -> (Arc<PartitionLog>, Arc<dyn RecordStore>) {
+    async fn two_stores() -> (Arc<PartitionLog>, Arc<dyn LogStore>) {
         let (from, to) = (Arc::new(MemoryStore::new()), Arc::new(MemoryStore::new()));
-        let (from, to): (Arc<dyn RecordStore>, Arc<dyn RecordStore>) = (from, to);
+        let (from, to): (Arc<dyn LogStore>, Arc<dyn LogStore>) = (from, to);
         let id = crate::types::TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
         let local_id = from.allocate().unwrap();
         submit(&from, vec![Write::Create { local_id, id }], Durability::Written).await.unwrap();
@@ -415,7 +421,7 @@ mod tests {
         (Arc::new(PartitionLog::open(from, &row, Arc::new(Unheard::default()))), to)
     }
 
-    async fn moved(log: &Arc<PartitionLog>, to: &Arc<dyn RecordStore>) {
+    async fn moved(log: &Arc<PartitionLog>, to: &Arc<dyn LogStore>) {
         let (future, memory) =
             (FutureLog::create(Arc::clone(log), Arc::clone(to)).await.unwrap(), Budget::new(1 << 30));
         assert!(log.keep_content().is_none(), "a compaction could begin");
@@ -450,7 +456,7 @@ mod tests {
         let (log, to) = two_stores().await;
         append_plain(&log);
         let hold = Hold::begin(&log).unwrap();
-        let state_of = |store: &Arc<dyn RecordStore>| store.partitions().unwrap()[0].log_end_offset;
+        let state_of = |store: &Arc<dyn LogStore>| store.partitions().unwrap()[0].log_end_offset;
         crate::log::tests::queue_plain(&log);
         let old = Arc::clone(&log.place().store);
         settle(&*old);

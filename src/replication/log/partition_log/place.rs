@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::warn;
 
-use crate::store::{Durability, LocalId, RecordStore, StateKind, StateRow, StoreError, Write};
+use crate::store::{Durability, LocalId, LogStore, StateKind, StateRow, StoreError, StoreStatus, Write};
 
 /// The key of a row that only future replicas have.
 const FUTURE: &[u8] = b"future";
@@ -14,14 +14,18 @@ const FUTURE: &[u8] = b"future";
 const MOVES: &[u8] = b"moves";
 
 pub struct Place {
-    pub store: Arc<dyn RecordStore>,
+    pub store: Arc<dyn LogStore>,
     pub local_id: LocalId,
     is_left: AtomicBool,
 }
 
 impl Place {
-    pub fn new(store: Arc<dyn RecordStore>, local_id: LocalId) -> Self {
+    pub fn new(store: Arc<dyn LogStore>, local_id: LocalId) -> Self {
         Self { store, local_id, is_left: AtomicBool::new(false) }
+    }
+
+    pub fn is_in(&self, store: &Arc<impl StoreStatus + ?Sized>) -> bool {
+        std::ptr::addr_eq(Arc::as_ptr(&self.store), Arc::as_ptr(store))
     }
 
     /// Deletes the records here when the last reader has finished.
@@ -71,7 +75,7 @@ pub enum Standing {
 
 impl Standing {
     /// Reads the index, so it may block.
-    pub fn read(store: &dyn RecordStore, local_id: LocalId) -> Result<Self, StoreError> {
+    pub fn read(store: &dyn LogStore, local_id: LocalId) -> Result<Self, StoreError> {
         let rows = store.state(local_id, StateKind::Partition)?;
         if rows.iter().any(|(key, _)| key == FUTURE) {
             return Ok(Self::Future);

@@ -55,9 +55,9 @@ fn with_transactions() -> (Fixture, BTreeSet<i64>) {
 }
 
 async fn repaired(damaged: Fixture) -> Fixture {
-    let store: Arc<dyn RecordStore> = damaged.store.clone();
+    let store: Arc<dyn LogStore> = damaged.store.clone();
     let broken = damaged.store.broken();
-    assert_eq!(remove_damaged(&store, &broken).await, Ok(broken.len()));
+    assert_eq!(remove_damaged(store, &broken).await, Ok(broken.len()));
     reopened(damaged.store)
 }
 

@@ -190,7 +190,7 @@ impl ReplicaManager {
         let _one_at_a_time = self.moves.requests.lock().await;
         let before = self.moves.shared.under_way.lock().get(&id).cloned();
         if let Some(before) = before {
-            if Arc::ptr_eq(before.future.store(), target) {
+            if before.future.is_in(target) {
                 return Ok(());
             }
             before.cancel();
@@ -202,7 +202,7 @@ impl ReplicaManager {
             return Ok(());
         }
         check_space(target)?;
-        let future = FutureLog::create(Arc::clone(log), Arc::clone(target)).await?;
+        let future = FutureLog::create(Arc::clone(log), target.clone()).await?;
         info!(topic = %partition.topic(), partition = id.partition, to = %target.path().display(), "moving a replica to another log directory");
         self.moves.start(Arc::clone(partition), future);
         Ok(())
@@ -217,7 +217,7 @@ impl ReplicaManager {
     pub(super) fn continue_move(&self, partition: &Arc<Partition>) {
         let Some(found) = self.moves.found.lock().remove(&partition.id()) else { return };
         let Some(store) = self.options.stores.get(found.store) else { return };
-        let future = FutureLog::open(Arc::clone(partition.log()), Arc::clone(store), &found.row);
+        let future = FutureLog::open(Arc::clone(partition.log()), store.clone(), &found.row);
         info!(topic = %partition.topic(), partition = partition.id().partition, to = %store.path().display(), "continuing to move a replica to another log directory");
         self.moves.start(Arc::clone(partition), future);
     }

@@ -30,7 +30,7 @@ use crate::replica::waiters::OffsetWait;
 use crate::sim::broker;
 use crate::sim::memory_store::MemoryStore;
 use crate::store::offline::OfflineStore;
-use crate::store::{RecordStore, StoreError, Write};
+use crate::store::{LogStore, RecordStore, StoreError, Write};
 use crate::types::lease::Lease;
 use crate::types::{BrokerId, TopicIdPartition};
 

@@ -9,7 +9,7 @@ use super::*;
 use crate::conformance::{append_of, block_on, content, create};
 use crate::disk::{DiskStore, StoreOptions};
 use crate::recovery::backup;
-use crate::{Durability, Health, LocalId, ReadRequest, RecordStore, Write};
+use crate::{Durability, Health, LocalId, LogStore, ReadRequest, StoreAdmin, StoreStatus, Write};
 
 const BATCH_BYTES: usize = 10_000;
 /// Exists when the store has said that it may lack records.

@@ -1,0 +1,185 @@
+//! What a store promises, divided by who calls it. A caller takes the narrowest trait that it needs.
+//!
+//! No function blocks unless its comment says so.
+
+use bytes::Bytes;
+use std::path::Path;
+
+use crate::types::piece::Piece;
+use crate::{
+    BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement, Retention, Run, RunInfo,
+    Select, Space, StateKind, StoreError, Write, WrittenEnd,
+};
+
+/// One log directory, for those who own it. `disk::DiskStore` and `MemoryStore` of the tests pass the same conformance
+/// suite.
+pub trait RecordStore: LogStore + StoreSpace + StoreAdmin {}
+
+impl<T: LogStore + StoreSpace + StoreAdmin> RecordStore for T {}
+
+/// Which log directory this is, and whether it takes writes now. All callers need to know that.
+pub trait StoreStatus: Send + Sync + 'static {
+    /// The folder, for DescribeLogDirs.
+    fn path(&self) -> &Path;
+
+    fn health(&self) -> Health;
+
+    /// Why the log directory could not be opened. Its partitions are unknown until a start that can open it.
+    fn offline(&self) -> Option<StoreError> {
+        None
+    }
+
+    /// Whether appends are refused now, but will soon be accepted.
+    fn awaits_space(&self) -> bool {
+        false
+    }
+
+    /// How many writes wait for the writer.
+    fn queued_writes(&self) -> usize;
+}
+
+/// The runs and state rows of partitions: what a partition's log needs.
+///
+/// Writes are accepted and completed in one order. After a crash the store has a beginning of them, with at least all
+/// that were done as [`Durability::Synced`]. A read sees every write that is done. A run that cannot be read is an
+/// error, never an empty answer.
+///
+/// The queue has no limit of its own: callers must limit what they submit, as the broker does with its request memory.
+pub trait LogStore: StoreStatus {
+    /// All live partitions. Blocks; for the start.
+    fn partitions(&self) -> Result<Vec<PartitionRow>, StoreError>;
+
+    /// Returns an unused local id. An id comes again only if its `Create` was lost in a crash.
+    fn allocate(&self) -> Result<LocalId, StoreError>;
+
+    /// Queues a write. On an error nothing has happened, and `done` is never called. Otherwise `done` is called once.
+    fn submit(&self, write: Write, durability: Durability, done: Done) -> Result<(), StoreError>;
+
+    /// Like [`Self::submit`], but the write may begin only with [`Self::write_queued`]. So several writes make one group.
+    fn queue(&self, write: Write, durability: Durability, done: Done) -> Result<(), StoreError> {
+        self.submit(write, durability, done)
+    }
+
+    /// Wakes the writer for what is queued.
+    fn write_queued(&self) {}
+
+    /// Like [`Self::submit`], for many writes that are accepted together. `done` is called once for all of them. Used to create topics with thousands of
+    /// partitions.
+    fn submit_all(&self, writes: Vec<Write>, durability: Durability, done: Done) -> Result<(), StoreError>;
+
+    /// Returns the wanted runs without waiting if all of them are in memory. `None` means: ask [`Self::read`]. An empty vector means that the range has no run.
+    fn read_cached(&self, request: &ReadRequest) -> Option<Vec<Run>>;
+
+    /// Reads the wanted runs on the store's own threads, and compares their checksums.
+    fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>>;
+
+    /// Returns the parts that `select` wants, after comparing their checksums. They may end before `max_bytes`. Long
+    /// parts may stay in their file until they are sent. Reads may begin only when one of them is awaited, and then all
+    /// together.
+    fn read_parts(&self, request: ReadRequest, select: Box<dyn Select>) -> BoxFuture<Result<Vec<Piece>, StoreError>>;
+
+    /// What is left of a run that cannot be read, unchecked. Parts that the device does not deliver are zeros, or missing
+    /// at the end.
+    fn read_remains(&self, _local_id: LocalId, _base_offset: i64) -> BoxFuture<Result<Bytes, StoreError>> {
+        Box::pin(async { Ok(Bytes::new()) })
+    }
+
+    /// Lists up to `limit` runs without reading their batches. The first one holds `from_offset`, or follows it if that lies in a gap.
+    fn list_runs(
+        &self,
+        local_id: LocalId,
+        from_offset: i64,
+        limit: usize,
+    ) -> BoxFuture<Result<Vec<RunInfo>, StoreError>>;
+
+    /// The first run from `from_offset` on whose largest timestamp is at least `timestamp_ms`.
+    fn find_timestamp(
+        &self,
+        local_id: LocalId,
+        timestamp_ms: i64,
+        from_offset: i64,
+    ) -> BoxFuture<Result<Option<RunInfo>, StoreError>>;
+
+    /// The live run with the largest timestamp, and the first one if several have it. A truncated run keeps the timestamp of the complete run.
+    fn max_timestamp(&self, local_id: LocalId) -> BoxFuture<Result<Option<RunInfo>, StoreError>>;
+
+    /// The log start offset if everything was deleted that `retention` allows. Changes nothing.
+    fn retained_from(&self, local_id: LocalId, retention: Retention) -> BoxFuture<Result<i64, StoreError>>;
+
+    /// Replaces runs with new content. Returns false, and changes nothing, if the runs have changed since they were read: then the caller must read them again.
+    /// A crash may bring back the old content.
+    fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>>;
+
+    /// The state rows of one kind, in key order, after the last applied write. Blocks if the index has to read from the disk, but never waits for a write.
+    fn state(&self, local_id: LocalId, kind: StateKind) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
+        self.state_from(local_id, kind, &[], usize::MAX)
+    }
+
+    /// As [`Self::state`], but only up to `limit` rows from this key on.
+    fn state_from(
+        &self,
+        local_id: LocalId,
+        kind: StateKind,
+        from_key: &[u8],
+        limit: usize,
+    ) -> Result<Vec<(Bytes, Bytes)>, StoreError>;
+
+    /// The current [`PartitionRow::size_bytes`]; zero for an unknown partition.
+    fn size_bytes(&self, local_id: LocalId) -> u64;
+}
+
+/// How much space records take and may take: what the disk budget and the metrics need.
+///
+/// The store only counts, and refuses appends above its limit. It never deletes live records to make room. Its caller
+/// does that, through the logs.
+pub trait StoreSpace: StoreStatus {
+    /// The result of the last look at the file system. It is a second old, unless the disk stalls.
+    fn space(&self) -> Result<Space, StoreError>;
+
+    /// The sum of [`LogStore::size_bytes`] over all partitions.
+    fn live_bytes(&self) -> u64;
+
+    /// How much disk space records take: live ones, dead ones that are not removed yet, and space allocated for the next ones. While there are writes, the
+    /// number is at most one second old.
+    fn used_bytes(&self) -> u64;
+
+    /// How much of [`Self::used_bytes`] is dead, but shares a file with live records.
+    fn trapped_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Limits how much disk space records may take. The limit is never larger than the disk less a reserve. Above it, appends are refused. Returns the limit.
+    fn limit_to(&self, budget_bytes: Option<u64>) -> u64;
+
+    /// Notes whether old records are making room for new ones.
+    fn expect_space(&self, _comes: bool) {}
+
+    /// Whether somebody has tried to add records since the start. Before that, old records need not make room.
+    fn is_in_demand(&self) -> bool {
+        true
+    }
+}
+
+/// The log directory as a whole: what a node needs for its start and stop, for upgrades and for backups.
+///
+/// Nothing here changes a partition.
+pub trait StoreAdmin: StoreStatus {
+    /// The partitions with records in files that are missing or too short, each with the error for the first such run.
+    fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
+        Box::pin(async { Ok(Vec::new()) })
+    }
+
+    /// Has everything that is written so far synced in the background. Other writes do not wait for it.
+    fn sync_soon(&self) {}
+
+    /// Lets the store write what older versions do not read: a spool, and packs in the index. So call this only when nobody can go back to one.
+    fn allow_newest_format(&self) {}
+
+    /// Where the writes end that are done, for a backup. `None` if the store has no record files.
+    fn written_end(&self) -> Option<WrittenEnd> {
+        None
+    }
+
+    /// Completes the queued writes, makes everything durable, and leaves the mark of a clean stop. Later writes get [`StoreError::Closed`].
+    fn close(&self) -> BoxFuture<Result<(), StoreError>>;
+}
