@@ -14,6 +14,29 @@ pub struct StoreMetrics {
     pub(super) read_from_disk_bytes: Counter,
     /// Bytes that were written again by the mover or by compaction.
     pub(super) moved_bytes: Counter,
+    pub(super) write_ways: WriteWays,
+}
+
+/// Bytes of write groups, by their way.
+#[derive(Clone, Debug)]
+pub(super) struct WriteWays {
+    pub page_cache: Counter,
+    pub spool: Counter,
+    pub direct: Counter,
+    pub overflow: Counter,
+    pub durable: Counter,
+}
+
+impl WriteWays {
+    fn new(counter: impl Fn(&'static str) -> Counter) -> Self {
+        Self {
+            page_cache: counter("page_cache"),
+            spool: counter("spool"),
+            direct: counter("direct"),
+            overflow: counter("overflow"),
+            durable: counter("durable"),
+        }
+    }
 }
 
 impl StoreMetrics {
@@ -26,6 +49,7 @@ impl StoreMetrics {
             read_from_memory_bytes: read("memory"),
             read_from_disk_bytes: read("disk"),
             moved_bytes: registry.counter(&table::STORE_MOVED_BYTES, &[]),
+            write_ways: WriteWays::new(|way| registry.counter(&table::STORE_WRITE_WAY_BYTES, &[("way", way)])),
         }
     }
 }
@@ -39,6 +63,7 @@ impl Default for StoreMetrics {
             read_from_memory_bytes: Counter::noop(),
             read_from_disk_bytes: Counter::noop(),
             moved_bytes: Counter::noop(),
+            write_ways: WriteWays::new(|_| Counter::noop()),
         }
     }
 }

@@ -6,4 +6,5 @@ pub(super) mod file_manager;
 mod in_flight;
 pub(super) mod queue;
 pub(super) mod spool;
+mod way;
 pub(super) mod writer;

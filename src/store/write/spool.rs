@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use super::way::SpoolFacts;
 use crate::folder::{Properties, SPOOL, mark_spool, unmark_spool};
 use crate::format::new_file::aligned;
 use crate::io::{BLOCK_BYTES, Disk, DiskFile, WriteMode};
@@ -46,8 +47,6 @@ const LONGEST_DRAIN_BYTES: usize = 16 * 1024 * 1024;
 const KEPT_FOR: Duration = Duration::from_secs(5);
 /// After the file could not be made or written, for example on a full disk, the store does without it for so long.
 const RETRY_WAIT: Duration = Duration::from_secs(10);
-/// Clients that send so much in large groups most likely send as fast as they can. They gain nothing from an early answer, and would only pay for the copy.
-const BULK_BYTES_PER_S: u64 = 256 * 1024 * 1024;
 /// The writer's traffic is measured over this time.
 const TRAFFIC_WINDOW: Duration = Duration::from_millis(250);
 
@@ -237,6 +236,7 @@ impl Home {
 }
 
 /// How much the writer has written lately.
+#[derive(Clone, Copy)]
 struct Traffic {
     since: Instant,
     bytes: u64,
@@ -249,13 +249,13 @@ impl Traffic {
         Traffic { since, bytes: 0, earlier_bytes: 0 }
     }
 
-    fn add(&mut self, bytes: u64, now: Instant) {
+    fn with(mut self, bytes: u64, now: Instant) -> Self {
         let age = now.saturating_duration_since(self.since);
         if age >= TRAFFIC_WINDOW {
             let earlier_bytes = if age < 2 * TRAFFIC_WINDOW { self.bytes } else { 0 };
-            *self = Traffic { since: now, bytes: 0, earlier_bytes };
+            self = Traffic { since: now, bytes: 0, earlier_bytes };
         }
-        self.bytes += bytes;
+        Traffic { bytes: self.bytes + bytes, ..self }
     }
 
     fn bytes_per_s(&self) -> u64 {
@@ -275,7 +275,7 @@ pub(crate) struct Spool {
     /// The part of it in large groups.
     bulk: Traffic,
     /// Whether clients were faster than the device for so long that the spool was full.
-    has_overflowed: bool,
+    was_full: bool,
 }
 
 impl Spool {
@@ -293,7 +293,7 @@ impl Spool {
             large_group_bytes: options.large_group_bytes as u64,
             traffic: Traffic::new(Instant::now()),
             bulk: Traffic::new(Instant::now()),
-            has_overflowed: false,
+            was_full: false,
         }
     }
 
@@ -303,24 +303,32 @@ impl Spool {
 
     /// Notes that the writer has no direct writes in flight. Until then, a spool that was full takes nothing, because clients wait for the device anyway.
     pub(crate) fn device_keeps_up(&mut self) {
-        self.has_overflowed = self.has_overflowed && self.backlog.first().is_some();
+        self.was_full = self.was_full && self.backlog.first().is_some();
     }
 
-    /// Whether the traffic is such that the spool helps. With little, the page cache is cheap enough, and it keeps the records for readers.
-    fn helps(&self, most_bytes: u64) -> bool {
-        let is_between =
-            self.traffic.bytes_per_s() >= self.least_bytes_per_s && self.bulk.bytes_per_s() < BULK_BYTES_PER_S;
-        is_between && most_bytes >= SLOT_BYTES && !self.has_overflowed
+    /// All traffic and that in large groups, with one more group.
+    fn traffic_with(&self, length_bytes: u64, now: Instant) -> (Traffic, Traffic) {
+        let large_bytes = if length_bytes >= self.large_group_bytes { length_bytes } else { 0 };
+        (self.traffic.with(length_bytes, now), self.bulk.with(large_bytes, now))
     }
 
-    /// Room for a group at this file and position. `None` if the spool, which may have `most_bytes`, should not or cannot take it now.
+    /// Notes a group that the spool has taken, or could have taken with other traffic.
+    pub(super) fn note_traffic(&mut self, length_bytes: u64, now: Instant) {
+        (self.traffic, self.bulk) = self.traffic_with(length_bytes, now);
+    }
+
+    /// The traffic with the next group. `None` if the spool, which may have `most_bytes`, takes nothing now.
+    pub(super) fn facts(&self, length_bytes: u64, most_bytes: u64, now: Instant) -> Option<SpoolFacts> {
+        let (all, large) = self.traffic_with(length_bytes, now);
+        (most_bytes >= SLOT_BYTES && !self.was_full).then(|| SpoolFacts {
+            bytes_per_s: all.bytes_per_s(),
+            large_bytes_per_s: large.bytes_per_s(),
+            least_bytes_per_s: self.least_bytes_per_s,
+        })
+    }
+
+    /// Room for a group at this file and position. `None` if the spool, which may have `most_bytes`, has none now.
     pub(crate) fn room_for(&mut self, place: (u64, u64), length_bytes: u64, most_bytes: u64) -> Option<Room> {
-        let now = Instant::now();
-        self.traffic.add(length_bytes, now);
-        self.bulk.add(if length_bytes >= self.large_group_bytes { length_bytes } else { 0 }, now);
-        if !self.helps(most_bytes) {
-            return None;
-        }
         let mut state = self.backlog.state.lock();
         if state.rests() {
             return None;
@@ -332,7 +340,7 @@ impl Spool {
             return None;
         };
         let at = state.room_for(place, length_bytes, most_bytes / SLOT_BYTES);
-        self.has_overflowed = at.is_none();
+        self.was_full = at.is_none();
         at.map(|at| Room { file, at })
     }
 

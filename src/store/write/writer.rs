@@ -6,6 +6,7 @@
 //! report success for lost data.
 
 mod checkpoint;
+mod choice;
 mod files;
 mod space;
 mod sync;
@@ -19,7 +20,8 @@ use super::burst::Burst;
 use super::file_manager::FileManager;
 use super::in_flight::{Content, GATHERED, Group, InFlight, write_to};
 use super::queue::{Item, Shared, Taken, Waiter};
-use super::spool::{Room, Spool, Spooled};
+use super::spool::{Spool, Spooled};
+use super::way::Way;
 use crate::folder::mark_clean_stop;
 use crate::format::record_file::Seed;
 use crate::format::write_group::{Change, Entry, GroupBuilder, GroupPlace, LaidOut, group_bytes, lay_out};
@@ -38,10 +40,6 @@ const MOST_UNSYNCED: usize = 8;
 
 /// The shortest wait, for work that is due but must wait for a running flush.
 const SHORTEST_WAIT: Duration = Duration::from_millis(10);
-
-/// A device that takes longer than this for a direct write is too slow for the clients. Then the page cache takes a part of the burst, although that costs ten times
-/// the processor time.
-const PATIENCE: Duration = Duration::from_millis(250);
 
 /// The record file that the writer writes to.
 pub(crate) struct Current {
@@ -141,25 +139,6 @@ struct Checkpoint {
     dead: Vec<DeadFile>,
 }
 
-/// How a group gets to its record file.
-enum Way {
-    /// Through the spool. If that fails, through the page cache.
-    Spool(Room),
-    /// The writer writes it, and waits for that.
-    AtOnce(WriteMode),
-    /// Another thread writes it.
-    InFlight(WriteMode),
-}
-
-impl Way {
-    fn mode(&self) -> WriteMode {
-        match self {
-            Self::Spool(_) => WriteMode::Cached,
-            Self::AtOnce(mode) | Self::InFlight(mode) => *mode,
-        }
-    }
-}
-
 /// Who waits for the group that is being filled.
 #[derive(Default)]
 struct Pending {
@@ -197,7 +176,7 @@ impl Writer {
             unsynced_bytes: 0,
             syncing: None,
             next_sync: Instant::now(),
-            burst: Burst::new(large_group_bytes),
+            burst: Burst::default(),
             checkpoint: None,
             file_begun: Instant::now(),
             bytes_per_s: 0.0,
@@ -312,16 +291,6 @@ impl Writer {
         }
     }
 
-    /// How long to wait for the device before the page cache takes the next group. `None` if it need not wait.
-    fn patience(&self) -> Option<Duration> {
-        let full_for = self.in_flight.full_for()?;
-        match self.burst.can_absorb() {
-            true if self.shared.reader.needs_page_cache() => None,
-            true => PATIENCE.checked_sub(full_for).filter(|left| !left.is_zero()),
-            false => Some(PATIENCE),
-        }
-    }
-
     fn take_in(&mut self, item: Item) {
         for write in item.writes {
             if self.builder.must_close_before(&write)
@@ -366,55 +335,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Decides how the next group is written, and waits until that can begin.
-    fn choose_way(&mut self, bytes: u64) -> Result<Way, StoreError> {
-        let is_large = bytes >= self.shared.options.large_group_bytes as u64;
-        // A durable write covers only its own bytes. So it is enough only if everything before it is durable, or is about to be.
-        if self.group.sync && self.needs_no_sync() {
-            return match is_large || !self.in_flight.is_empty() {
-                true => self.in_flight_when_free(WriteMode::Durable),
-                false => Ok(Way::AtOnce(WriteMode::Durable)),
-            };
-        }
-        if self.group.sync && is_large {
-            return Ok(Way::AtOnce(WriteMode::Direct));
-        }
-        if self.in_flight.is_empty() {
-            self.spool.device_keeps_up();
-        }
-        // Readers that follow find the records in the page cache. From a slow device, they would never catch up.
-        if !self.shared.reader.needs_page_cache()
-            && let Some(place) = self.current.as_ref().map(|current| (current.seed.file_id, current.position))
-            && let Some(room) = self.spool.room_for(place, bytes, self.shared.spool_bytes())
-        {
-            return Ok(Way::Spool(room));
-        }
-        if !is_large {
-            return Ok(Way::AtOnce(WriteMode::Cached));
-        }
-        while let Some(patience) = self.patience() {
-            self.in_flight.look_for(patience);
-            self.complete(false)?;
-        }
-        let device_is_free = self.in_flight.has_room() && !self.shared.reader.needs_page_cache();
-        match self.burst.mode(bytes, Instant::now(), device_is_free) {
-            WriteMode::Cached => Ok(Way::AtOnce(WriteMode::Cached)),
-            mode => self.in_flight_when_free(mode),
-        }
-    }
-
-    fn in_flight_when_free(&mut self, mode: WriteMode) -> Result<Way, StoreError> {
-        while !self.in_flight.has_room() {
-            self.in_flight.look(true);
-            self.complete(false)?;
-        }
-        Ok(Way::InFlight(mode))
-    }
-
     fn write_group(&mut self, mut entries: Vec<Entry>) -> Result<(), StoreError> {
         let bytes = group_bytes(&entries);
         self.make_room(bytes)?;
-        let way = self.choose_way(bytes)?;
+        let (way, spool_room) = self.choose_way(bytes)?;
         let (now, mode) = (Instant::now(), way.mode());
         let Some(current) = &mut self.current else {
             return Err(StoreError::Io { file: "record file".into(), what: "there is none".into() });
@@ -426,7 +350,7 @@ impl Writer {
             synced_through: self.synced_below.saturating_sub(1),
             previous_crc: self.group_crc,
         };
-        let is_for_device = matches!(way, Way::InFlight(_));
+        let is_for_device = way.is_in_flight();
         let room_for = |bytes| group_memory::Room { is_for_device, ..self.memory.take(bytes, now) };
         let laid_out = lay_out(&mut entries, place, room_for);
         let file = current.file.clone();
@@ -436,17 +360,17 @@ impl Writer {
         let content = Content { entries, place, laid_out, mode };
         let Pending { done, sync } = std::mem::take(&mut self.group);
         let (file_id, position) = (place.seed.file_id, place.position);
-        let is_spooled = match way {
-            Way::InFlight(_) => {
-                self.in_flight.write(content, done, file, &self.shared);
-                return Ok(());
-            }
-            Way::Spool(room) => {
-                let bytes = content.laid_out.bytes.clone();
-                self.spool.write(room, Spooled { file: file.clone(), file_id, position, bytes })
-            }
-            Way::AtOnce(_) => false,
-        };
+        if way.is_in_flight() {
+            self.count(way, bytes);
+            self.in_flight.write(content, done, file, &self.shared);
+            return Ok(());
+        }
+        let is_spooled = spool_room.is_some_and(|room| {
+            let bytes = content.laid_out.bytes.clone();
+            self.spool.write(room, Spooled { file: file.clone(), file_id, position, bytes })
+        });
+        // What the spool could not take goes through the page cache.
+        self.count(if way == Way::Spool && !is_spooled { Way::PageCache } else { way }, bytes);
         if !is_spooled
             && let Err(error) =
                 write_to(&*file, std::slice::from_ref(&content.laid_out.bytes), position, mode, &self.shared)
