@@ -283,7 +283,9 @@ impl LogStore for DiskStore {
 
     fn read_cached(&self, request: &ReadRequest) -> Option<Vec<Run>> {
         let runs = self.shared.table.read(request)?;
-        self.shared.options.metrics.read_from_memory_bytes.increment(bytes_of(&runs));
+        let (metrics, bytes) = (&self.shared.options.metrics, bytes_of(&runs));
+        metrics.read_from_memory_bytes.increment(bytes);
+        metrics.read_ways.memory.increment(bytes);
         Some(runs)
     }
 

@@ -11,9 +11,11 @@ mod parts;
 mod read_ahead;
 mod scan;
 mod scanning;
+mod shape;
 #[cfg(test)]
 pub(crate) mod test_consumer;
 mod unreadable;
+mod way;
 
 use ahash::HashMap;
 use bytes::Bytes;
@@ -32,13 +34,16 @@ use super::index::table::Table;
 use super::index::values::{PartitionValue, Row, RunValue, UNKNOWN_TIMESTAMP};
 use super::io::{Disk, DiskFile, Through};
 use super::options::StoreOptions;
+use super::telemetry::ReadWays;
 use super::{LocalId, ReadRequest, Retention, Run, RunInfo, Select, StoreError};
 use crate::types::piece::{FileSlice, Piece, SendSource};
 use drop_behind::DropBehind;
 use loaded::{ReadFile, ReadFiles};
 use parts::Parts;
-use read_ahead::{ReadAhead, is_dense, span};
+use read_ahead::ReadAhead;
 use scan::Scans;
+use shape::Shape;
+use way::{Facts, Way};
 
 /// This many record files stay open for reading.
 const OPEN_FILES: usize = 256;
@@ -90,6 +95,7 @@ pub(super) struct Reader {
     read_files: ReadFiles,
     pub(super) drop_behind: DropBehind,
     pub(super) scans: Scans,
+    counted: ReadWays,
     is_loading_ahead: AtomicBool,
     /// The id of the file that is being written, and how far it is written. Earlier files are complete.
     written: Mutex<(u64, u64)>,
@@ -118,6 +124,7 @@ impl Reader {
             read_files: ReadFiles::default(),
             drop_behind: DropBehind::new(options.fast_read_bytes_per_s),
             scans: Scans::new(options.scan_chunk_bytes, scan_bytes),
+            counted: options.metrics.read_ways.clone(),
             is_loading_ahead: AtomicBool::new(false),
             written: Mutex::default(),
             followed: Mutex::default(),
@@ -276,6 +283,7 @@ impl Reader {
             match self.read_run(*base_offset, run) {
                 Ok((batches, _)) => {
                     let pinned_bytes = batches.len();
+                    self.counted.read_ahead.increment(pinned_bytes as u64);
                     runs.push(Run { info: run.info(*base_offset), pieces: vec![batches], pinned_bytes });
                 }
                 Err(error) if runs.is_empty() => return Err(error),
@@ -310,20 +318,22 @@ impl Reader {
         let mut parts = Parts::with_room(short.map(|run| run.length_bytes as usize).sum());
         let mut ahead = None;
         for rows in rows.chunk_by(|(_, one), (_, next)| one.file_id == next.file_id) {
-            let Some(file_id) = rows.first().map(|(_, run)| run.file_id) else { break };
-            let places: Vec<Range<u64>> = rows.iter().map(|(_, run)| place_of(run)).collect();
-            let Some(span) = span(&places) else { break };
-            let wanted_bytes = places.iter().map(|place| place.end - place.start).sum();
-            let neighbours_follow = self.read_file(file_id).is_some_and(|file| file.want(wanted_bytes));
-            let scanned = self.scan(local_id, rows);
-            let is_loaded =
-                scanned.is_some() || (is_dense(&places, neighbours_follow) && self.load(file_id, span.clone()));
-            if !is_loaded {
-                self.will_read(rows, filled);
-            }
+            let Some(((_, first), others)) = rows.split_first() else { break };
+            let (file_id, mut shape) = (first.file_id, Shape::of(&place_of(first)));
+            others.iter().for_each(|(_, run)| shape.add(&place_of(run)));
+            let span = shape.span.clone();
+            let (way, scanned) = self.begin_way(local_id, file_id, shape);
             let part = span.end..span.end + (span.end - span.start).min(MOST_LOADED_AHEAD_BYTES);
-            let goes_on = filled && scanned.as_ref().map_or(is_loaded, |scanned| scanned.goes_on);
-            ahead = goes_on.then_some(Ahead { file_id, part, scans: scanned.as_ref().map(|_| local_id) });
+            let (goes_on, counter) = match way {
+                Way::Scan { goes_on } => (goes_on, &self.counted.scan),
+                Way::Load => (true, &self.counted.load),
+                Way::ReadAhead => {
+                    self.will_read(rows, filled);
+                    (false, &self.counted.read_ahead)
+                }
+            };
+            ahead = (filled && goes_on).then_some(Ahead { file_id, part, scans: scanned.as_ref().map(|_| local_id) });
+            let before_bytes = parts.bytes();
             let taken = match scanned {
                 Some(scanned) => {
                     self.take_runs(&At { scanned: Some(scanned), ..At::default() }, rows, select, &mut parts)?
@@ -331,15 +341,39 @@ impl Reader {
                 None => {
                     let at = self.in_page_cache(file_id, &span);
                     let taken = self.take_runs(&at, rows, select, &mut parts)?;
-                    self.drop_behind.note_sent(file_id, places.get(..taken).unwrap_or_default());
+                    let sent: Vec<_> = rows.iter().take(taken).map(|(_, run)| place_of(run)).collect();
+                    self.drop_behind.note_sent(file_id, &sent);
                     taken
                 }
             };
+            counter.increment((parts.bytes() - before_bytes) as u64);
             if taken < rows.len() {
                 break;
             }
         }
         Ok((parts, ahead))
+    }
+
+    /// Chooses the way for runs of one file, and scans or loads them. If that fails, it chooses again without that way.
+    fn begin_way(&self, local_id: LocalId, file_id: u64, shape: Shape) -> (Way, Option<Scanned>) {
+        let mut facts = Facts {
+            scans: self.scans.facts(Instant::now()),
+            is_in_scan_memory: self.scans.has_all(file_id, &shape.span),
+            may_load: self.written_to(file_id) == u64::MAX,
+            neighbours_follow: self.read_file(file_id).is_some_and(|file| file.want(shape.bytes)),
+            shape,
+        };
+        loop {
+            let way = way::choose(&facts);
+            match way {
+                Way::Scan { goes_on } => match self.scan(local_id, file_id, &facts.shape, goes_on) {
+                    Some(scanned) => return (way, Some(scanned)),
+                    None => facts.scans = None,
+                },
+                Way::Load if !self.load(file_id, facts.shape.span.clone()) => facts.may_load = false,
+                Way::Load | Way::ReadAhead => return (way, None),
+            }
+        }
     }
 
     fn in_page_cache(&self, file_id: u64, part: &Range<u64>) -> At {

@@ -46,6 +46,10 @@ impl Parts {
         self.kept_bytes += part.len();
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.pieces.iter().map(Piece::len).sum::<usize>() + self.kept_bytes
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.pieces.is_empty() && self.kept_bytes == 0
     }

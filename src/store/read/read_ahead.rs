@@ -7,17 +7,12 @@ use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// If a read wants at least an eighth of a range, the whole range is read, because the neighbours will want the rest soon. An eighth, so that it works for
-/// eight partitions that share a file evenly.
-pub(crate) const DENSE_SHARE: u64 = 8;
-/// The same if the readers have wanted most of the last files.
-const DENSE_SHARE_AMONG_NEIGHBOURS: u64 = 64;
+use super::way::{DENSE_SHARE, JOINED_GAP_BYTES};
+
 /// The most that is read ahead of one reader.
 const MOST_AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 /// Reading ahead happens in steps of at least this size.
 const LEAST_AHEAD_BYTES: u64 = 512 * 1024;
-/// Parts of a sparse read are joined if the gap between them is at most this long.
-pub(crate) const JOINED_GAP_BYTES: u64 = 64 * 1024;
 /// How many readers' positions are remembered.
 const WAYS: usize = 32;
 
@@ -68,21 +63,6 @@ impl ReadAhead {
     pub(crate) fn forget_file(&self, file_id: u64) {
         self.ways.lock().retain(|(of, _)| *of != file_id);
     }
-}
-
-/// Whether the parts of a file cover so much of their range that it is better to read the whole range. `neighbours_follow`: other readers are likely to want the
-/// rest.
-pub(crate) fn is_dense(parts: &[Range<u64>], neighbours_follow: bool) -> bool {
-    let Some(span) = span(parts) else { return true };
-    let bytes: u64 = parts.iter().map(|part| part.end - part.start).sum();
-    let share = if neighbours_follow { DENSE_SHARE_AMONG_NEIGHBOURS } else { DENSE_SHARE };
-    bytes * share >= span.end - span.start
-}
-
-/// From the beginning of the first part in the file to the end of the last. Moved runs may lie in another order than their offsets.
-pub(crate) fn span(parts: &[Range<u64>]) -> Option<Range<u64>> {
-    let (start, end) = (parts.iter().map(|part| part.start).min()?, parts.iter().map(|part| part.end).max()?);
-    Some(start..end)
 }
 
 /// Joins the parts of one file that are at most `gap_bytes` apart.

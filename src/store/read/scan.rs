@@ -4,10 +4,8 @@
 //! call for each. The memory is small, so this works only while the readers of a file's partitions stay close to each other. If they do not, scans pause, and the page cache
 //! takes over.
 
-mod shape;
 mod window;
 
-pub(crate) use shape::Shape;
 pub(crate) use window::Window;
 
 use bytes::BytesMut;
@@ -18,9 +16,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use self::shape::Pays;
 use self::window::Chunk;
-use super::read_ahead::DENSE_SHARE;
+use super::shape::Shape;
+use super::way::{DENSE_SHARE, ScanFacts, is_worth_a_scan};
 use crate::LocalId;
 use crate::io::group_memory::only_huge_pages;
 
@@ -107,11 +105,6 @@ impl Lessons {
         self.paused_until.is_some_and(|until| now < until)
     }
 
-    fn allow(&self, pays: Pays, now: Instant) -> bool {
-        let has_neighbours = self.lonely_until.is_none_or(|until| until <= now);
-        !self.is_paused(now) && (pays == Pays::Always || (pays == Pays::WithNeighbours && has_neighbours))
-    }
-
     fn note_end_of(&mut self, kept: &Kept, now: Instant) {
         let is_wasted = kept.wanted_bytes * DENSE_SHARE < kept.chunk.bytes.len() as u64;
         self.wasted = if is_wasted { self.wasted + 1 } else { self.wasted.saturating_sub(1) };
@@ -149,15 +142,26 @@ impl Scans {
         self.chunk_bytes
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.state.lock().kept.is_empty()
+    /// What scans can do now. `None` while they pause.
+    pub(super) fn facts(&self, now: Instant) -> Option<ScanFacts> {
+        let lessons = self.state.lock().lessons;
+        (!lessons.is_paused(now)).then(|| ScanFacts {
+            chunk_bytes: self.chunk_bytes,
+            most_chunks: self.most_chunks as u64,
+            expect_neighbours: lessons.lonely_until.is_none_or(|until| until <= now),
+        })
+    }
+
+    /// Whether the memory has all chunks of this part of a file.
+    pub(super) fn has_all(&self, file_id: u64, part: &Range<u64>) -> bool {
+        let state = self.state.lock();
+        (part.start / self.chunk_bytes..part.end.div_ceil(self.chunk_bytes))
+            .all(|number| state.has((file_id, number * self.chunk_bytes)))
     }
 
     /// Whether chunks should be read for these runs.
-    pub(crate) fn suit(&self, shape: &Shape, now: Instant) -> bool {
-        // A short read says too little about the next ones to be worth a chunk.
-        let fits = (self.chunk_bytes / 4..self.most_chunks as u64 / 2 * self.chunk_bytes).contains(&shape.span_bytes());
-        fits && self.state.lock().lessons.allow(shape.pays(), now)
+    pub(super) fn suit(&self, shape: &Shape, now: Instant) -> bool {
+        self.facts(now).is_some_and(|facts| is_worth_a_scan(shape, &facts))
     }
 
     /// Where a scan that begins at this position should end at the latest. All partitions of a file get the same ends, so they need the same chunks. A file's sections are
@@ -176,7 +180,7 @@ impl Scans {
     }
 
     /// The chunks with these runs. Reads them if `may_read`. `None` if the page cache must serve the runs. Blocks.
-    pub(crate) fn window(&self, scan: &Scan<'_>, shape: &Shape, may_read: bool, now: Instant) -> Option<Window> {
+    pub(super) fn window(&self, scan: &Scan<'_>, shape: &Shape, may_read: bool, now: Instant) -> Option<Window> {
         let positions = || self.positions(scan, &shape.span);
         let mut state = self.state.lock();
         if shape.span.end > scan.end || !(may_read || positions().all(|position| state.has((scan.file_id, position)))) {

@@ -6,18 +6,17 @@ use std::time::Instant;
 
 use super::{Reader, end_of, is_long, place_of};
 use crate::format::record_file::Seed;
-use crate::index::values::{Row, RunValue};
+use crate::index::values::RunValue;
 use crate::io::{BLOCK_BYTES, Through};
 use crate::read::loaded::Effort;
 use crate::read::parts::Parts;
-use crate::read::scan::{Scan, Shape, Window};
+use crate::read::scan::{Scan, Window};
+use crate::read::shape::Shape;
 use crate::{LocalId, Select, StoreError};
 
 /// The part of a file that a scan is at.
 pub(super) struct Scanned {
     pub window: Window,
-    /// Whether the next reads are expected to be scans, too.
-    pub goes_on: bool,
     seed: Seed,
 }
 
@@ -62,17 +61,10 @@ impl Reader {
     }
 
     /// Gets these runs of one file into the memory for scans. `None` if they must come through the page cache.
-    pub(super) fn scan(&self, local_id: LocalId, rows: &[Row]) -> Option<Scanned> {
-        let ((_, first), others) = rows.split_first()?;
-        let (file_id, mut shape, now) = (first.file_id, Shape::of(&place_of(first)), Instant::now());
-        others.iter().for_each(|(_, run)| shape.add(&place_of(run)));
-        let goes_on = self.scans.suit(&shape, now);
-        if !goes_on && self.scans.is_empty() {
-            return None;
-        }
+    pub(super) fn scan(&self, local_id: LocalId, file_id: u64, shape: &Shape, may_read: bool) -> Option<Scanned> {
         let seed = Seed { file_id, salt: self.salt(file_id)? };
-        let window = self.with_scan(local_id, file_id, |scan| self.scans.window(scan, &shape, goes_on, now))??;
-        Some(Scanned { window, goes_on, seed })
+        let window = |scan: &Scan<'_>| self.scans.window(scan, shape, may_read, Instant::now());
+        Some(Scanned { window: self.with_scan(local_id, file_id, window)??, seed })
     }
 
     pub(super) fn scan_ahead(&self, local_id: LocalId, file_id: u64, part: &Range<u64>) {
