@@ -1,6 +1,6 @@
 //! The leader's checks of a produced batch before it assigns offsets, in the same order as in Kafka 4.4.
 //!
-//! Reads single records only if they are uncompressed or a topic setting requires it. Never changes the batch: the
+//! Reads the single records, those of a compressed batch only if [`needs_records`]. Never changes the batch: the
 //! caller writes the results into it with [`super::record_batch::stamp`].
 
 use super::batch_error::{BatchError, RecordError, RecordsRefused};
