@@ -464,16 +464,6 @@ pub fn duration_ms(text: &str) -> Option<i64> {
     time.is_empty().then_some(total_ms)
 }
 
-impl fmt::Display for Update {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Update::ReadOnly => "read-only",
-            Update::PerBroker => "per-broker",
-            Update::ClusterWide => "cluster-wide",
-        })
-    }
-}
-
 impl fmt::Display for Importance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -6,6 +6,8 @@ pub mod distribution;
 pub mod nameless;
 pub mod process;
 mod rates;
+#[cfg(test)]
+mod reference_tests;
 pub mod registry;
 pub mod sampled;
 pub mod scrape;

@@ -3,6 +3,8 @@
 pub mod blocking;
 pub mod budget;
 pub mod crc;
+#[cfg(test)]
+pub mod generated_page;
 pub mod id;
 pub mod lease;
 pub mod limits;
