@@ -10,7 +10,7 @@ mod transactions;
 use std::collections::BTreeSet;
 use std::io::{ErrorKind, Write};
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use ottla::inside::api::APIS;
@@ -212,8 +212,8 @@ fn complete_requests_are_answered(address: &str, corpus: &Corpus, mut random: Ra
 
 #[test]
 fn a_hundred_thousand_invalid_requests_do_no_harm() {
-    let given = std::env::var("OTTLA_TEST_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seed = given.unwrap_or_else(|| SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_nanos() as u64);
+    let given = std::env::var("OTTLA_TEST_SEED").or_else(|_| std::env::var("OTTLA_SEED"));
+    let seed: u64 = given.map_or(1, |seed| seed.parse().expect("the seed is a number"));
     // Only shown if the test fails.
     println!("OTTLA_TEST_SEED={seed}");
     let folder = tempfile::tempdir().unwrap();

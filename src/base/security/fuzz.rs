@@ -1,6 +1,7 @@
 //! Inputs for the tests of parsers, above all of those that run before a client has logged in.
 //!
-//! Each run has the same inputs. `OTTLA_FUZZ=100` takes new ones, and 100 times as many. A failure prints the smallest input that causes it.
+//! Each run has the same inputs. `OTTLA_FUZZ=100` takes 100 times as many, from the seed in `PROPTEST_RNG_SEED`. A
+//! failure prints the smallest input that causes it.
 
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
@@ -8,7 +9,7 @@ use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 pub fn config(cases: u32) -> Config {
     let (times, rng_seed) = match std::env::var("OTTLA_FUZZ") {
-        Ok(times) => (times.parse().expect("OTTLA_FUZZ is a number"), RngSeed::Random),
+        Ok(times) => (times.parse().expect("OTTLA_FUZZ is a number"), Config::default().rng_seed),
         Err(_) => (1, RngSeed::Fixed(25)),
     };
     Config { cases: cases.saturating_mul(times), rng_seed, failure_persistence: None, ..Config::default() }
