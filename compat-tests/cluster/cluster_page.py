@@ -1,4 +1,4 @@
-"""The commands of docs/cluster.md."""
+"""The commands of docs/cluster.md, as a reader pastes them: all at once, with nothing between them."""
 
 import os
 import pathlib
@@ -8,45 +8,42 @@ import signal
 import subprocess
 import tempfile
 
-from nodes import OTTLA, ROOT, Node, tool, until
+from load import read_all
+from nodes import OTTLA, ROOT, Node, eventually, note_crash, tool, until
+from runner import Schedule
 
 
+@Schedule(seconds=15, exclusive="the ports of the page")
 def test_one_node_becomes_three_as_the_page_says() -> None:
-    """Runs the commands of docs/cluster.md, then kills the first node."""
+    """Then the first node is killed."""
     page = (ROOT / "docs" / "cluster.md").read_text()
     folder = pathlib.Path(tempfile.mkdtemp(prefix="ottla-page-"))
-    (folder / "bin").mkdir()
-    (folder / "bin" / "ottla").symlink_to(OTTLA)
+    (folder / "target" / "release").mkdir(parents=True)
+    (folder / "target" / "release" / "ottla").symlink_to(pathlib.Path(OTTLA).resolve())
     (folder / "one.properties").write_text(page.split("```properties\n")[1].split("```")[0])
-    blocks = [block.split("```")[0] for block in page.split("```sh\n")[1:]]
-    # A reader types slowly. Here, each node has to be there before the next command.
-    waits = "until ottla topics --bootstrap-server localhost:%s --list > /dev/null 2>&1; do sleep 0.05; done\n"
-    ports = {"one": 19092, "two": 19192, "three": 19292}
-    blocks = [block + "".join(waits % ports[name] for name in re.findall(r"ottla serve (\w+)", block)) for block in blocks]
-    # A group commits while there is one node.
-    commit = "ottla console-consumer --bootstrap-server localhost:19092 --topic letters --group readers --from-beginning --max-messages 1\n"
-    blocks = [block + commit if "console-producer" in block else block for block in blocks]
-    script = "\n".join(["set -euo pipefail", f"cd {folder}", f"PATH={folder}/bin:$PATH", *blocks])
+    script = "".join(["set -euo pipefail\n", *re.findall(r"```sh\n(.*?)```", page, re.DOTALL), "jobs -p > nodes\n"])
     with open(folder / "log", "wb") as log:
-        shell = subprocess.Popen(["bash", "-c", script], stdout=log, stderr=log, start_new_session=True)
+        shell = subprocess.Popen(["bash", "-c", script], cwd=folder, stdout=log, stderr=log, start_new_session=True)
     two, three = (Node(number, port, {}, folder) for number, port in ((2, 19192), (3, 19292)))
+
+    def described(topic: str) -> str:
+        return tool("topics", "--describe", "--topic", topic, node=two)
+
     try:
-        until("the commands have ended", lambda: shell.poll() is not None, 60)
+        # One of them is a consumer, which never ends if its record is lost.
+        eventually("the commands have ended", lambda: shell.poll() is not None, 240)
         assert shell.returncode == 0
-        said = lambda: tool("topics", "--describe", "--topic", "letters", node=two)  # noqa: E731
-        until("the topic has three replicas", lambda: len(re.findall(r"Isr: \d,\d,\d", said())) == 3)
-        offsets = lambda: tool("topics", "--describe", "--topic", "__consumer_offsets", node=two)  # noqa: E731
-        until("the offsets have three replicas", lambda: len(re.findall(r"Isr: \d,\d,\d", offsets())) == 50)
-        subprocess.run(["pkill", "-9", "-g", str(shell.pid), "-f", "ottla serve one.properties"], check=True)
-        until("the others lead", lambda: "Leader: 1" not in said() and "Leader: none" not in said())
+        assert "\nDearest\n" in two.log
+        for topic, partitions in (("letters", 3), ("__consumer_offsets", 50)):
+            until(f"{topic} has three replicas", lambda: len(re.findall(r"Isr: \d,\d,\d", described(topic))) == partitions)
+        os.kill(int((folder / "nodes").read_text().split()[0]), signal.SIGKILL)
+        until("the others lead", lambda: not re.search("Leader: (1|none)", described("letters")))
         tool("topics", "--create", "--topic", "more", "--replication-factor", 2, node=three)
-        read = tool("console-consumer", "--topic", "letters", "--from-beginning", "--partition", 0, "--max-messages", 1, "--timeout-ms", 3000, node=three, check=False)
-        read += tool("console-consumer", "--topic", "letters", "--from-beginning", "--partition", 1, "--max-messages", 1, "--timeout-ms", 3000, node=three, check=False)
-        read += tool("console-consumer", "--topic", "letters", "--from-beginning", "--partition", 2, "--max-messages", 1, "--timeout-ms", 3000, node=three, check=False)
-        assert "Dearest" in read, read
+        assert [record.value for record in read_all(three.bootstrap, "letters", 3, "")] == ["Dearest"]
     except BaseException:
-        print((folder / "log").read_text()[-3000:])
+        print(two.log[-3000:])
         raise
     finally:
         os.killpg(shell.pid, signal.SIGKILL)
+        note_crash("a command of the page", two.log)
     shutil.rmtree(folder)

@@ -53,7 +53,7 @@ class Machines:
 
     def give_vote(self, number: int) -> None:
         settings = str(self.nodes[number].folder / "server.properties")
-        until(f"node {number} has a vote", lambda: "Added" in tool("metadata-quorum", "--command-config", settings, "add-controller", node=self.nodes[1], check=False), 30, 0.2)
+        assert "Added" in tool("metadata-quorum", "--command-config", settings, "add-controller", node=self.nodes[1])
 
 
 @contextlib.contextmanager
@@ -112,6 +112,34 @@ def test_a_plain_broker_becomes_the_first_of_three() -> None:
         made.nodes[1].kill()
         until("the others decide", lambda: makes_topic(made.nodes[2], "later"), 30)
         assert topics(made.nodes[3]) == {"kept", "later"}
+
+
+def test_commands_wait_for_a_node_that_is_not_there_yet() -> None:
+    """Each cause of a wait stays until the command has named it. With little time, the commands give up."""
+    with machines() as made, contextlib.ExitStack() as stack:
+        first = made.start(1, [1])
+        assert makes_topic(first, "letters")
+        # It looks for the quorum where none is.
+        second = made.node(2, [3])
+        impatient = made.folder / "impatient.properties"
+        impatient.write_text(second.write_properties().read_text() + "request.timeout.ms=3000\ndefault.api.timeout.ms=3000\n")
+        vote = ("metadata-quorum", "--command-config", second.write_properties(), "add-controller")
+        copy = ("reassign-partitions", "--topic", "letters", "--replication-factor", "2", "--execute")
+        log = made.folder / "commands.log"
+        output = stack.enter_context(open(log, "ab"))
+        commands = [subprocess.Popen([OTTLA, name, "--bootstrap-server", first.bootstrap, *rest], stdout=output, stderr=output) for name, *rest in (vote, copy)]
+        for command in commands:
+            stack.callback(command.kill)
+        until("both wait", lambda: "Unable to read meta.properties" in log.read_text() and "2 replicas need 2 brokers" in log.read_text())
+        second.start()
+        until("the quorum does not know the node", lambda: "is not ready to receive requests. Trying" in log.read_text())
+        said = tool("metadata-quorum", "--command-config", impatient, "add-controller", node=first, check=False)
+        assert "TimeoutException" in said and "Added" not in said, said
+        second.kill()
+        made.start(2, [1])
+        assert [command.wait(90) for command in commands] == [0, 0], log.read_text()
+        assert voters(first) == [1, 2]
+        until("it has two replicas", lambda: "Isr: 1,2" in tool("topics", "--describe", "--topic", "letters", node=first))
 
 
 def test_the_first_node_joins_again_without_its_folder() -> None:

@@ -45,7 +45,7 @@ optional_tools_of() {
     case "$1" in
         scripts) echo actionlint ;;
         bench) echo jdk mvn ;;
-        cluster) echo jdk mvn go faketime pg_ctlcluster ip iptables pkill openssl git ;;
+        cluster) echo jdk mvn go faketime pg_ctlcluster ip iptables openssl git ;;
         hot-paths) echo valgrind ;;
     esac
 }

@@ -57,6 +57,7 @@ mod topics;
 mod transactions;
 mod verifiable_consumer;
 mod verifiable_producer;
+mod wait;
 mod zookeeper;
 
 pub use fault::Fault;

@@ -13,6 +13,7 @@ use uuid::Uuid;
 use super::cluster::unregister_controller;
 use super::connect::{self, ARGPARSE_COMMAND_CONFIG};
 use super::options::{Command, Exclusive, Grammar, Kind, Opt, Parsed};
+use super::wait::Wait;
 use super::{Fault, Terminal, Tool, block_on, java};
 use crate::client::admin::{text, topic_name};
 use crate::client::{Client, ClientError, ServerError, To};
@@ -302,13 +303,7 @@ fn add(parsed: &Parsed, client: &Client, terminal: &mut Terminal) -> Result<u8, 
             "process.roles did not contain 'controller' in configuration file. Is this a valid controller configuration file?",
         ));
     }
-    let folder = config.metadata_log_dir();
-    let known = meta_properties::read(&folder).map_err(wrong)?;
-    let known = known.ok_or_else(|| {
-        Fault::thrown(format!("Unable to read meta.properties from {}: start the controller first", folder.display()))
-    })?;
-    let directory = known.directory_id;
-    let directory = directory.ok_or_else(|| Fault::thrown(format!("No directory id found in {}", folder.display())))?;
+    let directory = block_on(directory_id(client, &config.metadata_log_dir()))?;
     let endpoint = |listener: &Listener| {
         let bound = HostPort { host: listener.bind.host.clone().unwrap_or_default(), port: listener.bind.port };
         let address = listener.advertised.clone().unwrap_or(bound);
@@ -331,6 +326,21 @@ fn add(parsed: &Parsed, client: &Client, terminal: &mut Terminal) -> Result<u8, 
     Ok(0)
 }
 
+/// Waits for a controller that has only just been started, because it formats its folder itself.
+async fn directory_id(client: &Client, folder: &Path) -> Result<Uuid, Fault> {
+    let shown = folder.display();
+    let missing = format!("Unable to read meta.properties from {shown}: start the controller first");
+    let mut wait = Wait::new(client);
+    loop {
+        if let Some(known) = meta_properties::read(folder).map_err(wrong)? {
+            return known.directory_id.ok_or_else(|| Fault::thrown(format!("No directory id found in {shown}")));
+        }
+        if !wait.try_again(&missing).await {
+            return Err(Fault::thrown(missing));
+        }
+    }
+}
+
 fn wrong(error: impl std::fmt::Display) -> Fault {
     Fault::thrown(error.to_string())
 }
@@ -351,8 +361,16 @@ async fn add_voter(
         .with_voter_id(id)
         .with_voter_directory_id(directory)
         .with_listeners(endpoints.iter().map(listener).collect());
-    let answer = client.send(&To::Controller, &request).await?;
-    Ok(ServerError::check(answer.error_code, answer.error_message.as_deref())?)
+    // As in Kafka, the quorum's leader does not wait for a controller that is starting or lacks some of the log. It
+    // answers REQUEST_TIMED_OUT at once. Kafka's tool gives up then, and this one asks again.
+    let mut wait = Wait::new(client);
+    loop {
+        let answer = client.send(&To::Controller, &request).await?;
+        let Err(error) = ServerError::check(answer.error_code, answer.error_message.as_deref()) else { return Ok(()) };
+        if error.code != ResponseError::RequestTimedOut || !wait.try_again(&error.to_string()).await {
+            return Err(error.into());
+        }
+    }
 }
 
 async fn remove_voter(client: &Client, id: i32, directory: Uuid) -> Result<(), Fault> {

@@ -19,6 +19,7 @@ use self::log_dirs::{LogDirs, start_moves};
 use super::connect::{self, BOOTSTRAP_SERVER, COMMAND_CONFIG};
 use super::json::{self, Json};
 use super::options::{Grammar, Kind, Opt, Parsed};
+use super::wait::Wait;
 use super::{FAILED, Fault, Terminal, Tool, block_on};
 use crate::client::admin::{self, BROKER_RESOURCE, TOPIC_RESOURCE, text, topic_name};
 use crate::client::{Client, ServerError, To};
@@ -285,7 +286,22 @@ impl Mover<'_> {
         let Some(factor) = self.parsed.number::<usize>(FACTOR)? else { return wanted(self.parsed) };
         let topics = self.parsed.value(TOPIC)?.unwrap_or_default().split(',').map(|topic| topic.trim().to_owned());
         let current = self.replicas(&topics.collect()).await?;
-        Ok((with_factor(&current, &self.brokers().await?, factor)?.into_iter().collect(), LogDirs::new()))
+        let brokers = self.wait_for_brokers(factor).await?;
+        Ok((with_factor(&current, &brokers, factor)?.into_iter().collect(), LogDirs::new()))
+    }
+
+    /// People raise the replication factor right after they have started more brokers. Returns fewer than `count`
+    /// if the others do not come.
+    async fn wait_for_brokers(&self, count: usize) -> Result<Vec<UsableBroker>, Fault> {
+        let mut wait = Wait::new(self.client);
+        loop {
+            let brokers = self.brokers().await?;
+            let reason = format!("{count} replicas need {count} brokers, but the cluster has {}", brokers.len());
+            if brokers.len() >= count || !wait.try_again(&reason).await {
+                return Ok(brokers);
+            }
+            self.client.forget_view();
+        }
     }
 
     /// The present replicas of these topics.
