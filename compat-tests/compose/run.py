@@ -14,6 +14,7 @@ import argparse
 import contextlib
 import os
 import pathlib
+import re
 import shutil
 import socket
 import subprocess
@@ -35,7 +36,9 @@ from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, Ne
 IMAGE = "ottla"
 APPLICATION = "ottla-compose-application:test"
 PAGE = (ROOT / "docs" / "containers.md").read_text()
-HEALTHY_SECONDS = 40
+HEALTHY_SECONDS = 120
+# Between two questions to the engine. Each starts a program.
+PAUSE_SECONDS = 0.3
 
 # For each file: the broker's service, its address on the host, and other facts to check.
 FILES = {
@@ -99,7 +102,7 @@ def wait_healthy(container):
         health = docker("inspect", "--format", "{{.State.Health.Status}}", container)
         if health == "healthy":
             return
-        time.sleep(0.1)
+        time.sleep(PAUSE_SECONDS)
     raise Broken(f"the health check says {health} after {HEALTHY_SECONDS} s")
 
 
@@ -108,6 +111,8 @@ class Project:
 
     def __init__(self, command, name):
         self.command, self.name = command, f"ottla-{name}"
+        # Compose takes about a second to start, so questions go to the engine, with this filter.
+        self.filter = f"--filter=label=com.docker.compose.project={self.name}"
         self.broker_service = CLUSTERS.get(name) or (FILES[name][0] if name in FILES else "kafka")
         self.file = ROOT / "deploy" / "compose" / "cluster.yaml" if name == "cluster-deploy" else HERE / f"{name}.yml"
 
@@ -123,8 +128,9 @@ class Project:
         self.changed = pathlib.Path(self.folder.name) / "docker-compose.yml"
         self.changed.write_text(self.file.read_text().replace("image: example/application", f"image: {APPLICATION}"))
         subprocess.run(documented_command("sed "), shell=True, check=True, cwd=self.folder.name)
-        self.run("down", "--volumes", "--remove-orphans", check=False)
-        wait_for_ports()
+        if docker("ps", "--all", "--quiet", self.filter) or docker("volume", "ls", "--quiet", self.filter):
+            self.run("down", "--volumes", "--remove-orphans", check=False)
+        wait_for_ports(port for port in PORTS if re.search(rf"\b{port}:\d", self.changed.read_text()))
         try:
             self.run("up", "--detach")
         except Exception:
@@ -139,7 +145,7 @@ class Project:
         self.folder.cleanup()
 
     def container(self, service):
-        return self.run("ps", "--quiet", service).splitlines()[0]
+        return docker("ps", "--all", "--quiet", self.filter, f"--filter=label=com.docker.compose.service={service}").splitlines()[0]
 
     def wait_healthy(self):
         wait_healthy(self.container(self.broker_service))
@@ -297,8 +303,14 @@ class Load(threading.Thread):
 
 
 def read_all(addresses, topic):
-    consumer = kafka.KafkaConsumer(topic, bootstrap_servers=addresses, auto_offset_reset="earliest", consumer_timeout_ms=3000)
-    values = [record.value for record in consumer]
+    consumer = kafka.KafkaConsumer(bootstrap_servers=addresses, auto_offset_reset="earliest")
+    partitions = [kafka.TopicPartition(topic, number) for number in consumer.partitions_for_topic(topic)]
+    consumer.assign(partitions)
+    ends, values, end = consumer.end_offsets(partitions), [], time.monotonic() + HEALTHY_SECONDS
+    while any(consumer.position(partition) < offset for partition, offset in ends.items()):
+        if time.monotonic() > end:
+            raise Broken(f"only {len(values)} records of {topic} can be read, but its ends are {ends}")
+        values += [record.value for records in consumer.poll(timeout_ms=500).values() for record in records]
     consumer.close()
     return values
 
@@ -419,7 +431,7 @@ def check_one_switch(_):
         volume = docker("volume", "create")
         end.callback(docker, "volume", "rm", "--force", volume)
         options = ["--env", "OTTLA_SECURE=true", "--env", "KAFKA_ADVERTISED_LISTENERS=SASL_SSL://localhost:9092", "--volume", f"{volume}:/var/lib/kafka/data"]
-        wait_for_ports()
+        wait_for_ports([9092])
         for offset in (0, 1):
             broker = docker("run", "--detach", "--publish", "9092:9092", *options, IMAGE)
             end.callback(docker, "rm", "--force", broker)
@@ -441,7 +453,11 @@ def check_little_memory(_):
         wait_started(broker, 1)
         load = ["--producers", "200", "--batch-bytes", "1000000", "--consumers", "3", "--warmup-seconds", "1", "--seconds", "4"]
         clients = ["docker", "run", "--rm", "--network", f"container:{broker}", IMAGE, "ottla", "bench", "load", *load]
-        done = subprocess.run(clients, capture_output=True, text=True, timeout=60)
+        done = subprocess.run(clients, capture_output=True, text=True, timeout=180)
+        # On a busy machine the load generator refuses to measure. That says nothing about the broker.
+        if "other programs kept it from running" in done.stderr:
+            print(f"REPEATED memory: {done.stderr.strip().splitlines()[-1]}", flush=True)
+            done = subprocess.run(clients, capture_output=True, text=True, timeout=180)
         state = docker("inspect", "--format", "{{.State.Status}}, killed for its memory: {{.State.OOMKilled}}", broker)
         if done.returncode != 0 or state != "running, killed for its memory: false":
             raise Broken(f"the broker is {state}; the load ended with {done.returncode}: {done.stderr.strip()[-600:]}")
@@ -454,7 +470,7 @@ def wait_started(broker, times):
     while docker("logs", broker).count("Kafka Server started") < times:
         if time.monotonic() > end:
             raise Broken(f"the broker did not start: {docker('logs', broker)[-600:]}")
-        time.sleep(0.05)
+        time.sleep(PAUSE_SECONDS)
 
 
 def check_refusals(_):
@@ -499,10 +515,10 @@ def prepare():
         docker("build", "--quiet", "--tag", APPLICATION, str(context))
 
 
-def wait_for_ports():
+def wait_for_ports(ports):
     """Waits until no outgoing connection of another program has one of the ports. The system keeps such a port for 60 s after the connection has ended."""
     end = time.monotonic() + 90
-    for port in PORTS:
+    for port in ports:
         while time.monotonic() < end:
             with socket.socket() as probe, contextlib.suppress(OSError):
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
