@@ -218,3 +218,15 @@ fn a_tool_reports_why_it_cannot_reach_a_broker() {
     let (code, _, err) = outcome(topics, &["--list", "--bootstrap-server", "a:1", "--output", "xml"]);
     assert_eq!(code, 1, "{err}");
 }
+
+#[test]
+fn the_manual_s_table_has_exactly_these_tools() {
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operating.md")).unwrap();
+    let (_, table) = page.split_once("| for | tools |\n|---|---|\n").unwrap();
+    let cells = table.lines().map_while(|row| row.split('|').nth(2));
+    let mut listed: Vec<&str> = cells.flat_map(|cell| cell.split(',')).map(str::trim).collect();
+    let mut tools: Vec<&str> = TOOLS.iter().map(|tool| tool.name).collect();
+    listed.sort_unstable();
+    tools.sort_unstable();
+    assert_eq!(listed, tools, "correct the table in docs/operating.md, \"Tools\"");
+}
