@@ -10,6 +10,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// The rooms from top to bottom. A room may import only those in lower rows, not those in its own row.
 const LAYERS: &[&[&str]] = &[
@@ -32,6 +33,27 @@ const LAYERS: &[&[&str]] = &[
     &["store", "protocol"],
     &["config", "metrics"],
     &["types"],
+];
+
+/// Large rooms, with their folders from top to bottom. A folder may import only those after it.
+const FOLDER_LAYERS: &[(&str, &[&str])] = &[
+    (
+        "api",
+        &[
+            "transactions",
+            "groups",
+            "share_groups",
+            "nodes",
+            "topics",
+            "records",
+            "configs",
+            "users",
+            "telemetry",
+            "request",
+        ],
+    ),
+    ("store", &["recovery", "write", "reclaim", "read", "index", "format", "io"]),
+    ("cluster", &["controller", "quorum", "decide", "metadata"]),
 ];
 
 /// (file, room that it imports against the rule, reason).
@@ -93,7 +115,12 @@ impl Source {
 }
 
 /// All sources below `src`. For files that only tests use, `code` is empty.
-fn sources() -> Vec<Source> {
+fn sources() -> &'static [Source] {
+    static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(read_sources);
+    &SOURCES
+}
+
+fn read_sources() -> Vec<Source> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
     let mut files = Vec::new();
     collect(&root, &mut files);
@@ -315,6 +342,25 @@ fn imports_point_down() {
 }
 
 #[test]
+fn imports_between_folders_point_down() {
+    let mut breaches = Vec::new();
+    for source in sources() {
+        let Some((room, folders)) = FOLDER_LAYERS.iter().find(|(room, _)| *room == source.room()) else { continue };
+        let place = |name: &str| folders.iter().position(|folder| *folder == name);
+        let Some(own) = source.path.split('/').nth(1).and_then(place) else { continue };
+        // Each way to name the room becomes `crate::`.
+        let depth = source.path.trim_end_matches("/mod.rs").matches('/').count();
+        let code =
+            source.code.replace(&format!("crate::{room}::"), "ROOM::").replace(&"super::".repeat(depth), "ROOM::");
+        let is_own_crate = source.file == source.path;
+        let code = if is_own_crate { code } else { code.replace("crate::", "") }.replace("ROOM::", "crate::");
+        let above = imports(&code).into_iter().filter(|name| place(name).is_some_and(|other| other < own));
+        breaches.extend(above.map(|name| format!("{} imports {name}, which is above its folder", source.path)));
+    }
+    verdict(breaches, 0, &BTreeSet::new());
+}
+
+#[test]
 fn every_room_has_its_layer() {
     let rooms: BTreeSet<String> = sources().iter().map(|source| source.room().to_owned()).collect();
     let without: Vec<_> = rooms
@@ -341,14 +387,14 @@ fn handlers_do_not_touch_the_store() {
 #[test]
 fn only_the_two_stores_know_rocksdb() {
     let is_store = |source: &Source| source.room() == "store" || source.path.starts_with("cluster/quorum/storage");
-    let breaches = sources().into_iter().filter(|source| !is_store(source) && source.code.contains("rocksdb"));
+    let breaches = sources().iter().filter(|source| !is_store(source) && source.code.contains("rocksdb"));
     verdict(breaches.map(|source| format!("{} uses rocksdb", source.path)).collect(), 0, &BTreeSet::new());
 }
 
 #[test]
 fn seams_for_measuring_are_for_benches_alone() {
-    let uses = |source: &Source| source.room() != "inside" && source.code.contains("hot_path::");
-    let breaches = sources().into_iter().filter(uses);
+    let uses = |source: &&Source| source.room() != "inside" && source.code.contains("hot_path::");
+    let breaches = sources().iter().filter(uses);
     verdict(breaches.map(|source| format!("{} uses a hot_path", source.path)).collect(), 0, &BTreeSet::new());
 }
 
@@ -402,7 +448,7 @@ fn nothing_panics_on_what_it_reads() {
 fn every_module_has_documentation() {
     // The names of tests explain a test module.
     let is_test = |source: &Source| source.code.trim().is_empty();
-    let silent = sources().into_iter().filter(|source| !is_test(source) && !source.text.starts_with("//!"));
+    let silent = sources().iter().filter(|source| !is_test(source) && !source.text.starts_with("//!"));
     verdict(silent.map(|source| format!("{} has no //! at its top", source.path)).collect(), 0, &BTreeSet::new());
 }
 

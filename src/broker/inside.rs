@@ -4,11 +4,11 @@
 
 pub mod api {
     pub use crate::api::dispatch::Dispatcher;
-    pub use crate::api::records::fetch_session::{
-        Answered, FetchContext, FetchPartition, FetchSessions, INITIAL_EPOCH, SessionRequest,
-    };
     pub use crate::api::request::context::{Connection, Dispatch, Reply};
     pub use crate::api::request::error_tally::ErrorTally;
+    pub use crate::api::request::fetch_session::{
+        Answered, FetchContext, FetchPartition, FetchSessions, INITIAL_EPOCH, SessionRequest,
+    };
     pub use crate::api::table::APIS;
 }
 

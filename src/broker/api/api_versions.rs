@@ -11,7 +11,7 @@ use super::Broker;
 use super::request::client_software::ClientSoftware;
 use super::request::context::{CloseReason, Outcome, Reply, RequestContext, Scope};
 use super::table;
-use crate::cluster::controller::decide::features;
+use crate::cluster::decide::features;
 use crate::protocol::schema::ApiKey;
 use crate::protocol::{codec, newer};
 use crate::types::BrokerId;

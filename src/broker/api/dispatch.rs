@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::request::access;
 use super::request::context::{
     Begun, CloseReason, Connection, Dispatch, FirstStage, Outcome, Reply, RequestContext, Scope,
 };
@@ -15,7 +16,6 @@ use super::request::error_tally::ErrorTally;
 use super::request::login::Login;
 use super::request::quotas::Work;
 use super::request::request_metrics::{RequestClock, RequestMetrics};
-use super::request::{access, passed_on};
 use super::share_groups::share_answers;
 use super::table::{self, ApiRow};
 use super::users::sasl;
@@ -139,7 +139,7 @@ async fn answer_node(
 ) -> Outcome {
     let answer = match header.api_key {
         peers::QUORUM_KEY => broker.cluster.answer(&message, connection.id).await,
-        _ => passed_on::answer(&broker, &connection, &message, memory).await,
+        _ => super::envelope::answer(&broker, &connection, &message, memory).await,
     };
     let mut head = BytesMut::new();
     header::put_response(&mut head, header.api_key, header.api_version, header.correlation_id);

@@ -3,18 +3,17 @@
 
 use bytes::BytesMut;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::{Decodable, Message};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
-use super::request::context::{CloseReason, Outcome, RequestContext, Scope};
+use super::request::body::decode;
+use super::request::context::{Outcome, RequestContext, Scope};
 use super::request::needs::Needs::{ByHandler, Cluster, Nothing};
 use super::request::needs::Told::{Each, Whole};
 use super::request::needs::refuse;
 use super::request::reply::{Refusals, reply};
 use super::*;
-use crate::protocol::codec;
 use crate::protocol::messages::{DescribeShareGroupOffsetsRequest, UnregisterControllerRequest};
 use crate::protocol::schema::ApiKey;
 use crate::protocol::share_state::{
@@ -493,11 +492,6 @@ pub fn served(scope: Scope) -> impl Iterator<Item = &'static ApiRow> {
 /// The row of an API key, if the listener serves it.
 pub fn find(api_key: i16, scope: Scope) -> Option<&'static ApiRow> {
     served(scope).find(|row| row.key as i16 == api_key)
-}
-
-pub fn decode<T: Decodable + Message>(context: &RequestContext, body: BytesMut) -> Result<T, CloseReason> {
-    codec::decode::<T>(context.api_key, context.api_version, body.freeze())
-        .map_err(|error| CloseReason::Malformed(error.to_string()))
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use thiserror::Error;
 use tracing::{info, warn};
 
 use crate::api::Broker;
-use crate::cluster::controller::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
-use crate::cluster::controller::decide::{SystemRandomness, no_quota, partitions};
+use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
+use crate::cluster::decide::{SystemRandomness, no_quota, partitions};
 use crate::cluster::{ClusterError, ConfigResource, Topic};
 use crate::config::{BrokerConfig, ConfigError, DeclaredTopic, bootstrap};
 use crate::peers::leader::Caller;

@@ -1,4 +1,4 @@
-//! Whether a log directory still has all records that its broker had when it was last registered. The quorum counts on them (`cluster/controller/decide/losses.rs`).
+//! Whether a log directory still has all records that its broker had when it was last registered. The quorum counts on them (`cluster/decide/losses.rs`).
 //!
 //! Records are missing if the machine stopped without warning, because the operating system had not stored the newest ones, if the directory comes from a backup, or if it is
 //! new. The end of the process alone loses nothing. Two small files in each directory tell these cases apart:
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use crate::cluster::controller::decide::losses::{ANY_REGISTRATION, FoundDirectory};
+use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, LAST_REGISTRATION, LAST_RUN, MetaError, REPAIRED};
 use crate::replica::ReplicaManager;

@@ -14,9 +14,9 @@ use uuid::Uuid;
 
 use super::{NodeError, backups, last_run};
 use crate::api::Broker;
-use crate::cluster::controller::decide::features;
-use crate::cluster::controller::decide::losses::Losses;
-use crate::cluster::controller::placement::CORDONED;
+use crate::cluster::decide::features;
+use crate::cluster::decide::losses::Losses;
+use crate::cluster::decide::placement::CORDONED;
 use crate::cluster::metadata::record::{BrokerState, Endpoint};
 use crate::cluster::quorum::raft::network::{NoTransport, QuorumTransport};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};

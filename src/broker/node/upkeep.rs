@@ -11,7 +11,7 @@ use tracing::{debug, info, warn};
 use super::NodeError;
 use super::disk_budget;
 use crate::api::Broker;
-use crate::cluster::controller::decide::tokens;
+use crate::cluster::decide::tokens;
 use crate::metrics::registry::UPKEEP;
 use crate::replica::compactor::{Compactor, CompactorParts};
 use crate::replica::{Chosen, Partition};

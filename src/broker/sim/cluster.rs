@@ -31,8 +31,8 @@ use uuid::Uuid;
 
 use super::old_bugs::OldBug;
 use super::{Random, broker};
-use crate::cluster::controller::decide::losses::FoundDirectory;
-use crate::cluster::controller::decide::{features, no_quota};
+use crate::cluster::decide::losses::FoundDirectory;
+use crate::cluster::decide::{features, no_quota};
 use crate::cluster::metadata::record::{BrokerState, Endpoint};
 use crate::cluster::quorum::quorum_world::Quorum;
 use crate::cluster::{Cluster, ClusterError, Delta, MetadataImage};

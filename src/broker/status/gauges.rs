@@ -12,7 +12,7 @@ use super::lag::{self, Lags};
 use crate::api::Broker;
 use crate::api::request::activity::Wait;
 use crate::cluster::PartitionState;
-use crate::cluster::controller::decide::features::METADATA_VERSION;
+use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::record::RarePartitionState;
 use crate::group::classic::State;
 use crate::group::kinds::{GroupKind, GroupState};

@@ -5,7 +5,7 @@ use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableT
 use kafka_protocol::protocol::StrBytes;
 
 use crate::cluster::Cluster;
-use crate::cluster::controller::decide::growth::Target;
+use crate::cluster::decide::growth::Target;
 use crate::config::BrokerConfig;
 use crate::config::key::Value;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use super::config::{GroupConfig, MemberSettings, ShareDelivery, StreamsSettings};
 use super::ended_transactions::Moments;
 use super::topics::TopicsView;
-use crate::cluster::controller::decide::features::SHARE_VERSION;
+use crate::cluster::decide::features::SHARE_VERSION;
 use crate::cluster::{ConfigResource, Delta, MetadataImage, ResourceKind};
 
 /// The level of `share.version` from which on groups have dead letter topics (KIP-1191).

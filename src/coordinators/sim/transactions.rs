@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::memory_store::MemoryStore;
 use super::{Random, broker};
-use crate::cluster::controller::decide::{brokers, features, no_quota};
+use crate::cluster::decide::{brokers, features, no_quota};
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::quorum::quorum_world::Quorum;
 use crate::cluster::{Cluster, Delta, MetadataImage};

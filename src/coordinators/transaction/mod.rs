@@ -32,7 +32,7 @@ use crate::types::time::SharedClock;
 use crate::types::{LeaderEpoch, task};
 
 /// The feature with the version of the transaction protocol that clients may use.
-pub const TRANSACTION_VERSION: &str = crate::cluster::controller::decide::features::TRANSACTION_VERSION;
+pub const TRANSACTION_VERSION: &str = crate::cluster::decide::features::TRANSACTION_VERSION;
 
 /// How long a request waits until the last transaction is complete. Clients that are told to ask again pause for up to 100 ms.
 const PATIENCE: Duration = Duration::from_millis(100);

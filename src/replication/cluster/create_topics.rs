@@ -4,8 +4,8 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use std::sync::Arc;
 
-use super::controller::decide::topics::{self, TopicCreation, TopicDefaults};
-use super::controller::decide::{ApiError, Decision, PartitionQuota, SystemRandomness};
+use super::decide::topics::{self, TopicCreation, TopicDefaults};
+use super::decide::{ApiError, Decision, PartitionQuota, SystemRandomness};
 use super::{Cluster, ClusterError};
 use crate::config::BrokerConfig;
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::quorum::feed::News;
+use super::quorum::feed::PULL_WAIT;
 use super::quorum::raft::message::{Request, Response};
-use super::voter::PULL_WAIT;
 use super::{Cluster, MetadataImage, Part};
 use crate::types::BrokerId;
 

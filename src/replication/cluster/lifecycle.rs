@@ -8,13 +8,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat};
-use super::controller::decide::brokers::{self, Newcomer};
-use super::controller::decide::isr::{self, IsrChange};
-use super::controller::decide::losses::{self, FoundDirectory, Lacks, Losses};
-use super::controller::decide::producer_ids;
 use super::controller::sessions::PULSES_COME_WITHIN;
+use super::decide::brokers::{self, Newcomer};
+use super::decide::isr::{self, IsrChange};
+use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
+use super::decide::producer_ids;
 use super::metadata::record::BrokerState;
+use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
 use super::quorum::raft::message::{Refusal, Request, Response};
 use super::quorum::raft::network::TransportError;
 use super::voter::Voter;
@@ -502,11 +502,4 @@ impl Cluster {
 fn isr_result(refusal: Option<(i16, Option<String>)>) -> Result<(), ApiError> {
     let Some((code, message)) = refusal else { return Ok(()) };
     Err(ApiError { error: ResponseError::try_from_code(code).unwrap_or(ResponseError::UnknownServerError), message })
-}
-
-pub(super) fn refusal(answer: BrokerAnswer) -> ClusterError {
-    match answer {
-        BrokerAnswer::Refused { code, message } => ClusterError::Refused { code, message },
-        other => ClusterError::Internal(format!("the quorum's leader answered what was not asked: {other:?}")),
-    }
 }

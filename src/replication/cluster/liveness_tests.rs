@@ -1,16 +1,16 @@
 //! Brokers that register, die, are cut off and come back, on three voters in one process.
 
-use crate::cluster::controller::decide;
+use crate::cluster::decide;
 use crate::cluster::metadata::record;
 use crate::cluster::quorum::raft;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat};
-use super::controller::decide::isr::IsrChange;
-use super::controller::decide::losses::Losses;
+use super::decide::isr::IsrChange;
+use super::decide::losses::Losses;
 use super::metadata::record::PartitionState;
+use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat};
 use super::quorum::quorum_world::{PATIENCE, Quorum};
 use super::tests::{broker, create_topics, topic};
 use super::*;

@@ -14,9 +14,10 @@
 //!
 //! This room never imports `log`, and uses `store` only for the quorum's own storage.
 
-mod broker_messages;
+mod compare;
 pub mod controller;
 mod create_topics;
+pub mod decide;
 #[cfg(any(test, feature = "testing"))]
 mod fixtures;
 mod lapse;
@@ -24,7 +25,6 @@ mod lifecycle;
 #[cfg(test)]
 mod liveness_tests;
 pub mod metadata;
-mod observer;
 mod producer_ids;
 pub mod quorum;
 #[cfg(test)]
@@ -43,8 +43,8 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 pub use controller::balance::ElectionConfig;
-pub use controller::decide::{ApiError, Decision};
 pub use controller::telemetry::ClusterMetrics;
+pub use decide::{ApiError, Decision};
 pub use metadata::delta::Delta;
 pub use metadata::image::{MetadataImage, Topic};
 pub use metadata::publish::{Publication, Subscription};
@@ -60,12 +60,12 @@ use crate::types::BrokerId;
 use crate::types::lease::Lease;
 use crate::types::task::JoinSet;
 use crate::types::time::SharedClock;
+use compare::Comparison;
 use metadata::publish::Publisher;
-use observer::Observer;
 use quorum::clocks::Clocks;
-use quorum::compare::Comparison;
 use quorum::contacts::Contacts;
 use quorum::early_users::EarlyUsers;
+use quorum::observer::Observer;
 use quorum::pulse::{Pulser, Voters};
 use quorum::raft::MemberId;
 use quorum::raft::network::{Network, QuorumTransport};

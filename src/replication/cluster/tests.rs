@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-use super::controller::decide::topics::{TopicCreation, TopicDefaults, create};
-use super::controller::decide::{ConfigRules, EffectiveConfig, SystemRandomness, brokers, no_quota};
+use super::decide::topics::{TopicCreation, TopicDefaults, create};
+use super::decide::{ConfigRules, EffectiveConfig, SystemRandomness, brokers, no_quota};
 pub(super) use super::fixtures::{broker, options};
 use super::metadata::image::Configs;
 use super::metadata::record::Record;

@@ -11,22 +11,22 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::broker_messages::BrokerRequest;
 use super::controller::balance::{Balancer, ElectionConfig};
-use super::controller::decide::Decision;
-use super::controller::decide::features::before_elr;
 use super::controller::orphans::Orphans;
 use super::controller::propose::{Proposals, Proposer};
 use super::controller::sessions::{Guard, Sessions};
+use super::decide::Decision;
+use super::decide::features::before_elr;
 use super::metadata::change::ELR_VERSION;
 use super::metadata::image::MetadataImage;
 use super::metadata::publish::Publisher;
 use super::metadata::record::Record;
+use super::quorum::broker_messages::BrokerRequest;
 use super::quorum::catch_up::{self, CatchUp};
 use super::quorum::contacts::{Contacts, Speaker};
 use super::quorum::elect::{ElectionTiming, Elector, LeaderWatch};
 use super::quorum::elsewhere::Elsewhere;
-use super::quorum::feed::{Feed, ImageBytes, News, Pulled};
+use super::quorum::feed::{Feed, ImageBytes, News, PULL_WAIT, Pulled};
 use super::quorum::form::{Formation, Founder, was_second};
 use super::quorum::majority::Majority;
 use super::quorum::members::Members;
@@ -67,9 +67,6 @@ const QUORUM_ANSWER_MS: u64 = 1000;
 
 /// A log entry is sent to members that are at most this many entries behind; others get the snapshot.
 const ENTRIES_KEPT_BEHIND_SNAPSHOT: u64 = 1024;
-
-/// How long a broker that pulls is kept waiting when there is nothing new.
-pub(super) const PULL_WAIT: Duration = Duration::from_millis(500);
 
 /// How long a silent broker is shown among those that follow the quorum, as in Kafka.
 const FOLLOWER_KEPT_MS: i64 = 300_000;

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use super::REQUEST_KEY;
 use super::link::Links;
 use crate::cluster::Cluster;
-use crate::cluster::controller::decide::no_quota;
+use crate::cluster::decide::no_quota;
 use crate::cluster::metadata::format::{FormatError, decode, decode_first, encode};
 use crate::config::BrokerConfig;
 use crate::security::dial::Dialer;

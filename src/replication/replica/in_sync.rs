@@ -9,7 +9,7 @@ use tracing::{debug, info, warn};
 
 use super::partition::Partition;
 use super::replicator::Replicator;
-use crate::cluster::controller::decide::isr::IsrChange;
+use crate::cluster::decide::isr::IsrChange;
 use crate::types::TopicIdPartition;
 
 /// Changes that come within this time are one request.

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, warn};
 
 use super::replicator::Replicator;
-use crate::cluster::controller::decide::losses::Losses;
+use crate::cluster::decide::losses::Losses;
 use crate::types::TopicIdPartition;
 
 /// Partitions that come within this time are one request.

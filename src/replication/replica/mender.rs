@@ -21,7 +21,7 @@ use super::partition::{LeaderLog, Location, Outcome, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::rows;
 use crate::cluster::PartitionState;
-use crate::cluster::controller::decide::losses::is_counted_on;
+use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
 use crate::store::Replacement;

@@ -7,7 +7,7 @@ use tracing::debug;
 use super::manager::ReplicaManager;
 use super::replicator::Replicator;
 use crate::cluster::MetadataImage;
-use crate::cluster::controller::decide::log_ends::ReplicaEnd;
+use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::log::LogError;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 

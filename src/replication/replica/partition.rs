@@ -36,7 +36,7 @@ use super::rows;
 use super::throttle::{Listed, Throttles};
 use super::waiters::{FetchWaiters, OffsetWait, OffsetWaiters, Subscribers};
 use crate::cluster::PartitionState;
-use crate::cluster::controller::decide::losses::is_counted_on;
+use crate::cluster::decide::losses::is_counted_on;
 use crate::config::TopicConfig;
 use crate::log::append::BatchInfo;
 use crate::log::partition_log::AppendRequest;

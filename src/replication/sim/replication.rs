@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::memory_store::MemoryStore;
 use super::old_bugs::OldBug;
 use super::{Random, broker};
-use crate::cluster::controller::decide::{brokers, isr};
+use crate::cluster::decide::{brokers, isr};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::record::{PartitionState, Record};
 use crate::cluster::{Delta, MetadataImage};

@@ -12,7 +12,7 @@ use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, within};
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::quotas::{self, Alteration, NamedEntity};
+use crate::cluster::decide::quotas::{self, Alteration, NamedEntity};
 use crate::cluster::metadata::quota::IP;
 
 /// The request has no time-out of its own. This is the default of `default.api.timeout.ms` in Kafka's clients.

@@ -13,7 +13,7 @@ use crate::api::request::access::Access;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, error_in};
 use crate::api::request::passed_on;
-use crate::cluster::controller::decide::configs;
+use crate::cluster::decide::configs;
 use crate::cluster::{ApiError, ConfigResource};
 
 type Wanted = BTreeMap<Arc<str>, Option<Arc<str>>>;

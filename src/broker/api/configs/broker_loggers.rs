@@ -12,7 +12,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::config_resource::invalid_request;
 use crate::api::Broker;
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::configs::ConfigOp;
+use crate::cluster::decide::configs::ConfigOp;
 use crate::types::BrokerId;
 use crate::types::log_levels::{LogLevel, Loggers, ROOT_LOGGER};
 

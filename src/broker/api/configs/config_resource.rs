@@ -9,7 +9,7 @@ use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::{RequestContext, Scope};
 use crate::cluster::controller::config_rules::TableRules;
-use crate::cluster::controller::decide::configs::ConfigResults;
+use crate::cluster::decide::configs::ConfigResults;
 use crate::cluster::{ApiError, ConfigResource, Decision, MetadataImage, ResourceKind};
 use crate::config::dynamic;
 use crate::security::acl::Operation;

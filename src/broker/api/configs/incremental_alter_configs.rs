@@ -15,7 +15,7 @@ use crate::api::request::access::Access;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, error_in};
 use crate::api::request::passed_on;
-use crate::cluster::controller::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
+use crate::cluster::decide::configs::{self, ConfigChange, ConfigChanges, ConfigOp};
 use crate::cluster::{ApiError, ConfigResource};
 use crate::config::broker::broker_key;
 use crate::config::dynamic;

@@ -12,7 +12,7 @@ use crate::api::Broker;
 use crate::api::request::access::{Access, Resource, shown_topics};
 use crate::api::request::context::RequestContext;
 use crate::api::request::group_strings::{client_host, copied, copied_option, is_of_groups_course, str_bytes};
-use crate::cluster::controller::decide::features::GROUP_VERSION;
+use crate::cluster::decide::features::GROUP_VERSION;
 use crate::config::meta_properties::random_id_text;
 use crate::group::consumer::heartbeat::{HeartbeatReply, HeartbeatRequest};
 use crate::group::consumer::partitions::Partitions;

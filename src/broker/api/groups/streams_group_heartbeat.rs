@@ -12,7 +12,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::error_code::NONE;
 use crate::api::request::group_strings::{client_host, is_of_groups_course};
-use crate::cluster::controller::decide::features::STREAMS_VERSION;
+use crate::cluster::decide::features::STREAMS_VERSION;
 use crate::group::consumer::{GroupError, LEFT_FOR_NOW_EPOCH};
 use crate::group::environment::streams_settings;
 use crate::group::streams::StatusCode;

@@ -15,7 +15,7 @@ use crate::api::request::context::RequestContext;
 use crate::api::request::error_code::NONE;
 use crate::api::topics::create_topics;
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::PartitionQuota;
+use crate::cluster::decide::PartitionQuota;
 use crate::peers::leader::Caller;
 
 /// How long one creation may take.

@@ -7,7 +7,7 @@ use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::code_and_message;
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::brokers;
+use crate::cluster::decide::brokers;
 use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
 pub async fn broker(

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{deadline, within};
-use crate::cluster::controller::decide::features::{self, FeatureUpdate, Knowledge, UpgradeType};
+use crate::cluster::decide::features::{self, FeatureUpdate, Knowledge, UpgradeType};
 
 /// Last version with a result for each feature. Since KIP-1022 these can only be successes.
 const RESULTS_VERSION: i16 = 1;

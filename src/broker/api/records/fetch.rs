@@ -15,12 +15,12 @@ use std::time::Duration;
 
 use self::job::Job;
 use self::rights::Rights;
-use super::fetch_session::{Answered, FetchContext, FetchPartition, SessionError, SessionRequest};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised;
 use crate::api::request::context::{CloseReason, Outcome, Reply, RequestContext};
 use crate::api::request::error_code::{ErrorCode, NONE};
+use crate::api::request::fetch_session::{Answered, FetchContext, FetchPartition, SessionError, SessionRequest};
 use crate::api::request::quotas::Used;
 use crate::api::request::request_metrics::CountedAs;
 use crate::cluster::metadata::image::{MetadataImage, Topic};

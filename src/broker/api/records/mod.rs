@@ -3,7 +3,6 @@
 pub mod delete_records;
 pub mod describe_producers;
 pub mod fetch;
-pub mod fetch_session;
 pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use crate::api::records::fetch_session::FetchContext;
+use crate::api::request::fetch_session::FetchContext;
 use crate::types::TopicIdPartition;
 
 /// Number of requests remembered.

@@ -1,20 +1,9 @@
-//! Requests that only the quorum's leader decides: passed on to it, and answered for the nodes that pass them on.
+//! Requests that only the quorum's leader decides are passed on to it.
 
-use bytes::{Bytes, BytesMut};
-use kafka_protocol::ResponseError;
 use kafka_protocol::protocol::Request;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 
-use super::context::{Connection, FirstStage, Reply, RequestContext, Scope};
+use super::context::{RequestContext, Scope};
 use crate::api::Broker;
-use crate::api::table;
-use crate::cluster::metadata::format::encode;
-use crate::peers::leader::{Decided, PassedOn};
-use crate::protocol::header;
-use crate::security::principal::Principal;
-use crate::types::budget::Reservation;
-use crate::types::piece::Piece;
 
 /// The leader's answer to a client's request; `None` when it is for this node to answer.
 pub async fn by_leader<R: Request>(broker: &Broker, context: &RequestContext, request: &R) -> Option<R::Response> {
@@ -22,80 +11,4 @@ pub async fn by_leader<R: Request>(broker: &Broker, context: &RequestContext, re
         return None;
     }
     broker.quorum_leader.ask(request, context.api_version, context.caller()).await
-}
-
-/// Answers another node of the cluster.
-pub async fn answer(broker: &Arc<Broker>, connection: &Connection, message: &[u8], memory: Arc<Reservation>) -> Bytes {
-    let decided = match PassedOn::decode(message) {
-        Ok((passed, principal)) => decide(broker, connection, passed, principal, memory).await,
-        Err(error) => Decided::Failed(error.to_string()),
-    };
-    encode(&decided).map_or_else(
-        |error| {
-            tracing::error!(%error, "an answer to another node cannot be encoded");
-            Bytes::new()
-        },
-        Bytes::from,
-    )
-}
-
-async fn decide(
-    broker: &Arc<Broker>,
-    connection: &Connection,
-    passed: PassedOn,
-    principal: Option<Principal>,
-    memory: Arc<Reservation>,
-) -> Decided {
-    let own = broker.cluster.image().cluster_id().clone();
-    if passed.cluster_id != own {
-        return Decided::Failed(format!("it is of cluster {own}, not of {}", passed.cluster_id));
-    }
-    // A new leader must not refuse a client only because it does not know the newest ACLs yet.
-    if !broker.cluster.is_leader() || (broker.authorizer.is_some() && !broker.cluster.has_caught_up()) {
-        return Decided::NotHere;
-    }
-    let (api_key, api_version) = (passed.api_key, passed.api_version);
-    let row =
-        table::find(api_key, Scope::Node).filter(|row| (row.min_version..=row.max_version).contains(&api_version));
-    let Some(row) = row else {
-        return Decided::Failed(format!("it does not decide about API {api_key} in version {api_version}"));
-    };
-    let nobody = SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), 0);
-    let client = passed.client.unwrap_or(nobody);
-    let asked = Connection::new(connection.id, Arc::clone(&connection.listener), client, connection.local_address);
-    let context = RequestContext {
-        connection: Arc::new(asked),
-        api_key,
-        api_version,
-        correlation_id: 0,
-        client_id: passed.client_id,
-        principal: principal.map(Arc::new),
-        scope: Scope::Node,
-        memory: Some(memory),
-        first_stage: FirstStage::default(),
-        work: None,
-    };
-    match (row.handler)(Arc::clone(broker), context, BytesMut::from(&passed.body[..])).await {
-        Ok(Some(reply)) if reply.errors.iter().any(|(code, _)| code == ResponseError::NotController.code()) => {
-            Decided::NotHere
-        }
-        Ok(reply) => match body(reply.unwrap_or_default(), api_key, api_version) {
-            Some(body) => Decided::Done { offset: broker.cluster.image().offset(), body },
-            None => Decided::Failed("its answer cannot be passed back".to_owned()),
-        },
-        Err(reason) => Decided::Failed(reason.to_string()),
-    }
-}
-
-/// What follows the reply's header.
-fn body(reply: Reply, api_key: i16, api_version: i16) -> Option<Vec<u8>> {
-    let header_size = header::response_size(api_key, api_version);
-    let mut body = Vec::with_capacity(reply.len());
-    for piece in reply.pieces {
-        match piece {
-            Piece::Memory(bytes) => body.extend_from_slice(&bytes),
-            Piece::File(_) => return None,
-        }
-    }
-    (body.len() >= header_size).then(|| body.split_off(header_size))
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::context::{RequestContext, Scope};
-use crate::cluster::controller::decide::PartitionQuota;
+use crate::cluster::decide::PartitionQuota;
 use crate::cluster::metadata::quota::QuotaKey;
 use crate::cluster::{ApiError, MetadataImage};
 use crate::config::BrokerConfig;

@@ -11,7 +11,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::error_code::ErrorCode;
 use crate::api::request::group_strings::copied;
 use crate::cluster::MetadataImage;
-use crate::cluster::controller::decide::features::SHARE_VERSION;
+use crate::cluster::decide::features::SHARE_VERSION;
 use crate::group::config::{ShareBegin, ShareDelivery};
 use crate::group::consumer::GroupError;
 use crate::group::environment::share_delivery;

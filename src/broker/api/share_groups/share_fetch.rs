@@ -19,7 +19,8 @@ use crate::api::request::advertised;
 use crate::api::request::context::{CloseReason, Outcome, Reply, RequestContext};
 use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::quotas::Used;
-use crate::api::{Broker, table};
+use crate::api::Broker;
+use crate::api::request::body::decode;
 use crate::group::config::ShareDelivery;
 use crate::group::consumer::GroupError;
 use crate::protocol::newer;
@@ -39,7 +40,7 @@ const RECORD_LIMIT: i8 = 1;
 
 /// Handles the whole request, because the response contains slices of the store.
 pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut) -> Outcome {
-    let request: ShareFetchRequest = table::decode(&context, body)?;
+    let request: ShareFetchRequest = decode(&context, body)?;
     let (mut reply, memory) =
         answered(&broker, &context, &Access::of(&broker, &context), request).await.unwrap_or_else(|error| {
             context.refused(error.code, "share fetch", &error);

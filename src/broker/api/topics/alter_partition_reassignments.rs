@@ -12,8 +12,8 @@ use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, deadline, within};
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::elections;
-use crate::cluster::controller::decide::reassignments::{self, Permissions, Reassignment};
+use crate::cluster::decide::elections;
+use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
 
 pub async fn handle(
     broker: &Arc<Broker>,

@@ -13,7 +13,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, deadline, within};
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::{SystemRandomness, partitions};
+use crate::cluster::decide::{SystemRandomness, partitions};
 use crate::security::acl::Operation;
 
 /// From this version on, partitions are refused while the client is above its quota (KIP-599).

@@ -15,8 +15,8 @@ use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{deadline, within};
 use crate::api::request::error_code::NONE;
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::PartitionQuota;
-use crate::cluster::controller::decide::topics::not_created;
+use crate::cluster::decide::PartitionQuota;
+use crate::cluster::decide::topics::not_created;
 use crate::security::acl::Operation;
 
 /// From this version on, topics are refused while the client is above its quota (KIP-599).

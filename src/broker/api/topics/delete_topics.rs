@@ -15,7 +15,7 @@ use crate::api::request::decision::{code_and_message, deadline, within};
 use crate::api::request::group_strings::str_bytes;
 use crate::cluster::ApiError;
 use crate::cluster::MetadataImage;
-use crate::cluster::controller::decide::topics::{self, DeletionTarget};
+use crate::cluster::decide::topics::{self, DeletionTarget};
 use crate::security::acl::Operation;
 
 /// First version that has names and ids in one list.

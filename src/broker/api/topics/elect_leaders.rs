@@ -11,7 +11,7 @@ use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, deadline, within};
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::elections::{self, Election};
+use crate::cluster::decide::elections::{self, Election};
 
 /// First version with an error for the whole request.
 const WHOLE_ERROR_VERSION: i16 = 1;

@@ -19,7 +19,8 @@ use crate::api::request::context::{Outcome, Reply, RequestContext};
 use crate::api::request::error_code::NONE;
 use crate::api::request::error_tally::ErrorTally;
 use crate::api::request::reply::{Refusals, reply};
-use crate::api::{Broker, table};
+use crate::api::Broker;
+use crate::api::request::body::decode;
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::{MetadataImage, NO_LEADER, PartitionState, Topic};
 use crate::protocol::fetch_response::NodeEndpoint;
@@ -77,7 +78,7 @@ impl Listed {
 /// The table's handler. It encodes the partitions directly from the image.
 pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut) -> Outcome {
     let (broker, context) = (&broker, &context);
-    let request: MetadataRequest = table::decode(context, body)?;
+    let request: MetadataRequest = decode(context, body)?;
     let version = context.api_version;
     let asked = request.topics.as_deref().filter(|topics| !topics.is_empty() || version != EMPTY_MEANS_ALL_VERSION);
     if let Some(topics) = asked

@@ -20,7 +20,7 @@ use crate::api::request::audit;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, decided};
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::acls;
+use crate::cluster::decide::acls;
 use crate::security::acl::{Acl, AclFilter, CLUSTER, Operation, PatternFilter, PatternType, Permission, ResourceType};
 use crate::security::principal::Principal;
 

@@ -11,7 +11,7 @@ use crate::api::request::audit;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, decided};
 use crate::cluster::ApiError;
-use crate::cluster::controller::decide::scram::{self, Alteration, NewCredential, ScramResults};
+use crate::cluster::decide::scram::{self, Alteration, NewCredential, ScramResults};
 use crate::security::acl::Operation;
 use crate::security::sasl::ScramHash;
 

@@ -19,7 +19,7 @@ use crate::api::request::context::{RequestContext, Scope};
 use crate::api::request::decision::decided;
 use crate::api::request::login::Login;
 use crate::api::request::passed_on;
-use crate::cluster::controller::decide::tokens;
+use crate::cluster::decide::tokens;
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::random_id_text;
 use crate::security::acl::Operation;

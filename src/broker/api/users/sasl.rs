@@ -15,10 +15,10 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use crate::api::Broker;
+use crate::api::request::body::decode;
 use crate::api::request::context::{CloseReason, Connection, Outcome, Reply, RequestContext};
 use crate::api::request::login::{Answer, Login};
 use crate::api::request::reply::{Refusals, reply};
-use crate::api::table::decode;
 use crate::protocol::header::{self, RequestHeader};
 use crate::protocol::refusal::{self, Refusal};
 use crate::protocol::schema;

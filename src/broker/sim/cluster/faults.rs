@@ -1,7 +1,7 @@
 //! What happens to machines, processes, disks and the network.
 
 use super::*;
-use crate::cluster::controller::decide::reassignments::{self, Permissions, Reassignment};
+use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
 use crate::cluster::metadata::record::Replicas;
 
 /// Joins later. It has no vote in the quorum.

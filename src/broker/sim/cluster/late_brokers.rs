@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cluster::ConfigResource;
-use crate::cluster::controller::decide::growth::Target;
+use crate::cluster::decide::growth::Target;
 use crate::cluster::metadata::change::MIN_IN_SYNC as MIN_IN_SYNC_KEY;
 use crate::config::TopicConfig;
 

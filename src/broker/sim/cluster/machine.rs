@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use uuid::Uuid;
 
-use crate::cluster::controller::decide::losses::FoundDirectory;
+use crate::cluster::decide::losses::FoundDirectory;
 use crate::log::repair::remove_damaged;
 use crate::sim::Random;
 use crate::sim::memory_store::MemoryStore;

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::decide::elections;
-use super::decide::growth::{self, Hosts};
-use super::decide::log_ends::{Ends, Undecided};
 use super::orphans::Orphans;
 use super::propose::Proposals;
+use crate::cluster::decide::elections;
+use crate::cluster::decide::growth::{self, Hosts};
+use crate::cluster::decide::log_ends::{Ends, Undecided};
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::{Decision, MetadataImage, Topic};
 use crate::types::BrokerId;

@@ -3,8 +3,8 @@
 use kafka_protocol::error::ResponseError;
 use std::sync::Arc;
 
-use super::decide::{ApiError, ConfigRules, EffectiveConfig};
 use crate::cluster::Cluster;
+use crate::cluster::decide::{ApiError, ConfigRules, EffectiveConfig};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
 use crate::cluster::metadata::record::{ConfigResource, ResourceKind};
 use crate::config::broker::broker_key;

@@ -1,4 +1,4 @@
-//! Partitions that nobody leads: brokers tell the quorum's leader what they have of them, so that the one with most can lead ([`super::decide::log_ends`]). That is kept in
+//! Partitions that nobody leads: brokers tell the quorum's leader what they have of them, so that the one with most can lead ([`crate::cluster::decide::log_ends`]). That is kept in
 //! memory only. The next leader of the quorum is told again.
 
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::decide::brokers::check_epoch;
-use super::decide::log_ends::{Ends, ReplicaEnd};
-use crate::cluster::broker_messages::{BrokerAnswer, BrokerRequest};
+use crate::cluster::decide::brokers::check_epoch;
+use crate::cluster::decide::log_ends::{Ends, ReplicaEnd};
+use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use crate::cluster::{ApiError, Cluster, ClusterError, MetadataImage, Part, Topic};
 use crate::types::BrokerId;
 
@@ -71,7 +71,7 @@ impl Cluster {
         match self.ask_leader(BrokerRequest::Ends { id: self.node_id, epoch, ends }).await {
             // An older version elects without it.
             Ok(BrokerAnswer::EndsNoted) | Err(ClusterError::OldLeader { .. }) => Ok(()),
-            Ok(other) => Err(crate::cluster::lifecycle::refusal(other)),
+            Ok(other) => Err(refusal(other)),
             Err(error) => Err(error),
         }
     }

@@ -9,9 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
-use super::decide::Decision;
 use super::telemetry::{ClusterMetrics, elect_leaders};
 use crate::cluster::ClusterError;
+use crate::cluster::decide::Decision;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::MetadataImage;

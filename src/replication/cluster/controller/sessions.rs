@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-use super::decide::{Decision, brokers};
 use super::propose::Proposals;
+use crate::cluster::decide::{Decision, brokers};
 use crate::cluster::metadata::image::{MetadataImage, NO_OFFSET};
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::BrokerState;

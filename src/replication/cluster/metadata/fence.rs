@@ -133,7 +133,7 @@ mod tests {
     use super::super::format::{FEATURE, NEWEST_VERSION};
     use super::super::record::{BrokerStatus, ConfigResource, NO_LEADER, Record};
     use super::*;
-    use crate::cluster::controller::decide::brokers;
+    use crate::cluster::decide::brokers;
     use crate::cluster::metadata::apply::apply;
     use crate::cluster::tests::broker;
 

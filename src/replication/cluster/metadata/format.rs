@@ -16,6 +16,10 @@ pub const FIRST_VERSION: u8 = 4;
 /// one, at the end of its list. Kinds that the same release adds share a version.
 pub const NEWEST_VERSION: u8 = 5;
 
+/// What a node is told that runs an older version than the cluster has finalised.
+pub const TOO_OLD: &str =
+    "the cluster has finalised its upgrade to a newer version of ottla: start that version here, too";
+
 /// Later versions only added kinds, so values since this one read the same.
 const FIRST_BINARY_VERSION: u8 = 2;
 

@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 use super::raft::network::Network;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::publish::Publisher;
-use crate::cluster::observer::Observer;
+use crate::cluster::quorum::observer::Observer;
 
 #[derive(Default)]
 pub struct EarlyUsers {

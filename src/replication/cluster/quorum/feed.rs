@@ -4,10 +4,14 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::{Command, Record};
 use crate::types::BrokerId;
+
+/// How long a broker that pulls is kept waiting when there is nothing new.
+pub(crate) const PULL_WAIT: Duration = Duration::from_millis(500);
 
 /// Commands are kept up to this weight; who is further behind gets the image.
 const KEPT_WEIGHT: usize = 50_000;

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::controller::decide::brokers;
+use crate::cluster::decide::brokers;
 use crate::cluster::metadata::image::NO_OFFSET;
 use crate::cluster::quorum::storage::DiskQuorumStore;
 use crate::cluster::tests::{broker, create_topics, options, topic};
@@ -15,7 +15,7 @@ use crate::cluster::*;
 
 const FOLDER: &str = "OTTLA_KILL_TEST_FOLDER";
 /// This test starts itself in a separate process that can be killed. The variable [`FOLDER`] is set there.
-const CHILD: &str = "cluster::kill_tests::nothing_acknowledged_is_lost_to_a_kill";
+const CHILD: &str = "cluster::quorum::kill_tests::nothing_acknowledged_is_lost_to_a_kill";
 const ROUNDS: u64 = 12;
 
 async fn open(folder: &std::path::Path) -> Arc<Cluster> {

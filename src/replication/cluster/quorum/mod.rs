@@ -1,9 +1,9 @@
 //! The metadata quorum: Raft, its storage, its members and their elections. Decides nothing about topics or brokers.
 
 pub(super) mod addresses;
+pub(super) mod broker_messages;
 pub(super) mod catch_up;
 pub(super) mod clocks;
-pub(super) mod compare;
 pub(super) mod contacts;
 pub(super) mod early_users;
 pub(super) mod elect;
@@ -17,6 +17,7 @@ pub(super) mod identity;
 mod kill_tests;
 pub(super) mod majority;
 pub(super) mod members;
+pub(super) mod observer;
 pub(super) mod pulse;
 #[cfg(test)]
 mod quorum_tests;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::raft::message::{Message, Refusal, Request, Response};
 use super::raft::network::{Ended, HoldFuture, QuorumTransport, TransportError, TransportFuture};
-use crate::cluster::controller::decide::brokers;
+use crate::cluster::decide::brokers;
 use crate::cluster::fixtures::{broker, options};
 use crate::cluster::quorum::storage::MemoryQuorumStore;
 use crate::cluster::*;

@@ -1,7 +1,7 @@
 //! The store of a voter that comes from a backup.
 //!
 //! Such a voter has forgotten votes that it gave and entries that it confirmed, and it may believe that it still leads. So Raft does not start on its store
-//! before it has compared itself with the others ([`super::compare`]). The result is one write:
+//! before it has compared itself with the others ([`crate::cluster::compare`]). The result is one write:
 //!
 //! - a **floor**: the end of the longest log. Until its own log is that long, the voter does not ask for votes, and it never votes for a shorter log;
 //! - a new term. It ends the term of every leader that still counts on what this voter had confirmed;

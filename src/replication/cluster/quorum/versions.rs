@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use super::contacts::Contacts;
 use super::raft::Raft;
-use crate::cluster::metadata::format::{self, FIRST_VERSION, NEWEST_VERSION};
+use crate::cluster::metadata::format::{self, FIRST_VERSION, NEWEST_VERSION, TOO_OLD};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Cluster, ClusterError};
@@ -14,10 +14,6 @@ use crate::types::BrokerId;
 
 /// What finalises a new version. Kafka's own tool does the same.
 pub const FINALISE: &str = "kafka-features --bootstrap-server HOST:PORT upgrade --release-version 4.4";
-
-/// What a node is told that runs an older version than the cluster has finalised.
-pub const TOO_OLD: &str =
-    "the cluster has finalised its upgrade to a newer version of ottla: start that version here, too";
 
 /// How long a leader waits for controllers that it has not heard of yet.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -99,7 +95,7 @@ mod tests {
     use super::super::quorum_world::Quorum;
     use super::*;
     use crate::cluster::Decision;
-    use crate::cluster::controller::decide::features::{self, FeatureUpdate, Knowledge, UpgradeType};
+    use crate::cluster::decide::features::{self, FeatureUpdate, Knowledge, UpgradeType};
 
     /// Tries to finalise the newest version, as UpdateFeatures does.
     async fn finalise(leader: &Arc<Cluster>) -> Result<(), String> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tracing::{error, info};
 
 use super::ReplicaManager;
-use crate::cluster::controller::decide::losses::{Losses, is_counted_on, is_given_up};
+use crate::cluster::decide::losses::{Losses, is_counted_on, is_given_up};
 use crate::cluster::{MetadataImage, PartitionState};
 use crate::store::StoreError;
 use crate::types::TopicIdPartition;

@@ -10,7 +10,7 @@ use tracing::{error, warn};
 
 use super::{Partition, ReplicaError, rows};
 use crate::cluster::PartitionState;
-use crate::cluster::controller::decide::losses::is_counted_on;
+use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::PATCH_RUNS;
 use crate::store::StoreError;

@@ -10,11 +10,11 @@ use tokio::time::{Instant, timeout_at};
 
 use super::{Job, Params, Read, Readable, find, partition_reply, reply};
 use crate::api::Broker;
-use crate::api::records::fetch_session::{
-    FINAL_EPOCH, FetchContext, FetchPartition, INITIAL_EPOCH, INVALID_SESSION_ID,
-};
 use crate::api::request::context::{Outcome, Reply, RequestContext};
 use crate::api::request::error_code::NONE;
+use crate::api::request::fetch_session::{
+    FINAL_EPOCH, FetchContext, FetchPartition, INITIAL_EPOCH, INVALID_SESSION_ID,
+};
 use crate::log::read::{ReadRange, Records};
 use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::fetch_response::{FetchReply, TopicReply};

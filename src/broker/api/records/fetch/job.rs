@@ -6,10 +6,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use super::{Params, Read, Readable, followers};
-use crate::api::records::fetch_session::{FetchContext, FetchPartition};
 use crate::api::request::activity::{FetchWait, Wait, Waiting as Waits};
 use crate::api::request::context::RequestContext;
 use crate::api::request::error_code::{ErrorCode, NONE};
+use crate::api::request::fetch_session::{FetchContext, FetchPartition};
 use crate::log::read::{ReadRange, Reading, Records};
 use crate::replica::Partition;
 use crate::replica::followers::FollowerFetch;

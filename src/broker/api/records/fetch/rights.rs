@@ -2,8 +2,8 @@
 
 use kafka_protocol::ResponseError;
 
-use crate::api::records::fetch_session::FetchPartition;
 use crate::api::request::access::{Access, Resource};
+use crate::api::request::fetch_session::FetchPartition;
 use crate::cluster::MetadataImage;
 use crate::security::acl::Operation;
 

@@ -14,9 +14,9 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::{LogId, MemberId, QuorumTypes, version_of};
-use crate::cluster::broker_messages::{BrokerAnswer, BrokerRequest};
 use crate::cluster::metadata::format::{FIRST_VERSION, FormatError, NEWEST_VERSION, decode_first, encode_as};
 use crate::cluster::metadata::image::version_of_snapshot;
+use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest};
 use crate::cluster::quorum::feed::{News, Pulled};
 use crate::types::BrokerId;
 

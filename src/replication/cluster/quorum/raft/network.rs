@@ -19,8 +19,8 @@ use uuid::Uuid;
 
 use super::message::{self, Message, Refusal, Request, Response};
 use super::{MemberId, QuorumTypes};
-use crate::cluster::broker_messages::BrokerAnswer;
 use crate::cluster::quorum::addresses::Addresses;
+use crate::cluster::quorum::broker_messages::BrokerAnswer;
 use crate::cluster::quorum::contacts::Contacts;
 use crate::types::BrokerId;
 

@@ -7,16 +7,15 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-use super::metadata::apply::apply;
-use super::metadata::delta::Delta;
-use super::metadata::image::MetadataImage;
-use super::metadata::publish::Publisher;
-use super::metadata::record::Command;
-use super::quorum::feed::{News, Pulled};
-use super::quorum::raft::message::{Request, Response};
-use super::quorum::raft::network::Network;
-use super::quorum::status::{QuorumStatus, ReplicaStatus};
-use super::voter::PULL_WAIT;
+use super::feed::{News, PULL_WAIT, Pulled};
+use super::raft::message::{Request, Response};
+use super::raft::network::Network;
+use super::status::{QuorumStatus, ReplicaStatus};
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::delta::Delta;
+use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::publish::Publisher;
+use crate::cluster::metadata::record::Command;
 use crate::types::BrokerId;
 use crate::types::task::JoinSet;
 

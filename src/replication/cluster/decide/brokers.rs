@@ -4,9 +4,9 @@ use kafka_protocol::error::ResponseError;
 
 use super::{ApiError, Decision};
 use crate::cluster::metadata::format::FEATURE;
+use crate::cluster::metadata::format::TOO_OLD;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::{BrokerState, BrokerStatus, Record};
-use crate::cluster::quorum::versions::TOO_OLD;
 use crate::types::BrokerId;
 
 /// Whether the broker with this epoch is the one that is registered.

@@ -1,4 +1,4 @@
-//! A voter from a backup compares itself with the others, before its Raft starts ([`super::restored`]).
+//! A voter from a backup compares itself with the others, before its Raft starts ([`super::quorum::restored`]).
 //!
 //! If the others have a leader without this voter, that leader has all that was committed. Otherwise any of them may be the only one that has it, so this voter
 //! waits for all, and the longest log counts. It asks with messages that every version knows.
@@ -13,14 +13,14 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::feed::{News, Pulled};
-use super::form::Formation;
-use super::raft::message::{self, Introduction, Message, Refusal, Request, Response, Standing};
-use super::raft::network::Network;
-use super::raft::{LogId, MemberId};
-use super::restored::{self, Backup, Outcome};
-use crate::cluster::voter::{Start, Voter};
-use crate::cluster::{ClusterError, Part};
+use super::quorum::feed::{News, Pulled};
+use super::quorum::form::Formation;
+use super::quorum::raft::message::{self, Introduction, Message, Refusal, Request, Response, Standing};
+use super::quorum::raft::network::Network;
+use super::quorum::raft::{LogId, MemberId};
+use super::quorum::restored::{self, Backup, Outcome};
+use super::voter::{Start, Voter};
+use super::{ClusterError, Part};
 use crate::types::BrokerId;
 use crate::types::task::JoinSet;
 

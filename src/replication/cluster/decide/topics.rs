@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::configs::{self, ConfigChange, ConfigOp};
 use super::partitions::validate_manual_assignment;
 use super::{ApiError, ConfigRules, Decision, PartitionQuota, Randomness};
-use crate::cluster::controller::placement::usable_brokers;
+use crate::cluster::decide::placement::usable_brokers;
 use crate::cluster::metadata::image::{Configs, MetadataImage};
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, Replicas};
 use crate::types::placement::place;

@@ -21,6 +21,7 @@ mod leader_tests;
 pub mod log_ends;
 pub mod losses;
 pub mod partitions;
+pub mod placement;
 pub mod producer_ids;
 pub mod quotas;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::growth::{Hosts, Target, grow};
 use super::isr_tests::{FIRST, TOPIC, partition};
 use super::reassignments::{Permissions, Reassignment, alter};
-use crate::cluster::controller::placement::CORDONED;
+use crate::cluster::decide::placement::CORDONED;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::change::MIN_IN_SYNC;
 use crate::cluster::metadata::delta::Delta;

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::Decision;
-use crate::cluster::controller::placement::usable_brokers;
+use crate::cluster::decide::placement::usable_brokers;
 use crate::cluster::metadata::change::{Conditions, Election, MIN_IN_SYNC, PartitionChange};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, Replicas};

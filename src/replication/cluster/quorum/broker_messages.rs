@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-use super::ApiError;
-use super::controller::decide::isr::IsrChange;
-use super::controller::decide::log_ends::ReplicaEnd;
-use super::controller::decide::losses::{FoundDirectory, Lacks, Losses};
-use super::metadata::format::FIRST_VERSION;
-use super::metadata::record::BrokerState;
+use crate::cluster::decide::isr::IsrChange;
+use crate::cluster::decide::log_ends::ReplicaEnd;
+use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
+use crate::cluster::metadata::format::FIRST_VERSION;
+use crate::cluster::metadata::record::BrokerState;
+use crate::cluster::{ApiError, ClusterError};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// What a broker asks of the quorum's leader. Append only: the order is part of the format.
@@ -116,5 +116,12 @@ impl From<ApiError> for BrokerAnswer {
     fn from(refused: ApiError) -> Self {
         let message = refused.message.unwrap_or_else(|| refused.error.to_string());
         Self::Refused { code: refused.error.code(), message }
+    }
+}
+
+pub(crate) fn refusal(answer: BrokerAnswer) -> ClusterError {
+    match answer {
+        BrokerAnswer::Refused { code, message } => ClusterError::Refused { code, message },
+        other => ClusterError::Internal(format!("the quorum's leader answered what was not asked: {other:?}")),
     }
 }

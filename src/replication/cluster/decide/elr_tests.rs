@@ -7,7 +7,7 @@ use super::features::{FeatureUpdate, Knowledge, UpgradeType, before_elr, update}
 use super::isr::{IsrChange, change};
 use super::isr_tests::{FIRST, partition, world};
 use super::{Decision, brokers};
-use crate::cluster::controller::decide::brokers::{Newcomer, admit};
+use crate::cluster::decide::brokers::{Newcomer, admit};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::change::ELR_VERSION;
 use crate::cluster::metadata::delta::Delta;
