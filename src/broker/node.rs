@@ -71,7 +71,7 @@ use crate::types::log_levels::Loggers;
 use crate::types::time::SharedClock;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::web::pages::NodePages;
-use channel_security::{DoorError, Doors};
+use channel_security::{ChannelSecurity, ChannelSecurityError};
 use follow::Follower;
 use http::Http;
 use logging::LogLevelsError;
@@ -98,7 +98,7 @@ pub enum NodeError {
     #[error(transparent)]
     Meta(#[from] MetaError),
     #[error(transparent)]
-    Door(#[from] DoorError),
+    Door(#[from] ChannelSecurityError),
     #[error(transparent)]
     Net(#[from] NetError),
     #[error(transparent)]
@@ -226,7 +226,7 @@ struct Beginning {
     declared: Vec<DeclaredTopic>,
     identity: Identity,
     unusable: Unusable,
-    doors: Doors,
+    channels: ChannelSecurity,
     server: Server,
     metrics: Arc<Registry>,
     progress: Arc<Progress>,
@@ -246,8 +246,8 @@ impl Node {
         let (directories, unusable) = directories(&config)?;
         let identity = Identity::settle(&config, &directories)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
-        let doors = Doors::new(&config)?;
-        let server = Server::bind(&endpoints(&config.listeners, &doors), NetSettings::of(&config))?;
+        let channels = ChannelSecurity::new(&config)?;
+        let server = Server::bind(&endpoints(&config.listeners, &channels), NetSettings::of(&config))?;
         let metrics = Registry::new();
         let progress = Progress::new(&metrics);
         let (losses, lags) = (Arc::new(Losses::default()), Arc::new(Lags::default()));
@@ -261,9 +261,20 @@ impl Node {
             request_memory: server.memory(),
             logins: PageLogins::default(),
         };
-        let http = Http::start(&config, pages, doors.web_tls(&config)).await?;
-        let beginning =
-            Beginning { config, loggers, declared, identity, unusable, doors, server, metrics, progress, losses, lags };
+        let http = Http::start(&config, pages, channels.web_tls(&config)).await?;
+        let beginning = Beginning {
+            config,
+            loggers,
+            declared,
+            identity,
+            unusable,
+            channels,
+            server,
+            metrics,
+            progress,
+            losses,
+            lags,
+        };
         match Self::open(beginning).await {
             Ok(node) => Ok(Self { http, ..node }),
             Err(error) => {
@@ -277,19 +288,30 @@ impl Node {
 
     /// Opens all layers, from the store up, and serves clients.
     async fn open(beginning: Beginning) -> Result<Self, NodeError> {
-        let Beginning { config, loggers, declared, identity, unusable, doors, server, metrics, progress, losses, lags } =
-            beginning;
-        let doors = Arc::new(doors);
+        let Beginning {
+            config,
+            loggers,
+            declared,
+            identity,
+            unusable,
+            channels,
+            server,
+            metrics,
+            progress,
+            losses,
+            lags,
+        } = beginning;
+        let channels = Arc::new(channels);
         let bound: HashMap<Arc<str>, SocketAddr> =
             server.listeners().iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect();
         let clock: SharedClock = Arc::new(SystemClock);
 
-        let links = Arc::new(Links::new(format!("node-{}", config.node_id), Arc::clone(&doors.to_controllers)));
+        let links = Arc::new(Links::new(format!("node-{}", config.node_id), Arc::clone(&channels.to_controllers)));
         let (stores, cluster) = open_both(&config, (&identity, unusable), &clock, &metrics, &links).await?;
         let quorum_leader = Arc::new(LeaderChannel {
             cluster: Arc::clone(&cluster),
             links,
-            broker_dialer: Arc::clone(&doors.to_brokers),
+            broker_dialer: Arc::clone(&channels.to_brokers),
         });
         let current = Arc::new(ArcSwap::new(Arc::clone(&config)));
         let options = ReplicaOptions {
@@ -338,17 +360,17 @@ impl Node {
             loggers,
             bound,
             quorum_directory_id: identity.directory_id,
-            logins: doors.logins.clone(),
-            key_stores: doors.clone(),
+            logins: channels.logins.clone(),
+            key_stores: channels.clone(),
         }));
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
-        providers.spawn(channel_security::watch_providers(doors.logins.values().cloned().collect()));
+        providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
         providers.spawn(backups::tell_moments(stores));
-        let mut begun = Self::begin(Arc::clone(&broker), &doors, server, (progress, losses, lags), &declared).await;
+        let mut begun = Self::begin(Arc::clone(&broker), &channels, server, (progress, losses, lags), &declared).await;
         match &mut begun {
             Ok(node) => {
-                node.tasks.spawn(channel_security::watch(doors, broker));
+                node.tasks.spawn(channel_security::watch(channels, broker));
                 node.tasks.handles.append(&mut providers.handles);
             }
             Err(_) => {
@@ -362,7 +384,7 @@ impl Node {
     /// begins to serve clients.
     async fn begin(
         broker: Arc<Broker>,
-        doors: &Arc<Doors>,
+        channels: &Arc<ChannelSecurity>,
         server: Server,
         (progress, losses, lags): (Arc<Progress>, Arc<Losses>, Arc<Lags>),
         declared: &[DeclaredTopic],
@@ -372,7 +394,7 @@ impl Node {
         let dispatcher = Arc::new(Dispatcher::new(Arc::clone(&broker)));
         let failed = |source| NodeError::Io { what: "starting the listeners", source };
         // The metadata on this node's disk may have another truststore than its file.
-        channel_security::follow(Arc::clone(doors), Arc::clone(&broker)).await;
+        channel_security::follow(Arc::clone(channels), Arc::clone(&broker)).await;
         // Other nodes have to reach this one before any of them can go on.
         let [server, controllers] = server.split();
         let controllers = controllers.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
@@ -385,7 +407,7 @@ impl Node {
         if config.is_broker() {
             broker.replicas.wait_for_registration();
         }
-        let follower = Follower::start(Arc::clone(&broker), Arc::clone(doors), image, subscription, limits).await;
+        let follower = Follower::start(Arc::clone(&broker), Arc::clone(channels), image, subscription, limits).await;
         tasks.spawn(follower.run());
         let (replicas, cluster) = (Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
         let options = replicator_options(&config);
@@ -414,7 +436,7 @@ impl Node {
         gauges::register(&broker, &workers, &lags);
         // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
         broker.cluster.wait_published(broker.cluster.image().offset()).await;
-        channel_security::end_start(Arc::clone(doors), Arc::clone(&broker)).await;
+        channel_security::end_start(Arc::clone(channels), Arc::clone(&broker)).await;
         let server = server.start(dispatcher, &broker.metrics).map_err(failed)?;
         progress.serves(&broker);
         upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));
@@ -523,13 +545,13 @@ fn directories(config: &BrokerConfig) -> Result<(Vec<PathBuf>, Unusable), NodeEr
     }
 }
 
-fn endpoints(listeners: &Listeners, doors: &Doors) -> Vec<Endpoint> {
+fn endpoints(listeners: &Listeners, channels: &ChannelSecurity) -> Vec<Endpoint> {
     let endpoint = |counted| {
         move |listener: &Listener| Endpoint {
             name: listener.name.clone(),
             bind: listener.bind.clone(),
             counted,
-            tls: doors.tls.get(&listener.name).cloned(),
+            tls: channels.tls.get(&listener.name).cloned(),
         }
     };
     let controller = listeners.controller.iter().map(endpoint(Counted::Controllers));

@@ -24,7 +24,7 @@ use renewal::{Renewals, Stored};
 const CLIENT_AUTH: &str = "ssl.client.auth";
 
 #[derive(Debug, Error)]
-pub enum DoorError {
+pub enum ChannelSecurityError {
     #[error("listener {listener}: {source}")]
     Tls { listener: String, source: TlsError },
     #[error("listener {listener}: {source}")]
@@ -98,7 +98,7 @@ impl Keys<'_> {
 }
 
 /// The encryption and login of a node.
-pub struct Doors {
+pub struct ChannelSecurity {
     /// By listener.
     pub tls: HashMap<String, Arc<ServerTls>>,
     /// By listener.
@@ -113,11 +113,11 @@ pub struct Doors {
     renewals: Mutex<Renewals>,
 }
 
-impl Doors {
+impl ChannelSecurity {
     /// # Errors
     /// What cannot be honoured, with the key or file that causes it.
-    pub fn new(config: &BrokerConfig) -> Result<Self, DoorError> {
-        let mut doors = Self {
+    pub fn new(config: &BrokerConfig) -> Result<Self, ChannelSecurityError> {
+        let mut channels = Self {
             config: config.clone(),
             renewals: Mutex::default(),
             tls: HashMap::new(),
@@ -129,11 +129,11 @@ impl Doors {
         // An entry that cannot be read would look like one that is missing.
         let own = config.listeners.broker.iter().chain(&config.listeners.controller).map(|listener| &listener.name);
         for name in own.chain(config.listeners.controller_names.first()) {
-            let parsed = doors.keys(config, name).jaas_section();
-            parsed.map_err(|source| DoorError::Sasl { listener: name.clone(), source })?;
+            let parsed = channels.keys(config, name).jaas_section();
+            parsed.map_err(|source| ChannelSecurityError::Sasl { listener: name.clone(), source })?;
         }
         for Listener { name, protocol, .. } in config.listeners.broker.iter().chain(&config.listeners.controller) {
-            let keys = doors.keys(config, name);
+            let keys = channels.keys(config, name);
             if protocol.is_encrypted() {
                 if keys.ignores_client_auth() {
                     let own = format!("listener.name.{}.{CLIENT_AUTH}", name.to_lowercase());
@@ -143,22 +143,22 @@ impl Doors {
                     );
                 }
                 let found = ServerTls::new(&|key| keys.get(key));
-                let found = found.map_err(|source| DoorError::Tls { listener: name.clone(), source })?;
-                doors.tls.insert(name.clone(), Arc::new(found));
+                let found = found.map_err(|source| ChannelSecurityError::Tls { listener: name.clone(), source })?;
+                channels.tls.insert(name.clone(), Arc::new(found));
             }
-            let keys = doors.keys(config, name);
+            let keys = channels.keys(config, name);
             if protocol.has_login() {
                 let rules = rules(config, &keys);
-                let rules = rules.map_err(|source| DoorError::Sasl { listener: name.clone(), source })?;
-                doors.logins.insert(Arc::from(name.as_str()), Arc::new(rules));
+                let rules = rules.map_err(|source| ChannelSecurityError::Sasl { listener: name.clone(), source })?;
+                channels.logins.insert(Arc::from(name.as_str()), Arc::new(rules));
             }
         }
-        let [to_brokers, to_controllers] = doors.ways(config);
+        let [to_brokers, to_controllers] = channels.ways(config);
         // A controller without the broker's role never connects to a broker.
         let to_brokers = if config.is_broker() { to_brokers.dialer()? } else { Arc::default() };
         let to_controllers = to_controllers.dialer()?;
-        (doors.to_brokers, doors.to_controllers) = (to_brokers, to_controllers);
-        Ok(doors)
+        (channels.to_brokers, channels.to_controllers) = (to_brokers, to_controllers);
+        Ok(channels)
     }
 
     /// The first certificate, for HTTPS.
@@ -194,19 +194,19 @@ struct Way<'a> {
 }
 
 impl Way<'_> {
-    fn dialer(&self) -> Result<Arc<Dialer>, DoorError> {
+    fn dialer(&self) -> Result<Arc<Dialer>, ChannelSecurityError> {
         let protocol = self.keys.config.listeners.protocol_of(self.keys.listener);
         let dialer = Dialer::new(protocol, &|key| self.keys.get_as_client(&self.mechanism, key));
         dialer.map(Arc::new).map_err(|source| self.error(source))
     }
 
-    fn reload(&self, dialer: &Dialer, moment: Moment) -> Result<bool, DoorError> {
+    fn reload(&self, dialer: &Dialer, moment: Moment) -> Result<bool, ChannelSecurityError> {
         let reloaded = dialer.reload(&|key| self.keys.get_as_client(&self.mechanism, key), moment);
         reloaded.map_err(|source| self.error(source))
     }
 
-    fn error(&self, source: DialerError) -> DoorError {
-        DoorError::Dialer { listener: self.keys.listener.to_owned(), source }
+    fn error(&self, source: DialerError) -> ChannelSecurityError {
+        ChannelSecurityError::Dialer { listener: self.keys.listener.to_owned(), source }
     }
 }
 
@@ -238,9 +238,9 @@ fn rules(config: &BrokerConfig, keys: &Keys<'_>) -> Result<login::Rules, SaslErr
     Ok(login::Rules { longest, sasl: Arc::new(sasl), failure_delay: milliseconds(delay_ms.unwrap_or_default().into()) })
 }
 
-fn jaas_file(path: Option<&Path>) -> Result<Option<String>, DoorError> {
+fn jaas_file(path: Option<&Path>) -> Result<Option<String>, ChannelSecurityError> {
     let read = |path: &Path| {
-        let wrong = |source| DoorError::JaasFile { path: path.to_string_lossy().into_owned(), source };
+        let wrong = |source| ChannelSecurityError::JaasFile { path: path.to_string_lossy().into_owned(), source };
         crate::config::text::read(path).map_err(wrong)
     };
     path.map(read).transpose()

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tracing::{error, warn};
 use uuid::Uuid;
 
-use super::channel_security::{self, Doors};
+use super::channel_security::{self, ChannelSecurity};
 use super::{coordinators, started};
 use crate::api::Broker;
 use crate::cluster::metadata::quota::{QuotaEntity, QuotaKey};
@@ -31,7 +31,7 @@ const EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Follows the metadata for one broker.
 pub(super) struct Follower {
     broker: Arc<Broker>,
-    doors: Arc<Doors>,
+    channels: Arc<ChannelSecurity>,
     subscription: Subscription,
     /// The last image that was applied.
     image: Arc<MetadataImage>,
@@ -52,7 +52,7 @@ impl Follower {
     /// Applies the first image and acknowledges it.
     pub(super) async fn start(
         broker: Arc<Broker>,
-        doors: Arc<Doors>,
+        channels: Arc<ChannelSecurity>,
         image: Arc<MetadataImage>,
         subscription: Subscription,
         limits: [Arc<ConnectionLimits>; 2],
@@ -61,7 +61,8 @@ impl Follower {
         let nothing = Arc::new(MetadataImage::default());
         let delta = Arc::new(Delta::between(&nothing, &image));
         let unfinished = VecDeque::new();
-        let mut follower = Self { broker, doors, subscription, image: nothing, unfinished, limits, unclean_elections };
+        let mut follower =
+            Self { broker, channels, subscription, image: nothing, unfinished, limits, unclean_elections };
         follower.follow(Publication { image, delta });
         let offset = finished(&mut follower.unfinished).await;
         follower.subscription.acknowledge(offset);
@@ -95,7 +96,7 @@ impl Follower {
             tokio::spawn(limit_connections(Arc::clone(broker), self.limits.clone()))
         });
         let key_stores = changes_brokers(&delta)
-            .then(|| tokio::spawn(channel_security::follow(Arc::clone(&self.doors), Arc::clone(broker))));
+            .then(|| tokio::spawn(channel_security::follow(Arc::clone(&self.channels), Arc::clone(broker))));
         let address_rates = delta.quotas_changed.then(|| {
             broker.quotas.follow(&image);
             tokio::spawn(limit_addresses(Arc::clone(broker), self.limits.clone()))

@@ -257,7 +257,7 @@ mod tests {
             config: Arc::clone(&BrokerConfig::new(Settings::default()).unwrap().topic_defaults),
             sync_sole_replica: true,
             lag_time_max: Duration::from_secs(30),
-            wishes: Arc::default(),
+            pending_changes: Arc::default(),
             absent: Arc::default(),
             metrics: registry.topic(&"topic".into()),
             isr: IsrMetrics { shrinks: counter.clone(), expands: counter },

@@ -34,7 +34,7 @@ impl Moments {
 
 /// The last ends in one shard.
 #[derive(Debug)]
-pub struct Ends {
+pub struct EndedTransactions {
     moments: Moments,
     of_producers: HashMap<i64, Moment>,
     /// The oldest first.
@@ -45,7 +45,7 @@ pub struct Ends {
     confirmed: HashMap<i64, i16>,
 }
 
-impl Ends {
+impl EndedTransactions {
     /// For a shard that is loaded: other coordinators may have ended transactions until now.
     pub fn new(moments: Moments) -> Self {
         let known_since = moments.next();
@@ -91,7 +91,7 @@ mod tests {
     fn only_ends_of_the_same_producer_since_the_question_count() {
         let moments = Moments::default();
         let before_loading = moments.now();
-        let mut ends = Ends::new(moments.clone());
+        let mut ends = EndedTransactions::new(moments.clone());
         assert!(ends.since(before_loading, 1));
         let asked = moments.now();
         assert!(!ends.since(asked, 1));
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn a_transaction_is_confirmed_until_it_ends() {
-        let mut ends = Ends::new(Moments::default());
+        let mut ends = EndedTransactions::new(Moments::default());
         let producer = Producer { id: 7, epoch: 3 };
         assert!(!ends.is_confirmed(producer));
         ends.confirm(producer);

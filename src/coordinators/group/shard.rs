@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use super::classic::{Action, AfterStore, Calls, ClassicGroup, GroupTimer, JoinReply, SyncReply, Token};
 use super::consumer::records as consumer_records;
 use super::consumer::{Change, ConsumerGroup, MemberTimer};
-use super::ended_transactions::Ends;
+use super::ended_transactions::EndedTransactions;
 use super::environment::Environment;
 use super::kinds::{Group, GroupKind};
 use super::offsets::{OffsetKey, OffsetUndo, Offsets, Topics};
@@ -96,7 +96,7 @@ pub struct GroupShard {
     metrics: GroupMetrics,
     groups: HashMap<Arc<str>, Group>,
     offsets: Offsets,
-    ends: Ends,
+    ends: EndedTransactions,
     hashes: TopicHashes,
     next_token: Token,
     joins: HashMap<Token, oneshot::Sender<JoinReply>>,
@@ -113,7 +113,7 @@ impl GroupShard {
     pub fn new(partition: i32, environment: Arc<Environment>, metrics: GroupMetrics) -> Self {
         Self {
             partition,
-            ends: Ends::new(environment.moments.clone()),
+            ends: EndedTransactions::new(environment.moments.clone()),
             environment,
             metrics,
             groups: HashMap::default(),

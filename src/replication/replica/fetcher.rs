@@ -207,7 +207,7 @@ struct Session {
     changed: Vec<TopicIdPartition>,
     /// When a request last named all partitions.
     all_named_at: Instant,
-    /// [`super::pending_isr::Wishes::gaps`] at the last request.
+    /// [`super::pending_changes::PendingChanges::gaps`] at the last request.
     gaps: u64,
     forgotten: Vec<TopicIdPartition>,
     resting: usize,
@@ -282,7 +282,7 @@ impl Session {
             // A leader can handle the last request of an earlier connection late. For idle partitions, nothing else would correct it.
             self.name_all();
         }
-        let gaps = replicator.replicas.wishes.gaps.load(Ordering::Acquire);
+        let gaps = replicator.replicas.pending_changes.gaps.load(Ordering::Acquire);
         if std::mem::replace(&mut self.gaps, gaps) != gaps {
             // The leader of an idle partition would not answer, and would count this replica as in sync.
             self.name_all();

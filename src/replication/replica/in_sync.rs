@@ -22,11 +22,11 @@ pub(super) async fn keep(replicator: &Replicator) {
     let interval = (replicator.options.lag_time_max / 2).max(Duration::from_millis(10));
     let mut next_check = Instant::now() + interval;
     loop {
-        let wishes = &replicator.replicas.wishes.change;
-        let ids = match timeout_at(next_check, wishes.some()).await {
+        let pending = &replicator.replicas.pending_changes.change;
+        let ids = match timeout_at(next_check, pending.some()).await {
             Ok(()) => {
                 sleep(GATHER).await;
-                wishes.take()
+                pending.take()
             }
             Err(_) => {
                 next_check = Instant::now() + interval;
@@ -90,7 +90,7 @@ async fn change(replicator: &Replicator, ids: Vec<TopicIdPartition>) -> bool {
                             | ResponseError::UnknownTopicOrPartition => {}
                             // The answer came from a node that is behind this broker.
                             ResponseError::NotController => {
-                                replicas.wishes.change.add(change.id);
+                                replicas.pending_changes.change.add(change.id);
                                 is_refused = true;
                             }
                             _ => {
@@ -108,7 +108,7 @@ async fn change(replicator: &Replicator, ids: Vec<TopicIdPartition>) -> bool {
         }
         Err(error) => {
             warn!(%error, partitions = asked.len(), "cannot change in-sync replicas; trying again");
-            asked.iter().for_each(|(_, change)| replicas.wishes.change.add(change.id));
+            asked.iter().for_each(|(_, change)| replicas.pending_changes.change.add(change.id));
             false
         }
     }

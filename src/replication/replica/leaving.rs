@@ -20,13 +20,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 const ONCE_IN: Duration = Duration::from_secs(60);
 
 pub(super) async fn keep(replicator: &Replicator) {
-    let wishes = &replicator.replicas.wishes.leave;
+    let pending = &replicator.replicas.pending_changes.leave;
     let mut left: HashMap<TopicIdPartition, Instant> = HashMap::new();
     loop {
-        wishes.some().await;
+        pending.some().await;
         sleep(GATHER).await;
         left.retain(|_, at| at.elapsed() < ONCE_IN);
-        let mut ids = wishes.take();
+        let mut ids = pending.take();
         let leads = |id: &TopicIdPartition| {
             let partition = replicator.replicas.partition(id.topic_id, id.partition);
             partition.is_some_and(|partition| partition.check_leader(-1).is_ok())
@@ -48,7 +48,7 @@ pub(super) async fn keep(replicator: &Replicator) {
             }
             Err(error) => {
                 warn!(%error, partitions = ids.len(), "cannot leave the in-sync replicas; trying again");
-                ids.into_iter().for_each(|id| wishes.add(id));
+                ids.into_iter().for_each(|id| pending.add(id));
                 sleep(PAUSE).await;
             }
         }
@@ -57,11 +57,11 @@ pub(super) async fn keep(replicator: &Replicator) {
 
 /// Tells the quorum which replicas may have lost records.
 pub(super) async fn confess(replicator: &Replicator) {
-    let wishes = &replicator.replicas.wishes.lost;
+    let pending = &replicator.replicas.pending_changes.lost;
     loop {
-        wishes.some().await;
+        pending.some().await;
         sleep(GATHER).await;
-        let damaged = wishes.take();
+        let damaged = pending.take();
         match replicator.cluster.report_losses(Losses { damaged: damaged.clone(), ..Losses::default() }).await {
             Ok(0) => {}
             Ok(partitions) => {
@@ -69,7 +69,7 @@ pub(super) async fn confess(replicator: &Replicator) {
             }
             Err(error) => {
                 warn!(%error, partitions = damaged.len(), "cannot tell the quorum that records may be lost; trying again");
-                damaged.into_iter().for_each(|id| wishes.add(id));
+                damaged.into_iter().for_each(|id| pending.add(id));
                 sleep(PAUSE).await;
             }
         }

@@ -25,7 +25,7 @@ use uuid::Uuid;
 use super::followers::AbsentBrokers;
 use super::gathered::Gathered;
 use super::partition::{IsrMetrics, Partition, PartitionParts, ReplicaError};
-use super::pending_isr::Wishes;
+use super::pending_changes::PendingChanges;
 use super::rows;
 use super::throttle::Throttles;
 use crate::cluster::metadata::delta::Delta;
@@ -82,7 +82,7 @@ pub struct ReplicaManager {
     recognised: Mutex<Option<usize>>,
     /// Partitions that may have to follow another leader.
     pub(super) led_anew: Gathered<TopicIdPartition>,
-    pub(super) wishes: Arc<Wishes>,
+    pub(super) pending_changes: Arc<PendingChanges>,
     absent: Arc<AbsentBrokers>,
     isr: IsrMetrics,
     throttles: Arc<Throttles>,
@@ -134,7 +134,7 @@ impl ReplicaManager {
             found: RwLock::new(found),
             recognised: Mutex::new(Some(0)),
             led_anew: Gathered::default(),
-            wishes: Arc::default(),
+            pending_changes: Arc::default(),
             absent: Arc::default(),
             isr,
             throttles,
@@ -337,7 +337,7 @@ impl ReplicaManager {
             config: wanted.config,
             sync_sole_replica: self.options.sync_sole_replica,
             lag_time_max: self.options.lag_time_max,
-            wishes: Arc::clone(&self.wishes),
+            pending_changes: Arc::clone(&self.pending_changes),
             absent: Arc::clone(&self.absent),
             metrics: wanted.metrics,
             isr: self.isr.clone(),

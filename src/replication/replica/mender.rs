@@ -54,8 +54,8 @@ pub(super) async fn keep(replicator: &Arc<Replicator>) {
     let (replicas, turns) = (&replicator.replicas, Arc::new(Semaphore::new(AT_ONCE)));
     let mut tasks = JoinSet::new();
     loop {
-        replicas.wishes.mend.some().await;
-        for id in replicas.wishes.mend.take() {
+        replicas.pending_changes.mend.some().await;
+        for id in replicas.pending_changes.mend.take() {
             if let Some(partition) = replicas.partition(id.topic_id, id.partition).filter(|one| one.begin_mending()) {
                 tasks.spawn(mend(Arc::clone(replicator), partition, Arc::clone(&turns)));
             }

@@ -14,7 +14,7 @@ pub mod manager;
 pub mod mender;
 mod orphans;
 pub mod partition;
-pub mod pending_isr;
+pub mod pending_changes;
 pub mod produced;
 pub mod replicator;
 pub mod rows;

@@ -31,7 +31,7 @@ use tracing::warn;
 use super::cut_off::SILENCE;
 use super::followers::AbsentBrokers;
 use super::followers::Followers;
-use super::pending_isr::Wishes;
+use super::pending_changes::PendingChanges;
 use super::rows;
 use super::throttle::{Listed, Throttles};
 use super::waiters::{FetchWaiters, OffsetWait, OffsetWaiters, Subscribers};
@@ -215,7 +215,7 @@ pub struct Partition {
     sync_sole_replica: bool,
     /// `replica.lag.time.max.ms`
     lag_time_max: Duration,
-    wishes: Arc<Wishes>,
+    pending_changes: Arc<PendingChanges>,
     absent: Arc<AbsentBrokers>,
     metrics: Arc<TopicMetrics>,
     isr: IsrMetrics,
@@ -237,7 +237,7 @@ pub struct PartitionParts {
     pub config: Arc<TopicConfig>,
     pub sync_sole_replica: bool,
     pub lag_time_max: Duration,
-    pub wishes: Arc<Wishes>,
+    pub pending_changes: Arc<PendingChanges>,
     pub absent: Arc<AbsentBrokers>,
     pub metrics: Arc<TopicMetrics>,
     pub isr: IsrMetrics,
@@ -260,7 +260,7 @@ impl Partition {
             config,
             sync_sole_replica,
             lag_time_max,
-            wishes,
+            pending_changes,
             absent,
             metrics,
             isr,
@@ -294,7 +294,7 @@ impl Partition {
             config: ArcSwap::new(config),
             sync_sole_replica,
             lag_time_max,
-            wishes,
+            pending_changes,
             absent,
             metrics,
             isr,
@@ -378,7 +378,7 @@ impl Partition {
             self.log.begin_leader_epoch(next.leader_epoch, next.replicas > 1 && next.leader_epoch > 0);
             let absent = self.absent.read();
             if state.isr.iter().any(|id| absent.contains(id)) {
-                self.wishes.change.add(self.id());
+                self.pending_changes.change.add(self.id());
             }
         }
         let epoch_start_offset = if leads { self.log.next_offset() } else { 0 };
@@ -571,9 +571,9 @@ impl Partition {
             return;
         }
         match error {
-            LogError::Store(StoreError::LowSpace { .. }) => self.wishes.leave.add(self.id()),
+            LogError::Store(StoreError::LowSpace { .. }) => self.pending_changes.leave.add(self.id()),
             // A write has failed, and it may not be the only one.
-            LogError::Store(StoreError::ReadOnly { .. }) => self.wishes.lost.add(self.id()),
+            LogError::Store(StoreError::ReadOnly { .. }) => self.pending_changes.lost.add(self.id()),
             _ => {}
         }
     }
@@ -639,7 +639,7 @@ mod tests {
             config: Arc::clone(&BrokerConfig::new(Settings::default()).unwrap().topic_defaults),
             sync_sole_replica: true,
             lag_time_max: Duration::from_secs(30),
-            wishes: Arc::default(),
+            pending_changes: Arc::default(),
             absent: Arc::default(),
             metrics: registry.topic(&"topic".into()),
             isr: IsrMetrics { shrinks: counter.clone(), expands: counter },

@@ -101,7 +101,7 @@ fn open(store: &Arc<MemoryStore>, id: BrokerId) -> Arc<Partition> {
         config: Arc::clone(&BrokerConfig::new(Settings::default()).expect("defaults").topic_defaults),
         sync_sole_replica: true,
         lag_time_max: LAG_TIME_MAX,
-        wishes: Arc::default(),
+        pending_changes: Arc::default(),
         absent: Arc::default(),
         metrics: registry.topic(&"records".into()),
         isr: IsrMetrics { shrinks: counter.clone(), expands: counter },

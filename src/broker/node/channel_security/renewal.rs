@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{error, info, warn};
 
-use super::{DoorError, Doors, Keys, Way};
+use super::{ChannelSecurity, ChannelSecurityError, Keys, Way};
 use crate::api::Broker;
 use crate::api::configs::config_resource::KeyStores;
 use crate::cluster::ConfigResource;
@@ -32,17 +32,17 @@ pub struct Renewals {
     ignored_keys: Vec<String>,
 }
 
-impl Doors {
+impl ChannelSecurity {
     pub(super) fn has_certificates(&self) -> bool {
         !self.tls.is_empty() || self.to_brokers.is_encrypted() || self.to_controllers.is_encrypted()
     }
 
     /// Reads changed certificates. Returns whether there are any, and why some cannot be used.
-    pub(super) fn renew(&self, stored: &Stored, moment: Moment) -> (bool, Vec<DoorError>) {
+    pub(super) fn renew(&self, stored: &Stored, moment: Moment) -> (bool, Vec<ChannelSecurityError>) {
         let of_listeners = self.tls.iter().map(|(listener, tls)| {
             let keys = Keys { stored, ..self.keys(&self.config, listener) };
             let renewed = tls.reload(&|key| keys.get(key), moment);
-            renewed.map_err(|source| DoorError::Tls { listener: listener.clone(), source })
+            renewed.map_err(|source| ChannelSecurityError::Tls { listener: listener.clone(), source })
         });
         let ways = self.ways(&self.config).map(|way| Way { keys: Keys { stored, ..way.keys }, ..way });
         let dialers = [&self.to_brokers, &self.to_controllers];
@@ -88,7 +88,7 @@ impl Doors {
     }
 }
 
-impl KeyStores for Doors {
+impl KeyStores for ChannelSecurity {
     fn check(&self, changed: &[String], stored: &Stored) -> Result<(), String> {
         for (listener, tls) in &self.tls {
             let prefix = format!("listener.name.{}.", listener.to_lowercase());
@@ -101,27 +101,27 @@ impl KeyStores for Doors {
     }
 }
 
-async fn follow_on_thread(doors: Arc<Doors>, broker: Arc<Broker>, ends_start: bool) {
-    if let Err(error) = tokio::task::spawn_blocking(move || doors.follow(&broker, ends_start)).await {
+async fn follow_on_thread(channels: Arc<ChannelSecurity>, broker: Arc<Broker>, ends_start: bool) {
+    if let Err(error) = tokio::task::spawn_blocking(move || channels.follow(&broker, ends_start)).await {
         error!(%error, "looking for new certificates failed");
     }
 }
 
 /// When this returns, new connections get what the newest metadata on this node says.
-pub async fn follow(doors: Arc<Doors>, broker: Arc<Broker>) {
-    follow_on_thread(doors, broker, false).await;
+pub async fn follow(channels: Arc<ChannelSecurity>, broker: Arc<Broker>) {
+    follow_on_thread(channels, broker, false).await;
 }
 
 /// The same for the last time before clients are served. From then on, what is in use is up to date, so it may stay if
 /// its replacement is bad.
-pub async fn end_start(doors: Arc<Doors>, broker: Arc<Broker>) {
-    follow_on_thread(doors, broker, true).await;
+pub async fn end_start(channels: Arc<ChannelSecurity>, broker: Arc<Broker>) {
+    follow_on_thread(channels, broker, true).await;
 }
 
 /// Uses new certificates soon after their files have changed.
-pub async fn watch(doors: Arc<Doors>, broker: Arc<Broker>) {
-    while doors.has_certificates() {
+pub async fn watch(channels: Arc<ChannelSecurity>, broker: Arc<Broker>) {
+    while channels.has_certificates() {
         tokio::time::sleep(INTERVAL).await;
-        follow(Arc::clone(&doors), Arc::clone(&broker)).await;
+        follow(Arc::clone(&channels), Arc::clone(&broker)).await;
     }
 }

@@ -23,12 +23,12 @@ fn who_logs_in_needs_a_certificate_only_if_the_listeners_own_key_says_so() {
         ("listener.name.strict.ssl.client.auth", "requested"),
     ]);
     let config = config.unwrap();
-    let doors = Doors::new(&config).unwrap();
-    let auth = |listener| doors.keys(&config, listener).get(CLIENT_AUTH);
+    let channels = ChannelSecurity::new(&config).unwrap();
+    let auth = |listener| channels.keys(&config, listener).get(CLIENT_AUTH);
     assert_eq!(auth("SSL").as_deref(), Some("required"));
     assert_eq!(auth("SASL_SSL"), None);
     assert_eq!(auth("STRICT").as_deref(), Some("requested"));
-    let ignored = ["SSL", "SASL_SSL", "STRICT"].map(|listener| doors.keys(&config, listener).ignores_client_auth());
+    let ignored = ["SSL", "SASL_SSL", "STRICT"].map(|listener| channels.keys(&config, listener).ignores_client_auth());
     assert_eq!(ignored, [false, true, false]);
 }
 
@@ -57,8 +57,8 @@ impl Files {
     }
 }
 
-fn renew(doors: &Doors) -> (bool, Vec<String>) {
-    let (has_changed, errors) = doors.renew(&Stored::new(), Moment::Running);
+fn renew(channels: &ChannelSecurity) -> (bool, Vec<String>) {
+    let (has_changed, errors) = channels.renew(&Stored::new(), Moment::Running);
     (has_changed, errors.iter().map(ToString::to_string).collect())
 }
 
@@ -72,18 +72,18 @@ fn a_bad_certificate_does_not_keep_another_listener_from_its_new_one() {
         ("listener.name.two.ssl.keystore.location", &files.path("two")),
     ]);
     let config = config.unwrap();
-    let doors = Doors::new(&config).unwrap();
-    assert_eq!(renew(&doors), (false, vec![]));
+    let channels = ChannelSecurity::new(&config).unwrap();
+    assert_eq!(renew(&channels), (false, vec![]));
     // Both ways round: the listeners have no order.
     for (bad, good, old) in [("one", "two", FORMS[0]), ("two", "one", FORMS[1])] {
         files.damage(bad);
         files.write(good, FORMS[1]);
-        let (has_changed, errors) = renew(&doors);
+        let (has_changed, errors) = renew(&channels);
         assert!(has_changed, "{good} has a new certificate");
         let expected = format!("listener {}: ssl.keystore.location: ", bad.to_uppercase());
         assert!(errors.len() == 1 && errors[0].starts_with(&expected), "{errors:?}");
         files.write(bad, old);
-        assert_eq!(renew(&doors), (false, vec![]), "{bad} has its old one again");
+        assert_eq!(renew(&channels), (false, vec![]), "{bad} has its old one again");
     }
 }
 
@@ -101,15 +101,15 @@ fn connections_to_controllers_get_their_own_new_certificate_as_soon_as_it_is_who
         ("listener.name.controller.ssl.truststore.location", &fixture("ca.pem")),
     ]);
     let config = config.unwrap();
-    let doors = Doors::new(&config).unwrap();
-    assert!(doors.tls.is_empty() && doors.has_certificates());
+    let channels = ChannelSecurity::new(&config).unwrap();
+    assert!(channels.tls.is_empty() && channels.has_certificates());
     files.damage("own");
-    let (has_changed, errors) = renew(&doors);
+    let (has_changed, errors) = renew(&channels);
     assert!(!has_changed && errors.len() == 1, "{errors:?}");
     assert!(errors[0].starts_with("connections to the listener CONTROLLER of other nodes: "), "{errors:?}");
     files.write("own", FORMS[1]);
-    assert_eq!(renew(&doors), (true, vec![]));
-    assert_eq!(renew(&doors), (false, vec![]));
+    assert_eq!(renew(&channels), (true, vec![]));
+    assert_eq!(renew(&channels), (false, vec![]));
 }
 
 #[test]
@@ -129,12 +129,12 @@ fn a_listeners_section_of_the_jaas_file_gets_the_system_properties() {
         settings.load_environment(variables.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
         BrokerConfig::new(settings).unwrap()
     };
-    let refused = Doors::new(&config("")).err().unwrap().to_string();
+    let refused = ChannelSecurity::new(&config("")).err().unwrap().to_string();
     assert!(
         refused.contains("SASL_PLAINTEXT") && refused.contains("user_a") && refused.contains("not set"),
         "{refused}"
     );
     let config = config("-Dof.a=secret");
-    let doors = Doors::new(&config).unwrap();
-    assert!(doors.keys(&config, "SASL_PLAINTEXT").get(jaas::SERVER_SECTION).unwrap().contains("=\"secret\""));
+    let channels = ChannelSecurity::new(&config).unwrap();
+    assert!(channels.keys(&config, "SASL_PLAINTEXT").get(jaas::SERVER_SECTION).unwrap().contains("=\"secret\""));
 }

@@ -12,7 +12,7 @@ use super::orphans::Orphans;
 use super::propose::Proposals;
 use crate::cluster::decide::elections;
 use crate::cluster::decide::growth::{self, Hosts};
-use crate::cluster::decide::log_ends::{Ends, Undecided};
+use crate::cluster::decide::log_ends::{LogEnds, Undecided};
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::{Decision, MetadataImage, Topic};
 use crate::types::BrokerId;
@@ -174,7 +174,7 @@ impl Balancer {
     async fn elect_unclean(&self, image: &MetadataImage) {
         let (node, default) = (self.node_id, self.config.allows_unclean);
         let allows = move |image: &MetadataImage, topic: &Topic| elections::allows_unclean(image, topic, node, default);
-        let elect = move |image: &MetadataImage, ends: &Ends| {
+        let elect = move |image: &MetadataImage, ends: &LogEnds| {
             elections::elect_unclean(image, ends, |topic| allows(image, topic), MOST_ELECTIONS)
         };
         if elect(image, &self.orphans.now()).reply > 0 {

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::cluster::decide::brokers::check_epoch;
-use crate::cluster::decide::log_ends::{Ends, ReplicaEnd};
+use crate::cluster::decide::log_ends::{LogEnds, ReplicaEnd};
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use crate::cluster::{ApiError, Cluster, ClusterError, MetadataImage, Part, Topic};
 use crate::types::BrokerId;
@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// What the quorum's leader was told.
 #[derive(Default)]
-pub struct Orphans(watch::Sender<Arc<Ends>>);
+pub struct Orphans(watch::Sender<Arc<LogEnds>>);
 
 impl Orphans {
     /// # Errors
@@ -29,11 +29,11 @@ impl Orphans {
         Ok(())
     }
 
-    pub fn now(&self) -> Arc<Ends> {
+    pub fn now(&self) -> Arc<LogEnds> {
         self.0.borrow().clone()
     }
 
-    pub fn news(&self) -> watch::Receiver<Arc<Ends>> {
+    pub fn news(&self) -> watch::Receiver<Arc<LogEnds>> {
         self.0.subscribe()
     }
 
@@ -42,7 +42,7 @@ impl Orphans {
         &self,
         image: impl Fn() -> Arc<MetadataImage>,
         concerns: impl Fn(&MetadataImage, &Topic) -> bool,
-    ) -> Arc<Ends> {
+    ) -> Arc<LogEnds> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let (told, image) = (self.now(), image());
@@ -56,7 +56,7 @@ impl Orphans {
 
 impl Cluster {
     /// What brokers have of partitions that nobody leads, if this node leads the quorum.
-    pub async fn ends_of_orphans(&self) -> Arc<Ends> {
+    pub async fn ends_of_orphans(&self) -> Arc<LogEnds> {
         match self.part() {
             Part::Voter(voter) if self.is_leader() => voter.orphans.settled(|| self.image(), |_, _| true).await,
             _ => Arc::default(),

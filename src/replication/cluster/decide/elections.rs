@@ -4,7 +4,7 @@ use kafka_protocol::error::ResponseError;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use super::log_ends::{Ends, Undecided};
+use super::log_ends::{LogEnds, Undecided};
 use super::{ApiError, Decision};
 pub use crate::cluster::metadata::change::Election;
 use crate::cluster::metadata::change::{Conditions, PartitionChange};
@@ -16,7 +16,7 @@ use crate::types::{BrokerId, TopicIdPartition};
 #[derive(Clone, Copy)]
 struct Electorate<'a> {
     image: &'a MetadataImage,
-    ends: &'a Ends,
+    ends: &'a LogEnds,
 }
 
 impl Electorate<'_> {
@@ -54,7 +54,7 @@ pub fn elect(
     image: &MetadataImage,
     election: Election,
     topics: Option<&[(String, Vec<i32>)]>,
-    ends: &Ends,
+    ends: &LogEnds,
 ) -> Decision<Vec<(String, Vec<ElectionResult>)>> {
     let mut records = Vec::new();
     let mut reply = Vec::new();
@@ -138,7 +138,7 @@ pub fn allows_unclean(image: &MetadataImage, topic: &Topic, leader: BrokerId, de
 /// Elects leaders for at most `most` partitions that have none, where the topic takes any replica. The reply is the number of elections.
 pub fn elect_unclean(
     image: &MetadataImage,
-    ends: &Ends,
+    ends: &LogEnds,
     allows: impl Fn(&Topic) -> bool,
     most: usize,
 ) -> Decision<usize> {
@@ -150,7 +150,7 @@ pub fn elect_unclean(
 
 /// Elects leaders for at most `most` partitions of which nobody knows who was in sync, where the replicas that are left have everything together. The reply is the number
 /// of elections.
-pub fn elect_complete(image: &MetadataImage, ends: &Ends, most: usize) -> Decision<usize> {
+pub fn elect_complete(image: &MetadataImage, ends: &LogEnds, most: usize) -> Decision<usize> {
     let are_complete = |topic: &Topic, partition, state: &PartitionState| {
         ends.are_complete(image, topic, &TopicIdPartition { topic_id: topic.id, partition }, state)
     };
@@ -161,7 +161,7 @@ pub fn elect_complete(image: &MetadataImage, ends: &Ends, most: usize) -> Decisi
 /// is over (`overdue`). The reply is the number of elections.
 pub fn elect_compared(
     image: &MetadataImage,
-    ends: &Ends,
+    ends: &LogEnds,
     overdue: &HashSet<Undecided>,
     most: usize,
 ) -> Decision<usize> {
@@ -179,7 +179,7 @@ pub fn elect_compared(
 /// Has preferred replicas lead at most `most` partitions that others lead. The reply is the number of elections.
 pub fn balance(image: &MetadataImage, most: usize) -> Decision<usize> {
     let is_led_by_other = |_: &Topic, _, partition: &PartitionState| !partition.has_preferred_leader();
-    let electorate = Electorate { image, ends: &Ends::default() };
+    let electorate = Electorate { image, ends: &LogEnds::default() };
     elect_where(electorate, image.topics(), Election::Preferred, is_led_by_other, most)
 }
 

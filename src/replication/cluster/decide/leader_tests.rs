@@ -5,7 +5,7 @@ use std::cell::Cell;
 use super::brokers::Newcomer;
 use super::elections::{allows_unclean, balance, elect_unclean};
 use super::isr_tests::{FIRST, partition, world};
-use super::log_ends::Ends;
+use super::log_ends::LogEnds;
 use super::{Decision, brokers};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::change::{ELR_VERSION, MIN_IN_SYNC};
@@ -105,13 +105,13 @@ fn only_topics_that_allow_it_are_led_by_a_replica_that_may_lack_records() {
     assert!(!set(ConfigResource::all_brokers(), None));
     default.set(true);
     assert!(allows(&image));
-    assert_eq!(elect_unclean(&image, &Ends::default(), |_| false, 9).reply, 0);
-    assert_eq!(elect_unclean(&image, &Ends::default(), |_| true, 0).reply, 0);
-    let decision = elect_unclean(&image, &Ends::default(), |_| true, 9);
+    assert_eq!(elect_unclean(&image, &LogEnds::default(), |_| false, 9).reply, 0);
+    assert_eq!(elect_unclean(&image, &LogEnds::default(), |_| true, 0).reply, 0);
+    let decision = elect_unclean(&image, &LogEnds::default(), |_| true, 9);
     assert_eq!(take(&mut image, decision), 1);
     assert_eq!(leader_and_isr(&image), (2, vec![2]));
     assert!(image.partition(&FIRST).unwrap().recovering);
-    assert_eq!(elect_unclean(&image, &Ends::default(), |_| true, 9).reply, 0);
+    assert_eq!(elect_unclean(&image, &LogEnds::default(), |_| true, 9).reply, 0);
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn last_leader(state: &PartitionState) -> Option<BrokerId> {
 
 /// What the brokers have told the quorum's leader.
 #[derive(Clone, Debug, Default)]
-pub struct Ends(HashMap<BrokerId, Told>);
+pub struct LogEnds(HashMap<BrokerId, Told>);
 
 #[derive(Clone, Debug)]
 struct Told {
@@ -66,7 +66,7 @@ struct Told {
     ends: HashMap<TopicIdPartition, ReplicaEnd>,
 }
 
-impl Ends {
+impl LogEnds {
     /// Replaces what the broker had told before.
     pub fn note(&mut self, broker: BrokerId, broker_epoch: i64, ends: &[ReplicaEnd]) {
         let ends = ends.iter().map(|end| (end.id, *end)).collect();
@@ -220,7 +220,7 @@ mod tests {
     }
 
     fn tell(
-        ends: &mut Ends,
+        ends: &mut LogEnds,
         image: &MetadataImage,
         broker: BrokerId,
         last: Option<(LeaderEpoch, i64)>,
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn the_longest_log_leads_if_fewer_disks_are_lost_than_replicas_must_be_in_sync() {
         let image = orphan("2");
-        let mut ends = Ends::default();
+        let mut ends = LogEnds::default();
         tell(&mut ends, &image, 1, None, false);
         tell(&mut ends, &image, 2, Some((3, 90)), false);
         assert!(ends.is_awaited(&image, |_| true));
@@ -257,7 +257,7 @@ mod tests {
         let mut image = orphan("2");
         let fenced = fence(&image, 1, image.broker(1).unwrap().epoch).records;
         apply(&mut image, &fenced, &mut Delta::default()).unwrap();
-        let mut ends = Ends::default();
+        let mut ends = LogEnds::default();
         for is_synced in [false, true] {
             tell(&mut ends, &image, 2, Some((3, 90)), is_synced);
             tell(&mut ends, &image, 3, Some((3, 91)), is_synced);
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn a_log_with_a_gap_does_not_lead_while_another_is_whole() {
         let image = orphan("2");
-        let mut ends = Ends::default();
+        let mut ends = LogEnds::default();
         let damaged = ReplicaEnd {
             id: FIRST,
             leader_epoch: 5,
@@ -284,7 +284,7 @@ mod tests {
         assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), 3);
         tell(&mut ends, &image, 3, None, false);
         assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "only 1 and 3 may have had the newest records");
-        let chosen = |ends: &Ends| leader(&image, &elect(&image, Election::Unclean, None, ends).records);
+        let chosen = |ends: &LogEnds| leader(&image, &elect(&image, Election::Unclean, None, ends).records);
         assert_eq!(chosen(&ends), 1, "2 has nothing that 1 lacks");
         tell(&mut ends, &image, 3, Some((3, 86)), false);
         assert_eq!(chosen(&ends), 3);
@@ -317,7 +317,7 @@ mod tests {
         after(&image, &unfence(&image, 2, 20).records)
     }
 
-    fn compared(image: &MetadataImage, ends: &Ends) -> BrokerId {
+    fn compared(image: &MetadataImage, ends: &LogEnds) -> BrokerId {
         leader(image, &elect_compared(image, ends, &HashSet::new(), 9).records)
     }
 
@@ -327,7 +327,7 @@ mod tests {
         assert_eq!(leader(&last_leader_is_back(&[1, 2, 3], 4), &[]), 2, "older nodes must get the same result");
         let image = last_leader_is_back(&[1, 2, 3], 5);
         assert_eq!(leader(&image, &balance(&image, 9).records), NO_LEADER);
-        let mut ends = Ends::default();
+        let mut ends = LogEnds::default();
         tell(&mut ends, &image, 1, None, false);
         tell(&mut ends, &image, 2, None, false);
         assert_eq!(compared(&image, &ends), NO_LEADER, "3 may have more");
@@ -342,7 +342,7 @@ mod tests {
     fn the_wait_for_a_replica_that_does_not_return_has_an_end() {
         let image = last_leader_is_back(&[1, 2, 3], 5);
         let image = after(&image, &fence(&image, 1, 10).records);
-        let mut ends = Ends::default();
+        let mut ends = LogEnds::default();
         tell(&mut ends, &image, 3, Some((3, 90)), false);
         assert_eq!(ends.undecided(&image).count(), 0, "3 alone may be far behind");
         tell(&mut ends, &image, 2, Some((3, 80)), false);
@@ -356,7 +356,7 @@ mod tests {
     #[test]
     fn records_that_the_last_leader_never_had_do_not_replace_synced_ones() {
         let image = last_leader_is_back(&[1, 2, 3], 5);
-        let mut ends = Ends::default();
+        let mut ends = LogEnds::default();
         let led_before =
             ReplicaEnd { id: FIRST, leader_epoch: 5, last: Some((3, 95)), is_synced: true, gap: None, committed: 70 };
         ends.note(1, 10, &[led_before]);
@@ -371,8 +371,8 @@ mod tests {
     #[test]
     fn people_get_the_replica_that_has_most() {
         let image = orphan("1");
-        let chosen = |ends: &Ends| leader(&image, &elect(&image, Election::Unclean, None, ends).records);
-        let mut ends = Ends::default();
+        let chosen = |ends: &LogEnds| leader(&image, &elect(&image, Election::Unclean, None, ends).records);
+        let mut ends = LogEnds::default();
         assert_eq!(chosen(&ends), 1, "nobody has told");
         tell(&mut ends, &image, 1, None, false);
         assert_eq!(chosen(&ends), 2, "1 has nothing");

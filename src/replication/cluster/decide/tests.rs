@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::configs::{ConfigChange, ConfigChanges, ConfigOp};
 use super::elections::Election;
 use super::features::{FeatureUpdate, UpgradeType};
-use super::log_ends::Ends;
+use super::log_ends::LogEnds;
 use super::topics::{Deleted, DeletionTarget, TopicCreation, TopicDefaults};
 use super::*;
 use crate::cluster::metadata::apply::apply;
@@ -308,12 +308,12 @@ fn an_election_prefers_the_first_replica_and_is_unclean_only_on_request() {
         records: vec![Record::PartitionChanged { topic_id, partition: 0, state: state(2, &[1, 2]) }],
         reply: (),
     });
-    let decision = elections::elect(&world.image, Election::Preferred, None, &Ends::default());
+    let decision = elections::elect(&world.image, Election::Preferred, None, &LogEnds::default());
     assert_eq!(world.take(decision), [("a".to_owned(), vec![(0, Ok(()))])]);
     let after = world.image.topic("a").unwrap().partition(0).unwrap();
     assert_eq!((after.leader, after.leader_epoch, after.partition_epoch), (1, 5, 10));
     let decision =
-        elections::elect(&world.image, Election::Preferred, Some(&[("a".to_owned(), vec![0, 8])]), &Ends::default());
+        elections::elect(&world.image, Election::Preferred, Some(&[("a".to_owned(), vec![0, 8])]), &LogEnds::default());
     let codes: Vec<_> =
         world.take(decision)[0].1.iter().map(|(_, result)| result.as_ref().unwrap_err().error).collect();
     assert_eq!(codes, [ElectionNotNeeded, UnknownTopicOrPartition]);

@@ -157,7 +157,7 @@ impl ReplicaManager {
             if let Some(one) = creating.get_mut(id) {
                 one.error = Some(error.clone());
                 if one.wanted.state.replicas.len() > 1 {
-                    self.wishes.leave.add(*id);
+                    self.pending_changes.leave.add(*id);
                 }
             }
         }

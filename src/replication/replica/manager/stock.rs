@@ -94,6 +94,8 @@ impl ReplicaManager {
     pub fn directory_failed(&self, directory: usize) {
         let Some(store) = self.options.stores.get(directory) else { return };
         let there = self.partitions().into_iter().filter(|partition| partition.log().is_in(store));
-        there.filter(|partition| partition.leadership().replicas > 1).for_each(|one| self.wishes.lost.add(one.id()));
+        there
+            .filter(|partition| partition.leadership().replicas > 1)
+            .for_each(|one| self.pending_changes.lost.add(one.id()));
     }
 }

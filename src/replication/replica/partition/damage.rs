@@ -118,7 +118,7 @@ impl Partition {
         let gap = damage.gap().unwrap_or(NONE);
         let before = self.gap.from.swap(gap, Ordering::AcqRel);
         if gap < before || (gap == NONE && before != NONE) {
-            self.wishes.gaps.fetch_add(1, Ordering::Release);
+            self.pending_changes.gaps.fetch_add(1, Ordering::Release);
         }
         if gap == NONE {
             self.gap.stops_followers.store(false, Ordering::Release);
@@ -134,7 +134,7 @@ impl Partition {
                 damage.check_from(offset);
                 (damage.has_holes, damage.was_repaired) = (true, true);
             });
-            self.wishes.mend.add(self.id());
+            self.pending_changes.mend.add(self.id());
         }
         Ok(self.gap())
     }
@@ -155,7 +155,7 @@ impl Partition {
         let offset = offset.max(self.log.start_offset());
         if self.is_lost(offset) {
             self.change_damage(|damage| damage.wants_lost = true);
-            self.wishes.mend.add(self.id());
+            self.pending_changes.mend.add(self.id());
             return false;
         }
         // Consumers try again and again. Nothing here may wait for a disk each time.
@@ -170,11 +170,11 @@ impl Partition {
             }
             self.change_damage(|damage| damage.check_from(offset));
             error!(topic = %self.topic, partition = self.id().partition, offset, %error, "records are damaged; this broker copies them from another replica");
-            self.wishes.lost.add(self.id());
-            self.wishes.mend.add(self.id());
+            self.pending_changes.lost.add(self.id());
+            self.pending_changes.mend.add(self.id());
         }
         if offset >= self.high_watermark() && !self.gap.stops_followers.swap(true, Ordering::AcqRel) {
-            self.wishes.lost.add(self.id());
+            self.pending_changes.lost.add(self.id());
         }
         !is_awaited
     }
@@ -280,7 +280,7 @@ impl Partition {
     /// This replica leads, and others are in sync or let in again. Until now, nobody could take over.
     pub(super) fn tell_gap_again(&self) {
         if self.gap().is_some() {
-            self.wishes.lost.add(self.id());
+            self.pending_changes.lost.add(self.id());
         }
     }
 
@@ -288,7 +288,7 @@ impl Partition {
     /// while it lacks some of that.
     pub(in crate::replica) fn follow_with_gap(&self, committed: i64) {
         if self.gap().is_some_and(|gap| gap < committed) && self.is_counted_on.load(Ordering::Acquire) {
-            self.wishes.lost.add(self.id());
+            self.pending_changes.lost.add(self.id());
         }
     }
 

@@ -62,7 +62,7 @@ impl Partition {
             followers.fetched(fetch, end_offset, self.absent.read().contains(&fetch.replica));
             self.progress.commit_replicated(followers, end_offset);
             if followers.has_newcomer(self.high_watermark()) {
-                self.wishes.change.add(self.id());
+                self.pending_changes.change.add(self.id());
             }
         });
         if is_replica {
@@ -173,7 +173,7 @@ impl Partition {
         }
         let has_newcomer = |followers: &Followers| followers.has_newcomer(self.high_watermark());
         if self.progress.followers.lock().as_deref().is_some_and(has_newcomer) {
-            self.wishes.change.add(self.id());
+            self.pending_changes.change.add(self.id());
         }
     }
 

@@ -6,7 +6,7 @@ use super::gathered::Gathered;
 use crate::types::TopicIdPartition;
 
 #[derive(Debug, Default)]
-pub struct Wishes {
+pub struct PendingChanges {
     /// This broker leads them, and a follower has caught up or lags ([`super::in_sync`]).
     pub change: Gathered<TopicIdPartition>,
     /// This broker cannot store their records ([`super::leaving`]).
