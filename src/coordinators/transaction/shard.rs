@@ -143,12 +143,25 @@ impl TransactionShard {
         next: Transaction,
         effects: &mut TransactionEffects,
     ) -> Result<(), ResponseError> {
+        self.invariants(id, &next);
         let record = records::record(id, &next, (self.around.feature_level)());
         effects.append(record.map_err(|_| ResponseError::UnknownServerError)?);
         let ends = matches!(next.phase, Phase::Prepared(_));
         let before = self.put(id, Arc::new(next));
         effects.follow_up(Changed { id: Arc::clone(id), before, ends });
         Ok(())
+    }
+
+    /// What holds when `next` becomes the state of an id. States from the log are not checked: others may have written them.
+    fn invariants(&self, id: &str, next: &Transaction) {
+        if cfg!(debug_assertions) {
+            let known = self.known.get(id);
+            next.invariants(known.map(|known| &*known.transaction));
+            debug_assert!(
+                known.is_none_or(|known| known.ending.is_none()),
+                "{id} changes while its markers are written"
+            );
+        }
     }
 
     fn put(&mut self, id: &Arc<str>, next: Arc<Transaction>) -> Option<Arc<Transaction>> {

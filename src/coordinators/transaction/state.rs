@@ -51,6 +51,18 @@ impl Phase {
         }
     }
 
+    /// Whether a transactional id may go from this phase to `next`.
+    fn may_become(self, next: Self) -> bool {
+        match (self, next) {
+            (Self::Empty | Self::Complete(_), Self::Empty | Self::Ongoing) => true,
+            // Newer clients also abort a transaction in which they have written nothing.
+            (Self::Empty | Self::Complete(_), Self::Prepared(commit)) => !commit,
+            (Self::Ongoing, Self::Ongoing | Self::Prepared(_)) => true,
+            (Self::Prepared(decided), Self::Complete(committed)) => decided == committed,
+            _ => false,
+        }
+    }
+
     /// The name that tools show.
     pub fn name(self) -> &'static str {
         match self {
@@ -341,6 +353,29 @@ impl Transaction {
             next.producer = Producer { id: self.next_producer_id, epoch: 0 };
         }
         Some(next)
+    }
+
+    /// What holds for each state that these rules make. `before`: the state that it follows, if the id had one.
+    pub fn invariants(&self, before: Option<&Self>) {
+        let (producer, is_prepared) = (self.producer, matches!(self.phase, Phase::Prepared(_)));
+        let is_over = matches!(self.phase, Phase::Empty | Phase::Complete(_));
+        debug_assert!(!is_over || self.partitions.is_empty(), "partitions without a transaction: {self:?}");
+        debug_assert!(is_prepared || self.next_producer_id == NO_PRODUCER_ID, "a next producer id is left: {self:?}");
+        let Some(before) = before else {
+            debug_assert!(self.phase == Phase::Empty && producer.epoch == 0, "a new id begins as {self:?}");
+            return;
+        };
+        debug_assert!(before.phase.may_become(self.phase), "{:?} became {:?}", before.phase, self.phase);
+        if producer.id == before.producer.id {
+            debug_assert!(producer.epoch >= before.producer.epoch, "the epoch fell from {before:?} to {self:?}");
+        } else {
+            debug_assert!(is_over && producer.epoch == 0, "the producer id changed from {before:?} to {self:?}");
+        }
+        if before.phase == Phase::Ongoing {
+            // A partition that is left out would get no marker.
+            let is_kept = |(topic, some): (&Arc<str>, &BTreeSet<i32>)| some.iter().all(|one| self.has(topic, *one));
+            debug_assert!(before.partitions.iter().all(is_kept), "partitions were lost from {before:?} to {self:?}");
+        }
     }
 
     /// Whether the transaction is open for longer than its producer wanted. After a clock was set back, its start can lie in the future. Readers must not wait until

@@ -186,3 +186,18 @@ fn unused_ids_are_forgotten_but_not_open_ones() {
     assert!(!begun.is_forgotten(NOW_MS + 9, 10) && begun.is_forgotten(NOW_MS + 10, 10));
     assert!(!open(&begun, 0).is_forgotten(NOW_MS + 10, 10));
 }
+
+#[cfg(debug_assertions)]
+#[test]
+fn the_invariants_refuse_what_would_break_a_transaction() {
+    let ongoing = open(&fresh(), 2);
+    let Ok(Ended::Now(prepared, _)) = end(&ongoing, ongoing.producer, true, 2) else { panic!("{ongoing:?}") };
+    let complete = prepared.complete(NOW_MS).unwrap();
+    let holds =
+        |before: &Transaction, next: &Transaction| std::panic::catch_unwind(|| next.invariants(Some(before))).is_ok();
+    assert!(holds(&fresh(), &ongoing) && holds(&ongoing, &prepared) && holds(&prepared, &complete));
+    assert!(!holds(&ongoing, &complete), "no markers");
+    assert!(!holds(&prepared, &Transaction { phase: Phase::Complete(false), ..complete.clone() }), "another decision");
+    assert!(!holds(&prepared, &Transaction { producer: ongoing.producer, ..complete }), "an older epoch");
+    assert!(!holds(&ongoing, &Transaction { partitions: orders(1), ..prepared }), "a lost partition");
+}
