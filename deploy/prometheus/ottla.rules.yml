@@ -116,7 +116,7 @@ groups:
           description: "The group has committed offsets but no members. Start its consumers, or delete it if it is no longer needed (kafka-consumer-groups --delete)."
 
       - alert: OttlaSlowProduce
-        expr: kafka_network_requestmetrics_totaltimems{request="Produce", quantile="0.99"} > 500
+        expr: 1000 * histogram_quantile(0.99, rate(ottla_request_duration_seconds_bucket{request="Produce"}[5m])) > 500
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -124,7 +124,7 @@ groups:
           description: "On the dashboard, compare the stages (local, remote, response send) with the time of syncs (kafka_log_logflushstats_logflushrateandtimems)."
 
       - alert: OttlaSlowSyncs
-        expr: kafka_log_logflushstats_logflushrateandtimems{quantile="0.99"} > 200
+        expr: 1000 * histogram_quantile(0.99, rate(ottla_store_sync_duration_seconds_bucket[5m])) > 200
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -165,10 +165,18 @@ tests:
   - name: latency, and a broker that is gone
     interval: 1m
     input_series:
-      - series: kafka_network_requestmetrics_totaltimems{instance="a", request="Produce", quantile="0.99"}
-        values: 600x30
-      - series: kafka_network_requestmetrics_totaltimems{instance="b", request="Produce", quantile="0.99"}
-        values: 20x30
+      - series: ottla_request_duration_seconds_bucket{instance="a", request="Produce", le="0.5"}
+        values: 0+0x30
+      - series: ottla_request_duration_seconds_bucket{instance="a", request="Produce", le="0.6"}
+        values: 0+600x30
+      - series: ottla_request_duration_seconds_bucket{instance="a", request="Produce", le="+Inf"}
+        values: 0+600x30
+      - series: ottla_request_duration_seconds_bucket{instance="b", request="Produce", le="0.5"}
+        values: 0+600x30
+      - series: ottla_request_duration_seconds_bucket{instance="b", request="Produce", le="0.6"}
+        values: 0+600x30
+      - series: ottla_request_duration_seconds_bucket{instance="b", request="Produce", le="+Inf"}
+        values: 0+600x30
       - series: up{job="ottla", instance="c"}
         values: 1 1 0x10
       - series: up{job="other", instance="d"}
@@ -188,9 +196,9 @@ tests:
       - eval_time: 12m
         alertname: OttlaSlowProduce
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a, request: Produce, quantile: "0.99"}
+          - exp_labels: {severity: warning, instance: a, request: Produce}
             exp_annotations:
-              summary: "1 % of produce requests take more than 600 ms on a"
+              summary: "1 % of produce requests take more than 599 ms on a"
               description: "On the dashboard, compare the stages (local, remote, response send) with the time of syncs (kafka_log_logflushstats_logflushrateandtimems)."
       - eval_time: 5m
         alertname: OttlaDown

@@ -1,6 +1,7 @@
 //! What a store counts and measures. Handles are looked up once. Without a registry nothing is counted.
 
 use metrics::{Counter, Histogram};
+use std::time::Duration;
 
 use crate::metrics::{Registry, table};
 
@@ -9,7 +10,8 @@ pub struct StoreMetrics {
     pub(super) group_writes: Histogram,
     pub(super) group_bytes: Histogram,
     /// Duration of syncs, and of writes that are durable by themselves.
-    pub(super) sync_ms: Histogram,
+    sync_ms: Histogram,
+    sync_seconds: Histogram,
     pub(super) read_from_memory_bytes: Counter,
     pub(super) read_from_disk_bytes: Counter,
     /// Bytes that were written again by the mover or by compaction.
@@ -67,12 +69,18 @@ impl StoreMetrics {
             group_writes: registry.histogram(&table::STORE_GROUP_WRITES, &[]),
             group_bytes: registry.histogram(&table::STORE_GROUP_BYTES, &[]),
             sync_ms: registry.histogram(&table::LOG_FLUSH_TIME_MS, &[]),
+            sync_seconds: registry.buckets(&table::SYNC_DURATION, &[]),
             read_from_memory_bytes: read("memory"),
             read_from_disk_bytes: read("disk"),
             moved_bytes: registry.counter(&table::STORE_MOVED_BYTES, &[]),
             read_ways: ReadWays::new(|way| registry.counter(&table::STORE_READ_WAY_BYTES, &[("way", way)])),
             write_ways: WriteWays::new(|way| registry.counter(&table::STORE_WRITE_WAY_BYTES, &[("way", way)])),
         }
+    }
+
+    pub(super) fn synced(&self, took: Duration) {
+        self.sync_ms.record(took.as_secs_f64() * 1000.0);
+        self.sync_seconds.record(took.as_secs_f64());
     }
 }
 
@@ -82,6 +90,7 @@ impl Default for StoreMetrics {
             group_writes: Histogram::noop(),
             group_bytes: Histogram::noop(),
             sync_ms: Histogram::noop(),
+            sync_seconds: Histogram::noop(),
             read_from_memory_bytes: Counter::noop(),
             read_from_disk_bytes: Counter::noop(),
             moved_bytes: Counter::noop(),

@@ -2,6 +2,7 @@
 //!
 //! The broker never makes a decision based on a metric.
 
+mod buckets;
 pub mod distribution;
 pub mod nameless;
 pub mod process;

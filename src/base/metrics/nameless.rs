@@ -13,6 +13,7 @@ const HARMLESS_LABELS: &[&str] = &[
     "featurename",
     "from",
     "id",
+    "le",
     "listener",
     "log_dir",
     "logdirectory",

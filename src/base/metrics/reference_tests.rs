@@ -27,6 +27,7 @@ fn row(metric: &Metric) -> String {
         Kind::Counter => "counter",
         Kind::Gauge => "gauge",
         Kind::Histogram => "summary",
+        Kind::Buckets => "histogram",
     };
     let help = metric.help.replace('|', "\\|");
     format!("| {} | {kind} | {} | {help} |\n", names.join("<br>"), metric.labels.join(", "))

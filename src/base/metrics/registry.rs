@@ -3,10 +3,11 @@
 //! It is not global: a process may run several brokers, and each has its own registry. It accepts only metrics that are in `table`. Counting through a handle
 //! costs one atomic addition. Everything else is computed when a page is requested.
 //!
-//! metrics-exporter-prometheus cannot replace this. Its recorder keeps every sample of a summary, cannot remove the series of a deleted topic, and has one name per
+//! metrics-exporter-prometheus keeps only the histograms ([`super::buckets`]). Its recorder keeps every sample of a summary, cannot remove the series of a deleted topic, and has one name per
 //! metric. Its functions for the text format treat two backslashes in a label as one that is escaped already. So two clients could get the same series, and
 //! Prometheus refuses a page with duplicates.
 
+use super::buckets::Buckets;
 use super::distribution::{Distribution, QUANTILES};
 use super::process;
 use super::rates::Rates;
@@ -34,6 +35,7 @@ enum Cell {
     /// For a gauge, these are the bits of a float.
     Number(Arc<AtomicU64>),
     Spread(Arc<Distribution>),
+    Buckets(Histogram),
 }
 
 type Labels = Vec<(&'static str, String)>;
@@ -48,6 +50,7 @@ pub struct Registry {
     collectors: RwLock<Vec<Collector>>,
     topics: Arc<TopicSets>,
     rates: Rates,
+    buckets: Buckets,
     turned: parking_lot::Mutex<Instant>,
 }
 
@@ -58,6 +61,7 @@ impl Registry {
             collectors: RwLock::default(),
             topics: Arc::default(),
             rates: Rates::default(),
+            buckets: Buckets::new(),
             turned: parking_lot::Mutex::new(Instant::now()),
         };
         registry.on_scrape(process::collect);
@@ -88,6 +92,14 @@ impl Registry {
         }
     }
 
+    /// A handle to a histogram of seconds.
+    pub fn buckets(&self, metric: &'static Metric, labels: &[(&'static str, &str)]) -> Histogram {
+        match self.cell(metric, Kind::Buckets, labels) {
+            Some(Cell::Buckets(histogram)) => histogram,
+            _ => Histogram::noop(),
+        }
+    }
+
     /// The counters of a topic, shared by everyone who asks. When the last user drops them, the topic's series
     /// disappear.
     pub fn topic(&self, name: &Arc<str>) -> Arc<TopicMetrics> {
@@ -112,6 +124,7 @@ impl Registry {
             for (labels, cell) in &family.series {
                 match cell {
                     Cell::Number(number) => scrape.add(metric, labels, value(metric, number)),
+                    Cell::Buckets(_) => {}
                     Cell::Spread(spread) => {
                         let shown = spread.shown();
                         let quantiles = QUANTILES.iter().map(|(name, _)| *name).zip(shown.quantiles);
@@ -121,13 +134,14 @@ impl Registry {
             }
         }
         self.rates.collect(&mut scrape, Instant::now(), |metric| self.values(metric));
-        scrape.page()
+        scrape.page() + &self.buckets.render()
     }
 
     /// Call this every [`UPKEEP`].
     pub fn upkeep(&self) {
         let now = Instant::now();
         self.topics.tidy();
+        self.buckets.upkeep();
         self.rates.sample(now, |metric| self.values(metric));
         let mut turned = self.turned.lock();
         if now.duration_since(*turned) < TURN {
@@ -149,7 +163,7 @@ impl Registry {
         let Some(family) = families.get(metric.name) else { return Vec::new() };
         let number = |(labels, cell): &(Labels, Cell)| match cell {
             Cell::Number(number) => Some((labels.clone(), value(metric, number))),
-            Cell::Spread(_) => None,
+            Cell::Spread(_) | Cell::Buckets(_) => None,
         };
         family.series.iter().filter_map(number).collect()
     }
@@ -175,6 +189,7 @@ impl Registry {
         }
         let cell = match kind {
             Kind::Histogram => Cell::Spread(Arc::default()),
+            Kind::Buckets => Cell::Buckets(self.buckets.series(metric, &labels)),
             Kind::Counter | Kind::Gauge => Cell::Number(Arc::default()),
         };
         family.series.push((labels, cell.clone()));
@@ -197,7 +212,7 @@ mod tests {
         let samples = page.lines().filter(|line| !line.starts_with('#') && !line.is_empty());
         samples
             .filter_map(|line| line.split(['{', ' ']).next())
-            .map(|name| name.trim_end_matches("_sum").trim_end_matches("_count").to_owned())
+            .map(|name| name.trim_end_matches("_bucket").trim_end_matches("_sum").trim_end_matches("_count").to_owned())
             .collect()
     }
 
@@ -216,6 +231,7 @@ mod tests {
                 Kind::Counter => registry.counter(metric, &labels).increment(1),
                 Kind::Gauge => registry.gauge(metric, &labels).set(1.0),
                 Kind::Histogram => registry.histogram(metric, &labels).record(1.0),
+                Kind::Buckets => registry.buckets(metric, &labels).record(1.0),
             }
         }
         registry.upkeep();
@@ -293,6 +309,21 @@ mod tests {
         ] {
             assert!(page.contains(wanted), "{wanted} is missing: {page}");
         }
+    }
+
+    #[test]
+    fn each_registry_has_buckets_of_its_own_which_strangers_see() {
+        let (registry, other) = (Registry::new(), Registry::new());
+        let histogram = registry.buckets(&table::REQUEST_DURATION, &[("request", "Produce")]);
+        histogram.record(0.003);
+        registry.upkeep();
+        histogram.record(100.0);
+        let (page, name) = (super::super::nameless::without_names(&registry.render()), table::REQUEST_DURATION.name);
+        assert!(page.contains(&format!("# TYPE {name} histogram\n")), "{page}");
+        for (bound, count) in [("0.002", 0), ("0.005", 1), ("30", 1), ("+Inf", 2)] {
+            assert!(page.contains(&format!("{name}_bucket{{request=\"Produce\",le=\"{bound}\"}} {count}\n")), "{page}");
+        }
+        assert!(!other.render().contains(name));
     }
 
     #[test]

@@ -30,7 +30,8 @@ impl Scrape {
     /// counted.
     pub fn set(&mut self, metric: &'static Metric, labels: &[(&'static str, &str)], value: f64) {
         if let Some(wrong) =
-            misuse(metric, metric.kind, labels).or((metric.kind == Kind::Histogram).then_some("it is a summary"))
+            misuse(metric, metric.kind, labels)
+                .or(matches!(metric.kind, Kind::Histogram | Kind::Buckets).then_some("it needs a handle"))
         {
             tracing::error!(
                 metric = metric.name,
@@ -147,7 +148,7 @@ fn type_of(kind: Kind, name: &str) -> &'static str {
     match kind {
         Kind::Counter if name.ends_with("_total") => "counter",
         Kind::Gauge if !["_total", "_count", "_sum", "_bucket"].iter().any(|ending| name.ends_with(ending)) => "gauge",
-        Kind::Counter | Kind::Gauge | Kind::Histogram => "untyped",
+        Kind::Counter | Kind::Gauge | Kind::Histogram | Kind::Buckets => "untyped",
     }
 }
 

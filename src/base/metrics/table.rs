@@ -15,6 +15,8 @@ pub enum Kind {
     Gauge,
     /// Shown as a summary: count and sum since the start, quantiles of the last five minutes.
     Histogram,
+    /// Seconds, shown as Prometheus's histogram. Unlike quantiles, the buckets of several nodes can be added up.
+    Buckets,
 }
 
 #[derive(PartialEq, Eq, Debug)]
@@ -118,6 +120,8 @@ metrics! {
         "Requests answered. A fetch counts as Fetch and as FetchConsumer or FetchFollower, here and below.";
     ERRORS, "kafka_network_requestmetrics_errors_total" | "kafka_network_requestmetrics_errorspersec", Counter, ["request", "error"], CLOSED,
         "Error codes in answers; NONE among them.";
+    REQUEST_DURATION, "ottla_request_duration_seconds", Buckets, ["request"], CLOSED,
+        "Seconds from a whole request to the last byte of its answer.";
     TOTAL_TIME_MS, "kafka_network_requestmetrics_totaltimems", Histogram, ["request"], CLOSED,
         "Milliseconds from a whole request to the last byte of its answer.";
     REQUEST_QUEUE_TIME_MS, "kafka_network_requestmetrics_requestqueuetimems", Histogram, ["request"], CLOSED,
@@ -254,6 +258,8 @@ metrics! {
         "Changes of the metadata that wait for those before them.";
     EVENT_QUEUE_TIME_MS, "kafka_controller_controllereventmanager_eventqueuetimems", Histogram, [], 1,
         "Milliseconds that a change of the metadata waited for those before it.";
+    COMMIT_DURATION, "ottla_metadata_commit_duration_seconds", Buckets, [], 1,
+        "Seconds from the decision about a change of the metadata until the quorum has committed it.";
     EVENT_QUEUE_PROCESSING_TIME_MS, "kafka_controller_controllereventmanager_eventqueueprocessingtimems", Histogram, [], 1,
         "Milliseconds that the decision about a change of the metadata then took.";
     LEADER_ELECTION_TIME_MS, "kafka_controller_controllerstats_leaderelectionrateandtimems", Histogram, [], 1,
@@ -298,6 +304,8 @@ metrics! {
         "First offset of a partition on this broker.";
     LOG_END_OFFSET, "kafka_log_log_logendoffset", Gauge, ["topic", "partition"], PARTITIONS,
         "Offset that the next record of a partition gets on this broker.";
+    SYNC_DURATION, "ottla_store_sync_duration_seconds", Buckets, [], 1,
+        "Seconds of a sync of records to stable storage.";
     LOG_FLUSH_TIME_MS, "kafka_log_logflushstats_logflushrateandtimems", Histogram, [], 1,
         "Milliseconds of a sync of records to stable storage.";
     CLEANER_MAX_DIRTY_PERCENT, "kafka_log_logcleanermanager_max_dirty_percent", Gauge, [], 1,

@@ -53,7 +53,7 @@ pub(crate) fn write_to(
     let sync_begun = (mode == WriteMode::Durable).then(Instant::now);
     file.write_parts_at(groups, position, mode)?;
     if let Some(begun) = sync_begun {
-        shared.options.metrics.sync_ms.record(begun.elapsed().as_secs_f64() * 1000.0);
+        shared.options.metrics.synced(begun.elapsed());
     }
     Ok(())
 }

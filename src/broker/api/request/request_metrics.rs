@@ -32,6 +32,7 @@ pub enum CountedAs {
 const ALWAYS_SHOWN: &[&str] = &["Produce", "Fetch", "FetchConsumer", "FetchFollower"];
 
 struct Times {
+    total_seconds: Histogram,
     total_ms: Histogram,
     queue_ms: Histogram,
     local_ms: Histogram,
@@ -69,6 +70,7 @@ impl ApiMetrics {
     fn times(&self, registry: &Registry) -> &Times {
         let of = |metric| registry.histogram(metric, &[("request", &self.name)]);
         self.times.get_or_init(|| Times {
+            total_seconds: registry.buckets(&table::REQUEST_DURATION, &[("request", &self.name)]),
             total_ms: of(&table::TOTAL_TIME_MS),
             queue_ms: of(&table::REQUEST_QUEUE_TIME_MS),
             local_ms: of(&table::LOCAL_TIME_MS),
@@ -121,6 +123,7 @@ impl ApiMetrics {
         times.response_queue_ms.record(ms(spans.response_queue));
         times.response_send_ms.record(ms(spans.response_send));
         times.total_ms.record(ms(spans.total()));
+        times.total_seconds.record(spans.total().as_secs_f64());
         times.request_bytes.record(spans.body_bytes as f64);
     }
 }

@@ -12,15 +12,15 @@ use uuid::Uuid;
 use super::share_answers::{
     Answers, acknowledge, answers, check_member, check_topic, end_session, find, names_leader, settings,
 };
+use crate::api::Broker;
 use crate::api::records::fetch::endpoints;
 use crate::api::request::access::Access;
 use crate::api::request::activity::Wait;
 use crate::api::request::advertised;
+use crate::api::request::body::decode;
 use crate::api::request::context::{CloseReason, Outcome, Reply, RequestContext};
 use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::quotas::Used;
-use crate::api::Broker;
-use crate::api::request::body::decode;
 use crate::group::config::ShareDelivery;
 use crate::group::consumer::GroupError;
 use crate::protocol::newer;

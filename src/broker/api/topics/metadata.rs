@@ -12,15 +12,15 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::auto_create;
+use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised;
 use crate::api::request::authorized_operations::{self, NOT_ASKED};
+use crate::api::request::body::decode;
 use crate::api::request::context::{Outcome, Reply, RequestContext};
 use crate::api::request::error_code::NONE;
 use crate::api::request::error_tally::ErrorTally;
 use crate::api::request::reply::{Refusals, reply};
-use crate::api::Broker;
-use crate::api::request::body::decode;
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::{MetadataImage, NO_LEADER, PartitionState, Topic};
 use crate::protocol::fetch_response::NodeEndpoint;

@@ -119,7 +119,11 @@ pub(crate) fn proposal<T: Send + 'static>(
         };
         let Decision { records, reply: answer } = decision;
         let has_election = elect_leaders(image, &records);
+        let has_records = !records.is_empty();
         let complete: Complete = Box::new(move |result| {
+            if has_records && result.is_ok() {
+                metrics.commit_seconds.record(began.elapsed().as_secs_f64());
+            }
             if has_election && result.is_ok() {
                 metrics.election_ms.record(began.elapsed().as_secs_f64() * 1000.0);
             }

@@ -15,6 +15,7 @@ pub struct ClusterMetrics {
     pub(crate) decide_ms: Histogram,
     /// From the beginning of a decision about new leaders until it is committed.
     pub(crate) election_ms: Histogram,
+    pub(crate) commit_seconds: Histogram,
     queued: Gauge,
 }
 
@@ -33,6 +34,7 @@ impl ClusterMetrics {
             queue_ms: registry.histogram(&table::EVENT_QUEUE_TIME_MS, &[]),
             decide_ms: registry.histogram(&table::EVENT_QUEUE_PROCESSING_TIME_MS, &[]),
             election_ms: registry.histogram(&table::LEADER_ELECTION_TIME_MS, &[]),
+            commit_seconds: registry.buckets(&table::COMMIT_DURATION, &[]),
             queued: registry.gauge(&table::EVENT_QUEUE_SIZE, &[]),
         }
     }
@@ -72,6 +74,7 @@ impl Default for ClusterMetrics {
             queue_ms: Histogram::noop(),
             decide_ms: Histogram::noop(),
             election_ms: Histogram::noop(),
+            commit_seconds: Histogram::noop(),
             queued: Gauge::noop(),
         }
     }

@@ -43,7 +43,7 @@ impl Writer {
         }
         let Some(synced) = self.file_manager.synced(wait) else { return Ok(()) };
         let took = synced.map_err(|(file_id, error)| failed("syncing", file_id, &error))?;
-        self.shared.options.metrics.sync_ms.record(took.as_secs_f64() * 1000.0);
+        self.shared.options.metrics.synced(took);
         self.next_sync = Instant::now() + self.shared.options.sync_pause.max(SYNC_PAUSE * took);
         if let Some(Syncing { below, bytes }) = self.syncing.take() {
             self.unsynced_bytes = self.unsynced_bytes.saturating_sub(bytes);
@@ -60,7 +60,7 @@ impl Writer {
             return Ok(());
         }
         let took = self.to_sync().sync().map_err(|(file_id, error)| failed("syncing", file_id, &error))?;
-        self.shared.options.metrics.sync_ms.record(took.as_secs_f64() * 1000.0);
+        self.shared.options.metrics.synced(took);
         self.unsynced_bytes = 0;
         self.note_synced(below);
         Ok(())
