@@ -180,17 +180,17 @@ async fn a_provider_that_does_not_answer_well_is_asked_again() {
 #[tokio::test]
 async fn an_old_token_serves_as_long_as_it_is_good() {
     let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
-    let token = Provider::new().token(&json!({"exp": now + 3.0}));
+    let token = Provider::new().token(&json!({"exp": now + 30.0}));
     let web = Web::start(json!({"access_token": token}).to_string()).await;
     let keys =
         [HANDLER, ("sasl.oauthbearer.token.endpoint.url", &*web.url), ("sasl.login.retry.backoff.max.ms", "100")];
     let client = client("clientId=\"id\" clientSecret=\"top-secret\"", &keys).unwrap();
     client.prepare("localhost").await.unwrap();
     *web.answer.lock().unwrap() = (503, String::new());
-    tokio::time::sleep(Duration::from_millis(2500)).await;
+    tokio::time::sleep(Duration::from_millis(24_100)).await;
     assert_eq!(client.prepare("localhost").await, Ok(()));
     assert_eq!(web.requests.lock().unwrap().len(), 2);
-    tokio::time::sleep(Duration::from_millis(600)).await;
+    tokio::time::sleep(Duration::from_secs(6)).await;
     assert!(client.prepare("localhost").await.is_err());
 }
 
