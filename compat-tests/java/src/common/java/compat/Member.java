@@ -30,6 +30,7 @@ final class Member implements AutoCloseable {
     private volatile Throwable failure;
     /** How long it takes to give partitions up, after their commit. */
     volatile int revocationMs;
+    private boolean mustCommitAgain;
     private final Map<TopicPartition, Long> handled = new HashMap<>();
     final List<ConsumerRecord<String, String>> records = Collections.synchronizedList(new ArrayList<>());
     final List<Set<TopicPartition>> given = Collections.synchronizedList(new ArrayList<>());
@@ -58,7 +59,7 @@ final class Member implements AutoCloseable {
                     handled.put(new TopicPartition(record.topic(), record.partition()), record.offset() + 1);
                     any = true;
                 }
-                if (any) {
+                if (any || mustCommitAgain) {
                     commit(consumer.assignment());
                 }
                 memberId = consumer.groupMetadata().memberId();
@@ -84,10 +85,12 @@ final class Member implements AutoCloseable {
                 offsets.put(tp, new OffsetAndMetadata(handled.get(tp)));
             }
         }
+        mustCommitAgain = false;
         try {
             consumer.commitSync(offsets);
         } catch (org.apache.kafka.common.errors.RebalanceInProgressException e) {
-            // A rebalance has begun. The next poll completes it, and onPartitionsRevoked commits.
+            // A rebalance has begun. The next poll completes it, but a cooperative member may keep its partitions.
+            mustCommitAgain = true;
         } catch (org.apache.kafka.clients.consumer.CommitFailedException e) {
             // The group has gone on without this member. Others read these records again.
         }

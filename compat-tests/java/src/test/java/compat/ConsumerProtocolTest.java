@@ -129,15 +129,21 @@ class ConsumerProtocolTest {
                 }
                 source.join();
                 Kit.await("all " + total + " records", 30, () -> values(everyone).size() >= total);
+                // A member that leaves begins a rebalance, in which the last commit of another one may be refused.
+                Kit.awaitEquals((long) total, 30, () -> committedRecords(group, all));
             } finally {
                 running.forEach(Member::close);
             }
             everyone.forEach(member -> assertEquals(null, member.failure()));
             assertEquals(Set.copyOf(Kit.numbers(0, total)), values(everyone));
-            try (KafkaConsumer<String, String> observer = Kit.consumer("group.id", group)) {
-                Map<TopicPartition, OffsetAndMetadata> committed = observer.committed(Set.copyOf(all));
-                assertEquals(total, committed.values().stream().mapToLong(OffsetAndMetadata::offset).sum());
-            }
+            assertEquals(total, committedRecords(group, all));
+        }
+    }
+
+    private static long committedRecords(String group, List<TopicPartition> partitions) {
+        try (KafkaConsumer<String, String> observer = Kit.consumer("group.id", group)) {
+            Map<TopicPartition, OffsetAndMetadata> committed = observer.committed(Set.copyOf(partitions));
+            return committed.values().stream().mapToLong(offset -> offset == null ? 0 : offset.offset()).sum();
         }
     }
 
