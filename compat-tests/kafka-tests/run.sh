@@ -19,7 +19,7 @@ mvn -B -q dependency:build-classpath -Dmdep.outputFile=target/classpath &&
   javac -nowarn -d target/classes -cp "$(<target/classpath)" src/org/apache/kafka/common/test/junit/*.java ||
   { echo "0 passed, 1 failed"; exit 1; }
 # Our classes come first, because one of them replaces Kafka's.
-java -Xmx1g -Djdk.attach.allowAttachSelf=true -XX:+EnableDynamicAgentLoading -cp "target/classes:$(<target/classpath)" org.junit.platform.console.ConsoleLauncher execute \
+java -Xmx1g -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Djdk.attach.allowAttachSelf=true -XX:+EnableDynamicAgentLoading -cp "target/classes:$(<target/classpath)" org.junit.platform.console.ConsoleLauncher execute \
   --disable-banner --disable-ansi-colors --details=tree --config junit.jupiter.extensions.autodetection.enabled=true "${selected[@]}" 2>&1 | tee target/log
 number() { sed -nE "s/^\[ *([0-9]+) $1 *\]$/\1/p" target/log; }
 passed="$(number "tests successful")" failed="$(number "tests failed")" containers="$(number "containers failed")"
