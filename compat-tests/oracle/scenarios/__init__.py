@@ -45,7 +45,7 @@ class Scenario:
     nodes: int = 1
     # Whether they have an authorizer.
     acls: bool = False
-    # Whether it stops a node, so that no other scenario may run meanwhile.
+    # Whether no other scenario may run meanwhile, for example because it stops a node.
     alone: bool = False
 
 
@@ -56,7 +56,7 @@ def scenario(
     api: str, versions: tuple[int, int] | None = None, once: bool = False, nodes: int = 1, acls: bool = False, alone: bool = False
 ) -> Callable[[Function], Function]:
     """Registers a function for every promised version of `api`, for those from `versions[0]` to `versions[1]`, or for the newest only (`once`). `nodes` is 1 or 3. `acls`: the
-    brokers have an authorizer. `alone`: it stops a node."""
+    brokers have an authorizer. `alone`: no other scenario runs meanwhile."""
     low, high = PROMISED[api]
     chosen = (high,) if once else tuple(v for v in range(low, high + 1) if versions is None or versions[0] <= v <= versions[1])
 

@@ -32,7 +32,8 @@ def describe(s: Session, label: str, *components: Any, strict: bool = False, ver
     return s.ask(label, "DescribeClientQuotas", {"Components": wanted, "Strict": strict}, version=version)
 
 
-@scenario("DescribeClientQuotas")
+# Its versions set and remove the quota of the same address.
+@scenario("DescribeClientQuotas", alone=True)
 def described(s: Session) -> None:
     user, client = s.name("user"), s.name("client")
     entities = [entity(user=user), entity(client_id=client), entity(user=user, client_id=client), entity(user=user, client_id=None), entity(user=None, client_id=client),
