@@ -13,10 +13,12 @@ from wire.connection import Connection
 Side = KafkaTools | OttlaTools
 # Options with which a tool can change the metadata.
 CHANGES = {"--add", "--remove", "--create", "--alter", "--delete", "--execute", "--verify", "--cancel"}
+# The limit for a tool or a wait. Only a fault reaches it.
+PATIENCE_S = 180
 
 
 def until(what: str, is_true: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + PATIENCE_S
     while not is_true():
         if time.monotonic() > deadline:
             raise TimeoutError(f"waited in vain until {what}")
@@ -39,7 +41,7 @@ class Run:
         return str(path)
 
     def tool(
-        self, tool: str, *arguments: str, stdin: str = "", within_s: float = 30, err: str = "first", bare: bool = False, ignore: Sequence[str] = (), sort: bool = False,
+        self, tool: str, *arguments: str, stdin: str = "", within_s: float = PATIENCE_S, err: str = "first", bare: bool = False, ignore: Sequence[str] = (), sort: bool = False,
         each: dict[str, str] | None = None,
     ) -> Outcome:
         """Runs a tool and records its result. {b} in an argument is the broker's address, {c} that of its controller listener. Adds --bootstrap-server unless
@@ -65,7 +67,7 @@ class Run:
         self.noted.append((shown, noted))
         return outcome
 
-    def setup(self, tool: str, *arguments: str, stdin: str = "", within_s: float = 30) -> Outcome:
+    def setup(self, tool: str, *arguments: str, stdin: str = "", within_s: float = PATIENCE_S) -> Outcome:
         """Runs Kafka's own tool on both sides. It must succeed and is not compared."""
         line = [argument.replace("{b}", self.bootstrap) for argument in arguments]
         outcome = self.kafka_side.run(tool, [*line, "--bootstrap-server", self.bootstrap], stdin, within_s)
@@ -107,7 +109,7 @@ class Run:
         for timeout_ms in ("1500", "5000", "20000"):
             del self.noted[before:]
             values = {**(each or {}), "timeout": timeout_ms}
-            if self.tool("kafka-console-consumer", *arguments, "--timeout-ms", "{timeout}", within_s=60, err="no", ignore=ignore, each=values).out:
+            if self.tool("kafka-console-consumer", *arguments, "--timeout-ms", "{timeout}", err="no", ignore=ignore, each=values).out:
                 return
 
 

@@ -7,17 +7,20 @@ Each side runs a complete scenario, with the same names, on a broker without dat
   swap    Ottla's tool on Ottla and Kafka's tool on Kafka: the differences for somebody who changes from one to the other
 permitted.toml lists the intended differences, each with a reason. An entry that is no longer needed is a failure. The last line is "N passed, N failed".
 
-  compare.py [--scenario NAME]... [--verbose]
+The results on Kafka come from recordings (oracle/recordings.py). Kafka starts only if one is missing, or if something differs. Both sides' tools always run on
+Ottla.
+
+  compare.py [--scenario NAME]... [--live] [--verbose]
 """
 
 import argparse
 import concurrent.futures
+import dataclasses
 import importlib
 import pathlib
 import pkgutil
 import re
 import sys
-import tempfile
 import time
 
 import tomllib
@@ -26,22 +29,18 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent / "oracle"))
 sys.path.insert(0, str(HERE))
 
-import brokers  # noqa: E402
-import runners  # noqa: E402
+import recordings  # noqa: E402
 import scenarios  # noqa: E402
-from command_lines import Run  # noqa: E402
+from sides import KafkaRecordings, run_on  # noqa: E402
+
+# What decides how Ottla's tools speak with a broker. After a change in these folders, they run on a live Kafka again.
+TOOL_SOURCES = ("src/tools", "src/base/client", "src/base/protocol")
 
 COMPARISONS = {
     "tool": (("ottla", "kafka"), ("kafka", "kafka")),
     "ottla": (("ottla", "ottla"), ("kafka", "ottla")),
     "swap": (("ottla", "ottla"), ("kafka", "kafka")),
 }
-
-
-# ACLs can be made, and the tools may do everything.
-SETTINGS = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users": "User:ANONYMOUS"}
-# Run.settle waits for the next record of the metadata. An idle controller writes empty ones.
-KAFKA_SETTINGS = {**SETTINGS, "metadata.max.idle.interval.ms": "100"}
 
 
 class Permitted:
@@ -74,83 +73,86 @@ class Permitted:
                 yield f"nothing needs this entry of permitted.toml: {entry}"
 
 
-def compare(name, recorded, permitted, verbose):
-    """Compares the results of one scenario. Returns the numbers of equal and different command lines."""
-    passed = failed = 0
+@dataclasses.dataclass
+class Verdict:
+    """The numbers of equal and different command lines, the scenarios with a difference, and the text to print."""
+
+    passed: int = 0
+    failed: int = 0
+    different: set[str] = dataclasses.field(default_factory=set)
+    lines: list[str] = dataclasses.field(default_factory=list)
+
+    def fail(self, name: str, *lines: str) -> None:
+        self.failed += 1
+        self.different.add(name)
+        self.lines += lines
+
+
+def compare(name, noted, permitted, verbose, verdict):
+    """Compares the results of one scenario. `noted` has them by broker and side."""
     for comparison, (left_key, right_key) in COMPARISONS.items():
-        left, right = recorded[left_key], recorded[right_key]
+        left, right = (noted[broker][name, tools] for tools, broker in (left_key, right_key))
         if [line for line, _ in left] != [line for line, _ in right]:
-            print(f"FAIL {name}: {comparison}: the sides ran different command lines")
-            failed += 1
+            verdict.fail(name, f"FAIL {name}: {comparison}: the sides ran different command lines")
             continue
         for (line, ours), (_, theirs) in zip(left, right, strict=True):
             wrong = [
-                stream for stream in ours
+                f"\nFAIL {name}: {comparison}: {line}: {stream} differs\n"
+                f"  {left_key[0]}'s tool on {left_key[1]}: {ours[stream]!r}\n  {right_key[0]}'s tool on {right_key[1]}: {theirs[stream]!r}"
+                for stream in ours
                 if ours[stream] != theirs[stream] and not permitted.covers(comparison, name, line, stream, ours[stream], theirs[stream])
             ]
-            passed, failed = (passed, failed + 1) if wrong else (passed + 1, failed)
-            for stream in wrong:
-                print(f"\nFAIL {name}: {comparison}: {line}: {stream} differs")
-                print(f"  {left_key[0]}'s tool on {left_key[1]}: {ours[stream]!r}\n  {right_key[0]}'s tool on {right_key[1]}: {theirs[stream]!r}")
-            if verbose and not wrong:
-                print(f"same: {name}: {comparison}: {line} -> {ours['exit code']} {ours['stdout']!r} {ours['stderr']!r}")
-    return passed, failed
+            if wrong:
+                verdict.fail(name, *wrong)
+                continue
+            verdict.passed += 1
+            if verbose:
+                verdict.lines.append(f"same: {name}: {comparison}: {line} -> {ours['exit code']} {ours['stdout']!r} {ours['stderr']!r}")
 
 
-def clean_up(run):
-    """Deletes all topics and groups before the next scenario."""
-    run.kafka_side.run("kafka-topics", ["--delete", "--topic", "t[.-].*", "--if-exists", "--bootstrap-server", run.bootstrap])
-    run.kafka_side.run("kafka-consumer-groups", ["--delete", "--all-groups", "--bootstrap-server", run.bootstrap])
-    run.kafka_side.run("kafka-share-groups", ["--delete", "--all-groups", "--bootstrap-server", run.bootstrap])
-    run.kafka_side.run("kafka-streams-groups", ["--delete", "--all-groups", "--bootstrap-server", run.bootstrap])
-    run.settle()
-
-
-def run_all(broker, chosen):
-    """Runs scenarios on one broker with both sides' tools. Returns the results by (side, broker) and scenario."""
-    recorded = {("kafka", broker.name): {}, ("ottla", broker.name): {}}
-    with runners.KafkaTools() as kafka_tools, runners.OttlaTools() as ottla_tools:
-        for name, scenario in chosen.items():
-            for key, side in (("kafka", kafka_tools), ("ottla", ottla_tools)):
-                with tempfile.TemporaryDirectory(prefix="tools-") as folder:
-                    run = Run(side, kafka_tools, broker, pathlib.Path(folder), broker.bootstrap)
-                    try:
-                        scenario(run)
-                    finally:
-                        clean_up(run)
-                    recorded[key, broker.name][name] = run.noted
-    return recorded
+def compare_all(chosen, on_kafka, on_ottla, arguments):
+    permitted, verdict = Permitted(HERE / "permitted.toml"), Verdict()
+    for name in chosen:
+        compare(name, {"kafka": on_kafka, "ottla": on_ottla}, permitted, arguments.verbose, verdict)
+    # An entry may be for a scenario that has not run.
+    for unused in [] if arguments.scenario else permitted.unused():
+        verdict.fail("permitted.toml", unused)
+    return verdict
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--scenario", action="append", help="a scenario's name, as in topics.create; or a file's, as in topics")
+    parser.add_argument("--live", action="store_true", help=recordings.LIVE_HELP)
     parser.add_argument("--verbose", action="store_true", help="show what was the same, too")
     arguments = parser.parse_args()
     for module in pkgutil.iter_modules([str(HERE / "scenarios")]):
         importlib.import_module(f"scenarios.{module.name}")
-    chosen = {
-        name: scenario for name, scenario in scenarios.ALL.items()
-        if not arguments.scenario or name in arguments.scenario or name.split(".")[0] in arguments.scenario
-    }
+    chosen = [name for name in scenarios.ALL if not arguments.scenario or name in arguments.scenario or name.split(".")[0] in arguments.scenario]
     if not chosen:
         parser.error(f"there is no such scenario; there are: {', '.join(scenarios.ALL)}")
-    permitted = Permitted(HERE / "permitted.toml")
-    passed = failed = 0
     started = time.monotonic()
-    with brokers.Kafka(settings=KAFKA_SETTINGS) as kafka, brokers.Ottla(settings=SETTINGS) as ottla, concurrent.futures.ThreadPoolExecutor(2) as pool:
+    stored = KafkaRecordings([HERE.parent.parent / folder for folder in TOOL_SOURCES], arguments.live)
+    sides = [(name, tools) for name in chosen for tools in ("kafka", "ottla")]
+    recorded = {side: noted for side in sides if (noted := stored.read(side)) is not None}
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
         # Each broker has its own Java process for Kafka's tools, and the two run at the same time.
-        halves = [pool.submit(run_all, broker, chosen) for broker in (kafka, ottla)]
-        recorded = halves[0].result() | halves[1].result()
-    for name in chosen:
-        same, different = compare(name, {sides: noted[name] for sides, noted in recorded.items()}, permitted, arguments.verbose)
-        passed, failed = passed + same, failed + different
-    # An entry may be for a scenario that has not run.
-    for unused in [] if arguments.scenario else permitted.unused():
-        print(unused)
-        failed += 1
-    print(f"tools, {time.monotonic() - started:.0f} s: {passed} passed, {failed} failed")
-    return 1 if failed or not passed else 0
+        live, on_ottla = pool.map(run_on, ("kafka", "ottla"), ([side for side in sides if side not in recorded], sides))
+    verdict = compare_all(chosen, recorded | live, on_ottla, arguments)
+    if verdict.failed and recorded:
+        # All scenarios, because each leaves traces on the broker, such as internal topics. Kafka must have seen the same ones as Ottla.
+        print(f"differences in {', '.join(sorted(verdict.different))}: a live Kafka decides", flush=True)
+        recorded, live = {}, run_on("kafka", sides)
+        verdict = compare_all(chosen, live, on_ottla, arguments)
+    for (name, tools), noted in live.items():
+        if name not in verdict.different:
+            stored.write((name, tools), noted)
+    for line in verdict.lines:
+        print(line)
+    of_kafka, of_ottla = (sum(side[1] == tools for side in recorded) for tools in ("kafka", "ottla"))
+    print(f"of {len(chosen)} scenarios on Kafka, {of_kafka} came from recordings with Kafka's tools, and {of_ottla} with Ottla's")
+    print(f"tools, {time.monotonic() - started:.0f} s: {verdict.passed} passed, {verdict.failed} failed")
+    return 1 if verdict.failed or not verdict.passed else 0
 
 
 if __name__ == "__main__":

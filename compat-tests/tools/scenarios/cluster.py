@@ -121,7 +121,7 @@ def controllers(run: Run) -> None:
     controller = ["--bootstrap-controller", "{c}"]
     run.tool("kafka-cluster", "cluster-id", *controller, bare=True, ignore=[r"Cluster ID: \S+"])
     run.tool("kafka-cluster", "cluster-id", "--bootstrap-controller", "{b}", bare=True)
-    run.tool("kafka-cluster", "cluster-id", "--bootstrap-server", "{c}", bare=True, within_s=90)
+    run.tool("kafka-cluster", "cluster-id", "--bootstrap-server", "{c}", bare=True)
     run.tool("kafka-cluster", "list-endpoints", *controller, bare=True, ignore=[r" +(?=\n|$)"])
     run.tool("kafka-cluster", "list-endpoints", "--include-fenced-brokers", *controller, bare=True)
     moving = [r"(LeaderEpoch|HighWatermark|ClusterId): +\S+", r'"directoryId": "[^"]+"']
