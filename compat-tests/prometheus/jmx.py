@@ -1,9 +1,12 @@
 """Runs the same load on Apache Kafka and on Ottla, and compares their metrics. Kafka's come from Prometheus's JMX exporter, with the names of
 Strimzi's rules.
 
-Only values that depend on the client alone are compared: records, bytes, requests, partitions, offsets, commits, groups and lag.
+Only values that depend on the client alone are compared: records, bytes, requests, partitions, offsets, commits, groups and lag. Kafka's come from a
+recording (oracle/recordings.py), unless that is missing or differs, or with --live.
 """
 
+import argparse
+import importlib.metadata
 import json
 import os
 import pathlib
@@ -16,6 +19,7 @@ import urllib.request
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "oracle"))
 
 import brokers
+import recordings
 from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.admin import KafkaAdminClient, NewTopic
 from kafka.structs import OffsetAndMetadata
@@ -80,7 +84,7 @@ class WatchedKafka(brokers.Kafka):
     """Kafka with the JMX exporter in it."""
 
     def __init__(self, metrics_port):
-        super().__init__()
+        super().__init__(ready_within_s=300)
         rules = self.folder / "jmx.yml"
         rules.write_text(json.dumps(RULES))
         self.option = f"-javaagent:{agent()}={metrics_port}:{rules}"
@@ -109,10 +113,11 @@ def load(bootstrap):
     read = 0
     deadline = time.monotonic() + 60
     while read < RECORDS and time.monotonic() < deadline:
-        read += sum(map(len, consumer.poll(200).values()))
+        # A long poll: if a rebalance ends between two polls, kafka-python can miss its assignment and join again.
+        read += sum(map(len, consumer.poll(30_000).values()))
     consumer.commit({TopicPartition(TOPIC, n): OffsetAndMetadata(COMMITTED, "", -1) for n in range(PARTITIONS)})
     ends = consumer.end_offsets([TopicPartition(TOPIC, n) for n in range(PARTITIONS)])
-    lag = {partition.partition: end - COMMITTED for partition, end in ends.items()}
+    lag = {str(partition.partition): end - COMMITTED for partition, end in ends.items()}
     consumer.close(autocommit=False)
     admin.close()
     return lag
@@ -122,7 +127,7 @@ def fetch(url, tries=5):
     """Gets the page, with retries: the exporter sometimes stalls while Kafka starts."""
     for last in range(tries):
         try:
-            with urllib.request.urlopen(url, timeout=10) as reply:
+            with urllib.request.urlopen(url, timeout=60) as reply:
                 return reply.read().decode()
         except OSError:
             if last == tries - 1:
@@ -151,7 +156,7 @@ def value(found, wanted):
 
 
 def metrics_of(broker_of):
-    """Starts a broker, runs the load, and returns the broker's metrics and the lag that a client sees."""
+    """Starts a broker, runs the load, and returns the values of SAME with the lag that a client sees, and the whole page."""
     port = brokers.free_port()
     with broker_of(port) as broker:
         lag = load(broker.bootstrap)
@@ -164,28 +169,51 @@ def metrics_of(broker_of):
                 break
             before = values
             time.sleep(1.5)
-        return values, found, lag
+        return (values, lag), found
 
 
-def compare(check):
-    kafka, _, kafka_lag = metrics_of(WatchedKafka)
-    ottla, found, ottla_lag = metrics_of(lambda port: brokers.Ottla(settings={"metrics.address": f"127.0.0.1:{port}"}))
+def checks(kafka, ottla, found):
+    """Yields (name, good, detail). `kafka` and `ottla` are pairs of values and lag, `found` is Ottla's whole page."""
+    (kafka, kafka_lag), (ottla, ottla_lag) = kafka, ottla
     for wanted in SAME:
-        check(f"as in Kafka: {wanted}", kafka[wanted] is not None and kafka[wanted] == ottla[wanted], f"Kafka {kafka[wanted]}, Ottla {ottla[wanted]}")
-    check("the lag that clients see is the same", kafka_lag == ottla_lag, (kafka_lag, ottla_lag))
+        yield f"as in Kafka: {wanted}", kafka[wanted] is not None and kafka[wanted] == ottla[wanted], f"Kafka {kafka[wanted]}, Ottla {ottla[wanted]}"
+    yield "the lag that clients see is the same", kafka_lag == ottla_lag, (kafka_lag, ottla_lag)
     for partition, lag in kafka_lag.items():
         series_name = f'kafka_consumergroup_lag{{consumergroup="{GROUP}",topic="{TOPIC}",partition="{partition}"}}'
-        check(f"and exists: {series_name}", value(found, series_name) == lag, value(found, series_name))
+        yield f"and exists: {series_name}", value(found, series_name) == lag, value(found, series_name)
+
+
+def compare(check, live=False):
+    common = recordings.digest(recordings.kafka_digest(), agent(), importlib.metadata.version("kafka-python"), pathlib.Path(__file__))
+    stored = recordings.Recordings("jmx", common, live)
+    ottla, found = metrics_of(lambda port: brokers.Ottla(settings={"metrics.address": f"127.0.0.1:{port}"}))
+
+    def agrees(kafka):
+        return all(good for _, good, _ in checks(kafka, ottla, found))
+
+    kafka = stored.read("metrics")
+    if kafka and agrees(kafka):
+        print("     Kafka's metrics came from a recording")
+    else:
+        print(f"     Kafka's metrics come from a live Kafka{', because their recording differs' if kafka else ''}", flush=True)
+        kafka, _ = metrics_of(WatchedKafka)
+        if agrees(kafka):
+            stored.write("metrics", kafka)
+    for result in checks(kafka, ottla, found):
+        check(*result)
 
 
 def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--live", action="store_true", help=recordings.LIVE_HELP)
+    live = parser.parse_args().live
     results = []
 
     def check(name, good, detail=""):
         results.append(bool(good))
         print(f"{'PASS' if good else 'FAIL'} {name}{'' if good else ': ' + str(detail)}", flush=True)
 
-    compare(check)
+    compare(check, live)
     print(f"{sum(results)} passed, {len(results) - sum(results)} failed")
     return 0 if all(results) else 1
 
