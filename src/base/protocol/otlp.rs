@@ -192,6 +192,7 @@ fn messages(message: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8], O
 }
 
 /// Writes what clients push, for tests.
+#[allow(clippy::unwrap_used, reason = "only tests use it")]
 #[cfg(any(test, feature = "testing"))]
 pub mod writer {
     use super::{Reading, varint};

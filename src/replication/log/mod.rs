@@ -6,6 +6,7 @@
 pub mod append;
 pub mod compaction;
 pub mod epochs;
+#[allow(clippy::expect_used, reason = "only tests use it")]
 #[cfg(any(test, feature = "testing"))]
 pub mod fixtures;
 mod guards;

@@ -80,6 +80,7 @@ pub enum WriteMode {
 }
 
 /// One open file. It stays readable after its name is removed.
+#[allow(clippy::len_without_is_empty, reason = "a file is no collection")]
 pub trait DiskFile: Send + Sync {
     fn len(&self) -> io::Result<u64>;
     /// Returns `length` bytes from `position` on, or fewer at the end of the file.

@@ -21,6 +21,7 @@ pub(super) mod observer;
 pub(super) mod pulse;
 #[cfg(test)]
 mod quorum_tests;
+#[allow(clippy::unwrap_used, clippy::expect_used, reason = "only tests use it")]
 #[cfg(any(test, feature = "testing"))]
 pub mod quorum_world;
 pub mod raft;
