@@ -392,6 +392,14 @@ fn only_the_two_stores_know_rocksdb() {
 }
 
 #[test]
+fn routes_are_added_only_with_their_right() {
+    let routes = |source: &Source| ["Router", "routing::", "axum::serve"].iter().any(|name| source.code.contains(name));
+    let breaches = sources().iter().filter(|source| source.path != "web/routes.rs" && routes(source));
+    let told = |source: &Source| format!("{} uses axum's router: add routes with `Routes::add`", source.path);
+    verdict(breaches.map(told).collect(), 0, &BTreeSet::new());
+}
+
+#[test]
 fn seams_for_measuring_are_for_benches_alone() {
     let uses = |source: &&Source| source.room() != "inside" && source.code.contains("hot_path::");
     let breaches = sources().iter().filter(uses);

@@ -1,5 +1,6 @@
 """Three nodes that speak only TLS and SASL, also among themselves: they start from nothing, and get a node, new certificates and new passwords while records flow."""
 
+import json
 import pathlib
 import re
 import socket
@@ -7,6 +8,7 @@ import ssl
 import struct
 import subprocess
 import threading
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,7 +16,7 @@ from certificates import Authority
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from conftest import AUTHORIZER, PLAIN
-from nodes import CLUSTER_ID, OTTLA, Cluster, Node, tool, until
+from nodes import CLUSTER_ID, OTTLA, Cluster, Node, free_ports, tool, until
 
 PASSWORD = "between us"
 
@@ -69,6 +71,7 @@ def test_three_nodes_trust_only_each_other(tmp_path: pathlib.Path) -> None:
     authority.issue("alice")
     cluster = Cluster(outside=1, settings=settings(authority), kind=SecureNode)
     fourth = cluster.nodes.pop(4)
+    fourth.settings["metrics.address"] = web = f"127.0.0.1:{free_ports(1)[0]}"
     client = {
         "bootstrap.servers": ",".join(node.bootstrap for node in cluster.nodes.values()),
         "security.protocol": "SASL_SSL",
@@ -103,6 +106,10 @@ def test_three_nodes_trust_only_each_other(tmp_path: pathlib.Path) -> None:
         before = len(written)
         until("records are written", lambda: len(written) > before + 10, 60)
 
+    def nodes_on_the_page() -> list[int]:
+        with urllib.request.urlopen(f"http://{web}/why?cluster=true", timeout=60) as response:
+            return [node["node_id"] for node in json.load(response)["nodes"]]
+
     def change_everything() -> None:
         first = cluster.nodes[1]
         until_records_reach(first)
@@ -114,6 +121,7 @@ def test_three_nodes_trust_only_each_other(tmp_path: pathlib.Path) -> None:
         (tmp_path / "plan.json").write_text('{"version": 1, "partitions": [{"topic": "letters", "partition": 0, "replicas": [1, 2, 3, 4]}]}')
         assert "Success" in ask(fourth, "reassign-partitions", "--execute", "--reassignment-json-file", str(tmp_path / "plan.json"))
         until_records_reach(fourth)
+        until("one node answers for all", lambda: nodes_on_the_page() == [1, 2, 3, 4], 60, 0.2)
         ask(first, "acls", "--add", "--allow-principal", "User:alice", "--operation", "Describe", "--topic", "letters")
         for password, other in (("one", "two"), ("two", "one")):
             ask(fourth, "configs", "--alter", "--entity-type", "users", "--entity-name", "alice", "--add-config", f"SCRAM-SHA-512=[password={password}]")

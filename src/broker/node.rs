@@ -35,7 +35,7 @@ use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
 use crate::api::dispatch::Dispatcher;
-use crate::api::users::page_login::PageLogins;
+use crate::api::local_client::LocalClients;
 use crate::api::{Broker, BrokerParts};
 use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
@@ -56,10 +56,9 @@ use crate::replica::compactor::Compactor;
 use crate::replica::leaders::RegisteredLeaders;
 use crate::replica::manager::ReplicaOptions;
 use crate::replica::replicator::{Replicator, ReplicatorOptions};
+use crate::status::Status;
 use crate::status::gauges::{self, Workers};
-use crate::status::lag::Lags;
-use crate::status::losses::Losses;
-use crate::status::progress::{Progress, Step};
+use crate::status::progress::Step;
 use crate::store::disk::{DiskStore, OpenError, StoreOptions, has_records};
 use crate::store::offline::OfflineStore;
 use crate::store::telemetry::StoreMetrics;
@@ -70,10 +69,9 @@ use crate::types::limits::LOAD_MEMORY_BYTES;
 use crate::types::log_levels::Loggers;
 use crate::types::time::SharedClock;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::web::pages::NodePages;
+use crate::web;
 use channel_security::{ChannelSecurity, ChannelSecurityError};
 use follow::Follower;
-use http::Http;
 use logging::LogLevelsError;
 use membership::Identity;
 use signals::Signals;
@@ -215,8 +213,8 @@ pub struct Node {
     controllers: RunningServer,
     tasks: Tasks,
     compactor: Option<Compactor>,
-    http: Option<Http>,
-    progress: Arc<Progress>,
+    http: Option<web::server::Server>,
+    status: Arc<Status>,
 }
 
 /// What a start has prepared before it opens any data.
@@ -226,12 +224,9 @@ struct Beginning {
     declared: Vec<DeclaredTopic>,
     identity: Identity,
     unusable: Unusable,
-    channels: ChannelSecurity,
+    channels: Arc<ChannelSecurity>,
     server: Server,
-    metrics: Arc<Registry>,
-    progress: Arc<Progress>,
-    losses: Arc<Losses>,
-    lags: Arc<Lags>,
+    status: Arc<Status>,
 }
 
 impl Node {
@@ -246,35 +241,11 @@ impl Node {
         let (directories, unusable) = directories(&config)?;
         let identity = Identity::settle(&config, &directories)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
-        let channels = ChannelSecurity::new(&config)?;
+        let channels = Arc::new(ChannelSecurity::new(&config)?);
         let server = Server::bind(&endpoints(&config.listeners, &channels), NetSettings::of(&config))?;
-        let metrics = Registry::new();
-        let progress = Progress::new(&metrics);
-        let (losses, lags) = (Arc::new(Losses::default()), Arc::new(Lags::default()));
-        let pages = NodePages {
-            config: Arc::clone(&config),
-            metrics: Arc::clone(&metrics),
-            progress: Arc::clone(&progress),
-            limits: server.limits(),
-            losses: Arc::clone(&losses),
-            lags: Arc::clone(&lags),
-            request_memory: server.memory(),
-            logins: PageLogins::default(),
-        };
-        let http = Http::start(&config, pages, channels.web_tls(&config)).await?;
-        let beginning = Beginning {
-            config,
-            loggers,
-            declared,
-            identity,
-            unusable,
-            channels,
-            server,
-            metrics,
-            progress,
-            losses,
-            lags,
-        };
+        let status = Status::new(Arc::clone(&config), server.limits(), server.memory(), channels.clone());
+        let http = http::start(&status, channels.web_tls(&config)).await?;
+        let beginning = Beginning { config, loggers, declared, identity, unusable, channels, server, status };
         match Self::open(beginning).await {
             Ok(node) => Ok(Self { http, ..node }),
             Err(error) => {
@@ -288,20 +259,8 @@ impl Node {
 
     /// Opens all layers, from the store up, and serves clients.
     async fn open(beginning: Beginning) -> Result<Self, NodeError> {
-        let Beginning {
-            config,
-            loggers,
-            declared,
-            identity,
-            unusable,
-            channels,
-            server,
-            metrics,
-            progress,
-            losses,
-            lags,
-        } = beginning;
-        let channels = Arc::new(channels);
+        let Beginning { config, loggers, declared, identity, unusable, channels, server, status } = beginning;
+        let metrics = Arc::clone(&status.metrics);
         let bound: HashMap<Arc<str>, SocketAddr> =
             server.listeners().iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect();
         let clock: SharedClock = Arc::new(SystemClock);
@@ -367,7 +326,7 @@ impl Node {
         let mut providers = Tasks::default();
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
         providers.spawn(backups::tell_moments(stores));
-        let mut begun = Self::begin(Arc::clone(&broker), &channels, server, (progress, losses, lags), &declared).await;
+        let mut begun = Self::begin(Arc::clone(&broker), &channels, server, status, &declared).await;
         match &mut begun {
             Ok(node) => {
                 node.tasks.spawn(channel_security::watch(channels, broker));
@@ -386,11 +345,11 @@ impl Node {
         broker: Arc<Broker>,
         channels: &Arc<ChannelSecurity>,
         server: Server,
-        (progress, losses, lags): (Arc<Progress>, Arc<Losses>, Arc<Lags>),
+        status: Arc<Status>,
         declared: &[DeclaredTopic],
     ) -> Result<Self, NodeError> {
         let config = broker.config();
-        let limits = server.limits();
+        let (limits, progress) = (server.limits(), &status.progress);
         let dispatcher = Arc::new(Dispatcher::new(Arc::clone(&broker)));
         let failed = |source| NodeError::Io { what: "starting the listeners", source };
         // The metadata on this node's disk may have another truststore than its file.
@@ -433,20 +392,26 @@ impl Node {
             bootstrap::apply(&broker, declared).await?;
         }
         let workers = Arc::new(Workers::new());
-        gauges::register(&broker, &workers, &lags);
+        gauges::register(&broker, &workers, &status.lags);
         // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
         broker.cluster.wait_published(broker.cluster.image().offset()).await;
         channel_security::end_start(Arc::clone(channels), Arc::clone(&broker)).await;
-        let server = server.start(dispatcher, &broker.metrics).map_err(failed)?;
-        progress.serves(&broker);
+        let server = server.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
+        status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));
+        let (losses, lags) = (Arc::clone(&status.losses), Arc::clone(&status.lags));
         upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));
         let compactor = upkeep::compactor(&broker)?;
-        Ok(Self { broker, server, controllers, tasks, compactor, http: None, progress })
+        Ok(Self { broker, server, controllers, tasks, compactor, http: None, status })
     }
 
     /// The address of each listener by name.
     pub fn addresses(&self) -> &HashMap<Arc<str>, SocketAddr> {
         &self.broker.bound
+    }
+
+    #[cfg(test)]
+    pub(crate) fn status(&self) -> Arc<Status> {
+        Arc::clone(&self.status)
     }
 
     /// Handles requests without a socket.
@@ -456,8 +421,8 @@ impl Node {
 
     /// Answers the requests in progress, writes everything to disk, and ends.
     pub async fn stop(self) {
-        let Self { broker, server, controllers, tasks, compactor, http, progress } = self;
-        progress.stops();
+        let Self { broker, server, controllers, tasks, compactor, http, status } = self;
+        status.progress.stops();
         if broker.config().controlled_shutdown_enable {
             broker.cluster.leave().await;
         }

@@ -305,6 +305,20 @@ fn page(port: u16, path: &str, from: [u8; 4], headers: &str) -> String {
 }
 
 #[test]
+fn a_page_asks_for_its_right_like_a_client_and_the_audit_log_has_it() {
+    const BOB: &str = "Host: localhost\r\nAuthorization: Basic Ym9iOnNlY3JldA==";
+    let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
+    let address = format!("127.0.0.1:{port}");
+    let more = [("metrics.address", &*address), AUTHORIZER, ("super.users", "User:admin")];
+    let broker = Process::start(folder.path(), &[&WITH_SASL[..], &more].concat());
+    assert!(page(port, "/lag", MESH, BOB).starts_with("HTTP/1.0 403 "));
+    let wanted = ["denied", "User:bob", "127.0.0.6", "Describe", "DescribeCluster"];
+    eventually("the audit log has the refusal", || {
+        broker.output().lines().any(|line| wanted.iter().all(|word| line.contains(word))).then_some(())
+    });
+}
+
+#[test]
 fn names_on_the_pages_are_as_closed_as_the_log_says() {
     let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
     let address = format!("127.0.0.1:{port}");

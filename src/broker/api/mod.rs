@@ -9,6 +9,7 @@ pub mod dispatch;
 mod envelope;
 pub mod find_coordinator;
 pub mod groups;
+pub mod local_client;
 pub mod nodes;
 pub mod records;
 pub mod request;
@@ -29,7 +30,7 @@ use request::fetch_session::FetchSessions;
 use request::quotas::ClientQuotas;
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use telemetry::client_metrics::ClientMetrics;
 use uuid::Uuid;
 
@@ -86,6 +87,8 @@ pub struct Broker {
     pub bound: HashMap<Arc<str>, SocketAddr>,
     /// The id of the directory that contains the quorum's log (KIP-853).
     pub quorum_directory_id: Uuid,
+    /// Set when the node serves clients.
+    pub status_reports: OnceLock<Weak<dyn nodes::node_status::StatusReports>>,
     controller_listeners: Vec<String>,
     /// `None` if everybody may do everything.
     authorizer: Option<Authorizer>,
@@ -166,6 +169,7 @@ impl Broker {
             client_metrics: ClientMetrics::default(),
             bound,
             quorum_directory_id,
+            status_reports: OnceLock::new(),
             controller_listeners,
             authorizer,
             early_nodes: request::early_nodes::EarlyNodes::default(),

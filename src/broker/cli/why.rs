@@ -29,6 +29,9 @@ pub struct Why {
     /// A consumer group.
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
+    /// Ask all nodes of the cluster, not only the one at --url.
+    #[arg(long)]
+    cluster: bool,
     /// The broker's HTTP address (metrics.address).
     #[arg(long, value_name = "URL", default_value = "http://localhost:9404")]
     url: String,
@@ -60,6 +63,8 @@ enum WhyError {
     Status { url: String, status: String },
     #[error("{url} answered {status}: {why}. The option --command-config names the file with your user")]
     Refused { url: String, status: String, why: String },
+    #[error("{url} answered {status}: {why}")]
+    Starting { url: String, status: String, why: String },
 }
 
 /// Prints the answer. The exit code is 0 if there is one.
@@ -68,8 +73,10 @@ pub fn run(asked: &Why) -> ExitCode {
         Ok(text) => print(&text),
         Err(error) => {
             eprintln!("ottla: {error}");
-            let is_of_server =
-                matches!(error, WhyError::Reach { .. } | WhyError::Status { .. } | WhyError::Refused { .. });
+            let is_of_server = matches!(
+                error,
+                WhyError::Reach { .. } | WhyError::Status { .. } | WhyError::Refused { .. } | WhyError::Starting { .. }
+            );
             ExitCode::from(if is_of_server { FAILED } else { REFUSED })
         }
     }
@@ -102,6 +109,7 @@ fn fetch(asked: &Why) -> Result<String, WhyError> {
     match status.split(' ').nth(1) {
         Some("200") => Ok(body.to_owned()),
         Some("401" | "403") => Err(WhyError::Refused { url: url(), status, why: body.trim().to_owned() }),
+        Some("503") => Err(WhyError::Starting { url: url(), status, why: body.trim().to_owned() }),
         _ => Err(WhyError::Status { url: url(), status }),
     }
 }
@@ -142,6 +150,7 @@ fn path(asked: &Why) -> String {
     for (name, value) in [("client", &asked.client), ("group", &asked.group)] {
         path.extend_pairs(value.iter().map(|value| (name, value)));
     }
+    path.extend_pairs(asked.cluster.then_some(("cluster", "true")));
     path.finish()
 }
 
@@ -152,7 +161,14 @@ mod tests {
     use std::net::TcpListener;
 
     fn why(url: &str, client: &str) -> Why {
-        Why { client: Some(client.to_owned()), group: None, url: url.to_owned(), command_config: None, json: false }
+        Why {
+            client: Some(client.to_owned()),
+            group: None,
+            cluster: false,
+            url: url.to_owned(),
+            command_config: None,
+            json: false,
+        }
     }
 
     #[test]
@@ -170,6 +186,7 @@ mod tests {
     #[test]
     fn names_are_encoded() {
         assert_eq!(path(&why("", "my app/é&b")), "/why?format=text&client=my+app%2F%C3%A9%26b");
+        assert_eq!(path(&Why { cluster: true, ..why("", "a") }), "/why?format=text&client=a&cluster=true");
     }
 
     #[test]

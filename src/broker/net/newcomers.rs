@@ -75,11 +75,26 @@ impl Newcomers {
             // It may be leaving by itself.
             let _ = tell.send(());
         }
+        Ok(self.add_seat(&mut state))
+    }
+
+    /// Takes a seat without waiting. Those that came first must leave, so that at most `most` are taken.
+    pub fn enter_at_once(self: &Arc<Self>, most: usize) -> Seat {
+        let mut state = self.state.lock();
+        while state.seats.len() >= self.most.min(most)
+            && let Some((_, (_, tell))) = state.seats.pop_first()
+        {
+            let _ = tell.send(());
+        }
+        self.add_seat(&mut state)
+    }
+
+    fn add_seat(self: &Arc<Self>, state: &mut State) -> Seat {
         let number = state.next;
         state.next += 1;
         let (tell, must_leave) = oneshot::channel();
-        state.seats.insert(number, (now, tell));
-        Ok(Seat { of: Arc::clone(self), number, must_leave })
+        state.seats.insert(number, (Instant::now(), tell));
+        Seat { of: Arc::clone(self), number, must_leave }
     }
 }
 

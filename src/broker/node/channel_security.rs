@@ -19,6 +19,7 @@ use crate::config::{BrokerConfig, dynamic, java_options};
 use crate::security::dial::{Dialer, DialerError};
 use crate::security::sasl::{Mechanism, SaslError, ServerSasl, jaas};
 use crate::security::tls::{Moment, ServerTls, TlsError};
+use crate::status::cluster::Dialers;
 use renewal::{Renewals, Stored};
 
 const CLIENT_AUTH: &str = "ssl.client.auth";
@@ -154,7 +155,7 @@ impl ChannelSecurity {
             }
         }
         let [to_brokers, to_controllers] = channels.ways(config);
-        // A controller without the broker's role never connects to a broker.
+        // A controller without the broker's role needs no connection to a broker.
         let to_brokers = if config.is_broker() { to_brokers.dialer()? } else { Arc::default() };
         let to_controllers = to_controllers.dialer()?;
         (channels.to_brokers, channels.to_controllers) = (to_brokers, to_controllers);
@@ -183,6 +184,23 @@ impl ChannelSecurity {
             way(&config.listeners.inter_broker, "sasl.mechanism.inter.broker.protocol"),
             way(controllers, "sasl.mechanism.controller.protocol"),
         ]
+    }
+}
+
+impl Dialers for ChannelSecurity {
+    fn to_brokers(&self) -> Result<Arc<Dialer>, String> {
+        if self.config.is_broker() {
+            return Ok(Arc::clone(&self.to_brokers));
+        }
+        // A controller needs this only for a status report, so its start does not depend on it.
+        let [to_brokers, _] = self.ways(&self.config);
+        to_brokers
+            .dialer()
+            .map_err(|error| format!("this controller cannot connect to brokers, so ask a broker: {error}"))
+    }
+
+    fn to_controllers(&self) -> Arc<Dialer> {
+        Arc::clone(&self.to_controllers)
     }
 }
 

@@ -4,56 +4,33 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tracing::{info, warn};
 
 use super::NodeError;
-use crate::config::BrokerConfig;
 use crate::config::listener::BindAddress;
 use crate::security::tls::ServerTls;
-use crate::web::pages::NodePages;
-use crate::web::{guard, server};
+use crate::status::Status;
+use crate::web::server::{self, Server};
+use crate::web::{self, guard};
 
 /// How long to wait before trying again to listen on a port that another process has.
 const PORT_PAUSE: Duration = Duration::from_secs(2);
 
-/// The HTTP server. After a drop it ends soon.
-pub(super) struct Http {
-    end: watch::Sender<bool>,
-    served: JoinHandle<()>,
-}
-
-impl Http {
-    /// Starts the server, unless `metrics.address` is empty. Called early, so that `/ready` can say what a long start waits for.
-    pub(super) async fn start(
-        config: &BrokerConfig,
-        pages: NodePages,
-        tls: Option<Arc<ServerTls>>,
-    ) -> Result<Option<Self>, NodeError> {
-        let Some(address) = config.metrics_address() else { return Ok(None) };
-        let is_default = config.origin("metrics.address").is_none();
-        let listener = listen(&address, is_default).await?;
-        guard::log_open_pages(config);
-        let (end, mut ended) = watch::channel(false);
-        let served = tokio::spawn(async move {
-            let listener = match listener {
-                Some(listener) => listener,
-                None => tokio::select! {
-                    _ = ended.wait_for(|ended| *ended) => return,
-                    listener = free_port(&address) => listener,
-                },
-            };
-            server::serve(listener, Arc::new(pages), tls, ended).await;
-        });
-        Ok(Some(Self { end, served }))
-    }
-
-    /// Stops the server. The port is free when this returns.
-    pub(super) async fn stop(self) {
-        self.end.send_replace(true);
-        let _ = self.served.await;
-    }
+/// Starts the server, unless `metrics.address` is empty. Called early, so that `/ready` can say what a long start waits for.
+pub(super) async fn start(status: &Arc<Status>, tls: Option<Arc<ServerTls>>) -> Result<Option<Server>, NodeError> {
+    let config = &status.config;
+    let Some(address) = config.metrics_address() else { return Ok(None) };
+    let failed = |source| NodeError::Io { what: "starting the HTTP server", source };
+    let is_default = config.origin("metrics.address").is_none();
+    let bound = listen(&address, is_default).await?.map(TcpListener::into_std).transpose().map_err(failed)?;
+    guard::log_open_pages(config);
+    let listener = async move {
+        match bound {
+            Some(bound) => TcpListener::from_std(bound),
+            None => Ok(free_port(&address).await),
+        }
+    };
+    Server::start(listener, web::monitoring(Arc::clone(status)), tls).map(Some).map_err(failed)
 }
 
 /// Returns `None` if another process has the default port. Apache Kafka has no such port, and its files for several brokers on

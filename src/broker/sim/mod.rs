@@ -15,7 +15,6 @@
 //! | `coordinator::log::CoordinatorLog` | the coordinator's partitions |
 //! | `api::context::Dispatch` | the broker behind a connection |
 //! | `log::LogListener` | whoever follows a log's progress |
-//! | `web::server::Pages` | the content of the HTTP pages |
 //! | `types::log_levels::Loggers` | the program's log |
 //!
 //! Several processes can run in one test, and stand still for some time: `types::task::Process`.

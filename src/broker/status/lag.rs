@@ -1,6 +1,7 @@
 //! How far groups are behind, in records and in time, for metrics and the page `/lag`. [`watch`] follows how that
 //! changes.
 
+pub mod cluster;
 mod gaps;
 mod scan;
 mod speed;
@@ -9,7 +10,8 @@ mod watch;
 pub use speed::Trend;
 pub use watch::{Behind, Lags, Reach, watch};
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
@@ -19,7 +21,7 @@ use crate::group::survey::{CommittedAt, Survey, SurveyedGroup};
 use crate::types::TopicIdPartition;
 
 /// One partition of a topic for which a group has committed offsets.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartitionLag {
     pub partition: i32,
     /// `None` if the group has committed none for this partition.
@@ -35,7 +37,7 @@ pub struct PartitionLag {
     pub lag: Option<i64>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicLag {
     pub topic: Arc<str>,
     /// The sum over all partitions whose lag is known.
@@ -43,12 +45,12 @@ pub struct TopicLag {
     pub partitions: Vec<PartitionLag>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupLag {
     pub group: Arc<str>,
     /// As in ListGroups: classic, consumer, share or streams.
-    pub kind: &'static str,
-    pub state: &'static str,
+    pub kind: Cow<'static, str>,
+    pub state: Cow<'static, str>,
     pub protocol_type: Arc<str>,
     pub members: usize,
     /// The sum over all topics.
@@ -59,18 +61,19 @@ pub struct GroupLag {
     pub read_per_second: Option<u64>,
     /// The same, for the partitions that the group reads.
     pub written_per_second: Option<u64>,
-    pub trend: &'static str,
+    pub trend: Cow<'static, str>,
     /// When the group has read everything, if both speeds stay as they are.
     pub caught_up_in_seconds: Option<u64>,
     pub topics: Vec<TopicLag>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Page {
-    groups: Vec<GroupLag>,
+/// The groups that one broker coordinates. Other nodes read it too, so a new field needs a default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LagReport {
+    pub groups: Vec<GroupLag>,
     /// Partitions of `__consumer_offsets` whose groups are missing on this page, because this broker is loading them or
     /// they did not answer.
-    missing_partitions: Vec<i32>,
+    pub missing_partitions: Vec<i32>,
 }
 
 /// All groups that this broker coordinates. Blocks until the coordinators have answered, so it must not run on an async
@@ -91,15 +94,15 @@ pub fn of(broker: &Broker, lags: &Lags, group: &SurveyedGroup) -> GroupLag {
     let trend = behind.map_or(Trend::Unknown, |behind| behind.trend);
     GroupLag {
         group: Arc::clone(&group.group_id),
-        kind: group.kind.name(),
-        state: group.state.name(),
+        kind: group.kind.name().into(),
+        state: group.state.name().into(),
         protocol_type: Arc::clone(&group.protocol_type),
         members: group.members,
         lag: topics.iter().map(|topic| topic.lag).sum(),
         lag_seconds: behind.map(|behind| behind.oldest.unwrap_or_default().as_secs()),
         read_per_second: behind.map(|behind| behind.speed.read as u64),
         written_per_second: behind.map(|behind| behind.speed.written as u64),
-        trend: trend.name(),
+        trend: trend.name().into(),
         caught_up_in_seconds: if let Trend::CatchingUp(within) = trend { Some(within.as_secs()) } else { None },
         topics,
     }
@@ -134,13 +137,9 @@ fn topic_lag(broker: &Broker, lags: &Lags, name: &Arc<str>, committed: &[Committ
     TopicLag { topic: Arc::clone(name), lag: partitions.iter().filter_map(|one| one.lag).sum(), partitions }
 }
 
-/// The page `/lag` as JSON.
-pub fn page(broker: &Broker, lags: &Lags) -> String {
+/// Blocks, as [`survey`] does.
+pub(super) fn report(broker: &Broker, lags: &Lags) -> LagReport {
     let survey = survey(broker);
     let groups = survey.groups.iter().map(|group| of(broker, lags, group)).collect();
-    let page = Page { groups, missing_partitions: survey.missing_partitions };
-    // This cannot fail: the page contains no maps and no floats.
-    let mut text = serde_json::to_string(&page).unwrap_or_default();
-    text.push('\n');
-    text
+    LagReport { groups, missing_partitions: survey.missing_partitions }
 }

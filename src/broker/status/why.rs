@@ -5,10 +5,12 @@
 
 mod advice;
 mod clients;
+pub mod cluster;
 mod groups;
 mod transactions;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -33,20 +35,18 @@ const CLOSED_LATELY: Duration = Duration::from_secs(600);
 const MOST_NAMED: usize = 20;
 
 /// The question to `/why`. Without a client and a group, it asks about all clients with problems.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct WhyAsked {
     /// A client id, a host, or an address with its port.
     pub client: Option<String>,
     pub group: Option<String>,
-    /// Plain text instead of JSON.
-    pub as_text: bool,
 }
 
 /// One reason why a client waits or was refused.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// The kind of reason, for programs.
-    pub what: &'static str,
+    pub what: Cow<'static, str>,
     pub sentence: String,
     /// Empty if there is nothing to do.
     pub advice: String,
@@ -56,7 +56,7 @@ pub struct Finding {
 
 impl Finding {
     fn new(what: &'static str, sentence: impl Into<String>, advice: impl Into<String>) -> Self {
-        Self { what, sentence: sentence.into(), advice: advice.into(), certain: true }
+        Self { what: what.into(), sentence: sentence.into(), advice: advice.into(), certain: true }
     }
 
     fn guess(what: &'static str, sentence: impl Into<String>, advice: impl Into<String>) -> Self {
@@ -64,62 +64,62 @@ impl Finding {
     }
 }
 
-#[derive(Clone, Debug, Serialize)]
-struct ConnectionReport {
-    address: String,
-    listener: Arc<str>,
-    open_ms: u64,
-    requests: u64,
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ConnectionReport {
+    pub address: String,
+    pub listener: Arc<str>,
+    pub open_ms: u64,
+    pub requests: u64,
     /// The latest requests, newest first, as in `Fetch v17, 12 ms ago`.
-    recent: Vec<String>,
+    pub recent: Vec<String>,
 }
 
 /// The connections of one client: those with the same client id from the same address.
-#[derive(Clone, Debug, Serialize)]
-struct ClientReport {
-    client_id: Arc<str>,
-    host: IpAddr,
-    software: Option<String>,
-    connections: Vec<ConnectionReport>,
-    findings: Vec<Finding>,
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ClientReport {
+    pub client_id: Arc<str>,
+    pub host: IpAddr,
+    pub software: Option<String>,
+    pub connections: Vec<ConnectionReport>,
+    pub findings: Vec<Finding>,
 }
 
 /// A connection that the broker closed because of something the client did.
-#[derive(Clone, Debug, Serialize)]
-struct ClosedReport {
-    client_id: Arc<str>,
-    address: String,
-    ago_ms: u64,
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ClosedReport {
+    pub client_id: Arc<str>,
+    pub address: String,
+    pub ago_ms: u64,
     /// How often this happened in a row.
-    times: u64,
+    pub times: u64,
     #[serde(flatten)]
-    finding: Finding,
+    pub finding: Finding,
 }
 
-#[derive(Clone, Debug, Serialize)]
-struct Page {
+/// What one node knows. Other nodes read it too, so a new field needs a default.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct WhyReport {
     /// Findings that concern every client.
-    node: Vec<Finding>,
-    groups: Vec<GroupReport>,
-    clients: Vec<ClientReport>,
-    closed: Vec<ClosedReport>,
+    pub node: Vec<Finding>,
+    pub groups: Vec<GroupReport>,
+    pub clients: Vec<ClientReport>,
+    pub closed: Vec<ClosedReport>,
     /// Only if the page is otherwise empty.
     #[serde(skip_serializing_if = "Option::is_none")]
-    note: Option<String>,
+    pub note: Option<String>,
 }
 
-/// The page, as JSON or as text. Blocks while it waits for coordinators, so it must not run on an async worker.
-pub fn page(
+/// Blocks while it waits for coordinators, so it must not run on an async worker.
+pub(super) fn report(
     broker: &Broker,
     limits: &[Arc<ConnectionLimits>],
     losses: &Losses,
     lags: &Lags,
     asked: &WhyAsked,
-) -> String {
-    let Ok(runtime) = Handle::try_current() else { return String::new() };
-    let mut page = runtime.block_on(collect(broker, limits, lags, asked));
+) -> WhyReport {
+    let mut page = Handle::current().block_on(collect(broker, limits, lags, asked));
     page.node.extend(losses_to_budget(losses));
-    render(&page, asked)
+    page
 }
 
 /// Which groups lose records to `ottla.disk.budget.bytes`, or will soon.
@@ -143,20 +143,12 @@ fn losses_to_budget(losses: &Losses) -> Vec<Finding> {
 }
 
 /// The page of a node that does not serve clients yet. `awaited` is what it waits for.
-pub fn before_it_serves(awaited: &str, asked: &WhyAsked) -> String {
+pub(super) fn before_it_serves(awaited: &str) -> WhyReport {
     let finding = Finding::new("starting", awaited, "wait: clients that connect now are served when the node is ready");
-    let page = Page { node: vec![finding], groups: vec![], clients: vec![], closed: vec![], note: None };
-    render(&page, asked)
+    WhyReport { node: vec![finding], ..WhyReport::default() }
 }
 
-fn render(page: &Page, asked: &WhyAsked) -> String {
-    if asked.as_text {
-        return text(page);
-    }
-    serde_json::to_string(page).map_or_else(|error| format!("{{\"note\":\"{error}\"}}\n"), |json| json + "\n")
-}
-
-async fn collect(broker: &Broker, limits: &[Arc<ConnectionLimits>], lags: &Lags, asked: &WhyAsked) -> Page {
+async fn collect(broker: &Broker, limits: &[Arc<ConnectionLimits>], lags: &Lags, asked: &WhyAsked) -> WhyReport {
     let (open, closed) = (broker.connections.open(), lately(broker.connections.closed_lately()));
     let mut clients: BTreeMap<(Arc<str>, IpAddr), Vec<Arc<Connection>>> = BTreeMap::new();
     for connection in &open {
@@ -196,7 +188,7 @@ async fn collect(broker: &Broker, limits: &[Arc<ConnectionLimits>], lags: &Lags,
     let ended = closed.iter().filter(|gone| {
         gone.by_fault && (is_all || asked.client.as_deref().is_some_and(|name| is_closed_of(name, gone)))
     });
-    let mut page = Page {
+    let mut page = WhyReport {
         node: node(broker, limits),
         groups,
         clients: reports,
@@ -346,7 +338,11 @@ fn closed_report(gone: &Closed) -> ClosedReport {
 }
 
 /// The text for a page without findings.
-fn note(page: &Page, asked: &WhyAsked, clients: &BTreeMap<(Arc<str>, IpAddr), Vec<Arc<Connection>>>) -> Option<String> {
+fn note(
+    page: &WhyReport,
+    asked: &WhyAsked,
+    clients: &BTreeMap<(Arc<str>, IpAddr), Vec<Arc<Connection>>>,
+) -> Option<String> {
     if !page.clients.is_empty() || !page.closed.is_empty() || !page.groups.is_empty() {
         return None;
     }
@@ -363,8 +359,14 @@ fn note(page: &Page, asked: &WhyAsked, clients: &BTreeMap<(Arc<str>, IpAddr), Ve
     ))
 }
 
-/// The page as plain text.
-fn text(page: &Page) -> String {
+impl WhyReport {
+    /// The report for people.
+    pub fn text(&self) -> String {
+        text(self)
+    }
+}
+
+fn text(page: &WhyReport) -> String {
     let mut out = String::new();
     let mut say = |who: &str, findings: &[Finding]| {
         for finding in findings {
@@ -403,8 +405,12 @@ fn text(page: &Page) -> String {
     if let Some(note) = &page.note {
         let _ = writeln!(out, "{note}");
     }
-    // Clients choose their names, so control characters could disturb the user's terminal.
-    out.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
+    printable(&out)
+}
+
+/// Clients choose their names, so control characters could disturb the user's terminal.
+fn printable(text: &str) -> String {
+    text.replace(|c: char| c.is_control() && c != '\n', "\u{fffd}")
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -427,9 +433,14 @@ mod tests {
     #[test]
     fn control_characters_of_clients_are_replaced() {
         let finding = Finding::guess("x", "waits for \u{1b}[2J\r", "wait");
-        let group =
-            GroupReport { group: Arc::from("g\n"), state: "Stable", generation: None, members: 0, findings: vec![] };
-        let page = Page { node: vec![finding], groups: vec![group], clients: vec![], closed: vec![], note: None };
+        let group = GroupReport {
+            group: Arc::from("g\n"),
+            state: "Stable".into(),
+            generation: None,
+            members: 0,
+            findings: vec![],
+        };
+        let page = WhyReport { node: vec![finding], groups: vec![group], clients: vec![], closed: vec![], note: None };
         assert_eq!(text(&page), "this broker: probably: waits for \u{fffd}[2J\u{fffd}\n    what to do: wait\n");
     }
 

@@ -1,14 +1,24 @@
-//! Who may read the pages that name topics, groups and clients: callers on this machine, and users who log in.
+//! Checks the [`Right`] of a route: who asks, and whether they may.
 //!
 //! Passwords must not cross a network as plain text. So a caller from elsewhere is only asked for one over TLS.
 
-use super::server::{Answer, Pages, TEXT, page};
+use axum::extract::Request;
+use axum::http::header::{AUTHORIZATION, CONNECTION, HOST, USER_AGENT, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::middleware::Next;
+use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hyper::StatusCode;
-use hyper::header::{AUTHORIZATION, CONNECTION, HOST, HeaderMap, HeaderValue, USER_AGENT, WWW_AUTHENTICATE};
-use hyper::http::uri::Authority;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::borrow::Cow;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
+
+use super::guard::Guard;
+use super::routes::Right;
+use super::{Web, response};
+use crate::api::local_client::{LocalClient, LocalClients};
+use crate::security::principal::{ANONYMOUS, Principal};
+use crate::status::cluster::Asker;
 
 const USE_HTTPS: &str = "this broker is closed (authorizer.class.name or ottla.http.login.required), and this page names topics and clients: ask with https:// and log in, or ask on the broker's own machine\n";
 const NO_TLS: &str = "this broker is closed (authorizer.class.name or ottla.http.login.required), and this page names topics and clients: ask on the broker's own machine, or through a proxy there that checks who asks. With a listener that has TLS, the broker would take logins here over https\n";
@@ -17,108 +27,138 @@ const LOG_IN: &str =
 const NO_RIGHT: &str = "this page names topics and clients: you need an ACL that allows Describe on the cluster\n";
 const FOREIGN_HOST: &str = "the broker does not know the name in the header Host, so a foreign web page may be asking: use localhost or an IP address, or add the name to ottla.http.host.names\n";
 const STARTING: &str = "the broker is starting, and does not know its users yet: see /ready\n";
-
-/// Who may read names on the pages of a closed broker. Also on a page that is open, a login must be a right one.
-#[derive(Clone, Debug)]
-pub struct Guard {
-    /// Whether `/lag` and `/why` are only for callers on this machine, and for users who log in.
-    pub closes_reports: bool,
-    /// The same for the series of `/metrics` that have names.
-    pub closes_metrics: bool,
-    /// The names of this machine.
-    pub host_names: Vec<String>,
-}
-
-impl Guard {
-    /// Whether the header `Host` names this machine. If not, the owner of that name may have pointed it here, so that
-    /// a browser lets their page read ours (DNS rebinding).
-    fn knows(&self, header: &HeaderValue) -> bool {
-        let Ok(authority) = Authority::try_from(header.as_bytes()) else { return false };
-        let host = authority.host().trim_matches(['[', ']']).trim_end_matches('.');
-        let mut names = self.host_names.iter().map(|name| name.trim_end_matches('.')).chain(["localhost"]);
-        host.parse::<IpAddr>().is_ok() || names.any(|name| name.eq_ignore_ascii_case(host))
-    }
-}
+const LOGIN_NEEDS_HTTPS: &str = "this needs a login, and the broker takes passwords from other machines only over https, which it serves if a listener has TLS\n";
 
 /// How a request came here.
 #[derive(Clone, Copy, Debug)]
-pub struct Caller {
-    pub host: IpAddr,
+pub struct Peer {
+    pub address: SocketAddr,
     pub is_encrypted: bool,
     /// Whether it could be.
     pub has_tls: bool,
 }
 
+impl Peer {
+    fn may_send_password(self) -> bool {
+        self.is_encrypted || self.address.ip().is_loopback()
+    }
+}
+
+/// Whether a caller of `/metrics` may see the names of topics, groups and users.
+#[derive(Clone, Debug)]
+pub enum Names {
+    Shown,
+    Hidden { why: Cow<'static, str> },
+}
+
 /// What somebody says who they are.
-#[derive(PartialEq, Eq)]
-pub struct Login {
-    pub host: IpAddr,
-    pub user: String,
-    pub password: String,
+struct Login {
+    user: String,
+    password: String,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Verdict {
-    Welcome,
-    WrongLogin,
-    NoRight,
-    /// The users are not known yet.
-    Starting,
-}
-
-/// Why a caller sees no names.
-#[derive(Clone, Copy, Debug)]
-pub struct Refusal {
+struct Refusal {
     status: StatusCode,
     /// One line.
-    pub why: &'static str,
+    why: Cow<'static, str>,
 }
 
 impl Refusal {
-    pub fn answer(self) -> Answer {
-        let mut answer = page(self.status, TEXT, self.why.into());
+    const WRONG_LOGIN: Self = Self { status: StatusCode::UNAUTHORIZED, why: Cow::Borrowed(LOG_IN) };
+    const STARTING: Self = Self { status: StatusCode::SERVICE_UNAVAILABLE, why: Cow::Borrowed(STARTING) };
+
+    fn forbidden(why: impl Into<Cow<'static, str>>) -> Self {
+        Self { status: StatusCode::FORBIDDEN, why: why.into() }
+    }
+
+    fn response(self) -> Response {
+        let mut response = response::text(self.status, self.why);
         if self.status == StatusCode::UNAUTHORIZED {
             let challenge = HeaderValue::from_static("Basic realm=\"Ottla\", charset=\"UTF-8\"");
-            answer.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
             // The next attempt needs a new connection, as on other listeners.
-            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+            response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        answer
+        response
     }
 }
 
-/// `None` if the caller may read the whole page.
-pub async fn refusal(path: &str, caller: Caller, headers: &HeaderMap, pages: &dyn Pages) -> Option<Refusal> {
-    if !matches!(path, "/metrics" | "/lag" | "/why") {
-        return None;
+/// Runs the handler if the caller has the right, and tells it who the caller is.
+pub async fn admit(web: Arc<Web>, right: Right, request: Request, next: Next) -> Response {
+    let (mut head, body) = request.into_parts();
+    let Some(&peer) = head.extensions.get::<Peer>() else { return response::failed() };
+    let (headers, given) = (&head.headers, &mut head.extensions);
+    let admitted = match right {
+        Right::Public | Right::Probe => Ok(()),
+        Right::Login => client(&web, peer, headers).await.map(|client| drop(given.insert(client))),
+        Right::Acl(operation, resource) => match client(&web, peer, headers).await {
+            Ok(client) if !client.allows(operation, resource) => {
+                Err(Refusal::forbidden(format!("you need an ACL that allows {operation:?} on {resource:?}\n")))
+            }
+            client => client.map(|client| drop(given.insert(client))),
+        },
+        Right::Monitoring => {
+            let asker = monitor(&web, peer, headers, |guard| guard.closes_reports).await;
+            asker.map(|asker| drop(given.insert(asker)))
+        }
+        Right::Metrics => {
+            let asker = monitor(&web, peer, headers, |guard| guard.closes_metrics).await;
+            given.insert(asker.map_or_else(|refusal| Names::Hidden { why: refusal.why }, |_| Names::Shown));
+            Ok(())
+        }
+    };
+    match admitted {
+        Ok(()) => next.run(Request::from_parts(head, body)).await,
+        Err(refusal) => refusal.response(),
     }
-    let guard = pages.guard()?;
-    let is_closed = if path == "/metrics" { guard.closes_metrics } else { guard.closes_reports };
-    let refused = |status, why| Some(Refusal { status, why });
+}
+
+/// The caller as a client of this broker. As on its listeners, being on this machine replaces no login.
+async fn client(web: &Web, peer: Peer, headers: &HeaderMap) -> Result<LocalClient, Refusal> {
+    let principal = match web.guard {
+        None => Principal::user(ANONYMOUS),
+        Some(_) if !peer.may_send_password() => return Err(Refusal::forbidden(LOGIN_NEEDS_HTTPS)),
+        Some(_) => log_in(web, peer, headers.get(AUTHORIZATION).and_then(login)).await?,
+    };
+    Ok(clients(web)?.connect(principal, peer.address))
+}
+
+/// Who asks for a page that names topics, groups and clients. Also if the page is open, a login must be a right one.
+async fn monitor(web: &Web, peer: Peer, headers: &HeaderMap, closes: fn(&Guard) -> bool) -> Result<Asker, Refusal> {
+    let Some(guard) = &web.guard else { return Ok(Asker::Anybody) };
+    let is_closed = closes(guard);
     let is_foreign = headers.get(HOST).is_some_and(|host| !guard.knows(host));
     let given = headers.get(AUTHORIZATION);
-    let login = given.and_then(|header| login(caller.host, header));
+    let login = given.and_then(login);
     if !is_closed && login.is_none() {
         // Scrapers use any name that leads here. Only a browser can be led here by a foreign page.
-        return refused(StatusCode::FORBIDDEN, FOREIGN_HOST).filter(|_| is_foreign && is_browser(headers));
+        let is_led_here = is_foreign && is_browser(headers);
+        return if is_led_here { Err(Refusal::forbidden(FOREIGN_HOST)) } else { Ok(Asker::Anybody) };
     }
-    if is_closed && given.is_none() && is_this_machine(caller.host) {
-        return refused(StatusCode::FORBIDDEN, FOREIGN_HOST).filter(|_| is_foreign);
+    if is_closed && given.is_none() && is_this_machine(peer.address.ip()) {
+        return if is_foreign { Err(Refusal::forbidden(FOREIGN_HOST)) } else { Ok(Asker::OnNode) };
     }
-    if is_closed && !caller.is_encrypted && !caller.host.is_loopback() {
-        return refused(StatusCode::FORBIDDEN, if caller.has_tls { USE_HTTPS } else { NO_TLS });
+    if is_closed && !peer.may_send_password() {
+        return Err(Refusal::forbidden(if peer.has_tls { USE_HTTPS } else { NO_TLS }));
     }
-    let verdict = match login {
-        Some(login) => pages.log_in(login).await,
-        None => Verdict::WrongLogin,
-    };
-    match verdict {
-        Verdict::Welcome => None,
-        Verdict::NoRight | Verdict::Starting if !is_closed => None,
-        Verdict::NoRight => refused(StatusCode::FORBIDDEN, NO_RIGHT),
-        Verdict::Starting => refused(StatusCode::SERVICE_UNAVAILABLE, STARTING),
-        Verdict::WrongLogin => refused(StatusCode::UNAUTHORIZED, LOG_IN),
+    if !is_closed && web.status.clients().is_none() {
+        return Ok(Asker::Anybody);
     }
+    let principal = log_in(web, peer, login).await?;
+    if is_closed && !clients(web)?.connect(principal.clone(), peer.address).may_describe_cluster().await {
+        return Err(Refusal::forbidden(NO_RIGHT));
+    }
+    Ok(Asker::User { principal, address: peer.address })
+}
+
+async fn log_in(web: &Web, peer: Peer, login: Option<Login>) -> Result<Principal, Refusal> {
+    let Login { user, password } = login.ok_or(Refusal::WRONG_LOGIN)?;
+    let broker = Arc::clone(clients(web)?.broker());
+    web.logins.clone().check(broker, peer.address.ip(), user, password).await.ok_or(Refusal::WRONG_LOGIN)
+}
+
+fn clients(web: &Web) -> Result<&LocalClients, Refusal> {
+    web.status.clients().ok_or(Refusal::STARTING)
 }
 
 /// Not every loopback address: a service mesh passes strangers on from 127.0.0.6.
@@ -134,14 +174,14 @@ fn is_browser(headers: &HeaderMap) -> bool {
 }
 
 /// Reads `Basic base64(USER:PASSWORD)` (RFC 7617).
-fn login(host: IpAddr, header: &HeaderValue) -> Option<Login> {
+fn login(header: &HeaderValue) -> Option<Login> {
     let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("Basic") {
         return None;
     }
     let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (user, password) = text.split_once(':')?;
-    Some(Login { host, user: user.to_owned(), password: password.to_owned() })
+    Some(Login { user: user.to_owned(), password: password.to_owned() })
 }
 
 #[cfg(test)]
@@ -149,20 +189,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_own_names_and_addresses_are_known() {
-        let guard = Guard { closes_reports: true, closes_metrics: false, host_names: vec!["broker.example".into()] };
-        let knows = |host: &str| guard.knows(&HeaderValue::from_str(host).unwrap());
-        for own in ["localhost", "LOCALHOST.:9404", "127.0.0.1:1", "[::1]:9404", "10.0.0.7", "Broker.example:80"] {
-            assert!(knows(own), "{own}");
-        }
-        for foreign in ["", "foreign.test", "localhost.foreign.test", "127.0.0.1.foreign.test:1", "broker", "a b"] {
-            assert!(!knows(foreign), "{foreign}");
-        }
-    }
-
-    #[test]
     fn a_login_is_read_or_it_is_none() {
-        let read = |text: &str| login([127, 0, 0, 1].into(), &HeaderValue::from_str(text).unwrap());
+        let read = |text: &str| login(&HeaderValue::from_str(text).unwrap());
         let encoded = |text: &str| read(&format!("basic  {}", STANDARD.encode(text)));
         let found = encoded("älice:a:b").unwrap();
         assert_eq!((&*found.user, &*found.password), ("älice", "a:b"));

@@ -6,6 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 
+use super::node_status;
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised::{self, Node};
@@ -18,6 +19,9 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
+    if let Some(question) = request.unknown_tagged_fields.get(&node_status::TAG) {
+        return node_status::handle(broker, context, question.clone()).await;
+    }
     let access = Access::of(broker, context);
     if context.scope == Scope::Controller
         && let Err(error) = access.check(Operation::Alter, Resource::Cluster)

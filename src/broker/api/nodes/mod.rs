@@ -4,6 +4,7 @@ pub mod alter_replica_log_dirs;
 pub mod describe_cluster;
 pub mod describe_log_dirs;
 pub mod describe_quorum;
+pub mod node_status;
 pub mod raft_voters;
 pub mod unregister;
 pub mod update_features;

@@ -126,6 +126,11 @@ impl<'a> Access<'a> {
         self.decide(operation, resource, |asked, rule| audit::asked(|| api_name(self.context.api_key), asked, rule))
     }
 
+    /// As [`Self::allows`], for something that is not one of Kafka's APIs. The audit log calls it `api`.
+    pub fn allows_in(&self, api: &str, operation: Operation, resource: Resource<'_>) -> bool {
+        self.decide(operation, resource, |asked, rule| audit::asked(|| api.to_owned(), asked, rule))
+    }
+
     /// # Errors
     /// Kafka's code for this kind of resource, if the caller may not do what it has asked for.
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ResponseError> {

@@ -1,4 +1,4 @@
-//! Logins with a name and a password at the HTTP pages that name topics, groups and clients.
+//! Logins with a name and a password over HTTP.
 //!
 //! With SCRAM, it is the client that does the work that makes passwords hard to guess. Here the broker does it. So it does so
 //! for one login at a time, and strangers get only a part of one processor.
@@ -10,9 +10,6 @@ use tokio::sync::Semaphore;
 
 use super::sasl::KnownUsers;
 use crate::api::Broker;
-use crate::api::request::audit;
-use crate::security::acl::{CLUSTER, Operation, ResourceType};
-use crate::security::authorizer::Asked;
 use crate::security::principal::Principal;
 use crate::security::sasl;
 use crate::types::log_limit::LogLimit;
@@ -21,13 +18,6 @@ use crate::types::log_limit::LogLimit;
 const REST: u32 = 3;
 
 static LOG_LIMIT: LazyLock<LogLimit> = LazyLock::new(LogLimit::default);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    WrongLogin,
-    /// The user must not describe the cluster.
-    NoRight,
-}
 
 /// Gives one login after the other its turn.
 #[derive(Clone)]
@@ -40,33 +30,31 @@ impl Default for PageLogins {
 }
 
 impl PageLogins {
-    /// Whether somebody may read the pages, by the users and rights of this broker's listeners.
-    ///
-    /// # Errors
-    /// After a pause, so that guessing takes time.
-    pub async fn check(self, broker: Arc<Broker>, host: IpAddr, user: String, password: String) -> Result<(), Refusal> {
+    /// Who has this name and password on this broker's listeners. `None` comes after a pause, so that guessing takes
+    /// time.
+    pub async fn check(self, broker: Arc<Broker>, host: IpAddr, user: String, password: String) -> Option<Principal> {
         let delay = broker.logins.values().map(|rules| rules.failure_delay).max().unwrap_or_default();
         let turn = self.0.acquire_owned().await;
         // In a task of its own: a client that leaves must not give its turn to the next one before the work is done.
         let work = tokio::spawn(async move {
             let began = Instant::now();
             let checked = tokio::task::spawn_blocking(move || check(&broker, host, &user, &password)).await;
-            let checked = checked.unwrap_or(Err(Refusal::WrongLogin));
-            if checked == Err(Refusal::WrongLogin) {
+            let checked = checked.ok().flatten();
+            if checked.is_none() {
                 tokio::time::sleep(began.elapsed().min(Duration::from_secs(1)) * REST).await;
             }
             drop(turn);
             checked
         });
-        let checked = work.await.unwrap_or(Err(Refusal::WrongLogin));
-        if checked == Err(Refusal::WrongLogin) {
+        let checked = work.await.ok().flatten();
+        if checked.is_none() {
             tokio::time::sleep(delay).await;
         }
         checked
     }
 }
 
-fn check(broker: &Broker, host: IpAddr, user: &str, password: &str) -> Result<(), Refusal> {
+fn check(broker: &Broker, host: IpAddr, user: &str, password: &str) -> Option<Principal> {
     let config = broker.config();
     // Nodes log in to the listeners for controllers. People do that only where there are no others.
     let listeners = match config.is_broker() {
@@ -79,19 +67,7 @@ fn check(broker: &Broker, host: IpAddr, user: &str, password: &str) -> Result<()
         if let Some(suppressed) = LOG_LIMIT.pass(&(host, &reason)) {
             tracing::warn!(client = %host, reason, suppressed, "login over HTTP refused");
         }
-        return Err(Refusal::WrongLogin);
+        return None;
     }
-    let Some(authorizer) = &broker.authorizer else { return Ok(()) };
-    let is_early = !config.is_broker() && !broker.cluster.has_caught_up();
-    let (principal, image) = (Principal::user(user), broker.cluster.image());
-    let asked = Asked {
-        principal: &principal,
-        host,
-        operation: Operation::Describe,
-        resource_type: ResourceType::Cluster,
-        resource: CLUSTER,
-    };
-    let rule = if is_early { authorizer.decide_early(&principal) } else { authorizer.decide(image.acls(), &asked) };
-    audit::asked(|| "HTTP".to_owned(), &asked, &rule);
-    if rule.allows() { Ok(()) } else { Err(Refusal::NoRight) }
+    Some(Principal::user(user))
 }

@@ -1,7 +1,8 @@
 //! What a consumer group waits for, and which members.
 
 use kafka_protocol::ResponseError;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,11 +26,14 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 pub const COORDINATOR_ADVICE: &str = "wait; if this continues, search the broker's log for `coordinator`";
 
-#[derive(Clone, Debug, Serialize)]
+/// The state of a group whose coordinator did not answer.
+pub const UNKNOWN_STATE: &str = "Unknown";
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GroupReport {
     pub group: Arc<str>,
     /// As in DescribeGroups; `Unknown` if the coordinator did not answer.
-    pub state: &'static str,
+    pub state: Cow<'static, str>,
     pub generation: Option<i32>,
     pub members: usize,
     pub findings: Vec<Finding>,
@@ -64,7 +68,7 @@ pub async fn report(broker: &Broker, statuses: &mut Statuses<'_>, lags: &Lags, g
     let (state, generation, members, findings) = match statuses.of(group).await {
         Err(error) => {
             let sentence = format!("its coordinator does not answer: {error}");
-            ("Unknown", None, 0, vec![Finding::new("coordinator", sentence, COORDINATOR_ADVICE)])
+            (UNKNOWN_STATE, None, 0, vec![Finding::new("coordinator", sentence, COORDINATOR_ADVICE)])
         }
         Ok(None) => {
             let sentence = "there is no such group: it has neither members nor committed offsets";
@@ -80,7 +84,7 @@ pub async fn report(broker: &Broker, statuses: &mut Statuses<'_>, lags: &Lags, g
             (status.state.name(), Some(status.generation), status.members.len(), findings)
         }
     };
-    GroupReport { group: Arc::from(group), state, generation, members, findings }
+    GroupReport { group: Arc::from(group), state: state.into(), generation, members, findings }
 }
 
 /// How far the group is behind, and how that changes. `None` if it has read everything.
@@ -352,7 +356,7 @@ mod tests {
         let status = group(State::PreparingRebalance, vec![member("here", true), member("late", false)]);
         let found = rebalance(&status, 13_000).unwrap();
         assert_eq!(
-            (found.what, found.sentence.as_str()),
+            (&*found.what, found.sentence.as_str()),
             (
                 "waiting_for_rebalance",
                 "it has been rebalancing for 12 s, and waits for late (client id \"app\" on /10.0.0.7) to join again, for 48 s more at most (rebalance timeout)"
@@ -377,7 +381,7 @@ mod tests {
         let status = group(State::Stable, vec![with("a", Some(2)), with("b", Some(0)), with("c", Some(1))]);
         let found = idle(&status, "b").unwrap();
         assert_eq!(
-            (found.what, found.sentence.as_str()),
+            (&*found.what, found.sentence.as_str()),
             ("no_partitions", "it has no partitions: 2 of the 3 members have all 3 partitions")
         );
         assert!(idle(&status, "a").is_none() && idle(&status, "nobody").is_none());
@@ -396,7 +400,7 @@ mod tests {
         let found = lag(&behind(Trend::CatchingUp(span(20_000))), &status).unwrap();
         assert!(found.sentence.ends_with("it has read everything in 20 s"), "{found:?}");
         let found = lag(&behind(Trend::StandingStill), &group(State::Empty, Vec::new())).unwrap();
-        assert_eq!((found.what, found.advice.as_str()), ("standing_still", "start a consumer"));
+        assert_eq!((&*found.what, found.advice.as_str()), ("standing_still", "start a consumer"));
     }
 
     #[test]
