@@ -56,9 +56,6 @@ const AHEAD_STEP_BYTES: u64 = 2 * 1024 * 1024;
 /// The most that is loaded ahead of one reader.
 const MOST_LOADED_AHEAD_BYTES: u64 = 16 * 1024 * 1024;
 
-/// A scan loads runs into the processor's cache this many runs ahead.
-const PREFETCH_DISTANCE: usize = 2;
-
 /// A reader of one of the last record files follows the writer.
 const NEW_FILES: u64 = 32;
 const FOLLOWED_FOR: Duration = Duration::from_secs(1);
@@ -397,9 +394,6 @@ impl Reader {
         parts: &mut Parts,
     ) -> Result<usize, StoreError> {
         for (taken, (base_offset, run)) in rows.iter().enumerate() {
-            if let Some((scanned, (_, later))) = at.scanned.as_ref().zip(rows.get(taken + PREFETCH_DISTANCE)) {
-                scanned.window.prefetch(place_of(later));
-            }
             match self.take_run(at, *base_offset, run, select, parts) {
                 Ok(true) => {}
                 Err(error) if parts.is_empty() => return Err(error),

@@ -10,11 +10,6 @@ use std::sync::Arc;
 
 use crate::types::piece::{FileSlice, SendSource};
 
-/// A line of the processor's cache.
-const LINE_BYTES: usize = 64;
-/// After so many lines, the processor goes on by itself.
-const PREFETCHED_LINES: usize = 32;
-
 /// A part of a file, in memory. It may be shorter than other chunks at the end of the file.
 pub(super) struct Chunk {
     pub position: u64,
@@ -66,24 +61,8 @@ impl Window {
         Some(Cow::Owned(shares.collect::<Option<Vec<_>>>()?.concat()))
     }
 
-    /// Lets the processor fetch a part into its cache, while it works on an earlier run. It cannot guess where the next run of a partition lies.
-    pub(crate) fn prefetch(&self, part: Range<u64>) {
-        self.in_one_chunk(&part).unwrap_or_default().chunks(LINE_BYTES).take(PREFETCHED_LINES).for_each(prefetch);
-    }
-
     /// A part for an answer. Its chunks stay until it is sent.
     pub(crate) fn slices(&self, part: Range<u64>) -> impl Iterator<Item = FileSlice> {
         self.shares(part).map(|(chunk, position, length)| FileSlice::new(chunk.clone(), position, length))
     }
 }
-
-#[cfg(target_arch = "x86_64")]
-#[allow(unsafe_code, reason = "there is no safe call for it")]
-fn prefetch(line: &[u8]) {
-    use std::arch::x86_64::{_MM_HINT_T1, _mm_prefetch};
-    // SAFETY: all x86-64 processors have this instruction, and it is only a hint.
-    unsafe { _mm_prefetch::<_MM_HINT_T1>(line.as_ptr().cast()) }
-}
-
-#[cfg(not(target_arch = "x86_64"))]
-fn prefetch(_: &[u8]) {}
