@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs cargo with the settings of the checked build, which all tests use: Ottla's own crates have assertions and compile
+# Runs cargo with the settings of the checked build, which the Rust tests use: Ottla's own crates have assertions and compile
 # quickly (scripts/tests/checked.toml). It shares the compiled dependencies with the release build.
 #
 #   scripts/cargo.sh test -p ottla-store --lib FILTER    some unit tests of one crate

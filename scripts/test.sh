@@ -9,7 +9,7 @@
 # If CI is set, a part that could not run is a failure. The very last line is "N passed, N failed".
 #
 # Variables:
-#   OTTLA_BIN=PATH        test this program with the clients, instead of the checked build (scripts/cargo.sh)
+#   OTTLA_BIN=PATH        test this program with the clients, instead of building one
 #   OTTLA_SEED=N          the seed of random tests. By default it comes from the commit
 #   OTTLA_TEST_JOBS=N     run N parts at a time. By default, as many as keep the cores busy
 #   OTTLA_TEST_LONG=1     longer tests: more random histories, Kafka compared with itself, Rust installed anew
@@ -24,8 +24,8 @@ names() { awk '/^[a-z]/ { print $1 }'; }
 mapfile -t KNOWN < <(names <scripts/tests/parts.txt)
 case "$*" in
     '') PARTS=(format lints rust kafka-python java) ;;
-    # run.py adds the build if a part needs it.
-    --all) mapfile -t PARTS < <(grep -vwE '^build|subset' scripts/tests/parts.txt | names) ;;
+    # run.py adds a build if a part needs it.
+    --all) mapfile -t PARTS < <(grep -vwE '^build|^release' scripts/tests/parts.txt | names) ;;
     --list) exec printf '%s\n' "${KNOWN[@]}" ;;
     -h | --help) exec sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' scripts/test.sh ;;
     *) PARTS=("$@") ;;
@@ -43,4 +43,4 @@ if ! need_build_tools || ! need python3 python3; then
     exit 1
 fi
 install_tools "${PARTS[@]}"
-exec python3 scripts/tests/run.py --before "$SECONDS" --builds "$CHECKED_DIR/tested/ottla" "${PARTS[@]}"
+exec python3 scripts/tests/run.py --before "$SECONDS" --builds "$CHECKED_DIR/tested" "${PARTS[@]}"

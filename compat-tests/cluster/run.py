@@ -19,7 +19,7 @@ import status_pages
 import upgrade
 
 # Most tests wait more than they compute.
-JOBS = 3
+JOBS = 2
 # A test that takes longer than this hangs.
 LIMIT_S = 900
 

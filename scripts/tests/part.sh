@@ -34,9 +34,14 @@ count() { python3 scripts/tests/count.py "$@"; }
 build() {
     local program="$CHECKED_DIR/release/ottla"
     # The suites get a copy, because cargo may link the program again while they run.
-    compile "$program" "${CARGO_TEST[@]}" --no-run && install -D "$program" "$CHECKED_DIR/tested/ottla" &&
+    compile "$program" "${CARGO_TEST[@]}" --no-run && install -D "$program" "$CHECKED_DIR/tested/build/ottla" &&
         # Then the summary shows what the build took, and counts no test for it.
         result build 0 0 || result build 0 1
+}
+
+release() {
+    build_ottla && install -D "$TARGET_DIR/release/ottla" "$CHECKED_DIR/tested/release/ottla" &&
+        result release 0 0 || result release 0 1
 }
 
 lint_rust() {
@@ -106,6 +111,7 @@ run() {
     case "$part" in
         format) check format cargo fmt --all --check ;;
         build) build ;;
+        release) release ;;
         scripts) lint_scripts ;;
         lints) lint_rust ;;
         dependencies) check dependencies cargo deny --locked --workspace check licenses bans sources ;;

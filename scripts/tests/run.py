@@ -20,7 +20,8 @@ import threading
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
-BUILD = "build"
+# The parts that make a program: the checked one, and the one that users get.
+BUILD, RELEASE = "build", "release"
 # A first build on a small machine, with RocksDB, takes most of an hour.
 TIMEOUT_S = 3600
 CARGO_TIMEOUT_S = 3 * 3600
@@ -47,19 +48,21 @@ class Plan:
 
     name: str
     cores: float
-    needs_build: bool
+    # The part that must have made its program before this one starts.
+    build: str | None
     locks: frozenset[str]
 
 
 def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan]:
-    """The plans of these parts, in their order. The build comes before the first part that needs it."""
+    """The plans of these parts, in their order. A build comes before the first part that needs it."""
     known = {}
     for name, cores, *marks in (line.split() for line in table.read_text().splitlines() if line[:1].isalpha()):
-        needs_build = "build" in marks or ("program" in marks and not has_program)
-        known[name] = Plan(name, float(cores), needs_build, frozenset(marks) - {"build", "program", "subset"})
+        builds = {"build": BUILD} if has_program else {"build": BUILD, "program": BUILD, "release": RELEASE}
+        build = next((builds[mark] for mark in marks if mark in builds), None)
+        known[name] = Plan(name, float(cores), build, frozenset(marks) - {"build", "program", "release"})
     chosen = []
     for name in names:
-        chosen += [BUILD, name] if known[name].needs_build else [name]
+        chosen += [part for part in (known[name].build, name) if part]
     return [known[name] for name in dict.fromkeys(chosen)]
 
 
@@ -67,9 +70,9 @@ def next_plan(waiting: list[Plan], running: list[Plan], cores: int, jobs: int | 
     """The part that starts now, if any. It may want more cores than are left, or else small parts could keep it waiting."""
     if len(running) >= jobs if jobs else sum(plan.cores for plan in running) >= cores:
         return None
-    is_built = all(plan.name != BUILD for plan in waiting + running)
+    unfinished = {plan.name for plan in waiting + running}
     taken = {lock for plan in running for lock in plan.locks}
-    return next((plan for plan in waiting if (is_built or not plan.needs_build) and not plan.locks & taken), None)
+    return next((plan for plan in waiting if plan.build not in unfinished and not plan.locks & taken), None)
 
 
 @dataclasses.dataclass(frozen=True)
@@ -83,7 +86,7 @@ class Result:
 class Part:
     """A part that has started, with its output lines and their times."""
 
-    def __init__(self, plan: Plan, script: pathlib.Path, folder: str) -> None:
+    def __init__(self, plan: Plan, script: pathlib.Path, folder: str, program: str) -> None:
         self.plan, self.name, self.results_file = plan, plan.name, pathlib.Path(folder, plan.name)
         self.timeout_s = CARGO_TIMEOUT_S if "cargo" in plan.locks else TIMEOUT_S
         self.begun, self.is_too_long = time.monotonic(), False
@@ -94,7 +97,7 @@ class Part:
         # The part gets a session of its own, so that all of its processes can be ended together.
         self.process = subprocess.Popen(
             [script, self.name], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
-            env=dict(os.environ, RESULTS=str(self.results_file)),
+            env=dict(os.environ, RESULTS=str(self.results_file), OTTLA_BIN=os.environ.get("OTTLA_BIN") or program),
         )
         self.reader = threading.Thread(target=self.read, daemon=True)
         self.reader.start()
@@ -155,7 +158,7 @@ class Part:
         return sorted((step for step in steps if step[0] >= LONG_STEP_S), reverse=True)[:STEPS_SHOWN]
 
 
-def run(waiting: list[Plan], script: pathlib.Path, jobs: int | None) -> list[Part]:
+def run(waiting: list[Plan], script: pathlib.Path, programs: str, jobs: int | None) -> list[Part]:
     """Runs the parts, and returns those that have started. After a failed build, those that need it do not start."""
     started: list[Part] = []
     running: list[Part] = []
@@ -166,14 +169,14 @@ def run(waiting: list[Plan], script: pathlib.Path, jobs: int | None) -> list[Par
             while waiting or running:
                 while plan := next_plan(waiting, [part.plan for part in running], len(os.sched_getaffinity(0)), jobs):
                     waiting = [other for other in waiting if other != plan]
-                    part = Part(plan, script, folder)
+                    part = Part(plan, script, folder, f"{programs}/{plan.build or plan.name}/ottla")
                     for parts in (started, running, unshown):
                         parts.append(part)
                 time.sleep(0.1)
                 for part in [part for part in running if part.has_ended()]:
                     running.remove(part)
-                    if part.name == BUILD and part.has_failed():
-                        waiting = [other for other in waiting if not other.needs_build]
+                    if part.has_failed():
+                        waiting = [other for other in waiting if other.build != part.name]
                 while unshown:
                     unshown[0].show()
                     if unshown[0] in running:
@@ -214,16 +217,15 @@ def summary(parts: list[Part]) -> tuple[list[str], int, int]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="+")
-    parser.add_argument("--builds", required=True, metavar="PATH", help="where the part `build` puts the program")
+    parser.add_argument("--builds", required=True, metavar="FOLDER", help="the parts `build` and `release` put their programs into FOLDER/PART/ottla")
     parser.add_argument("--before", type=int, default=0, metavar="SECONDS", help="the duration of installing tools, for the summary")
     parser.add_argument("--folder", type=pathlib.Path, default=HERE, help="the folder of parts.txt and part.sh")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     chosen = plans(args.folder / "parts.txt", args.parts, has_program=bool(os.environ.get("OTTLA_BIN")))
-    os.environ["OTTLA_BIN"] = os.environ.get("OTTLA_BIN") or args.builds
     begun = time.monotonic()
     try:
-        parts = run(chosen, args.folder / "part.sh", int(os.environ.get("OTTLA_TEST_JOBS") or 0) or None)
+        parts = run(chosen, args.folder / "part.sh", args.builds, int(os.environ.get("OTTLA_TEST_JOBS") or 0) or None)
     except KeyboardInterrupt:
         return 130
     lines, passed, failed = summary(parts)

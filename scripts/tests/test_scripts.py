@@ -49,6 +49,8 @@ class Scheduling(unittest.TestCase):
 
         self.assertEqual(names("format lints rust java", False), "format lints build rust java")
         self.assertEqual(names("java lints", False), "build java lints")
+        self.assertEqual(names("java cluster", False), "build java release cluster")
+        self.assertEqual(names("java cluster", True), "java cluster")
         self.assertEqual(names("java lints", True), "java lints")
         self.assertEqual(names("java rust", True), "java build rust")
 
@@ -57,7 +59,7 @@ class Scheduling(unittest.TestCase):
 
     def test_a_lock_holds_back_only_those_that_need_it(self) -> None:
         self.assertEqual(self.next_name("rust java", "lints"), "java")
-        self.assertEqual(self.next_name("rust java", "cluster"), "java")
+        self.assertEqual(self.next_name("rust java", "cluster", jobs=2), "java")
 
     def test_nothing_starts_while_the_cores_are_busy(self) -> None:
         self.assertIsNone(self.next_name("go", "rust java"))
@@ -86,7 +88,7 @@ class Summary(InFolder):
         self.assertEqual((code, summary.splitlines()[-1]), (0, "5 passed, 0 failed"))
 
     def test_clients_get_the_built_program(self) -> None:
-        code, _ = self.parts({"build": "sleep 0.3; touch built; result build 0 0", "client": '[ -e "$OTTLA_BIN" ] && result client 1 0'})
+        code, _ = self.parts({"build": "sleep 0.3; mkdir -p built/build; touch built/build/ottla; result build 0 0", "client": '[ -e "$OTTLA_BIN" ] && result client 1 0'})
         self.assertEqual(code, 0)
 
     def test_after_a_failed_build_only_the_other_parts_run(self) -> None:
