@@ -354,6 +354,9 @@ impl Node {
         let failed = |source| NodeError::Io { what: "starting the listeners", source };
         // The metadata on this node's disk may have another truststore than its file.
         channel_security::follow(Arc::clone(channels), Arc::clone(&broker)).await;
+        // The controller's listener serves requests while the start waits for a quorum, which may take for ever.
+        let mut while_starting = Tasks::default();
+        while_starting.spawn(upkeep::metrics(Arc::clone(&broker)));
         // Other nodes have to reach this one before any of them can go on.
         let [server, controllers] = server.split();
         let controllers = controllers.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;

@@ -79,6 +79,15 @@ fn every(first: Duration, interval: Duration) -> Interval {
     ticks
 }
 
+/// For the time before [`tasks`] run. A histogram keeps each recorded value in memory until the next upkeep.
+pub async fn metrics(broker: Arc<Broker>) {
+    let mut ticks = every(UPKEEP, UPKEEP);
+    loop {
+        ticks.tick().await;
+        broker.metrics.upkeep();
+    }
+}
+
 async fn samples(broker: Arc<Broker>, workers: Arc<Workers>) {
     let mut ticks = every(Duration::ZERO, UPKEEP);
     loop {
