@@ -1,6 +1,6 @@
 //! The partition store. Keeps runs of record batches, and the state rows that change together with them. Finds them again after any crash.
 //!
-//! A store knows runs, offsets and rows. It never looks into a record batch. Only this room uses RocksDB and record files.
+//! A store knows runs, offsets and rows. It never looks into a record batch. Only this room uses record files.
 //!
 //! ```text
 //!             log start offset                       end offset

@@ -12,7 +12,7 @@
 //! - A record of an unknown kind is an error, never skipped.
 //! - `decide::ConfigRules` knows what configuration keys and values are valid.
 //!
-//! This room never imports `log`, and uses `store` only for the quorum's own storage.
+//! This room never imports `log`, and uses `store` only for what the quorum's storage shares with it.
 
 mod compare;
 pub mod controller;
