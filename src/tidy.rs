@@ -32,7 +32,7 @@ const LAYERS: &[&[&str]] = &[
     &["security"],
     &["store", "protocol"],
     &["config", "metrics"],
-    &["types"],
+    &["types", "schema"],
 ];
 
 /// Large rooms, with their folders from top to bottom. A folder may import only those after it.
