@@ -38,10 +38,15 @@ def test_each_node_answers_for_the_cluster_and_says_who_is_missing() -> None:
     # A paused node stays the leader of its partitions.
     settings = {"offsets.topic.num.partitions": 3, "broker.session.timeout.ms": 300_000}
     cluster = Cluster(voters=1, outside=2, settings=settings, kind=releases.AnyNode)
+    # An old node fits only into a cluster that an old one has begun.
+    cluster.nodes[1].program = releases.released(releases.LAST)
     for node, port in zip(cluster.nodes.values(), free_ports(3), strict=True):
         node.settings["metrics.address"] = f"127.0.0.1:{port}"
     first, second, third = cluster.nodes.values()
     with cluster:
+        assert first.stop() == 0
+        first.program = None
+        cluster.restart(first)
         tool("topics", "--create", "--topic", "orders", "--replica-assignment", 1, node=first)
         for group in GROUPS:
             tool("consumer-groups", "--topic", "orders", "--group", group, "--reset-offsets", "--to-earliest", "--execute", node=first)

@@ -170,6 +170,14 @@ def test_one_node_is_upgraded_and_goes_back() -> None:
     old = releases.released(releases.LAST)
     with Cluster(voters=1, kind=releases.of(old), settings=folders.SETTINGS) as cluster:
         assert there_and_back(cluster, old)["transactions"]["aborted"]
+        # The old program would misread a topic with this key.
+        node = cluster.nodes[1]
+        create = ("topics", "--create", "--topic", "checked", "--config", "confluent.value.schema.validation=true")
+        assert "needs level 6" in tool(*create, node=node, check=False)
+        finalise(node)
+        tool(*create, node=node)
+        assert node.stop() == 0
+        refused(node, old)
 
 
 def test_one_node_with_an_older_format_goes_back_until_it_is_finalised() -> None:

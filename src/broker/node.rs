@@ -123,6 +123,8 @@ pub enum NodeError {
         "metrics.address: port {port} is taken by another process, so {address} cannot be opened (another broker on this machine?); stop that process, choose another port, or set an empty metrics.address"
     )]
     MetricsPort { port: u16, address: String },
+    #[error("cannot listen on ottla.registry.address: {0}; choose another address, or set an empty one")]
+    RegistryAddress(io::Error),
     #[error("{what}: {source}")]
     Io { what: &'static str, source: io::Error },
 }
@@ -163,6 +165,7 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
             }
         };
         started::log_kafka_lines(&node.broker.config());
+        http::log_address(&node.broker);
         info!(took_ms = began.elapsed().as_millis(), addresses = ?node.addresses(), "ready");
         systemd::notify_ready();
         let signal = tokio::select! {
@@ -399,7 +402,8 @@ impl Node {
         // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
         broker.cluster.wait_published(broker.cluster.image().offset()).await;
         channel_security::end_start(Arc::clone(channels), Arc::clone(&broker)).await;
-        let server = server.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
+        let http = http::for_clients(&status, channels.web_tls(&config), &mut tasks).await?;
+        let server = server.with_http(http).start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
         status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));
         let (losses, lags) = (Arc::clone(&status.losses), Arc::clone(&status.lags));
         upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));

@@ -48,7 +48,6 @@ def broken_frames(s: Session) -> None:
     s.frame("empty frame", b"")
     s.frame("negative size", struct.pack(">i", -1), raw=True)
     s.frame("size beyond the limit", struct.pack(">i", 0x7FFFFFFF) + b"xxxx", raw=True)
-    s.frame("http", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", raw=True)
     s.frame("tls hello", bytes.fromhex("16030100c8010000c40303") + bytes(100), raw=True)
     s.frame("half a header", b"\x00\x12\x00")
     s.frame("client id longer than the frame", struct.pack(">hhih", 18, 0, 7, 500) + b"abc")

@@ -235,7 +235,16 @@ broker_fields! {
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
     http_host_names: Vec<String> = "ottla.http.host.names";
     http_login_required: bool = "ottla.http.login.required";
+    registry_enable: bool = "ottla.registry.enable";
     sync_single_replica: bool = "ottla.sync.single.replica";
+}
+
+/// `ottla.console`
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConsoleMode {
+    Write,
+    Read,
+    Off,
 }
 
 /// All broker configuration at one moment. Dereferences to [`BrokerValues`].
@@ -431,6 +440,20 @@ impl BrokerConfig {
     pub fn metrics_address(&self) -> Option<BindAddress> {
         let text = self.values.get("metrics.address").and_then(String::from_value)?;
         listener::http_address(&text).flatten()
+    }
+
+    /// The schema registry's own address, if it is on and has one.
+    pub fn registry_address(&self) -> Option<BindAddress> {
+        let text = self.values.get("ottla.registry.address").and_then(String::from_value)?;
+        listener::http_address(&text).flatten().filter(|_| self.registry_enable)
+    }
+
+    pub fn console(&self) -> ConsoleMode {
+        match self.values.get("ottla.console").and_then(String::from_value).as_deref() {
+            Some("write") => ConsoleMode::Write,
+            Some("read") => ConsoleMode::Read,
+            _ => ConsoleMode::Off,
+        }
     }
 
     /// Memory for all requests in progress: `queued.max.request.bytes`, or an eighth of the machine's memory, at most 1 GiB.

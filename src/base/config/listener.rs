@@ -439,7 +439,7 @@ fn inter_broker(text: &ListenerText, protocols: &BTreeMap<String, SecurityProtoc
 }
 
 /// Parses `host:port`. An IPv6 address has brackets.
-pub(super) fn parse_host_port(key: &str, entry: &str) -> Result<HostPort, ConfigError> {
+pub fn parse_host_port(key: &str, entry: &str) -> Result<HostPort, ConfigError> {
     let wrong = || ConfigError::Invalid {
         name: key.to_owned(),
         value: entry.to_owned(),

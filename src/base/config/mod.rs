@@ -27,6 +27,7 @@ mod machine;
 pub mod meta_properties;
 pub mod properties;
 pub mod providers;
+pub mod schema_validation;
 pub mod settings;
 pub mod text;
 pub mod topic;
@@ -36,7 +37,7 @@ pub mod fixtures;
 #[cfg(test)]
 mod tests;
 
-pub use broker::{BrokerConfig, LogFormat, RecordValidation};
+pub use broker::{BrokerConfig, ConsoleMode, LogFormat, RecordValidation};
 pub use container::{ContainerImage, DeclaredTopic, DeclaredUser};
 pub use settings::{Origin, Settings};
 pub use topic::{CompressionType, TimestampType, TopicConfig};

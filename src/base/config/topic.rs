@@ -7,6 +7,7 @@ use super::ConfigError;
 use super::broker::BrokerConfig;
 use super::key::row::*;
 use super::key::{ConfigKey, FromValue, Value, keys};
+use super::schema_validation::{STRATEGIES, SchemaValidation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -22,6 +23,14 @@ static TABLE: &[ConfigKey] = keys! {
         "How record batches are compressed on disk: with one codec, not at all, or as the producer sent them.";
     "compression.zstd.level", Int, Is("3"), Between(-131_072.0, 22.0), Medium, ClusterWide, Works:
         "The level of zstd, from -131072 (fast) to 22 (small).";
+    "confluent.key.schema.validation", Boolean, Is("false"), Any, Medium, ClusterWide, Works internal:
+        "Whether a record's key must name a schema that the registry has under its subject.";
+    "confluent.key.subject.name.strategy", String, Is(STRATEGIES[0]), OneOf(STRATEGIES), Medium, ClusterWide, Works internal:
+        "How the subject of a record's key is named.";
+    "confluent.value.schema.validation", Boolean, Is("false"), Any, Medium, ClusterWide, Works internal:
+        "Whether a record's value must name a schema that the registry has under its subject.";
+    "confluent.value.subject.name.strategy", String, Is(STRATEGIES[0]), OneOf(STRATEGIES), Medium, ClusterWide, Works internal:
+        "How the subject of a record's value is named.";
     "delete.retention.ms", Long, Is("86400000"), AtLeast(0.0), Medium, ClusterWide, Works:
         "How long tombstones of a compacted topic stay, so that readers see what was deleted.";
     "errors.deadletterqueue.group.enable", Boolean, Is("false"), Any, Medium, ClusterWide, Works:
@@ -62,6 +71,8 @@ static TABLE: &[ConfigKey] = keys! {
         "A record is not compacted before this time has passed.";
     "min.insync.replicas", Int, Is("1"), AtLeast(1.0), Medium, ClusterWide, Works:
         "How many replicas must be in sync before an acks=all write is accepted.";
+    "ottla.schema.validation.level", String, Is("id"), OneOf(&["id", "data"]), Medium, ClusterWide, Works internal:
+        "What confluent.key.schema.validation and confluent.value.schema.validation check. id: the schema is known. data: the bytes also fit it.";
     "preallocate", Boolean, Is("false"), Any, Medium, ClusterWide, Moot:
         "Whether Kafka allocates a segment's space in advance. Ottla always does this for its record files.";
     "remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1.0), Medium, ClusterWide, Missing:
@@ -182,6 +193,8 @@ pub struct TopicConfig {
     pub retention_bytes: i64,
     /// -1: for ever.
     pub retention_ms: i64,
+    /// `None` if the topic takes any bytes.
+    pub schema_validation: Option<SchemaValidation>,
     pub segment_bytes: i32,
     pub segment_ms: i64,
     pub segment_jitter_ms: i64,
@@ -263,6 +276,7 @@ impl TopicConfig {
             min_insync_replicas: take(&values, "min.insync.replicas")?,
             retention_bytes: take(&values, "retention.bytes")?,
             retention_ms: take(&values, "retention.ms")?,
+            schema_validation: SchemaValidation::of(&values),
             segment_bytes: internal_segment_bytes.map_or_else(|| take(&values, "segment.bytes"), Ok)?,
             segment_ms: take(&values, "segment.ms")?,
             segment_jitter_ms: take(&values, "segment.jitter.ms")?,
@@ -322,6 +336,10 @@ pub fn validate_overrides<K: AsRef<str>, V: AsRef<str>>(
         return Err(ConfigError::Relation(format!(
             "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
         )));
+    }
+    if config.schema_validation.is_some() && !broker.registry_enable {
+        let message = "Schema validation needs the broker's schema registry, but ottla.registry.enable is false.";
+        return Err(ConfigError::Relation(message.into()));
     }
     if config.value("remote.storage.enable") == Some(&Value::Boolean(true)) {
         let message = "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.";

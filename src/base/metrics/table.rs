@@ -530,6 +530,14 @@ metrics! {
         "Bytes of records that were written again, to free disk space or by compaction.";
     STORE_USED_BYTES, "ottla_store_used_bytes", Gauge, ["log_dir"], CLOSED,
         "Disk space of all records, including deleted ones that are still on the disk.";
+    REGISTRY_SUBJECTS, "ottla_registry_subjects", Gauge, [], 1,
+        "Subjects of the schema registry that are not deleted. Shown after the registry's first use on this node.";
+    REGISTRY_SCHEMAS, "ottla_registry_schemas", Gauge, ["type"], CLOSED,
+        "Schema ids in the registry, by format.";
+    REGISTRY_REQUESTS, "ottla_registry_requests_total", Counter, ["method", "status"], CLOSED,
+        "Requests that the schema registry has answered, by HTTP method and status.";
+    REGISTRY_LEADER, "ottla_registry_leader", Gauge, [], 1,
+        "1 if this node leads the topic _schemas, and so decides the registry's changes.";
     STRAY_PARTITIONS, "ottla_stray_partitions", Gauge, [], 1,
         "Partitions in the log directories whose topic does not exist.";
     SERIES_LEFT_OUT, "ottla_metrics_series_left_out", Gauge, [], 1,

@@ -8,6 +8,8 @@ pub const GROUP_METADATA_TOPIC: &str = "__consumer_offsets";
 pub const TRANSACTION_STATE_TOPIC: &str = "__transaction_state";
 /// State of share groups.
 pub const SHARE_GROUP_STATE_TOPIC: &str = "__share_group_state";
+/// The schema registry's store. For Kafka's clients it is an ordinary topic, because other registries write to it.
+pub const SCHEMAS_TOPIC: &str = "_schemas";
 
 /// Whether clients may only read the topic (`Topic.isInternal`).
 pub fn is_internal(topic: &str) -> bool {

@@ -71,6 +71,21 @@ impl LocalClients {
         if local.ip().is_unspecified() {
             local.set_ip(Ipv4Addr::LOCALHOST.into());
         }
+        self.connect_to(listener, local, principal, client_address)
+    }
+
+    /// The same on the listener of this connection, and from its address.
+    pub fn connect_like(&self, principal: Principal, other: &Connection) -> LocalClient {
+        self.connect_to(Arc::clone(&other.listener), other.local_address, principal, other.client_address)
+    }
+
+    fn connect_to(
+        &self,
+        listener: Arc<str>,
+        local: SocketAddr,
+        principal: Principal,
+        client_address: SocketAddr,
+    ) -> LocalClient {
         let connection =
             Connection::new(CONNECTION_ID.fetch_add(1, Ordering::Relaxed), listener, client_address, local);
         connection.set_principal(principal);

@@ -1,7 +1,7 @@
 //! `ottla container`: called by the start scripts of the container image. It turns environment variables into a properties
 //! file for the broker, as the scripts of Kafka's images do.
 
-use super::{Secure, data_folder};
+use super::{Secure, data_folder, registry_proxy};
 use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known};
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
 use clap::Subcommand;
@@ -44,6 +44,8 @@ pub(super) enum ContainerError {
     Config(#[from] ConfigError),
     #[error("{0}: expected VARIABLE=value")]
     Argument(String),
+    #[error("{0}")]
+    Registry(String),
     #[error(
         "cannot run {path}: {source}. `ottla container start` works only in the container image; use `ottla serve`"
     )]
@@ -63,6 +65,10 @@ fn is_for_zookeeper(environment: &BTreeMap<String, String>) -> bool {
     // ZOOKEEPER_CONNECT tells a broker where ZooKeeper is (debezium/kafka).
     let names = || environment.keys().filter(|name| *name != "ZOOKEEPER_CONNECT");
     let any = |prefixes: &[&str]| names().any(|name| prefixes.iter().any(|prefix| name.starts_with(prefix)));
+    any(&["ZOOKEEPER_", "ZOO_", "ALLOW_ANONYMOUS_LOGIN"]) && !is_for_broker(environment)
+}
+
+pub(super) fn is_for_broker(environment: &BTreeMap<String, String>) -> bool {
     const OF_A_BROKER: &[&str] = &[
         "KAFKA_CFG_",
         "KAFKA_BROKER",
@@ -72,7 +78,7 @@ fn is_for_zookeeper(environment: &BTreeMap<String, String>) -> bool {
         "KAFKA_ADVERTISED_",
         "KAFKA_PROCESS_ROLES",
     ];
-    any(&["ZOOKEEPER_", "ZOO_", "ALLOW_ANONYMOUS_LOGIN"]) && !any(OF_A_BROKER)
+    environment.keys().any(|name| OF_A_BROKER.iter().any(|prefix| name.starts_with(prefix)))
 }
 
 /// Replaces this process with the start script. Returns only if that fails.
@@ -81,6 +87,9 @@ pub(super) fn start(variables: &[String], environment: Vec<(String, String)>) ->
     for given in variables {
         let Some((name, value)) = given.split_once('=') else { return Err(ContainerError::Argument(given.clone())) };
         environment.insert(name.to_owned(), value.to_owned());
+    }
+    if registry_proxy::is_wanted(&environment) {
+        return registry_proxy::run(&environment).map_err(ContainerError::Registry);
     }
     if is_for_zookeeper(&environment) {
         let path = "/usr/bin/zookeeper-server-start";
@@ -120,6 +129,10 @@ pub(super) fn configure(
     let own = mounted;
     let mounted = mounted.filter(|path| path.exists());
     let mut settings = Settings::default();
+    settings.set("ottla.registry.address", ":8081", Origin::Ottla);
+    if mounted.is_none() {
+        super::allow_console_changes(&mut settings, &environment);
+    }
     match mounted {
         Some(path) => settings.load_file(path)?,
         // The defaults are those of an open broker.

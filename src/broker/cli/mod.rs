@@ -6,6 +6,7 @@ mod container;
 mod data_folder;
 mod join;
 mod lost_disk;
+pub mod registry_proxy;
 mod secure;
 mod server_start;
 mod store;
@@ -309,6 +310,13 @@ fn folders_only(file: Option<PathBuf>, environment: Vec<(String, String)>) -> Re
     BrokerConfig::new(folders)
 }
 
+/// A broker without a properties file is usually a developer's own, unless it runs in Kubernetes.
+fn allow_console_changes(settings: &mut Settings, environment: &[(String, String)]) {
+    if !environment.iter().any(|(name, _)| name == "KUBERNETES_SERVICE_HOST") {
+        settings.set("ottla.console", "write", Origin::Ottla);
+    }
+}
+
 /// Reads all sources, weakest first.
 fn settings_of(
     file: Option<PathBuf>,
@@ -320,7 +328,10 @@ fn settings_of(
     match file {
         Some(path) => settings.load_file(&path)?,
         // Like Kafka's sample server.properties, so that people who try a broker out do not wait 3 s for the first record.
-        None => settings.set("group.initial.rebalance.delay.ms", "0", Origin::Ottla),
+        None => {
+            settings.set("group.initial.rebalance.delay.ms", "0", Origin::Ottla);
+            allow_console_changes(&mut settings, &environment);
+        }
     }
     settings.load_environment(environment)?;
     for given in overrides {

@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, Sleep};
 
 use super::frames::{Frame, Frames, NotAFrame, ReadOutcome};
+use super::http::{self, HttpService, Stream};
 use super::outbox::Outbox;
 use super::request_memory::RequestMemory;
 use super::settings::{
@@ -65,6 +66,8 @@ pub enum Ended {
     /// The client did not read its replies, and others waited for their memory.
     SlowReader,
     NotAFrame(NotAFrame),
+    /// It goes on as an HTTP connection.
+    Http(Box<dyn Stream>),
     Request(CloseReason),
     Io(io::Error),
 }
@@ -79,7 +82,7 @@ impl Ended {
             | Self::SlowReader
             | Self::NoLogin
             | Self::Handshake(_) => true,
-            Self::ByClient | Self::Idle | Self::Draining | Self::Io(_) => false,
+            Self::ByClient | Self::Idle | Self::Draining | Self::Http(_) | Self::Io(_) => false,
         }
     }
 }
@@ -99,6 +102,7 @@ impl fmt::Display for Ended {
                 write!(f, "the client did not read its replies while other requests waited for their memory")
             }
             Self::NotAFrame(what) => what.fmt(f),
+            Self::Http(_) => write!(f, "the client uses HTTP"),
             Self::Request(reason) => reason.fmt(f),
             Self::Io(error) => error.fmt(f),
         }
@@ -108,6 +112,7 @@ impl fmt::Display for Ended {
 #[derive(Clone)]
 pub struct Shared {
     pub dispatch: Arc<dyn Dispatch>,
+    pub http: Option<Arc<dyn HttpService>>,
     pub memory: RequestMemory,
     pub max_request_bytes: usize,
     pub max_idle: Option<Duration>,
@@ -119,7 +124,7 @@ pub struct Shared {
 
 pub async fn serve<S>(stream: S, connection: Arc<Connection>, shared: Shared) -> Ended
 where
-    S: AsyncRead + Socket + Send,
+    S: AsyncRead + Socket + Send + 'static,
 {
     let mut phase = shared.phase.clone();
     let mut driver = Driver::new(stream, connection, shared);
@@ -138,6 +143,11 @@ where
             Phase::Ended => break Ended::Draining,
         }
     };
+    if let (Ended::NotAFrame(NotAFrame::Http), Some(_)) = (&ended, &driver.shared.http)
+        && let Some(read) = driver.frames.unframed_bytes()
+    {
+        return Ended::Http(http::rewound(driver.stream, read.into()));
+    }
     driver.stream.say_end();
     driver.orphan(&ended);
     ended

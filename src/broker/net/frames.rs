@@ -269,6 +269,12 @@ impl Frames {
         self.is_newcomer = false;
     }
 
+    /// All bytes that the connection has brought, if they did not begin with a frame.
+    pub fn unframed_bytes(&self) -> Option<Vec<u8>> {
+        let State::Prefix { bytes, .. } = &self.state else { return None };
+        self.is_newcomer.then(|| [&bytes[..], &self.stash].concat())
+    }
+
     pub fn awaits_memory(&self) -> bool {
         self.grant.is_some()
     }

@@ -20,6 +20,7 @@ use tracing::{debug, error, info, warn};
 
 use super::connection::{Ended, Phase, Shared, serve};
 use super::handshake::encrypt;
+use super::http::HttpService;
 use super::limits::{Admission, ConnectionLimits, ConnectionSlot};
 use super::newcomers::{self, Newcomers, Seat};
 use super::overflow::{Trial, note_refusal};
@@ -85,6 +86,7 @@ pub struct Server {
     /// For brokers' listeners and for controllers' listeners.
     limits: [Arc<ConnectionLimits>; 2],
     memory: RequestMemory,
+    http: Option<Arc<dyn HttpService>>,
 }
 
 impl Server {
@@ -93,7 +95,12 @@ impl Server {
         let listeners = endpoints.iter().map(|endpoint| bind(endpoint, &settings)).collect::<Result<_, _>>()?;
         let limits = [(); 2].map(|()| ConnectionLimits::new(settings.quotas.clone()));
         let memory = RequestMemory::new(settings.request_memory_bytes);
-        Ok(Self { listeners, settings, limits, memory })
+        Ok(Self { listeners, settings, limits, memory, http: None })
+    }
+
+    /// Without a service, a connection that begins with an HTTP request is closed.
+    pub fn with_http(self, http: Option<Arc<dyn HttpService>>) -> Self {
+        Self { http, ..self }
     }
 
     /// The names and addresses. A configured port of 0 is replaced by the actual port.
@@ -113,12 +120,12 @@ impl Server {
     /// Returns the brokers' listeners and the controllers' listeners, which can then start at different times. Controllers
     /// get request memory of their own, so that clients cannot keep the nodes of a cluster from each other.
     pub fn split(self) -> [Self; 2] {
-        let Self { listeners, settings, limits, memory } = self;
+        let Self { listeners, settings, limits, memory, http } = self;
         let controllers_memory =
             RequestMemory::new(CONTROLLERS_REQUEST_MEMORY_BYTES.max(settings.socket_request_max_bytes));
         let (brokers, controllers) = listeners.into_iter().partition(|listener| listener.counted == Counted::Brokers);
-        let brokers = Self { listeners: brokers, settings: settings.clone(), limits: limits.clone(), memory };
-        [brokers, Self { listeners: controllers, settings, limits, memory: controllers_memory }]
+        let brokers = Self { listeners: brokers, settings: settings.clone(), limits: limits.clone(), memory, http };
+        [brokers, Self { listeners: controllers, settings, limits, memory: controllers_memory, http: None }]
     }
 
     /// Starts to accept connections. Must be called within a tokio runtime.
@@ -137,6 +144,7 @@ impl Server {
             let metrics = ListenerMetrics::new(registry, &listener.name);
             let shared = Shared {
                 dispatch: Arc::clone(&dispatch),
+                http: self.http.clone(),
                 memory: self.memory.clone(),
                 max_request_bytes: self.settings.socket_request_max_bytes,
                 max_idle: self.settings.connections_max_idle,
@@ -443,6 +451,7 @@ async fn run_connection(
     (admission, seat, mut trial): (Admission, Seat, Trial),
 ) {
     let (open, dispatch) = (Open::new(shared.metrics.clone()), Arc::clone(&shared.dispatch));
+    let (http, phase) = (shared.http.clone(), shared.phase.clone());
     dispatch.opened(&connection);
     debug!(listener = %connection.listener, connection = connection.id, client = %connection.client_address, "connection opened");
     let serving = if tls.is_none() && !connection.awaits_login() {
@@ -478,6 +487,14 @@ async fn run_connection(
         _ if ended.is_fault() => open.0.bad_bytes.increment(1),
         _ => {}
     }
+    if let (Ended::Http(stream), Some(http)) = (ended, http) {
+        let mut serving = http.serve(stream, Arc::clone(&connection), phase);
+        std::future::poll_fn(|cx| match serving.poll_unpin(cx) {
+            Poll::Pending if !trial.has_failed(&connection, cx) => Poll::Pending,
+            _ => Poll::Ready(()),
+        })
+        .await;
+    }
     drop(admission);
 }
 
@@ -504,7 +521,7 @@ impl Newcomer {
     }
 
     /// Serves the client, and gives its seat back as soon as it has logged in.
-    async fn serve<S: AsyncRead + ClientSocket + Send>(self, stream: S) -> Ended {
+    async fn serve<S: AsyncRead + ClientSocket + Send + 'static>(self, stream: S) -> Ended {
         let Self { connection, shared, mut seat } = self;
         let mut serving = std::pin::pin!(serve(stream, Arc::clone(&connection), shared.clone()));
         let ended = std::future::poll_fn(|cx| match serving.as_mut().poll(cx) {

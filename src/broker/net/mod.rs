@@ -8,6 +8,7 @@ mod frames;
 pub mod handshake;
 #[doc(hidden)]
 pub mod hot_path;
+pub mod http;
 pub mod limits;
 pub mod listener;
 pub mod newcomers;

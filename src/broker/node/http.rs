@@ -1,4 +1,4 @@
-//! The node's HTTP server: when it starts and stops, and what happens if another process has its port.
+//! The node's HTTP ports: when they start and stop, and what happens if another process has one.
 
 use std::io;
 use std::sync::Arc;
@@ -6,10 +6,14 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tracing::{info, warn};
 
-use super::NodeError;
+use super::{NodeError, Tasks};
+use crate::api::Broker;
+use crate::config::ConsoleMode;
 use crate::config::listener::BindAddress;
+use crate::net::http::HttpService;
 use crate::security::tls::ServerTls;
 use crate::status::Status;
+use crate::web::client_ports::ClientPorts;
 use crate::web::server::{self, Server};
 use crate::web::{self, guard};
 
@@ -31,6 +35,52 @@ pub(super) async fn start(status: &Arc<Status>, tls: Option<Arc<ServerTls>>) -> 
         }
     };
     Server::start(listener, web::monitoring(Arc::clone(status)), tls).map(Some).map_err(failed)
+}
+
+/// Opens the registry's own port, if it has one. Returns what serves HTTP on the listeners, unless all of that is off.
+pub(super) async fn for_clients(
+    status: &Arc<Status>,
+    tls: Option<Arc<ServerTls>>,
+    tasks: &mut Tasks,
+) -> Result<Option<Arc<dyn HttpService>>, NodeError> {
+    let config = &status.config;
+    if !config.is_broker() || (!config.registry_enable && config.console() == ConsoleMode::Off) {
+        return Ok(None);
+    }
+    let ports = ClientPorts::new(Arc::clone(status));
+    if let Some(address) = config.registry_address() {
+        match server::bind(&address).await {
+            Ok(listener) => tasks.spawn(Arc::clone(&ports).serve_registry(listener, tls)),
+            // It does not wait for the port, or it would take it from a program that only restarts.
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => warn!(
+                port = address.port,
+                "another process has the port of ottla.registry.address, so the schema registry answers only on Kafka's ports"
+            ),
+            Err(error) => return Err(NodeError::RegistryAddress(error)),
+        }
+    }
+    Ok(Some(ports))
+}
+
+/// Says where a browser finds the console.
+pub(super) fn log_address(broker: &Broker) {
+    let config = broker.config();
+    let what = match (config.console(), config.registry_enable) {
+        (ConsoleMode::Off, false) => return,
+        (ConsoleMode::Off, true) => "schema registry",
+        (_, false) => "console",
+        (_, true) => "console and schema registry",
+    };
+    for listener in &config.listeners.broker {
+        let Some(bound) = broker.bound.get(&*listener.name) else { continue };
+        let advertised = listener.advertised.as_ref();
+        let host = advertised.map(|address| &address.host).or(listener.bind.host.as_ref()).map(String::as_str);
+        let host = host.filter(|host| !["", "0.0.0.0", "::"].contains(host)).unwrap_or("localhost");
+        let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+        let port = advertised.map(|address| address.port).filter(|port| *port != 0).unwrap_or(bound.port());
+        let scheme = if listener.protocol.is_encrypted() { "https" } else { "http" };
+        info!("{what}: {scheme}://{host}:{port}");
+    }
 }
 
 /// Returns `None` if another process has the default port. Apache Kafka has no such port, and its files for several brokers on

@@ -1,9 +1,11 @@
 //! Checks the [`Right`] of a route: who asks, and whether they may.
 //!
-//! Passwords must not cross a network as plain text. So a caller from elsewhere is only asked for one over TLS.
+//! Passwords must not cross a network as plain text. So a caller from elsewhere is only asked for one over TLS,
+//! or on a listener whose Kafka clients send theirs as plain text anyway.
 
+use axum::body::HttpBody as _;
 use axum::extract::Request;
-use axum::http::header::{AUTHORIZATION, CONNECTION, HOST, USER_AGENT, WWW_AUTHENTICATE};
+use axum::http::header::{AUTHORIZATION, CONNECTION, HOST, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::Response;
@@ -14,18 +16,27 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use super::guard::Guard;
+use super::origin::{FOREIGN_HOST, is_browser};
 use super::routes::Right;
-use super::{Web, response};
+use super::{Port, Web, response, session};
 use crate::api::local_client::{LocalClient, LocalClients};
-use crate::security::principal::{ANONYMOUS, Principal};
+use crate::api::request::context::Connection;
+use crate::api::users::page_login::{Credentials, PageLogin};
+use crate::security::principal::Principal;
+use crate::security::sasl::Mechanism;
 use crate::status::cluster::Asker;
+
+pub const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
+/// Memory for the bodies of all requests in progress.
+pub const BODY_MEMORY_BYTES: usize = 8 * MAX_BODY_BYTES;
+/// A smaller body needs none of it.
+const FREE_BODY_BYTES: usize = 64 * 1024;
 
 const USE_HTTPS: &str = "this broker is closed (authorizer.class.name or ottla.http.login.required), and this page names topics and clients: ask with https:// and log in, or ask on the broker's own machine\n";
 const NO_TLS: &str = "this broker is closed (authorizer.class.name or ottla.http.login.required), and this page names topics and clients: ask on the broker's own machine, or through a proxy there that checks who asks. With a listener that has TLS, the broker would take logins here over https\n";
 const LOG_IN: &str =
     "log in with HTTP Basic: with a name and a password that are good for PLAIN or SCRAM on this broker's listeners\n";
 const NO_RIGHT: &str = "this page names topics and clients: you need an ACL that allows Describe on the cluster\n";
-const FOREIGN_HOST: &str = "the broker does not know the name in the header Host, so a foreign web page may be asking: use localhost or an IP address, or add the name to ottla.http.host.names\n";
 const STARTING: &str = "the broker is starting, and does not know its users yet: see /ready\n";
 const LOGIN_NEEDS_HTTPS: &str = "this needs a login, and the broker takes passwords from other machines only over https, which it serves if a listener has TLS\n";
 
@@ -51,14 +62,8 @@ pub enum Names {
     Hidden { why: Cow<'static, str> },
 }
 
-/// What somebody says who they are.
-struct Login {
-    user: String,
-    password: String,
-}
-
-struct Refusal {
-    status: StatusCode,
+pub struct Refusal {
+    pub status: StatusCode,
     /// One line.
     why: Cow<'static, str>,
 }
@@ -71,11 +76,17 @@ impl Refusal {
         Self { status: StatusCode::FORBIDDEN, why: why.into() }
     }
 
-    fn response(self) -> Response {
-        let mut response = response::text(self.status, self.why);
+    pub fn response(self, web: &Web, asked: &HeaderMap) -> Response {
+        let mut response = match web.port {
+            Port::Monitoring => response::text(self.status, self.why),
+            Port::Clients => response::error(self.status, self.why.trim_end()),
+        };
         if self.status == StatusCode::UNAUTHORIZED {
-            let challenge = HeaderValue::from_static("Basic realm=\"Ottla\", charset=\"UTF-8\"");
-            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            // The console has its own form. A challenge would open the browser's.
+            if asked.get("x-requested-with").is_none_or(|asker| asker != "ottla-console") {
+                let challenge = HeaderValue::from_static("Basic realm=\"Ottla\", charset=\"UTF-8\"");
+                response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+            }
             // The next attempt needs a new connection, as on other listeners.
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
@@ -88,10 +99,12 @@ pub async fn admit(web: Arc<Web>, right: Right, request: Request, next: Next) ->
     let (mut head, body) = request.into_parts();
     let Some(&peer) = head.extensions.get::<Peer>() else { return response::failed() };
     let (headers, given) = (&head.headers, &mut head.extensions);
+    let visitor = Visitor { peer, of_listener: given.remove() };
     let admitted = match right {
         Right::Public | Right::Probe => Ok(()),
-        Right::Login => client(&web, peer, headers).await.map(|client| drop(given.insert(client))),
-        Right::Acl(operation, resource) => match client(&web, peer, headers).await {
+        Right::Visitor => web.origins.check(headers).map(|()| drop(given.insert(visitor))).map_err(Refusal::forbidden),
+        Right::Login => visitor.client(&web, headers).await.map(|client| drop(given.insert(client))),
+        Right::Acl(operation, resource) => match visitor.client(&web, headers).await {
             Ok(client) if !client.allows(operation, resource) => {
                 Err(Refusal::forbidden(format!("you need an ACL that allows {operation:?} on {resource:?}\n")))
             }
@@ -107,20 +120,81 @@ pub async fn admit(web: Arc<Web>, right: Right, request: Request, next: Next) ->
             Ok(())
         }
     };
-    match admitted {
-        Ok(()) => next.run(Request::from_parts(head, body)).await,
-        Err(refusal) => refusal.response(),
+    if let Err(refusal) = admitted {
+        return refusal.response(&web, headers);
     }
+    // Only the handlers behind a login read large bodies.
+    let length = body.size_hint().upper().and_then(|length| usize::try_from(length).ok());
+    let _memory = match length.unwrap_or(MAX_BODY_BYTES).min(MAX_BODY_BYTES) {
+        length @ FREE_BODY_BYTES.. if matches!(right, Right::Login | Right::Acl(..)) => {
+            Some(web.body_memory.reserve(length).await)
+        }
+        _ => None,
+    };
+    next.run(Request::from_parts(head, body)).await
 }
 
-/// The caller as a client of this broker. As on its listeners, being on this machine replaces no login.
-async fn client(web: &Web, peer: Peer, headers: &HeaderMap) -> Result<LocalClient, Refusal> {
-    let principal = match web.guard {
-        None => Principal::user(ANONYMOUS),
-        Some(_) if !peer.may_send_password() => return Err(Refusal::forbidden(LOGIN_NEEDS_HTTPS)),
-        Some(_) => log_in(web, peer, headers.get(AUTHORIZATION).and_then(login)).await?,
-    };
-    Ok(clients(web)?.connect(principal, peer.address))
+/// Somebody who asks, and may not have said yet who they are.
+#[derive(Clone)]
+pub struct Visitor {
+    pub peer: Peer,
+    /// `None` on a port that is only for HTTP.
+    pub of_listener: Option<Arc<Connection>>,
+}
+
+impl Visitor {
+    /// The visitor as a client of this broker. As on its listeners, being on this machine replaces no login.
+    async fn client(&self, web: &Web, headers: &HeaderMap) -> Result<LocalClient, Refusal> {
+        web.origins.check(headers).map_err(Refusal::forbidden)?;
+        let principal = self.principal(web, headers).await?;
+        Ok(match &self.of_listener {
+            Some(connection) => clients(web)?.connect_like(principal, connection),
+            None => clients(web)?.connect(principal, self.peer.address),
+        })
+    }
+
+    pub async fn principal(&self, web: &Web, headers: &HeaderMap) -> Result<Principal, Refusal> {
+        if let Some(principal) = self.without_login(web) {
+            return Ok(principal);
+        }
+        if let Some(secret) = session::secret(web, self, headers)
+            && let Some(login) = web.logins.session(clients(web)?.broker(), self.login_listener(), secret)
+        {
+            return Ok(login.principal);
+        }
+        let given = headers.get(AUTHORIZATION);
+        Ok(self.log_in(web, given.and_then(|given| login(given).or_else(|| bearer(given)))).await?.principal)
+    }
+
+    /// Who the visitor is if this port asks for no login: on a listener, the same as a Kafka client.
+    pub fn without_login(&self, web: &Web) -> Option<Principal> {
+        let principal = match &self.of_listener {
+            Some(connection) if connection.login().is_none() => connection.principal(),
+            None if web.guard.as_ref().is_none_or(|guard| !guard.asks_who) => Principal::anonymous(),
+            _ => return None,
+        };
+        let is_refused = web.status.config.http_login_required && principal == Principal::anonymous();
+        (!is_refused).then(|| Principal::clone(&principal))
+    }
+
+    /// The listener whose users may log in here. `None` for those of all listeners.
+    pub fn login_listener(&self) -> Option<&str> {
+        let connection = self.of_listener.as_ref()?;
+        connection.login().map(|_| &*connection.listener)
+    }
+
+    pub async fn log_in(&self, web: &Web, credentials: Option<Credentials>) -> Result<PageLogin, Refusal> {
+        if !self.peer.may_send_password() && !self.listener_takes_plain_text() {
+            return Err(Refusal::forbidden(LOGIN_NEEDS_HTTPS));
+        }
+        log_in(web, self.peer, self.login_listener(), credentials).await
+    }
+
+    /// Whether Kafka's clients send their secrets to this listener as they are.
+    fn listener_takes_plain_text(&self) -> bool {
+        let Some(login) = self.of_listener.as_ref().and_then(|connection| connection.login()) else { return false };
+        login.rules.sasl.mechanisms().iter().any(|one| matches!(one, Mechanism::Plain | Mechanism::OauthBearer))
+    }
 }
 
 /// Who asks for a page that names topics, groups and clients. Also if the page is open, a login must be a right one.
@@ -144,17 +218,21 @@ async fn monitor(web: &Web, peer: Peer, headers: &HeaderMap, closes: fn(&Guard) 
     if !is_closed && web.status.clients().is_none() {
         return Ok(Asker::Anybody);
     }
-    let principal = log_in(web, peer, login).await?;
+    let principal = log_in(web, peer, None, login).await?.principal;
     if is_closed && !clients(web)?.connect(principal.clone(), peer.address).may_describe_cluster().await {
         return Err(Refusal::forbidden(NO_RIGHT));
     }
     Ok(Asker::User { principal, address: peer.address })
 }
 
-async fn log_in(web: &Web, peer: Peer, login: Option<Login>) -> Result<Principal, Refusal> {
-    let Login { user, password } = login.ok_or(Refusal::WRONG_LOGIN)?;
-    let broker = Arc::clone(clients(web)?.broker());
-    web.logins.clone().check(broker, peer.address.ip(), user, password).await.ok_or(Refusal::WRONG_LOGIN)
+async fn log_in(
+    web: &Web,
+    peer: Peer,
+    listener: Option<&str>,
+    given: Option<Credentials>,
+) -> Result<PageLogin, Refusal> {
+    let given = given.ok_or(Refusal::WRONG_LOGIN)?;
+    web.logins.check(clients(web)?.broker(), listener, peer.address.ip(), given).await.ok_or(Refusal::WRONG_LOGIN)
 }
 
 fn clients(web: &Web) -> Result<&LocalClients, Refusal> {
@@ -166,22 +244,21 @@ fn is_this_machine(host: IpAddr) -> bool {
     host == Ipv4Addr::LOCALHOST || host == Ipv6Addr::LOCALHOST
 }
 
-/// A page's script cannot take all of these from its requests.
-fn is_browser(headers: &HeaderMap) -> bool {
-    let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
-    agent.starts_with(b"Mozilla/")
-        || ["origin", "referer", "sec-fetch-site", "accept-language"].iter().any(|name| headers.contains_key(*name))
+/// Reads `Bearer TOKEN` (RFC 6750).
+fn bearer(header: &HeaderValue) -> Option<Credentials> {
+    let (scheme, token) = header.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("Bearer").then(|| Credentials::Token(token.trim().to_owned()))
 }
 
 /// Reads `Basic base64(USER:PASSWORD)` (RFC 7617).
-fn login(header: &HeaderValue) -> Option<Login> {
+fn login(header: &HeaderValue) -> Option<Credentials> {
     let (scheme, encoded) = header.to_str().ok()?.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("Basic") {
         return None;
     }
     let text = String::from_utf8(STANDARD.decode(encoded.trim()).ok()?).ok()?;
     let (user, password) = text.split_once(':')?;
-    Some(Login { user: user.to_owned(), password: password.to_owned() })
+    Some(Credentials::Password { user: user.to_owned(), password: password.to_owned() })
 }
 
 #[cfg(test)]
@@ -192,8 +269,8 @@ mod tests {
     fn a_login_is_read_or_it_is_none() {
         let read = |text: &str| login(&HeaderValue::from_str(text).unwrap());
         let encoded = |text: &str| read(&format!("basic  {}", STANDARD.encode(text)));
-        let found = encoded("älice:a:b").unwrap();
-        assert_eq!((&*found.user, &*found.password), ("älice", "a:b"));
+        let Some(Credentials::Password { user, password }) = encoded("älice:a:b") else { panic!("no password") };
+        assert_eq!((&*user, &*password), ("älice", "a:b"));
         assert!(encoded("alice").is_none());
         for wrong in ["", "Basic", "Basic ", "Basic !", "Basic /w==", "Bearer YTpi"] {
             assert!(read(wrong).is_none(), "{wrong}");

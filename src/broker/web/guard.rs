@@ -16,6 +16,8 @@ pub struct Guard {
     pub closes_reports: bool,
     /// The same for the series of `/metrics` that have names.
     pub closes_metrics: bool,
+    /// Whether a listener asks its clients who they are.
+    pub asks_who: bool,
     /// The names of this machine.
     pub host_names: Vec<String>,
 }
@@ -40,15 +42,23 @@ pub fn of(config: &BrokerConfig) -> Option<Guard> {
             || (listener.protocol.is_encrypted() && client_auth.trim().eq_ignore_ascii_case("required"))
     };
     let closes_reports = is_closed(config);
-    if !closes_reports && !listeners().any(asks_who) {
-        return None;
-    }
+    let (asks_who, closes_metrics) = (listeners().any(asks_who), config.http_login_required);
+    (closes_reports || asks_who).then(|| Guard {
+        closes_reports,
+        closes_metrics,
+        asks_who,
+        host_names: host_names(config),
+    })
+}
+
+/// The names of this machine.
+pub fn host_names(config: &BrokerConfig) -> Vec<String> {
+    let listeners = || config.listeners.broker.iter().chain(&config.listeners.controller);
     let bound = listeners().filter_map(|listener| listener.bind.host.clone());
     let advertised = listeners().filter_map(|listener| Some(listener.advertised.as_ref()?.host.clone()));
     let machine = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let of_http = config.metrics_address().and_then(|address| address.host);
-    let host_names = bound.chain(advertised).chain([machine]).chain(of_http).chain(config.http_host_names.clone());
-    Some(Guard { closes_reports, closes_metrics: config.http_login_required, host_names: host_names.collect() })
+    bound.chain(advertised).chain([machine]).chain(of_http).chain(config.http_host_names.clone()).collect()
 }
 
 /// Says which pages of a closed broker are open.
@@ -73,7 +83,12 @@ mod tests {
 
     #[test]
     fn only_own_names_and_addresses_are_known() {
-        let guard = Guard { closes_reports: true, closes_metrics: false, host_names: vec!["broker.example".into()] };
+        let guard = Guard {
+            closes_reports: true,
+            closes_metrics: false,
+            asks_who: true,
+            host_names: vec!["broker.example".into()],
+        };
         let knows = |host: &str| guard.knows(&HeaderValue::from_str(host).unwrap());
         for own in ["localhost", "LOCALHOST.:9404", "127.0.0.1:1", "[::1]:9404", "10.0.0.7", "Broker.example:80"] {
             assert!(knows(own), "{own}");

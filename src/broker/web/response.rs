@@ -25,6 +25,11 @@ pub fn json(status: StatusCode, body: &impl Serialize) -> Response {
     serde_json::to_string(body).map_or_else(|_| failed(), |json| with_type(status, "application/json", json + "\n"))
 }
 
+/// An error on the ports for clients. It has the form that the clients of a schema registry read.
+pub fn error(status: StatusCode, message: impl std::fmt::Display) -> Response {
+    json(status, &serde_json::json!({ "error_code": status.as_u16(), "message": message.to_string() }))
+}
+
 pub fn failed() -> Response {
     text(StatusCode::INTERNAL_SERVER_ERROR, "creating the page failed\n")
 }

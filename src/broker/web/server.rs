@@ -1,5 +1,5 @@
-//! The HTTP server. It has limits on everything, so that it cannot disturb the broker. It speaks HTTP and HTTPS on the
-//! same port.
+//! The HTTP server of `metrics.address`. It has limits on everything, so that it cannot disturb the broker. It speaks
+//! HTTP and HTTPS on the same port.
 //!
 //! A busy page must not get the broker killed, so probes share nothing with pages that pages could use up:
 //!
@@ -20,7 +20,6 @@ use std::io;
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{Notify, oneshot, watch};
@@ -30,6 +29,7 @@ use super::auth::Peer;
 use super::response;
 use super::routes::{Routes, Site};
 use crate::config::listener::BindAddress;
+use crate::net::http::Stream;
 use crate::net::newcomers::{Newcomers, Seat};
 use crate::security::tls::{ServerTls, explain};
 use crate::types::open_files::OpenTo;
@@ -47,13 +47,13 @@ const FEWEST_OTHER_CONNECTIONS: usize = 8;
 /// Maximum size of a request's headers.
 const MAX_HEAD_BYTES: usize = 16 * 1024;
 /// How long a client may take to send a request's headers, including idle time before the request. Also for encryption.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum lifetime of a connection, so that slow clients cannot occupy all connections.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long responses in progress may take after the server was asked to stop.
 const END_TIMEOUT: Duration = Duration::from_millis(200);
 /// Pause after a failed accept, for example because no file descriptors are left.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The first byte of a TLS connection. No HTTP request begins with it.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -223,26 +223,34 @@ async fn connection(stream: TcpStream, peer: Peer, in_lobby: Seat, shared: Share
 }
 
 async fn plain_or_encrypted(stream: TcpStream, peer: Peer, seat: Arc<PageSeat>, mut shared: Shared) {
-    let Some(tls) = shared.tls.clone() else { return requests(stream, peer, seat, shared).await };
-    let mut first = [0];
-    let encrypted = async {
-        stream.peek(&mut first).await?;
-        if first != [TLS_HANDSHAKE] { Ok(Err(stream)) } else { tls.web_acceptor().accept(stream).await.map(Ok) }
-    };
-    let encrypted = tokio::select! {
+    let opened = tokio::select! {
         _ = shared.end.wait_for(|ended| *ended) => return,
-        encrypted = tokio::time::timeout(HEAD_TIMEOUT, encrypted) => encrypted,
+        opened = tokio::time::timeout(HEAD_TIMEOUT, encrypt_if_asked(stream, shared.tls.as_deref())) => opened,
     };
     let client = peer.address.ip();
-    match encrypted {
-        Ok(Ok(Ok(stream))) => requests(stream, Peer { is_encrypted: true, ..peer }, seat, shared).await,
-        Ok(Ok(Err(stream))) => requests(stream, peer, seat, shared).await,
+    match opened {
+        Ok(Ok((stream, is_encrypted))) => requests(stream, Peer { is_encrypted, ..peer }, seat, shared).await,
         Ok(Err(error)) => tracing::debug!(%client, error = explain(&error), "an HTTPS connection failed"),
         Err(_) => tracing::debug!(%client, "an HTTP client was silent for too long"),
     }
 }
 
-async fn requests(stream: impl AsyncRead + AsyncWrite + Unpin, peer: Peer, seat: Arc<PageSeat>, shared: Shared) {
+/// Makes the TLS handshake if the client begins one, and says whether it has.
+pub(super) async fn encrypt_if_asked(
+    stream: TcpStream,
+    tls: Option<&ServerTls>,
+) -> io::Result<(Box<dyn Stream>, bool)> {
+    let mut first = [0];
+    if let Some(tls) = tls
+        && stream.peek(&mut first).await? > 0
+        && first == [TLS_HANDSHAKE]
+    {
+        return Ok((Box::new(tls.web_acceptor().accept(stream).await?), true));
+    }
+    Ok((Box::new(stream), false))
+}
+
+async fn requests(stream: Box<dyn Stream>, peer: Peer, seat: Arc<PageSeat>, shared: Shared) {
     let Shared { site, node, mut end, .. } = shared;
     let service = service_fn(move |request: Request<Incoming>| {
         let answered = answer(site.clone(), node.clone(), Arc::clone(&seat), peer, request.map(Body::new));

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::auth::Peer;
 use super::routes::{Right, Routes};
 use super::server::{MAX_OTHER_CONNECTIONS, MAX_PAGE_CONNECTIONS, Server};
-use super::{Web, monitoring};
+use super::{Port, Web, monitoring};
 use crate::api::local_client::{CallError, LocalClient};
 use crate::api::nodes::node_status::TAG;
 use crate::api::request::access::Resource;
@@ -181,7 +181,7 @@ fn console(status: Arc<Status>) -> Routes {
         format!("error code {}", create_topic(&client, "orders").await)
     };
     let alter_cluster = Right::Acl(Operation::Alter, Resource::Cluster);
-    Routes::new(Web::new(status))
+    Routes::new(Web::new(status, Port::Monitoring))
         .add(Method::POST, "/topics", Right::Login, create)
         .add(Method::GET, "/brokers/{id}", Right::Login, || async { "a broker" })
         .add(Method::DELETE, "/brokers/{id}", alter_cluster, || async { "deleted" })

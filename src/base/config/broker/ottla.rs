@@ -8,10 +8,12 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "The HTTP address of /metrics, /healthz, /ready, /lag and /why, as host:port or :port. Empty: no HTTP.";
     "ottla.bootstrap.file", String, Null, Any, Medium, ReadOnly, Works:
         "A YAML file that declares topics with their partitions and configurations. They are created at start, before clients are served. The variable OTTLA_BOOTSTRAP_FILE also sets this.";
+    "ottla.console", String, Is("read"), OneOf(&["write", "read", "off"]), Medium, ReadOnly, Works:
+        "What people may do in the web console on the listeners for clients, within their rights. A broker that starts without a properties file has write, except in Kubernetes.";
     "ottla.disk.budget.bytes", Long, Is("-1"), AtLeast(-1.0), High, PerBroker, Works:
         "How much disk space records may use, in all log directories together. When it is full, the oldest records are deleted, first those that every active group has read. -1: the whole disk, less a reserve.";
     "ottla.http.host.names", List, Is(""), LIST, Low, ReadOnly, Works:
-        "More names by which browsers and proxies reach metrics.address. A closed broker shows them no topics, groups and users under a name that it does not know. It knows localhost, the machine's name, those of its listeners, and all IP addresses.";
+        "More names by which browsers and proxies reach this node. Under other names, browsers get nothing from the console and the schema registry, and no names from metrics.address of a closed broker. The node knows localhost, the machine's name, those of its listeners, and all IP addresses.";
     "ottla.http.login.required", Boolean, Is("false"), Any, Medium, ReadOnly, Works:
         "Whether callers from other machines must log in to see names of topics, groups and users on any HTTP page. Without a login, /metrics leaves out the series with names. If this is off, /metrics is open, and so are /lag and /why without an authorizer.";
     "ottla.log.format", String, Is("plain"), OneOf(&["plain", "json"]), Low, ReadOnly, Works:
@@ -22,6 +24,10 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "How closely produced batches are checked. full: every record, as in Kafka. headers: compressed batches are not opened, which takes less time. Then their records have wrong times if a producer writes wrong headers, as some do.";
     "ottla.recovery.wait.ms", Long, Is("120000"), AtLeast(0.0), Low, ReadOnly, Works:
         "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run. Controllers read this.";
+    "ottla.registry.address", String, Is(""), Valid::HttpAddress, Low, ReadOnly, Works:
+        "An address of its own for the schema registry, as host:port or :port. The container image sets :8081. If another process has the port, the broker starts without it.";
+    "ottla.registry.enable", Boolean, Is("true"), Any, Medium, ReadOnly, Works:
+        "Whether the broker serves a schema registry, on the listeners for clients.";
     "ottla.restore.without.nodes", List, Is(""), LIST, Low, ReadOnly, Works:
         "Ids of controllers for which this one does not wait when it starts from a backup. Metadata that only they have are lost, and they may only come back with empty folders.";
     "ottla.ssl.crl.location", String, Null, Any, Medium, PerBroker, Works:

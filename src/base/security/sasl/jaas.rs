@@ -78,6 +78,13 @@ pub(super) fn single(text: &str, source: &str) -> Result<Entry, SaslError> {
     }
 }
 
+/// The options `username` and `password` of a text with one entry.
+pub fn user_and_password(text: &str) -> Option<(Arc<str>, Arc<str>)> {
+    let entry = single(text, CONFIG_KEY).ok()?;
+    let option = |name| entry.option(name).map(|value| Arc::clone(&value.0));
+    option("username").zip(option("password"))
+}
+
 /// Reads one entry after the other.
 pub(super) fn entries(text: &str, source: &str) -> Result<Vec<Entry>, SaslError> {
     let mut tokens = Tokens::new(text);

@@ -283,6 +283,12 @@ impl Record {
     /// The format version that first had this kind of record, with all that is in it. The cluster must have finalised it before the record is written.
     pub fn since(&self) -> u8 {
         match self {
+            // An older node that meets an unknown key uses the broker's defaults for the whole topic, retention included.
+            Self::ConfigChanged { resource, key, value: Some(_) }
+                if resource.kind == ResourceKind::Topic && crate::config::schema_validation::is_key(key) =>
+            {
+                6
+            }
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }
