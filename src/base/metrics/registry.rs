@@ -8,12 +8,12 @@
 //! Prometheus refuses a page with duplicates.
 
 use super::buckets::Buckets;
-use super::distribution::{Distribution, QUANTILES};
+use super::distribution::{Distribution, QUANTILES, Shown};
 use super::process;
 use super::rates::Rates;
 use super::scrape::{Scrape, misuse};
 use super::table::{Kind, Metric};
-use super::topic::{TopicMetrics, TopicSets};
+use super::topic::{TopicMetrics, TopicSets, Traffic};
 use metrics::{Counter, Gauge, Histogram};
 use parking_lot::RwLock;
 use std::collections::HashMap;
@@ -104,6 +104,19 @@ impl Registry {
     /// disappear.
     pub fn topic(&self, name: &Arc<str>) -> Arc<TopicMetrics> {
         self.topics.of(name)
+    }
+
+    /// The topics that have had traffic since the last call with `sets_mark`.
+    pub fn traffic_since_mark(&self, sets_mark: bool) -> Vec<(Arc<str>, Traffic)> {
+        self.topics.traffic_since_mark(sets_mark)
+    }
+
+    /// The present values of a summary.
+    pub fn summary(&self, metric: &'static Metric, labels: &[(&'static str, &str)]) -> Shown {
+        match self.cell(metric, Kind::Histogram, labels) {
+            Some(Cell::Spread(spread)) => spread.shown(),
+            _ => Shown::default(),
+        }
     }
 
     /// Adds a function that computes series at each scrape. Series of deleted things disappear by themselves.

@@ -39,6 +39,9 @@ const FAILED_FETCHES: usize = 7;
 const REPLICATION_BYTES_IN: usize = 10;
 const REPLICATION_BYTES_OUT: usize = 11;
 
+/// Records in, bytes in and bytes out: the first numbers of a set.
+pub type Traffic = [u64; 3];
+
 /// The numbers of one topic or of the broker. Conversions stay 0: Ottla has only one record format.
 #[derive(Default)]
 struct Set([AtomicU64; COUNTED.len()]);
@@ -76,7 +79,8 @@ impl TopicSets {
         if let Some(known) = topics.get(topic).and_then(Weak::upgrade) {
             return known;
         }
-        let metrics = Arc::new(TopicMetrics { topic: Set::default(), broker: Arc::clone(&self.broker) });
+        let broker = Arc::clone(&self.broker);
+        let metrics = Arc::new(TopicMetrics { topic: Set::default(), broker, marked: Default::default() });
         topics.insert(Arc::clone(topic), Arc::downgrade(&metrics));
         metrics
     }
@@ -90,6 +94,25 @@ impl TopicSets {
         }
     }
 
+    pub(super) fn traffic_since_mark(&self, sets_mark: bool) -> Vec<(Arc<str>, Traffic)> {
+        let mut active = Vec::new();
+        for (topic, metrics) in self.topics.lock().iter() {
+            let Some(metrics) = metrics.upgrade() else { continue };
+            let mut traffic: Traffic = [0; 3];
+            for ((since, total), marked) in traffic.iter_mut().zip(&metrics.topic.0).zip(&metrics.marked) {
+                let total = total.load(Ordering::Relaxed);
+                *since = total.saturating_sub(marked.load(Ordering::Relaxed));
+                if sets_mark {
+                    marked.store(total, Ordering::Relaxed);
+                }
+            }
+            if traffic != [0; 3] {
+                active.push((Arc::clone(topic), traffic));
+            }
+        }
+        active
+    }
+
     /// Removes the names of deleted topics.
     pub(super) fn tidy(&self) {
         self.topics.lock().retain(|_, metrics| metrics.strong_count() > 0);
@@ -100,6 +123,8 @@ impl TopicSets {
 pub struct TopicMetrics {
     topic: Set,
     broker: Arc<Set>,
+    /// The topic's [`Traffic`] at the last mark.
+    marked: [AtomicU64; 3],
 }
 
 impl TopicMetrics {
