@@ -1,0 +1,78 @@
+// Moves the offsets of groups, and deletes groups.
+
+import { localTime, zone } from "../lib/format.js";
+import { link } from "../lib/route.js";
+import { openChange, sideBySide } from "../ui/change.js";
+import { integer, integers, planned } from "./plan.js";
+
+const TARGETS = { earliest: "Earliest", latest: "Latest", time: "Time", offset: "Offset", shift: "Shift by" };
+const HOUR_MS = 3_600_000;
+
+/**
+ * Commits the offsets of the preview, also if more records have come since.
+ * @param {string} group
+ * @param {Api.Reset} reset
+ */
+const planReset = (group, reset) =>
+  planned("POST groups/{group}/offsets", { group }, reset, {
+    exactly: ({ positions }) => ({ to: "positions", positions }),
+  });
+
+/** @param {Api.Group} group */
+export const resetOffsets = ({ name, topics }) =>
+  openChange({
+    title: `Reset the offsets of ${name}`,
+    verb: "Reset",
+    danger: true,
+    values: {
+      to: "earliest",
+      time: localTime(Date.now() - HOUR_MS)
+        .slice(0, 16)
+        .replace(" ", "T"),
+      number: "",
+      topic: topics.length === 1 ? topics[0].topic : "",
+      partitions: "",
+    },
+    fields: (field, { to, topic }) => [
+      sideBySide(
+        field("to", "To", { options: TARGETS }),
+        to === "time" && field("time", `Time (${zone()})`, { type: "datetime-local" }),
+        to === "offset" && field("number", "Offset"),
+        to === "shift" && field("number", "Records", { placeholder: "-10 reads ten again" }),
+      ),
+      sideBySide(
+        field("topic", "Topic", {
+          options: { "": "All topics", ...Object.fromEntries(topics.map((one) => [one.topic, one.topic])) },
+        }),
+        topic && field("partitions", "Partitions", { placeholder: "all" }),
+      ),
+    ],
+    async plan({ time, number, topic, partitions, ...values }) {
+      const to = /** @type {keyof typeof TARGETS} */ (values.to);
+      const where = topic ? { topic, partitions: integers(partitions) } : {};
+      if (to === "earliest" || to === "latest") return planReset(name, { to, ...where });
+      const value = to === "time" ? Date.parse(time) : integer(number);
+      return Number.isInteger(value) ? planReset(name, { to, value, ...where }) : null;
+    },
+  });
+
+/** @type {(group: string, topic: string, partition: number) => void} */
+export const skipRecord = (group, topic, partition) =>
+  openChange({
+    title: `Skip one record for ${group}`,
+    verb: "Skip",
+    danger: true,
+    values: {},
+    plan: () => planReset(group, { to: "shift", value: 1, topic, partitions: [partition] }),
+  });
+
+/** @param {string} group */
+export const deleteGroup = (group) =>
+  openChange({
+    title: `Delete ${group}`,
+    verb: "Delete",
+    danger: true,
+    confirm: group,
+    values: {},
+    plan: () => planned("DELETE groups/{group}", { group }, undefined, { next: link(["groups"]) }),
+  });

@@ -1,0 +1,173 @@
+// The dialog of every change: fields, a preview that follows them, and the command that does the same.
+
+import { pause, reasonOf, refresh } from "../lib/api.js";
+import { html, useEffect, useId, useState } from "../lib/html.js";
+import { command } from "./code.js";
+import { closeDialog, openDialog, toast } from "./dialog.js";
+import { button, notice } from "./parts.js";
+
+/** @import { Content } from "../lib/html.js" */
+
+/**
+ * @typedef {object} Plan
+ * @property {Content} preview
+ * @property {string} [command]
+ * @property {boolean} [isBlocked] It may become possible, so it is planned again every few seconds.
+ * @property {() => Promise<string>} [apply] Does what the preview shows, and says so. Missing if it cannot be done.
+ */
+
+/**
+ * @typedef {object} FieldOptions
+ * @property {Content} [help]
+ * @property {string} [placeholder]
+ * @property {string} [autocomplete]
+ * @property {"password" | "checkbox" | "datetime-local"} [type]
+ * @property {number} [rows] Makes it a field of several lines.
+ * @property {string[] | Record<string, string>} [options] Makes it a menu: values, or values with their labels.
+ */
+
+/**
+ * @template {string} Name
+ * @typedef {(name: Name, label: string, options?: FieldOptions) => Content} MakeField
+ */
+
+/**
+ * @template {string} Name
+ * @typedef {object} Change
+ * @property {string} title
+ * @property {string} verb
+ * @property {Record<Name, string>} values What the fields begin with. A checkbox has "on" or "".
+ * @property {(field: MakeField<NoInfer<Name>>, values: Record<NoInfer<Name>, string>) => Content} [fields]
+ * @property {(values: Record<NoInfer<Name>, string>) => Promise<Plan | null>} plan Null while a field is missing.
+ * @property {boolean} [danger] It cannot be sent before its preview is shown.
+ * @property {string} [confirm] A name that the user has to type.
+ */
+
+const TYPING_PAUSE_MS = 150;
+const BLOCKED_PAUSE_MS = 2000;
+
+/** @type {<Name extends string>(change: Change<Name>) => void} */
+export const openChange = (change) => openDialog(change.title, html`<${ChangeForm} ...${change} />`);
+
+/** @type {(...fields: Content[]) => Content} */
+export const sideBySide = (...fields) => html`<div class="fields">${fields}</div>`;
+
+/** @param {FieldOptions & {label: string, value: string, set: (value: string) => void}} props */
+export function Field({ label, value, set, help, options, autocomplete = "off", ...rest }) {
+  const id = useId();
+  if (rest.type === "checkbox") {
+    const onChange = () => set(value ? "" : "on");
+    return html`<label class="check"><input type="checkbox" checked=${value !== ""} onChange=${onChange} />${label}</label>`;
+  }
+  /** @param {{currentTarget: HTMLInputElement}} event */
+  const onInput = (event) => set(event.currentTarget.value);
+  const common = { id, value, onInput, "aria-describedby": help ? `${id}-help` : null };
+  const entries = Array.isArray(options) ? options.map((option) => [option, option]) : Object.entries(options ?? {});
+  const control = options
+    ? html`<select ...${common}>${entries.map(([option, text]) => html`<option value=${option}>${text}</option>`)}</select>`
+    : html`<${rest.rows ? "textarea" : "input"} ...${common} ...${rest} spellcheck=${false} autocapitalize="off"
+        autocomplete=${autocomplete} />`;
+  return html`
+    <div class="field">
+      <label for=${id}>${label}</label>${control}${help && html`<small id="${id}-help">${help}</small>`}
+    </div>`;
+}
+
+/**
+ * A hook for the values of a form, and a function that makes their fields.
+ * @template {string} Name
+ * @param {Record<Name, string>} initial
+ */
+export function useFields(initial) {
+  const [values, setValues] = useState(initial);
+  /** @type {MakeField<Name>} */
+  const field = (name, label, options) => {
+    /** @param {string} value */
+    const set = (value) => setValues((old) => ({ ...old, [name]: value }));
+    return html`<${Field} key=${name} label=${label} value=${values[name]} set=${set} ...${options} />`;
+  };
+  return { values, field };
+}
+
+/** @type {(make: Change<string>["plan"], values: Record<string, string>) => {plan: Plan | null, isCurrent: boolean}} */
+function usePlan(make, values) {
+  const [made, setMade] = useState(/** @type {{values: object, plan: Plan | null} | null} */ (null));
+  useEffect(() => {
+    let wanted = true;
+    const ask = async () => {
+      /** @type {Plan | null} */
+      const plan = await make(values).catch((error) => ({
+        preview: notice("warning", "Not possible.", reasonOf(error)),
+      }));
+      if (wanted) setMade({ values, plan });
+      if (!plan?.isBlocked) return;
+      await pause(BLOCKED_PAUSE_MS);
+      if (wanted) ask();
+    };
+    const timer = setTimeout(ask, made ? TYPING_PAUSE_MS : 0);
+    return () => {
+      wanted = false;
+      clearTimeout(timer);
+    };
+  }, [values]);
+  return { plan: made?.plan ?? null, isCurrent: made?.values === values };
+}
+
+/** @param {KeyboardEvent & {currentTarget: HTMLFormElement}} event */
+function submitByKey(event) {
+  if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
+  event.preventDefault();
+  event.currentTarget.requestSubmit();
+}
+
+/** @param {Change<string>} change */
+function ChangeForm({ verb, values: initial, fields, plan: make, danger, confirm = "" }) {
+  const { values, field } = useFields(initial);
+  const { plan, isCurrent } = usePlan(make, values);
+  const [typed, setTyped] = useState("");
+  const [step, setStep] = useState(/** @type {"editing" | "submitted" | "sending"} */ ("editing"));
+  const [failure, setFailure] = useState("");
+  // Nobody can type a name with control characters.
+  const wanted = /^[ -~]*$/.test(confirm) ? confirm.trim() : verb;
+  const maySubmit = step === "editing" && typed.trim() === wanted && (isCurrent ? Boolean(plan?.apply) : !danger);
+
+  async function send() {
+    if (!plan?.apply) return setStep("editing");
+    setStep("sending");
+    setFailure("");
+    try {
+      toast(await plan.apply());
+      closeDialog();
+    } catch (error) {
+      setFailure(reasonOf(error));
+      // The dialog may be closed by now.
+      if (!document.querySelector("dialog")) toast(`${verb} failed. ${reasonOf(error)}`);
+      setStep("editing");
+    }
+    refresh();
+  }
+  // A quick Enter comes before the plan, and waits for it here.
+  useEffect(() => {
+    if (step === "submitted" && isCurrent) send();
+  }, [step, isCurrent]);
+
+  /** @param {Event} event */
+  const onSubmit = (event) => {
+    event.preventDefault();
+    if (maySubmit) setStep("submitted");
+  };
+  return html`
+    <form class="stack" onSubmit=${onSubmit} onKeyDown=${submitByKey} aria-busy=${!isCurrent}>
+      ${fields?.(field, values)}
+      <div class="stack" aria-live="polite">${plan?.preview}</div>
+      ${confirm && html`<${Field} label="Type ${wanted} to confirm" value=${typed} set=${setTyped} />`}
+      ${plan?.command && html`<div class="field"><small>The same on the command line</small>${command(plan.command)}</div>`}
+      ${failure && notice("bad", "That failed.", failure)}
+      <div class="row buttons">
+        ${button("Cancel", closeDialog)}
+        <button class=${danger ? "danger" : "primary"} disabled=${!maySubmit}>
+          ${verb}<kbd aria-hidden="true">Ctrl ↵</kbd>
+        </button>
+      </div>
+    </form>`;
+}
