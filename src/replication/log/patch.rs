@@ -224,7 +224,10 @@ impl Patch {
             }
             let is_data = header.attributes.is_transactional() && !header.attributes.is_control();
             // Compaction has removed this transaction here, and nothing would hide its records.
-            let is_forgotten = is_data && aborting.contains(&header.producer_id) && !self.is_aborted(&header);
+            let is_forgotten = is_data
+                && aborting.contains(&header.producer_id)
+                && !self.is_aborted(&header)
+                && !log.is_in_open_transaction(&header)?;
             if !is_forgotten && self.put(batch) {
                 self.added_bytes += header.size_bytes();
             }
@@ -352,6 +355,12 @@ impl Patch {
 }
 
 impl PartitionLog {
+    /// Whether this log still waits for the marker of the batch's transaction. Another replica may have it already.
+    fn is_in_open_transaction(&self, header: &BatchHeader) -> Result<bool, LogError> {
+        let first_offset = self.producer(header.producer_id)?.and_then(|known| known.current_txn_first_offset);
+        Ok(first_offset.is_some_and(|first_offset| first_offset <= header.base_offset))
+    }
+
     /// Whether this log has the same leader epoch at the batch's offsets.
     fn has_epoch_of(&self, header: &BatchHeader) -> Result<bool, LogError> {
         // The log knows no epochs before its start, which may lie within a batch.

@@ -161,3 +161,17 @@ async fn aborted_records_that_compaction_has_removed_do_not_come_back() {
     mend(&compacted.log, &source.log).await;
     assert_eq!(visible(&compacted.log).await, committed);
 }
+
+#[tokio::test]
+async fn a_transaction_that_only_the_source_has_seen_aborted_comes_back() {
+    let (behind, source) = (fixture(), fixture());
+    for log in [&behind.log, &source.log] {
+        produce(log, 7, 0, 0);
+    }
+    end(&source.log, 7, 1, false);
+    behind.store.break_run(0);
+    assert!(mend(&behind.log, &source.log).await);
+    copy(&source.log, &behind.log).await;
+    assert_eq!(all_batches(&behind.log).await, all_batches(&source.log).await);
+    assert_eq!(visible(&behind.log).await, [].into());
+}
