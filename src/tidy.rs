@@ -19,6 +19,7 @@ const LAYERS: &[&[&str]] = &[
     &["embedded"],
     &["node"],
     &["web"],
+    &["console"],
     &["status"],
     &["cli", "net"],
     &["tools"],
@@ -77,6 +78,7 @@ const LENGTH_EXCEPTIONS: &[(&str, &str)] = &[("protocol/schema/responses.rs", "a
 /// These rooms handle bytes from the network or the disk, so they must not panic.
 const NO_PANIC_ROOMS: &[&str] = &[
     "web",
+    "console",
     "net",
     "api",
     "share",

@@ -17,6 +17,7 @@ use ottla_tools as tools;
 
 mod api;
 mod cli;
+mod console;
 mod embedded;
 #[doc(hidden)]
 pub mod inside;

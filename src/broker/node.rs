@@ -402,7 +402,7 @@ impl Node {
         // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
         broker.cluster.wait_published(broker.cluster.image().offset()).await;
         channel_security::end_start(Arc::clone(channels), Arc::clone(&broker)).await;
-        let http = http::for_clients(&status, channels.web_tls(&config), &mut tasks).await?;
+        let http = http::for_clients(&status, &broker, channels.web_tls(&config), &mut tasks).await?;
         let server = server.with_http(http).start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
         status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));
         let (losses, lags) = (Arc::clone(&status.losses), Arc::clone(&status.lags));

@@ -145,7 +145,12 @@ impl LocalClient {
 
     /// Whether the ACLs allow this. The audit log has the decision, with the API `HTTP`.
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        let context = RequestContext {
+        Access::of(&self.clients.broker, &self.context()).allows_in("HTTP", operation, resource)
+    }
+
+    /// For rights and quotas outside of Kafka's requests.
+    pub fn context(&self) -> RequestContext {
+        RequestContext {
             connection: Arc::clone(&self.connection),
             api_key: -1,
             api_version: 0,
@@ -156,8 +161,7 @@ impl LocalClient {
             memory: None,
             first_stage: FirstStage::default(),
             work: None,
-        };
-        Access::of(&self.clients.broker, &context).allows_in("HTTP", operation, resource)
+        }
     }
 
     /// Whether the principal has Describe on the cluster, the right to see what a node tells about itself. The question

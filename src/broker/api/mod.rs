@@ -89,6 +89,8 @@ pub struct Broker {
     pub quorum_directory_id: Uuid,
     /// Set when the node serves clients.
     pub status_reports: OnceLock<Weak<dyn nodes::node_status::StatusReports>>,
+    /// Set at the same time, unless the console is off.
+    pub console: OnceLock<Weak<dyn nodes::console_task::ConsoleTasks>>,
     controller_listeners: Vec<String>,
     /// `None` if everybody may do everything.
     authorizer: Option<Authorizer>,
@@ -170,6 +172,7 @@ impl Broker {
             bound,
             quorum_directory_id,
             status_reports: OnceLock::new(),
+            console: OnceLock::new(),
             controller_listeners,
             authorizer,
             early_nodes: request::early_nodes::EarlyNodes::default(),

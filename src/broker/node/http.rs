@@ -10,6 +10,7 @@ use super::{NodeError, Tasks};
 use crate::api::Broker;
 use crate::config::ConsoleMode;
 use crate::config::listener::BindAddress;
+use crate::console::Console;
 use crate::net::http::HttpService;
 use crate::security::tls::ServerTls;
 use crate::status::Status;
@@ -40,6 +41,7 @@ pub(super) async fn start(status: &Arc<Status>, tls: Option<Arc<ServerTls>>) -> 
 /// Opens the registry's own port, if it has one. Returns what serves HTTP on the listeners, unless all of that is off.
 pub(super) async fn for_clients(
     status: &Arc<Status>,
+    broker: &Arc<Broker>,
     tls: Option<Arc<ServerTls>>,
     tasks: &mut Tasks,
 ) -> Result<Option<Arc<dyn HttpService>>, NodeError> {
@@ -47,7 +49,11 @@ pub(super) async fn for_clients(
     if !config.is_broker() || (!config.registry_enable && config.console() == ConsoleMode::Off) {
         return Ok(None);
     }
-    let ports = ClientPorts::new(Arc::clone(status));
+    let console = Console::new(status, broker);
+    if let Some(console) = &console {
+        tasks.spawn(Arc::clone(console).record_history());
+    }
+    let ports = ClientPorts::new(Arc::clone(status), console);
     if let Some(address) = config.registry_address() {
         match server::bind(&address).await {
             Ok(listener) => tasks.spawn(Arc::clone(&ports).serve_registry(listener, tls)),

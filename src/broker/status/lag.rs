@@ -19,6 +19,7 @@ use crate::api::Broker;
 use crate::group::kinds::GroupKind;
 use crate::group::survey::{CommittedAt, Survey, SurveyedGroup};
 use crate::types::TopicIdPartition;
+use crate::types::blocking::may_block;
 
 /// One partition of a topic for which a group has committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +107,15 @@ pub fn of(broker: &Broker, lags: &Lags, group: &SurveyedGroup) -> GroupLag {
         caught_up_in_seconds: if let Trend::CatchingUp(within) = trend { Some(within.as_secs()) } else { None },
         topics,
     }
+}
+
+/// One group that this broker coordinates, with its newest offsets.
+pub async fn of_group(broker: &Broker, lags: &Lags, name: &str) -> Option<GroupLag> {
+    let group = broker.groups.survey().await.groups.into_iter().find(|group| *group.group_id == *name)?;
+    if group.kind == GroupKind::Share {
+        lags.renew_shared(broker, name).await;
+    }
+    Some(may_block(|| of(broker, lags, &group)))
 }
 
 fn topic_lag(broker: &Broker, lags: &Lags, name: &Arc<str>, committed: &[CommittedAt]) -> TopicLag {

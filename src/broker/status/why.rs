@@ -122,6 +122,14 @@ pub(super) fn report(
     page
 }
 
+impl super::Status {
+    /// The problems that concern every client.
+    pub fn node_findings(&self) -> Vec<Finding> {
+        let of_node = self.progress.broker().map(|broker| node(broker, &self.limits));
+        [of_node.unwrap_or_default(), losses_to_budget(&self.losses)].concat()
+    }
+}
+
 /// Which groups lose records to `ottla.disk.budget.bytes`, or will soon.
 fn losses_to_budget(losses: &Losses) -> Vec<Finding> {
     let advice = "have the group read faster, or raise ottla.disk.budget.bytes; a topic with retention.ms=-1 and retention.bytes=-1 keeps its records, and producers are refused instead";

@@ -27,6 +27,7 @@ use super::routes::Site;
 use super::server::{ACCEPT_PAUSE, HEAD_TIMEOUT, encrypt_if_asked};
 use crate::api::request::context::Connection;
 use crate::cli::registry_proxy::REGISTRY_ONLY;
+use crate::console::Console;
 use crate::net::http::{HttpService, Phase, Stream};
 use crate::net::newcomers::{Newcomers, Seat};
 use crate::security::tls::ServerTls;
@@ -47,6 +48,7 @@ const LAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The routes are made at the first request, so they cost nothing where nobody uses them.
 pub struct ClientPorts {
     status: Arc<Status>,
+    console: Option<Arc<Console>>,
     all: OnceLock<Site>,
     registry: OnceLock<Site>,
     seats: Arc<Newcomers>,
@@ -80,9 +82,9 @@ impl HttpService for ClientPorts {
 }
 
 impl ClientPorts {
-    pub fn new(status: Arc<Status>) -> Arc<Self> {
+    pub fn new(status: Arc<Status>, console: Option<Arc<Console>>) -> Arc<Self> {
         let seats = Newcomers::new(MAX_CONNECTIONS);
-        Arc::new(Self { status, all: OnceLock::new(), registry: OnceLock::new(), seats })
+        Arc::new(Self { status, console, all: OnceLock::new(), registry: OnceLock::new(), seats })
     }
 
     /// Serves the registry alone, until this is dropped. With `tls`, the port speaks HTTPS as well as HTTP.
@@ -159,7 +161,7 @@ impl ClientPorts {
         let site = if of_listener.is_none() || request.headers().contains_key(REGISTRY_ONLY) {
             self.registry.get_or_init(|| super::for_registry(Arc::clone(&self.status)).finish())
         } else {
-            self.all.get_or_init(|| super::for_clients(Arc::clone(&self.status)).finish())
+            self.all.get_or_init(|| super::for_clients(Arc::clone(&self.status), self.console.as_ref()).finish())
         };
         if let Some(connection) = of_listener {
             request.extensions_mut().insert(connection);

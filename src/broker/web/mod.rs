@@ -2,6 +2,7 @@
 
 mod auth;
 pub mod client_ports;
+mod console;
 pub mod guard;
 mod origin;
 mod pages;
@@ -12,12 +13,12 @@ mod session;
 #[cfg(test)]
 mod tests;
 
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
 use std::sync::Arc;
 
 use crate::api::users::page_login::PageLogins;
-use crate::config::ConsoleMode;
+use crate::console::Console;
 use crate::status::Status;
 use crate::types::budget::Budget;
 use guard::Guard;
@@ -57,11 +58,16 @@ pub fn monitoring(status: Arc<Status>) -> Routes {
 }
 
 /// The routes of the listeners for Kafka's clients.
-fn for_clients(status: Arc<Status>) -> Routes {
-    if status.config.console() == ConsoleMode::Off {
-        return for_registry(status);
+fn for_clients(status: Arc<Status>, console: Option<&Arc<Console>>) -> Routes {
+    let Some(console) = console else { return for_registry(status) };
+    console::add_to(session::add_to(registry_routes(status)), console).add(Method::GET, "/", Right::Public, root)
+}
+
+async fn root(headers: HeaderMap) -> Response {
+    match console::index(&headers) {
+        Some(page) => page,
+        None => registry_root().await,
     }
-    session::add_to(registry_routes(status)).add(Method::GET, "/", Right::Public, registry_root)
 }
 
 /// The routes of `ottla.registry.address`.

@@ -327,7 +327,9 @@ async fn append_valid(
     let (appended, wait) = partition
         .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
         .map_err(|error| replica_failure(&error, partition))?;
-    partition.metrics().produced(u64::try_from(valid.header.record_count).unwrap_or(0), size as u64);
+    let record_count = u64::try_from(valid.header.record_count).unwrap_or(0);
+    partition.metrics().produced(record_count, size as u64);
+    context.connection.activity.wrote(partition.topic(), record_count, size as u64);
     let log_append_time_ms = match (valid.timestamp_type, appended.duplicate_timestamp_ms) {
         (_, Some(timestamp_ms)) => timestamp_ms,
         (TimestampType::LogAppendTime, None) => valid.max_timestamp_ms,

@@ -1,7 +1,7 @@
 //! What each connection does and waits for, so that `/why` can explain why a client is stuck.
 //!
 //! A request costs a few plain stores here and never waits for another connection. The locks belong to the connection,
-//! and are taken only when a request waits or is refused. Nothing here influences how a request is answered.
+//! and are taken only when a request writes, waits or is refused. Nothing here influences how a request is answered.
 
 use arc_swap::ArcSwap;
 use kafka_protocol::ResponseError;
@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use crate::api::request::fetch_session::FetchContext;
+use crate::api::request::writes::{WriteRate, Writes};
 use crate::types::TopicIdPartition;
 
 /// Number of requests remembered.
@@ -123,6 +124,7 @@ struct Details {
     /// The partition of the last write that waited for long.
     awaited: Option<TopicIdPartition>,
     refusals: Vec<Refusal>,
+    writes: Writes,
 }
 
 /// What one connection does.
@@ -273,6 +275,17 @@ impl Activity {
     /// The partition that a write waits for, if one waits for long.
     pub fn awaited(&self) -> Option<TopicIdPartition> {
         self.details.lock().awaited.filter(|_| self.waited(Wait::Acknowledgement).is_some())
+    }
+
+    /// Counts a batch that was appended. It takes the time of the last request, and so reads no clock.
+    pub fn wrote(&self, topic: &Arc<str>, records: u64, bytes: u64) {
+        let last = self.recent.get(place(self.requests().wrapping_sub(1)));
+        let now_ms = last.map_or(0, |packed| packed.load(Relaxed) & TIME_MASK);
+        self.details.lock().writes.add(topic, records, bytes, now_ms);
+    }
+
+    pub fn writes(&self) -> Vec<WriteRate> {
+        self.details.lock().writes.rates(self.now_ms())
     }
 
     /// Records which group member the client is.

@@ -21,3 +21,4 @@ pub mod passed_on;
 pub mod quotas;
 pub mod reply;
 pub mod request_metrics;
+pub mod writes;

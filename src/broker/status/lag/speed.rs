@@ -87,7 +87,7 @@ pub struct Speed {
     pub read: f64,
     pub written: f64,
     /// How long the average reaches back.
-    known_for: Duration,
+    pub known_for: Duration,
 }
 
 impl Speed {

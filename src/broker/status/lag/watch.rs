@@ -70,6 +70,7 @@ struct Watched {
     /// The offsets of the last look, and the ends of their partitions.
     seen: HashMap<TopicIdPartition, (i64, i64)>,
     speed: Speed,
+    by_topic: HashMap<Arc<str>, Speed>,
     behind: Behind,
 }
 
@@ -99,6 +100,23 @@ impl Lags {
     /// `None` if the group has no offsets, or was not looked at yet.
     pub fn behind(&self, group: &str) -> Option<Behind> {
         self.0.lock().groups.get(group).map(|watched| watched.behind)
+    }
+
+    /// The unread records of each group that has some.
+    pub fn all(&self) -> Vec<(Arc<str>, i64)> {
+        let known = self.0.lock();
+        let behind = known.groups.iter().filter(|(_, watched)| watched.behind.records > 0);
+        behind.map(|(group, watched)| (Arc::clone(group), watched.behind.records)).collect()
+    }
+
+    pub fn read_per_second(&self, group: &str, topic: &str) -> Option<f64> {
+        Some(self.0.lock().groups.get(group)?.by_topic.get(topic)?.read)
+    }
+
+    /// Asks for the offsets of a share group before the next look.
+    pub(super) async fn renew_shared(&self, broker: &Broker, group: &str) {
+        let offsets = share_offsets(broker, group).await;
+        self.0.lock().shared.insert(group.into(), offsets);
     }
 
     /// The log of a partition that another broker leads.
@@ -307,8 +325,9 @@ fn look_at(
     now: Instant,
 ) -> Watched {
     let (mut seen, mut records, mut oldest) = (HashMap::new(), 0, None);
-    let (mut read, mut written) = (0, 0);
+    let (mut read, mut written, mut by_topic) = (0, 0, HashMap::new());
     for (topic, committed) in &group.offsets {
+        let in_other_topics = (read, written);
         let Some(topic_id) = topic_ids.get(topic).copied() else { continue };
         for one in committed {
             let id = TopicIdPartition { topic_id, partition: one.partition };
@@ -326,12 +345,17 @@ fn look_at(
             }
             seen.insert(id, (done, end));
         }
+        if let Some(before) = before {
+            let mut speed = before.by_topic.get(topic).copied().unwrap_or_default();
+            speed.add(read - in_other_topics.0, written - in_other_topics.1, now.saturating_duration_since(before.at));
+            by_topic.insert(Arc::clone(topic), speed);
+        }
     }
     let mut speed = before.map_or_else(Speed::default, |before| before.speed);
     if let Some(before) = before {
         speed.add(read, written, now.saturating_duration_since(before.at));
     }
-    Watched { at: now, seen, speed, behind: Behind { records, oldest, speed, trend: speed.trend(records) } }
+    Watched { at: now, seen, speed, by_topic, behind: Behind { records, oldest, speed, trend: speed.trend(records) } }
 }
 
 #[cfg(test)]

@@ -1,0 +1,194 @@
+//! The cluster, its nodes and their disks. Without Describe on the cluster, only what Kafka's Metadata tells.
+
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::findings::{About, Finding};
+use super::history::{Rates, Series};
+use super::nodes::{MissingNodes, Task};
+use super::{Fault, Visit, access, address};
+use crate::api::request::access::Resource;
+use crate::api::request::advertised;
+use crate::security::acl::Operation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs};
+use crate::security::acl::ResourceType;
+use crate::store::Health;
+use crate::types::BrokerId;
+use crate::types::blocking::may_block;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+#[derive(Serialize)]
+pub struct Cluster {
+    cluster_id: Arc<str>,
+    node_id: BrokerId,
+    version: &'static str,
+    bootstrap: String,
+    now_ms: i64,
+    has_acls: bool,
+    may: Vec<String>,
+}
+
+pub async fn cluster(visit: &Visit) -> Result<Cluster, Fault> {
+    let (broker, rights) = (visit.broker(), visit.access());
+    let mut may = visit.may(Resource::Cluster, &[Describe, DescribeConfigs], &[Alter, AlterConfigs]);
+    let creates = rights.shows(Create, Resource::Cluster) || rights.allows_any(Create, ResourceType::Topic);
+    if creates && visit.console.is_writable() {
+        may.push(access::word(&Create));
+    }
+    Ok(Cluster {
+        cluster_id: Arc::clone(broker.cluster.image().cluster_id()),
+        node_id: broker.id,
+        version: VERSION,
+        bootstrap: visit.bootstrap(),
+        now_ms: broker.clock.wall_ms(),
+        has_acls: broker.config().has_authorizer(),
+        may,
+    })
+}
+
+#[derive(Serialize, Deserialize)]
+struct Disk {
+    path: String,
+    state: String,
+    used_bytes: u64,
+    free_bytes: Option<u64>,
+    total_bytes: Option<u64>,
+}
+
+/// What a broker tells about itself.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Details {
+    version: Option<String>,
+    uptime_ms: Option<u64>,
+    connections: Option<usize>,
+    rates: Option<Rates>,
+    disks: Vec<Disk>,
+    pub findings: Vec<Finding>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct DescribeNode {}
+
+impl Task for DescribeNode {
+    const NAME: &'static str = "describe_node";
+    /// With its history.
+    type Answer = (Details, Vec<(String, Series)>);
+
+    async fn run(self, visit: Visit) -> Result<Self::Answer, Fault> {
+        if !visit.sees(Resource::Cluster) {
+            return Ok(Default::default());
+        }
+        Ok(may_block(|| (details(&visit), visit.console.recorder.totals())))
+    }
+}
+
+fn details(visit: &Visit) -> Details {
+    let (broker, console, mut rates) = (visit.broker(), &visit.console, Rates::default());
+    console.rates().into_values().for_each(|of_topic| rates += of_topic);
+    let disks = broker.replicas.stores().iter().map(|store| {
+        let state = match store.health() {
+            Health::Writable => "writable",
+            Health::LowSpace { .. } => "low_space",
+            Health::ReadOnly { .. } if store.offline().is_some() => "offline",
+            Health::ReadOnly { .. } => "read_only",
+        };
+        let (free_bytes, total_bytes) = store.space().ok().map(|space| (space.usable_bytes, space.total_bytes)).unzip();
+        let path = store.path().display().to_string();
+        Disk { path, state: state.to_owned(), used_bytes: store.used_bytes(), free_bytes, total_bytes }
+    });
+    Details {
+        version: Some(VERSION.to_owned()),
+        uptime_ms: Some(console.started.elapsed().as_millis() as u64),
+        connections: Some(broker.connections.open().len()),
+        rates: Some(rates),
+        disks: disks.collect(),
+        findings: console.status.node_findings().into_iter().map(|one| About::Node.found(broker.id, one)).collect(),
+    }
+}
+
+#[derive(Default, Serialize)]
+struct Node {
+    node_id: BrokerId,
+    state: &'static str,
+    is_broker: bool,
+    is_voter: bool,
+    leads_quorum: bool,
+    address: Option<String>,
+    rack: Option<Arc<str>>,
+    leaders: usize,
+    replicas: usize,
+    #[serde(flatten)]
+    details: Details,
+}
+
+#[derive(Serialize)]
+struct Moving {
+    topic: Arc<str>,
+    partition: i32,
+    replicas: Vec<BrokerId>,
+    adding: Vec<BrokerId>,
+    removing: Vec<BrokerId>,
+}
+
+#[derive(Serialize)]
+pub struct Brokers {
+    brokers: Vec<Node>,
+    moves: Vec<Moving>,
+    missing_nodes: MissingNodes,
+}
+
+pub async fn list(visit: &Visit) -> Result<Brokers, Fault> {
+    let (answers, missing_nodes) = visit.ask_all(DescribeNode {}).await;
+    let mut answers: BTreeMap<_, _> = answers.into_iter().collect();
+    let (broker, image) = (visit.broker(), visit.broker().cluster.image());
+    let mut nodes = BTreeMap::new();
+    for known in image.brokers() {
+        let state = match () {
+            () if known.fenced => "down",
+            () if known.in_controlled_shutdown => "stopping",
+            () if missing_nodes.is_silent(known.id) => "unknown",
+            () => "up",
+        };
+        let node = Node {
+            node_id: known.id,
+            state,
+            is_broker: true,
+            address: advertised::registered_node(broker, &visit.context, known).map(|at| address(&at.host, at.port)),
+            rack: known.rack.clone(),
+            details: answers.remove(&known.id).unwrap_or_default().0,
+            ..Node::default()
+        };
+        nodes.insert(known.id, node);
+    }
+    let quorum = broker.cluster.quorum_status();
+    for voter in quorum.voters.iter().filter(|_| visit.sees(Resource::Cluster)) {
+        let leads = voter.id == quorum.leader_id;
+        let (state, address) = (if leads { "up" } else { "unknown" }, broker.cluster.controller_address(voter.id));
+        let node = nodes.entry(voter.id).or_insert(Node { node_id: voter.id, state, address, ..Node::default() });
+        (node.is_voter, node.leads_quorum) = (true, leads);
+    }
+    let moves = may_block(|| count_replicas(visit, &mut nodes));
+    Ok(Brokers { brokers: nodes.into_values().collect(), moves, missing_nodes })
+}
+
+/// Returns the partitions that move.
+fn count_replicas(visit: &Visit, nodes: &mut BTreeMap<BrokerId, Node>) -> Vec<Moving> {
+    let (image, mut moves) = (visit.broker().cluster.image(), Vec::new());
+    for topic in image.topics().filter(|topic| visit.sees(Resource::Topic(&topic.name))) {
+        for (state, partition) in topic.partitions.iter().zip(0..) {
+            for id in &state.replicas {
+                let Some(node) = nodes.get_mut(id) else { continue };
+                node.replicas += 1;
+                node.leaders += usize::from(state.leader == *id);
+            }
+            let Some(rare) = &state.rare else { continue };
+            let (adding, removing) = (rare.adding_replicas.to_vec(), rare.removing_replicas.to_vec());
+            if !adding.is_empty() || !removing.is_empty() {
+                let (topic, replicas) = (Arc::clone(&topic.name), state.replicas.to_vec());
+                moves.push(Moving { topic, partition, replicas, adding, removing });
+            }
+        }
+    }
+    moves
+}

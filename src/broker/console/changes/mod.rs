@@ -1,0 +1,97 @@
+//! Changes. Each is first planned, which changes nothing, and gives a preview and the command line that does the same.
+
+pub mod access;
+mod command;
+pub mod configs;
+pub(super) mod dead_letters;
+pub mod groups;
+pub mod produce;
+pub mod topics;
+
+use futures_util::future::BoxFuture;
+use serde::Serialize;
+use tracing::info;
+
+use super::search::Position;
+use super::{Fault, FaultKind, Visit};
+use crate::api::request::audit;
+
+#[derive(Serialize)]
+struct Effect {
+    what: String,
+    before: Option<String>,
+    after: Option<String>,
+    note: String,
+}
+
+#[derive(Default, Serialize)]
+pub struct Change {
+    done: bool,
+    /// It goes to the audit log, so it has no secret and no record's content.
+    summary: String,
+    warnings: Vec<String>,
+    effects: Vec<Effect>,
+    command: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    blocked: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    positions: Option<Vec<Position>>,
+}
+
+/// A change that is checked, but not made.
+pub struct Plan {
+    change: Change,
+    /// Returns where records were written.
+    work: BoxFuture<'static, Result<Option<Vec<Position>>, Fault>>,
+}
+
+impl Change {
+    fn new(summary: String) -> Self {
+        Self { summary, ..Self::default() }
+    }
+
+    fn effect(&mut self, what: impl ToString, before: Option<String>, after: Option<String>, note: impl ToString) {
+        self.effects.push(Effect { what: what.to_string(), before, after, note: note.to_string() });
+    }
+
+    fn by<F: Future<Output = Result<(), Fault>> + Send + 'static>(
+        self,
+        visit: &Visit,
+        work: impl FnOnce(Visit) -> F,
+    ) -> Plan {
+        let work = work(visit.clone());
+        Plan { change: self, work: Box::pin(async move { work.await.map(|()| None) }) }
+    }
+}
+
+/// The only way to make a change. A read-only console still shows previews, for their command lines.
+pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dry_run: bool) -> Result<Change, Fault> {
+    let read_only = "the console is read-only: use the command line, or set ottla.console=write";
+    if !visit.console.is_writable() && !is_dry_run {
+        return Err(FaultKind::Forbidden.because(read_only));
+    }
+    let Plan { mut change, work } = plan.await?;
+    if !visit.console.is_writable() {
+        change.blocked.get_or_insert_with(|| read_only.to_owned());
+    }
+    if is_dry_run {
+        return Ok(change);
+    }
+    if let Some(why) = change.blocked {
+        return Err(FaultKind::Conflict.because(why));
+    }
+    let connection = &visit.context.connection;
+    let (principal, host) = (connection.principal().to_string(), connection.client_address.ip().to_canonical());
+    // In a task of its own: a user who leaves must not leave half a change, or one that the log lacks.
+    let made = tokio::spawn(async move {
+        let (result, what) = (work.await, change.summary.as_str());
+        match &result {
+            Ok(_) => info!(target: audit::TARGET, principal, %host, what, "changed in the console"),
+            Err(Fault { message: why, .. }) => {
+                info!(target: audit::TARGET, principal, %host, what, why, "change in the console failed");
+            }
+        }
+        result.map(|written| Change { done: true, positions: written.or(change.positions), ..change })
+    });
+    made.await?
+}

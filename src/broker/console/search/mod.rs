@@ -1,0 +1,221 @@
+//! Reads and searches a topic in slices of about a second. Each leader searches its own partitions, and sends only hits.
+//!
+//! Within a partition, records come in the order of their offsets. Partitions are merged by the records' times. Whatever
+//! these times are, the slices of a search have each hit exactly once.
+
+mod cursor;
+mod decode;
+pub mod download;
+mod query;
+mod read;
+mod scan;
+
+pub use decode::Part;
+pub(super) use decode::Transaction;
+pub(super) use read::{Blob, RawRecord, ReadRecord, offset_at};
+pub(super) use scan::Scan;
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{sleep, timeout};
+
+use super::{Fault, FaultKind, Visit, topics};
+use crate::cluster::Topic;
+use crate::security::acl::Operation;
+use crate::types::BrokerId;
+use cursor::{Lane, Order, UNKNOWN, UNREAD};
+use decode::{Format, Shown, Style};
+use query::Query;
+use read::MAX_RECORD_BYTES;
+use scan::Scanned;
+
+const DEFAULT_RECORDS: usize = 50;
+const MAX_RECORDS: usize = 1000;
+/// Where texts are cut by default: in a list, and for one record.
+const LISTED_BYTES: usize = 4096;
+const OPENED_BYTES: usize = 100 * 1024;
+const MAX_WAIT_MS: u64 = 10_000;
+/// How often a live view looks for new records.
+const LIVE_INTERVAL: Duration = Duration::from_millis(250);
+/// A slice that gets no turn for so long ends without progress.
+const TURN_WAIT: Duration = Duration::from_secs(4);
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(default)]
+pub struct Search {
+    q: String,
+    order: Order,
+    limit: Option<usize>,
+    cursor: Option<String>,
+    after: Option<String>,
+    wait_ms: u64,
+    key_format: Format,
+    value_format: Format,
+    max_bytes: Option<usize>,
+    /// Of a download.
+    format: download::Format,
+}
+
+impl Search {
+    fn style(&self, default_bytes: usize, with_bytes: bool) -> Style {
+        let max_bytes = self.max_bytes.unwrap_or(default_bytes).min(MAX_RECORD_BYTES);
+        Style { key: self.key_format, value: self.value_format, max_bytes, with_bytes }
+    }
+}
+
+#[derive(Serialize)]
+struct Unavailable {
+    partition: i32,
+    why: String,
+}
+
+#[derive(Serialize)]
+pub struct Slice {
+    records: Vec<Shown>,
+    cursor: Option<String>,
+    end: String,
+    total: i64,
+    remaining: i64,
+    scanned_bytes: u64,
+    reached_ms: Option<i64>,
+    unavailable: Vec<Unavailable>,
+}
+
+async fn reader_turn(visit: &Visit) -> Option<OwnedSemaphorePermit> {
+    timeout(TURN_WAIT, Arc::clone(&visit.console.readers).acquire_owned()).await.ok()?.ok()
+}
+
+pub async fn search(visit: &Visit, topic: String, mut search: Search) -> Result<Slice, Fault> {
+    let until = Instant::now() + Duration::from_millis(search.wait_ms.min(MAX_WAIT_MS));
+    loop {
+        let slice = slice(visit, &topic, &search, search.style(LISTED_BYTES, false)).await?;
+        let is_live = search.after.is_some() && search.cursor.is_none();
+        if !is_live || !slice.records.is_empty() || slice.cursor.is_some() || Instant::now() >= until {
+            return Ok(slice);
+        }
+        search.after = Some(slice.end);
+        sleep(LIVE_INTERVAL).await;
+    }
+}
+
+fn decoded<const N: usize>(topic: &Topic, text: &str) -> Result<(i64, Vec<[i64; N]>), Fault> {
+    let stale = || FaultKind::Invalid.because("the cursor is damaged, or of another or a deleted topic: search again");
+    cursor::decode(topic.id, topic.partition_count(), text).ok_or_else(stale)
+}
+
+/// `after` has the ends of an earlier search.
+fn first_lanes(topic: &Topic, query: &Query, after: &BTreeMap<i64, i64>) -> Vec<Lane> {
+    let partitions = query.partitions.clone().unwrap_or_else(|| (0..topic.partition_count()).collect());
+    let lane = |partition: i32| {
+        // If the end was not known then, nobody can tell which records are new.
+        let from = after.get(&partition.into()).map_or(0, |end| if *end == UNKNOWN { i64::MAX } else { *end });
+        Lane::new(partition, from.max(query.offsets.start), query.offsets.end)
+    };
+    partitions.into_iter().map(lane).collect()
+}
+
+async fn slice(visit: &Visit, name: &str, search: &Search, style: Style) -> Result<Slice, Fault> {
+    let (topic, now_ms) = (visit.topic(Operation::Read, name)?, visit.broker().clock.wall_ms());
+    let query = Query::parse(&search.q, now_ms).map_err(|why| FaultKind::Invalid.because(why))?;
+    let after = search.after.as_deref().map(|text| decoded::<2>(&topic, text)).transpose()?.unwrap_or_default();
+    let after: BTreeMap<i64, i64> = after.1.into_iter().map(|[partition, end]| (partition, end)).collect();
+    let (now_ms, lanes) = match &search.cursor {
+        Some(text) => decoded(&topic, text).map(|(at, rows)| (at, rows.into_iter().map(Lane::from_row).collect()))?,
+        None => (now_ms, first_lanes(&topic, &query, &after)),
+    };
+    let (order, limit) = (search.order, search.limit.unwrap_or(DEFAULT_RECORDS).clamp(1, MAX_RECORDS));
+    let scan = Scan { topic: name.into(), line: search.q.clone(), now_ms, order, limit, style, lanes: Vec::new() };
+    let mut parts = scan_at_leaders(visit, &topic, &scan, &lanes).await?;
+
+    let records = merge(&mut parts, order, limit);
+    let mut lanes: BTreeMap<i32, Lane> = lanes.into_iter().map(|lane| (lane.partition, lane)).collect();
+    let (mut failed, mut scanned_bytes) = (BTreeMap::new(), 0);
+    for part in parts {
+        lanes.extend(part.lanes.into_iter().map(|lane| (lane.partition, lane)));
+        // The next slice finds these again.
+        for record in part.records.iter().rev() {
+            lanes.entry(record.partition).and_modify(|lane| lane.go_to(order, record.offset, record.timestamp_ms));
+        }
+        failed.extend(part.failed);
+        scanned_bytes += part.bytes;
+    }
+    let next_rank = next_rank(lanes.values().filter(|lane| !failed.contains_key(&lane.partition)));
+    let ends = lanes.values().map(|lane| {
+        let before = after.get(&lane.partition.into()).copied().unwrap_or(UNKNOWN);
+        // A new leader may not know the whole end yet.
+        [i64::from(lane.partition), lane.end.max(before)]
+    });
+    Ok(Slice {
+        records,
+        cursor: next_rank.map(|_| cursor::encode(topic.id, now_ms, lanes.values().map(|lane| lane.to_row()))),
+        end: cursor::encode(topic.id, 0, ends),
+        total: lanes.values().map(|lane| lane.total).fold(0, i64::saturating_add),
+        remaining: lanes.values().map(Lane::remaining).fold(0, i64::saturating_add),
+        scanned_bytes,
+        reached_ms: next_rank.filter(|rank| *rank < UNREAD - 1).map(|rank| order.timestamp_ms(rank)),
+        unavailable: failed.into_iter().map(|(partition, why)| Unavailable { partition, why }).collect(),
+    })
+}
+
+async fn scan_at_leaders(visit: &Visit, topic: &Topic, scan: &Scan, lanes: &[Lane]) -> Result<Vec<Scanned>, Fault> {
+    let mut by_leader: BTreeMap<BrokerId, Vec<Lane>> = BTreeMap::new();
+    for lane in lanes.iter().filter(|lane| lane.end == UNKNOWN || lane.remaining() > 0) {
+        by_leader.entry(topics::leader(topic, lane.partition)?).or_default().push(*lane);
+    }
+    let asked: Vec<_> =
+        by_leader.iter().map(|(id, lanes)| visit.ask(*id, Scan { lanes: lanes.clone(), ..scan.clone() })).collect();
+    let parts = join_all(asked).await.into_iter().zip(by_leader.values()).map(|(answer, lanes)| {
+        answer.unwrap_or_else(|fault| Scanned {
+            failed: lanes.iter().map(|lane| (lane.partition, fault.message.clone())).collect(),
+            ..Scanned::default()
+        })
+    });
+    Ok(parts.collect())
+}
+
+/// `None` if all have ended.
+fn next_rank<'a>(lanes: impl Iterator<Item = &'a Lane>) -> Option<i64> {
+    lanes.filter(|lane| lane.remaining() > 0).map(|lane| lane.rank).max()
+}
+
+/// Takes records until it is the turn of a broker that has not searched so far yet.
+fn merge(parts: &mut [Scanned], order: Order, limit: usize) -> Vec<Shown> {
+    let reached: Vec<_> = parts.iter().map(|part| next_rank(part.lanes.iter())).collect();
+    let next = || {
+        let turns = parts.iter_mut().zip(&reached).filter_map(|(part, reached)| {
+            let hit = part.records.front().map(|record| order.rank(record.timestamp_ms));
+            Some(((hit.or(*reached)?, hit.is_some()), part))
+        });
+        turns.max_by_key(|(turn, _)| *turn)?.1.records.pop_front()
+    };
+    std::iter::from_fn(next).take(limit).collect()
+}
+
+/// Where a record is.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Position {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub offset: i64,
+}
+
+async fn read(visit: &Visit, at: Position, style: Style, with_raw: bool) -> Result<(Shown, Option<RawRecord>), Fault> {
+    let Position { topic, partition, offset } = at;
+    let leader = topics::leader(&*visit.topic(Operation::Read, &topic)?, partition)?;
+    visit.ask(leader, ReadRecord { topic, partition, offset, style, with_raw }).await
+}
+
+pub async fn record(visit: &Visit, at: Position, search: Search) -> Result<Shown, Fault> {
+    Ok(read(visit, at, search.style(OPENED_BYTES, true), false).await?.0)
+}
+
+pub(super) async fn raw_record(visit: &Visit, at: Position) -> Result<(RawRecord, Option<Transaction>), Fault> {
+    let style = Style { key: Format::Hex, value: Format::Hex, max_bytes: 0, with_bytes: false };
+    let (shown, raw) = read(visit, at, style, true).await?;
+    let too_large = || FaultKind::Invalid.because("the record is too large for the console: use a Kafka client");
+    Ok((raw.ok_or_else(too_large)?, shown.transaction))
+}

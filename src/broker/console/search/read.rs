@@ -1,0 +1,215 @@
+//! Reads a partition at its leader, as far as a consumer with `read_uncommitted` can. The caller checks the right.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
+
+use super::decode::{Decoder, Shown, Style, Transaction, size_bytes};
+use crate::api::request::quotas::Used;
+use crate::cluster::Topic;
+use crate::console::nodes::Task;
+use crate::console::{Fault, FaultKind, Visit};
+use crate::log::read::{ReadRange, Records, SearchMemory};
+use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::protocol::records::{Record, RecordReader};
+use crate::replica::Partition;
+use crate::security::acl::Operation;
+use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
+
+/// Of a record that is downloaded or sent again.
+pub const MAX_RECORD_BYTES: usize = 32 * 1024 * 1024;
+const MAX_RECORD_HEADERS: usize = 10_000;
+
+pub fn failed(error: impl ToString) -> Fault {
+    FaultKind::Unavailable.because(error)
+}
+
+pub fn led(visit: &Visit, topic: &Topic, partition: i32) -> Result<Arc<Partition>, Fault> {
+    let partition = visit.broker().replicas.hosted(topic.id, partition).map_err(failed)?;
+    partition.check_leader(-1).map_err(failed)?;
+    Ok(partition)
+}
+
+/// The first record at or after this time.
+pub async fn offset_at(visit: &Visit, partition: &Partition, time_ms: i64) -> Result<Option<i64>, Fault> {
+    let memory = SearchMemory { runs: &visit.broker().search_memory, opened: &visit.broker().open_memory };
+    let found = partition.log().offset_for_timestamp(time_ms, partition.high_watermark(), &memory).await;
+    Ok(found.map_err(failed)?.map(|found| found.offset))
+}
+
+/// Counts bytes for the user's `consumer_byte_rate`. Returns how long the user must wait.
+pub fn charge(visit: &Visit, bytes: usize) -> Duration {
+    let wait_ms = visit.broker().quotas.record(Used::Fetched, &visit.context, bytes as f64);
+    Duration::from_millis(wait_ms.try_into().unwrap_or(0))
+}
+
+/// Whole batches of one partition.
+pub struct Chunk {
+    pub records: Records,
+    /// The wanted offsets, as far as they were read.
+    pub offsets: Range<i64>,
+    partition: Arc<Partition>,
+}
+
+impl Chunk {
+    /// Blocks. Offsets below the log's start count as read.
+    pub fn read(partition: &Arc<Partition>, wanted: Range<i64>, max_bytes: usize) -> Result<Self, Fault> {
+        if wanted.end > partition.checked_end(partition.high_watermark()) {
+            return Err(failed(format!("its leader cannot serve the offsets up to {} now", wanted.end)));
+        }
+        let log = partition.log();
+        loop {
+            let (from_offset, end_offset) = (wanted.start.max(log.start_offset()), wanted.end);
+            let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: usize::MAX };
+            match Handle::current().block_on(log.read(&range)) {
+                Ok(records) => {
+                    let end = if records.more { records.end_offset.max(from_offset + 1) } else { end_offset };
+                    let offsets = from_offset..end.min(end_offset);
+                    return Ok(Self { records, offsets, partition: Arc::clone(partition) });
+                }
+                Err(_) if log.start_offset() > from_offset => {}
+                Err(error) => return Err(failed(error)),
+            }
+        }
+    }
+
+    /// Visits the records in the order of their offsets, without the markers of transactions. Blocks.
+    pub fn walk(&self, mut visit: impl FnMut(&BatchHeader, &Record<'_>, Option<Transaction>)) -> Result<(), Fault> {
+        // In this order: all transactions below the stable offset have ended.
+        let stable_offset = self.partition.last_stable_offset();
+        let aborted = self.partition.log().aborted_between(self.offsets.start, self.offsets.end).map_err(failed)?;
+        let mut aborted: Vec<_> =
+            aborted.iter().map(|one| (one.producer_id, one.last_offset, one.first_offset)).collect();
+        aborted.sort_unstable();
+        let open = match stable_offset < self.offsets.end {
+            true => self.partition.log().producers().map_err(failed)?,
+            false => Vec::new(),
+        };
+        let open: Vec<_> = open.iter().filter_map(|(id, one)| Some((*id, one.current_txn_first_offset?))).collect();
+        let transaction = |&BatchHeader { producer_id, base_offset, .. }: &BatchHeader| {
+            let next = aborted.get(aborted.partition_point(|(id, last, _)| (*id, *last) < (producer_id, base_offset)));
+            match () {
+                () if next.is_some_and(|(id, _, first)| *id == producer_id && *first <= base_offset) => {
+                    Transaction::Aborted
+                }
+                () if open.iter().any(|(id, first)| *id == producer_id && *first <= base_offset) => Transaction::Open,
+                () => Transaction::Committed,
+            }
+        };
+        for batch in self.records.pieces.iter().flat_map(|piece| Batches::new(piece)) {
+            let batch = batch.map_err(failed)?;
+            let header = &batch.header;
+            if header.attributes.is_control() {
+                continue;
+            }
+            let unreadable = |error| {
+                let (first, last) = (header.base_offset, header.last_offset());
+                failed(format!("offsets {first} to {last} are unreadable ({error}): leave them out with offset:"))
+            };
+            let transaction = header.attributes.is_transactional().then(|| transaction(header));
+            let mut reader = RecordReader::new(&batch, DECOMPRESSED_BATCH_MAX_BYTES).map_err(unreadable)?;
+            while let Some(record) = reader.next() {
+                let record = record.map_err(unreadable)?;
+                if self.offsets.contains(&record.offset) {
+                    visit(header, &record, transaction);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Bytes, which JSON has as base64.
+#[derive(Clone, Debug, Default)]
+pub struct Blob(pub Vec<u8>);
+
+impl Serialize for Blob {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(&STANDARD.encode(&self.0))
+    }
+}
+
+impl<'de> Deserialize<'de> for Blob {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        STANDARD.decode(String::deserialize(deserializer)?).map(Self).map_err(serde::de::Error::custom)
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct RawRecord {
+    pub key: Option<Blob>,
+    pub value: Option<Blob>,
+    pub headers: Vec<(Blob, Option<Blob>)>,
+}
+
+impl RawRecord {
+    /// `None` if it is too large.
+    fn of(record: &Record<'_>) -> Option<Self> {
+        let copy = |bytes: &[u8]| Blob(bytes.to_vec());
+        (size_bytes(record) <= MAX_RECORD_BYTES && record.headers.iter().count() <= MAX_RECORD_HEADERS).then(|| Self {
+            key: record.key.map(copy),
+            value: record.value.map(copy),
+            headers: record.headers.iter().map(|(name, value)| (copy(name), value.map(copy))).collect(),
+        })
+    }
+
+    pub fn key(&self) -> Option<&[u8]> {
+        self.key.as_ref().map(|blob| &*blob.0)
+    }
+
+    pub fn value(&self) -> Option<&[u8]> {
+        self.value.as_ref().map(|blob| &*blob.0)
+    }
+
+    pub fn headers(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        self.headers.iter().map(|(name, value)| (&*name.0, value.as_ref().map(|blob| &*blob.0)))
+    }
+
+    pub fn size_bytes(&self) -> usize {
+        let headers = self.headers().flat_map(|(name, value)| [Some(name), value]);
+        [self.key(), self.value()].into_iter().chain(headers).flatten().map(<[u8]>::len).sum()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct ReadRecord {
+    pub(super) topic: Arc<str>,
+    pub(super) partition: i32,
+    pub(super) offset: i64,
+    pub(super) style: Style,
+    pub(super) with_raw: bool,
+}
+
+impl Task for ReadRecord {
+    const NAME: &'static str = "read_record";
+    type Answer = (Shown, Option<RawRecord>);
+
+    async fn run(self, visit: Visit) -> Result<Self::Answer, Fault> {
+        let Self { topic, partition: index, offset, style, with_raw } = self;
+        let partition = led(&visit, &*visit.topic(Operation::Read, &topic)?, index)?;
+        let missing = FaultKind::NotFound.because(format!("{topic}-{index} has no record at offset {offset}"));
+        if !(partition.log().start_offset()..partition.high_watermark()).contains(&offset) {
+            return Err(missing);
+        }
+        if let wait_ms @ 1.. = charge(&visit, 0).as_millis() {
+            return Err(failed(format!("you are above your consumer_byte_rate: try again in {wait_ms} ms")));
+        }
+        let turn = super::reader_turn(&visit).await.ok_or_else(|| failed("other searches keep the broker busy"))?;
+        let read = move || {
+            let (_turn, mut found) = (turn, None);
+            let chunk = Chunk::read(&partition, offset..offset + 1, 1)?;
+            charge(&visit, chunk.records.bytes);
+            chunk.walk(|batch, record, transaction| {
+                let shown = Decoder::new(&visit, &topic, style).show(index, batch, record, transaction);
+                found = Some((shown, with_raw.then_some(record).and_then(RawRecord::of)));
+            })?;
+            found.ok_or(missing)
+        };
+        spawn_blocking(read).await?
+    }
+}
