@@ -2,7 +2,7 @@
 """Starts a broker for a test in a temporary folder, waits until it is ready, and stops it. The broker is Apache Kafka 4.4.0 (the reference) or Ottla.
 
 Both get the same server.properties, because Ottla accepts Kafka's file. Only the command differs.
-As a program: brokers.py kafka|ottla [--port N] [--set key=value]... [-- command...] runs the command, with the broker's address in OTTLA_BOOTSTRAP
+As a program: brokers.py kafka|kafka3|ottla [--port N] [--set key=value]... [-- command...] runs the command, with the broker's address in OTTLA_BOOTSTRAP
 and its kind in OTTLA_KIND, and returns its exit code. Without a command, the broker runs until Ctrl-C.
 It must never end a process that it did not start.
 """
@@ -132,6 +132,11 @@ def kafka_class_path():
     return class_path(HERE / "pom.xml", "oracle")
 
 
+def kafka_3_class_path():
+    """The same for Kafka 3.9, which serves the versions that Kafka 4 has dropped."""
+    return class_path(HERE / "pom-3.xml", "oracle-3")
+
+
 class Broker:
     """One broker process with its own folder, as a context manager. `settings` override COMMON_SETTINGS; None removes a key."""
 
@@ -256,6 +261,17 @@ class Kafka(Broker):
         return self.java("kafka.Kafka", str(properties), options=self.broker_jvm_options())
 
 
+class Kafka3(Kafka):
+    """Apache Kafka 3.9.1, one KRaft node."""
+
+    name = "kafka3"
+
+    @staticmethod
+    def java(main, *arguments, options=JVM_OPTIONS):
+        level = os.environ.get("ORACLE_LOG_LEVEL", "warn")
+        return ["java", *options, f"-Dorg.slf4j.simpleLogger.defaultLogLevel={level}", "-cp", kafka_3_class_path(), main, *arguments]
+
+
 class Ottla(Broker):
     """Ottla: the program in OTTLA_BIN, or the release build in the target folder. It formats its storage itself."""
 
@@ -279,7 +295,7 @@ class Ottla(Broker):
             raise BrokerError(f"{self.name} has panicked: {panic[0]}")
 
 
-KINDS = {"kafka": Kafka, "ottla": Ottla}
+KINDS = {"kafka": Kafka, "kafka3": Kafka3, "ottla": Ottla}
 
 
 def split_at_dashes(arguments):

@@ -4,6 +4,7 @@ unusual requests.
     compare.py --start                    starts both brokers itself
     compare.py --cluster                  starts a cluster of both (clusters.py), for scenarios with several replicas or roles
     compare.py --start --acls             starts both with an authorizer, for scenarios about what clients may do
+    compare.py --start --old              the versions that Kafka 4 has dropped, compared with Kafka 3.9
     compare.py --oracle H:P --ottla H:P   uses running brokers
     compare.py --self-check               compares Kafka with Kafka. Each difference needs a rule in wire/normal.py, or a scenario that is less random
     compare.py ... --prove                then also changes every field of the second broker's answers, one at a time. The comparison must notice each change
@@ -34,6 +35,7 @@ import scenarios  # noqa: E402
 from playing import KafkaRecordings, Played, Target, normalised, play, started  # noqa: E402
 from wire.difference import Difference, Permitted, differences  # noqa: E402
 from wire.normal import State, normalise  # noqa: E402
+from wire.schema import NO_VERSIONS, within  # noqa: E402
 
 
 @dataclasses.dataclass
@@ -203,7 +205,7 @@ def short(value, width=160):
     return text if len(text) <= width else text[:width] + "…"
 
 
-def report(outcomes, permitted, names):
+def report(outcomes, permitted, names, promised):
     """Prints the table and the differences. Returns how many are not permitted."""
     compared, found = collections.Counter(), collections.Counter()
     details, allowed = collections.OrderedDict(), collections.Counter()
@@ -217,8 +219,8 @@ def report(outcomes, permitted, names):
                 continue
             found[(d.api, d.version)] += 1
             details.setdefault((d.api, d.scenario, d.label, d.path, short(d.oracle), short(d.other)), []).append(d.version)
-    width = max(map(len, scenarios.PROMISED))
-    for api, (low, high) in scenarios.PROMISED.items():
+    width = max(map(len, promised))
+    for api, (low, high) in promised.items():
         cells = [f"{v}:{'not asked' if not compared[(api, v)] and not found[(api, v)] else f'DIFFERS({found[(api, v)]})' if found[(api, v)] else 'same'}" for v in range(low, high + 1)]
         print(f"{api:{width}}  {'  '.join(cells)}")
     for (api, scenario, label, path, oracle, other), versions in details.items():
@@ -226,7 +228,7 @@ def report(outcomes, permitted, names):
     for reason, count in allowed.items():
         print(f"\npermitted {count} times: {reason}")
     total = sum(compared.values())
-    unasked = [f"{api} v{v}" for api, (low, high) in scenarios.PROMISED.items() for v in range(low, high + 1) if not compared[(api, v)]]
+    unasked = [f"{api} v{v}" for api, (low, high) in promised.items() for v in range(low, high + 1) if not compared[(api, v)]]
     print(f"\n{total} answers compared, {sum(found.values())} fields differ ({len(details)} kinds), {sum(allowed.values())} permitted, {len(unasked)} of the promised versions not asked")
     return sum(found.values())
 
@@ -238,6 +240,7 @@ def main():
     parser.add_argument("--start", action="store_true")
     parser.add_argument("--cluster", action="store_true", help="start a cluster of both, and run the scenarios that need one")
     parser.add_argument("--acls", action="store_true", help="run the scenarios that need an authorizer; with --start, the brokers get one")
+    parser.add_argument("--old", action="store_true", help="the versions that Kafka 4 has dropped; the reference is Kafka 3.9")
     parser.add_argument("--newest", action="store_true", help="only the newest version of each scenario")
     parser.add_argument("--live", action="store_true", help=recordings.LIVE_HELP)
     parser.add_argument("--self-check", action="store_true")
@@ -252,23 +255,25 @@ def main():
 
     nodes = 3 if args.cluster else 1
     chosen = [s for s in scenarios.load() if s.nodes == nodes and s.acls == args.acls and (not args.api or s.api in args.api) and (not args.scenario or any(t in s.name for t in args.scenario))]
-    work = [(s, v) for s in chosen for v in s.versions if not args.newest or v == max(s.versions)]
+    reference, promised, intended = ("kafka3", scenarios.DROPPED, "permitted-3.toml") if args.old else ("kafka", scenarios.PROMISED, "permitted.toml")
+    versions = {s: [v for v in s.versions if within(v, promised.get(s.api, NO_VERSIONS))] for s in chosen}
+    work = [(s, v) for s in chosen for v in versions[s] if not args.newest or v == max(versions[s])]
     if not work:
         sys.exit("no scenario chosen")
-    permitted = Permitted("/dev/null" if args.no_permitted or args.self_check else HERE / "permitted.toml")
+    permitted = Permitted("/dev/null" if args.no_permitted or args.self_check else HERE / intended)
     starts = args.start or args.cluster or args.self_check
-    stored = KafkaRecordings(args.cluster, args.acls, args.live) if starts and not args.self_check else None
+    stored = KafkaRecordings(args.cluster, args.acls, args.live, args.old) if starts and not args.self_check else None
     with contextlib.ExitStack() as running:
         def target(kind, address):
             return running.enter_context(started(kind, args.cluster, args.acls)) if starts else Target(address)
 
-        other = target("kafka" if args.self_check else "ottla", args.ottla)
-        outcomes = compare_all(work, functools.cache(lambda: target("kafka", args.oracle)), other, stored, permitted, args)
+        other = target(reference if args.self_check else "ottla", args.ottla)
+        outcomes = compare_all(work, functools.cache(lambda: target(reference, args.oracle)), other, stored, permitted, args)
     if args.transcript:
         with open(args.transcript, "w") as file:
             for outcome in outcomes:
                 file.writelines(json.dumps(step, default=lambda v: v.hex() if isinstance(v, bytes) else str(v)) + "\n" for step in outcome.transcript)
-    bad = report(outcomes, permitted, ("kafka", "kafka too" if args.self_check else "ottla"))
+    bad = report(outcomes, permitted, ("kafka", "kafka too" if args.self_check else "ottla"), promised)
     if stored:
         print(f"Kafka's answers came from recordings in {sum(outcome.is_from_recording for outcome in outcomes)} of {len(outcomes)} scenarios, counting each version")
     if args.prove:
@@ -282,7 +287,7 @@ def main():
         for entry in permitted.unused():
             if entry.get("step", "").startswith(left_out):
                 continue
-            print(f"permitted.toml: nothing differs any more by this entry: {entry['api']} {entry['path']} ({entry['reason']})")
+            print(f"{intended}: nothing differs any more by this entry: {entry['api']} {entry['path']} ({entry['reason']})")
     return 1 if bad else 0
 
 

@@ -38,7 +38,7 @@ class Target:
 
 @contextlib.contextmanager
 def started(kind: str, cluster: bool, acls: bool) -> Iterator[Target]:
-    """`kind` is kafka or ottla."""
+    """`kind` is one of brokers.KINDS."""
     if cluster:
         with clusters.running({"kafka": clusters.Kafka, "ottla": clusters.Ottla}[kind]) as running:
             yield Target(running.bootstrap, running)
@@ -88,10 +88,11 @@ def digest_of_file(name: str) -> str:
 class KafkaRecordings:
     """Kafka's answers, by scenario and version. A recording keeps its run id: Ottla must get the same names, because checksums and partitions follow from them."""
 
-    def __init__(self, cluster: bool, acls: bool, live: bool) -> None:
+    def __init__(self, cluster: bool, acls: bool, live: bool, old: bool) -> None:
         wire = [path for path in sorted((HERE / "wire").glob("*.py")) if path.name != "difference.py"]
         nodes = [HERE / "clusters.py", clusters.Node.write_properties, clusters.CLUSTER_ID] if cluster else []
-        common = recordings.digest(recordings.kafka_digest(), pathlib.Path(__file__), *wire, *nodes, acls)
+        kafka_3 = [HERE / "pom-3.xml", brokers.Kafka3] if old else []
+        common = recordings.digest(recordings.kafka_digest(), pathlib.Path(__file__), *wire, *nodes, *kafka_3, acls)
         self.stored = recordings.Recordings("oracle", common, live)
 
     def read(self, scenario: Scenario, version: int) -> Played | None:

@@ -98,9 +98,27 @@ def of_kind(jar, kind):
     return sorted((m for m in schema.messages(jar).values() if m.kind == kind), key=lambda m: m.key)
 
 
+def layout(fields, version):
+    return [(f.array, layout(f.fields, version) or f.type) for f in fields if schema.within(version, f.versions)]
+
+
+def with_dropped_versions(message):
+    """Ottla also serves the versions that Kafka 3.9 offers to clients."""
+    low, old = message.versions[0], schema.of_kafka_3(message.name)
+    asked = schema.of_kafka_3(message.name.replace("Response", "Request"))
+    # older.rs converts no flexible version. That leaves out previews, and WriteTxnMarkers 0, which only brokers sent.
+    if not old or old.versions[0] >= low or "broker" not in asked.listeners or schema.within(low, message.flexible):
+        return rust_message(message, 4)
+    whole = schema.definition(message.name, old.versions[0])
+    for version in range(old.versions[0], low):
+        if layout(whole.fields, version) != layout(old.fields, version):
+            raise Unsupported(f"{message.name} in version {version}")
+    return f"{rust_message(whole, 4)}.current_from({low})"
+
+
 def table(name, messages):
     """An array indexed by key. None if Kafka has removed all versions."""
-    places = [f"Some({rust_message(message, 4)})" if message.versions[0] <= message.versions[1] else "None" for message in messages]
+    places = [f"Some({with_dropped_versions(message)})" if message.versions[0] <= message.versions[1] else "None" for message in messages]
     return f"pub(super) static {name}: [Option<Message>; {len(places)}] = [\n{''.join(f'    {place},{chr(10)}' for place in places)}];\n"
 
 

@@ -32,6 +32,7 @@ pub mod protocol {
     pub use crate::protocol::fetch_response::{FetchReply, PartitionReply, TopicReply, encode as encode_fetch};
     pub use crate::protocol::header::parse_request;
     pub use crate::protocol::newer::convert as convert_body;
+    pub use crate::protocol::older::convert as convert_old_body;
     pub use crate::protocol::produce_request::decode as decode_produce;
     pub use crate::protocol::record_batch::{BatchHeader, BatchMut, BatchView, TimestampType, stamp};
     pub use crate::protocol::schema::{request as request_schema, write as write_message};

@@ -86,7 +86,7 @@ fn line(key: i16, (min, max): (i16, i16)) -> String {
     let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
     let Ok(api) = ApiKey::try_from(key) else { return format!("UNKNOWN({key}): {range}") };
     // Of some APIs Kafka has no version any more.
-    let (oldest, latest) = schema::request(key).map_or((0, -1), |request| (request.first, request.last));
+    let (oldest, latest) = schema::request(key).map_or((0, -1), |request| (request.first_current, request.last));
     let usable = if latest < min {
         "unusable: node too new".to_owned()
     } else if max < oldest {

@@ -207,7 +207,7 @@ func TestTheClusterThroughAdmin(t *testing.T) {
 	kit.OK(t, err)
 	for _, broker := range versions {
 		kit.OK(t, broker.Err)
-		// Versions 0 to 2 do not exist any more, but librdkafka up to 2.8 silently does not compress unless version 0 is
+		// Kafka 4 has dropped versions 0 to 2, but librdkafka up to 2.8 silently does not compress unless version 0 is
 		// advertised (KAFKA-18659).
 		oldest, ok := broker.KeyMinVersion(kmsg.Produce.Int16())
 		equal(t, "Produce is listed", ok, true)

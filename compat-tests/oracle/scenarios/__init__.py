@@ -12,7 +12,7 @@ from wire.session import Session
 
 Function = Callable[[Session], None]
 
-# The APIs and versions that Ottla promises.
+# The APIs and versions that Ottla promises, as far as Kafka 4 has them.
 PROMISED = {
     "ApiVersions": (0, 5), "Produce": (3, 13), "Fetch": (4, 18), "ListOffsets": (1, 11), "Metadata": (0, 13), "OffsetCommit": (2, 10), "OffsetFetch": (1, 10),
     "FindCoordinator": (0, 6), "JoinGroup": (0, 9), "Heartbeat": (0, 4), "LeaveGroup": (0, 5), "SyncGroup": (0, 5), "DescribeGroups": (0, 6), "ListGroups": (0, 5),
@@ -33,6 +33,9 @@ PROMISED = {
     "SaslHandshake": (0, 1), "SaslAuthenticate": (0, 2), "DescribeUserScramCredentials": (0, 0), "AlterUserScramCredentials": (0, 0),
     "CreateDelegationToken": (1, 3), "RenewDelegationToken": (1, 2), "ExpireDelegationToken": (1, 2), "DescribeDelegationToken": (1, 3),
 }
+
+# The versions that Ottla promises although Kafka 4 has dropped them. Kafka 3.9 is their reference.
+DROPPED = {api: (0, low - 1) for api, (low, _) in PROMISED.items() if low > 0 and not api.startswith(("Share", "WriteTxnMarkers"))}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -57,7 +60,7 @@ def scenario(
 ) -> Callable[[Function], Function]:
     """Registers a function for every promised version of `api`, for those from `versions[0]` to `versions[1]`, or for the newest only (`once`). `nodes` is 1 or 3. `acls`: the
     brokers have an authorizer. `alone`: no other scenario runs meanwhile."""
-    low, high = PROMISED[api]
+    low, high = DROPPED.get(api, PROMISED[api])[0], PROMISED[api][1]
     chosen = (high,) if once else tuple(v for v in range(low, high + 1) if versions is None or versions[0] <= v <= versions[1])
 
     def register(function: Function) -> Function:

@@ -43,7 +43,8 @@ def documentation(s: Session) -> None:
     s.keep("topic", "DescribeConfigs", s.version, None, {c["Name"]: bool(c["Documentation"]) for c in answer["Results"][0]["Configs"]})
 
 
-@scenario("DescribeConfigs")
+# Kafka 3 has other keys.
+@scenario("DescribeConfigs", versions=(1, 4))
 def of_brokers(s: Session) -> None:
     """Every key with all details, but without values that depend on the machine or the port."""
     own = {"listeners", "advertised.listeners", "log.dirs", "log.dir", "metadata.log.dir", "controller.quorum.bootstrap.servers", "listener.security.protocol.map", "cordoned.log.dirs"}

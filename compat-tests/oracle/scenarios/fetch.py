@@ -9,6 +9,9 @@ from wire.session import Session
 
 from scenarios import scenario
 
+# The versions with record batches. old_formats.py has the earlier ones.
+BATCHES = (4, 32767)
+
 
 def part(partition: int = 0, offset: int = 0, limit: int = 1 << 20, **more: Any) -> dict[str, Any]:
     return {"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": limit, **more}
@@ -21,7 +24,7 @@ def body(topic: tuple[str, str] | list, *parts: Any, wait: int = 0, minimum: int
     return {"ReplicaId": -1, "MaxWaitMs": wait, "MinBytes": minimum, "MaxBytes": maximum, "Topics": wanted, **more}
 
 
-@scenario("Fetch")
+@scenario("Fetch", versions=BATCHES)
 def places(s: Session) -> None:
     topic = s.topic("read", partitions=2)
     s.append(topic[0], [b"a", b"b", b"c"])
@@ -47,7 +50,7 @@ def places(s: Session) -> None:
     s.ask("the same partition twice", "Fetch", body(topic, part(0, 0), part(0, 5)))
 
 
-@scenario("Fetch")
+@scenario("Fetch", versions=BATCHES)
 def limits(s: Session) -> None:
     topic = s.topic("limits", partitions=2)
     for i in range(5):
@@ -100,7 +103,7 @@ def leader_epochs(s: Session) -> None:
         s.ask(f"last fetched epoch {epoch} at {offset}", "Fetch", body(topic, part(offset=offset, LastFetchedEpoch=epoch, CurrentLeaderEpoch=0)))
 
 
-@scenario("Fetch")
+@scenario("Fetch", versions=BATCHES)
 def followers_are_not_consumers(s: Session) -> None:
     topic = s.topic("replica")
     s.append(topic[0], [b"a"])
@@ -162,7 +165,7 @@ def sessions_see_topics_change(s: Session) -> None:
     s.ask("the topic is gone", "Fetch", body([], SessionId=sid, SessionEpoch=2, wait=500))
 
 
-@scenario("Fetch")
+@scenario("Fetch", versions=BATCHES)
 def after_records_were_deleted(s: Session) -> None:
     topic = s.topic("trimmed")
     s.append(topic[0], [b"a", b"b", b"c"])
@@ -213,7 +216,7 @@ def woken_by_deletion(s: Session) -> None:
     s.keep("took", "Fetch", s.version, None, {"waited": time.monotonic() - began > 3})
 
 
-@scenario("Fetch")
+@scenario("Fetch", versions=BATCHES)
 def minimum_over_several_partitions(s: Session) -> None:
     """MinBytes counts the bytes of all partitions in the request."""
     topic = s.topic("sum", partitions=3)

@@ -35,7 +35,7 @@ def fetch(
     return s.ask(label, "OffsetFetch", values, version=version)
 
 
-@scenario("OffsetCommit")
+@scenario("OffsetCommit", versions=(1, 10))
 def from_outside(s: Session) -> None:
     """Commits from outside the group are allowed while it has no members."""
     topic = s.topic("committed", partitions=3)[0]

@@ -12,6 +12,8 @@ from wire.session import Session
 from scenarios import scenario
 
 OLD = 1_700_000_000_000
+# The versions with record batches. old_formats.py has the earlier ones.
+BATCHES = (3, 32767)
 CODECS = {"gzip": records.GZIP, "snappy": records.SNAPPY, "lz4": records.LZ4, "zstd": records.ZSTD}
 
 
@@ -28,7 +30,7 @@ def fetched(s: Session, label: str, topic: tuple[str, str], partition: int = 0) 
         {"Topic": topic[0], "Partitions": [{"Partition": partition, "FetchOffset": 0, "PartitionMaxBytes": 1 << 20}]}]}, version=12)
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def accepted(s: Session) -> None:
     topic = s.topic("orders", partitions=3)
     s.ask("one record, acks all", "Produce", body(topic, batch([b"a"])))
@@ -75,7 +77,7 @@ def wrong_acks(s: Session) -> None:
         s.ask(f"acks {acks}", "Produce", body(topic, batch(), acks=acks))
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def wrong_batches(s: Session) -> None:
     topic = s.topic("bad")
     good = batch([b"a", b"b"])
@@ -122,7 +124,7 @@ def wrong_batches(s: Session) -> None:
     fetched(s, "what is in the log", topic)
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def compressed_nonsense(s: Session) -> None:
     """A batch with invalid compressed data."""
     for name, codec in CODECS.items():
@@ -140,7 +142,7 @@ def packed_batch(like: bytes, data: bytes) -> bytes:
     return records.HEADER.pack(*fields) + data
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def wrong_compressed_batches(s: Session) -> None:
     """Kafka opens each compressed batch, and believes the records more than the header."""
     one, two = records.record(0, value=b"a"), records.record(1, value=b"b")
@@ -170,7 +172,7 @@ def wrong_compressed_batches(s: Session) -> None:
             s.ask(f"{name}, {label}", "Produce", body(topic, batch([b"a", b"b"], codec=codec, records=data)))
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def limits(s: Session) -> None:
     topic = s.topic("small", max_message_bytes=200)
     s.ask("just small enough", "Produce", body(topic, batch([b"x" * 100])))
@@ -179,7 +181,7 @@ def limits(s: Session) -> None:
     fetched(s, "what is in the log", topic)
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def timestamps(s: Session) -> None:
     now = int(time.time() * 1000)
     limited = s.topic("limited", message_timestamp_before_max_ms=60_000, message_timestamp_after_max_ms=60_000)
@@ -194,7 +196,7 @@ def timestamps(s: Session) -> None:
     s.ask("the default limit for the future", "Produce", body(s.topic("plain"), batch([b"a"], base_timestamp=now + 7_200_000)))
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def compacted_topics_want_keys(s: Session) -> None:
     topic = s.topic("compacted", cleanup_policy="compact")
     s.ask("no key", "Produce", body(topic, batch([b"a"])))
@@ -211,7 +213,7 @@ def internal_topics(s: Session) -> None:
     s.ask("a client writes to the offsets topic", "Produce", body(("__consumer_offsets", response["TopicId"]), batch([b"x"], keys=[b"k"])))
 
 
-@scenario("Produce")
+@scenario("Produce", versions=BATCHES)
 def idempotent(s: Session) -> None:
     topic = s.topic("once", partitions=2)
     pid = s.producer_id()

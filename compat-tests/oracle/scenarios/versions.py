@@ -7,7 +7,7 @@ from wire import schema
 from wire.schema import within
 from wire.session import Session
 
-from scenarios import PROMISED, scenario
+from scenarios import DROPPED, PROMISED, scenario
 
 
 @scenario("ApiVersions")
@@ -65,7 +65,7 @@ def apis_that_do_not_exist(s: Session) -> None:
 
 def around(api: str) -> list[int]:
     """One version below the promised ones, and one above."""
-    low, high = PROMISED[api]
+    low, high = DROPPED.get(api, PROMISED[api])[0], PROMISED[api][1]
     return [v for v in (low - 1, high + 1, high + 7) if v >= 0]
 
 

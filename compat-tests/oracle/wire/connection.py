@@ -37,7 +37,7 @@ class Connection:
 
     def send(self, api, version, values, tail=b""):
         """Sends a request of `api` at `version`. If the schema does not have the version, the fields of the newest one are used. `tail` is appended."""
-        message = schema.request(api)
+        message = schema.request(api, version)
         frame = self.header(message.key, version, within(version, message.flexible)) + codec.encode(message, version, values) + tail
         self.send_frame(frame)
 
@@ -69,7 +69,7 @@ class Connection:
     def receive(self, api, version, timeout_s=10, correlation=None):
         """The fields of the answer. Also checks the correlation id and unknown tags in the header."""
         frame = self.receive_frame(timeout_s)
-        message = schema.response(api)
+        message = schema.response(api, version)
         # The answer to ApiVersions has the oldest header, because the client does not know the broker's versions yet.
         flexible = within(version, message.flexible) and api != "ApiVersions"
         expected = self.correlation if correlation is None else correlation

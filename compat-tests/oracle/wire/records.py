@@ -1,7 +1,8 @@
-"""Encodes and decodes record batches (magic 2). Every header field can be changed. Older formats exist only as bytes that brokers must refuse."""
+"""Encodes and decodes record batches (magic 2), and messages of the older formats. Every header field can be changed."""
 
 import gzip
 import struct
+import zlib
 
 import crc32c
 
@@ -92,14 +93,40 @@ def batch(values=(b"v",), *, base_offset=0, epoch=-1, magic=2, attributes=0, cod
     return struct.pack(">qiibI", base_offset, len(tail) + 9 if length is None else length, epoch, magic, crc) + tail
 
 
-def old_message(magic, value=b"v", key=None):
-    """A message set with one message in a format from before Kafka 0.11. Current brokers refuse it in Produce v3 and later."""
-    import zlib
+def old_message(magic, value=b"v", key=None, *, offset=0, timestamp=1_700_000_000_000, attributes=0):
+    """One message in a format from before Kafka 0.11. Brokers refuse it in Produce v3 and later."""
+    stamp = struct.pack(">q", timestamp) if magic == 1 else b""
+    parts = (struct.pack(">i", -1) if part is None else struct.pack(">i", len(part)) + part for part in (key, value))
+    body = bytes([magic, attributes]) + stamp + b"".join(parts)
+    return struct.pack(">qiI", offset, len(body) + 4, zlib.crc32(body)) + body
 
-    stamp = struct.pack(">q", 1_700_000_000_000) if magic == 1 else b""
-    body = bytes([magic, 0]) + stamp + (struct.pack(">i", -1) if key is None else struct.pack(">i", len(key)) + key) + struct.pack(">i", len(value)) + value
-    message = struct.pack(">I", zlib.crc32(body)) + body
-    return struct.pack(">qi", 0, len(message)) + message
+
+def old_wrapper(magic, codec, messages):
+    packed = compress(codec, messages)
+    if (magic, codec) == (0, LZ4):
+        # In this format the checksum of lz4's header is wrong (KIP-57). The header has the content's size.
+        packed = packed[:14] + bytes([packed[14] ^ 1]) + packed[15:]
+    return old_message(magic, packed, attributes=codec)
+
+
+def decode_old(data):
+    """As decode(), for messages of the formats 0 and 1."""
+    out, reader = [], Reader(data)
+    while len(data) - reader.at >= 12:
+        offset, length = reader.number(8), reader.number(4)
+        if reader.at + length > len(data):
+            break
+        fields = Reader(reader.take(length))
+        is_right = int.from_bytes(fields.take(4), "big") == zlib.crc32(fields.data[4:])
+        magic, attributes = fields.take(2)
+        message = {"Offset": offset, "CrcIsRight": is_right, "Magic": magic, "Attributes": attributes, "Timestamp": fields.number(8) if magic else None}
+        key, value = (None if (size := fields.number(4)) < 0 else fields.take(size) for _ in range(2))
+        codec = attributes & 7
+        if codec == LZ4:
+            message["Lz4Header"] = value[:7]
+            value = value[:6] + b"\x82" + value[7:]  # the correct checksum for independent blocks of 64 KiB
+        out.append({**message, "Key": key, "Value": decode_old(decompress(codec, value)) if codec else value})
+    return out
 
 
 class Reader:
@@ -111,6 +138,9 @@ class Reader:
             raise Undecodable(f"record: {count} bytes wanted at {self.at} of {len(self.data)}")
         self.at += count
         return self.data[self.at - count:self.at]
+
+    def number(self, size):
+        return int.from_bytes(self.take(size), "big", signed=True)
 
     def varint(self):
         value, shift = 0, 0
@@ -142,6 +172,8 @@ def read_records(data, count):
 def decode(data, opened=False):
     """The batches in `data` as dictionaries. Leaves out an incomplete last batch, as clients do: a fetch may end in the middle of one. With `opened`, also
     reads compressed records, and leaves out their compressed length, which depends on the library."""
+    if data[16:17] in (b"\x00", b"\x01"):
+        return decode_old(data)
     out, at = [], 0
     while len(data) - at >= HEADER.size:
         base, length, epoch, magic, crc, attributes, last, first_stamp, max_stamp, pid, pepoch, sequence, count = HEADER.unpack_from(data, at)

@@ -80,8 +80,8 @@ def message_of(spec):
     return Message(spec["name"], spec["type"], spec.get("apiKey"), tuple(spec.get("listeners", ())), versions, flexible, fields, unstable)
 
 
-def jar_path(jar):
-    [path] = [p for p in brokers.kafka_class_path().split(os.pathsep) if re.fullmatch(rf"{jar}-[0-9.]+\.jar", os.path.basename(p))]
+def jar_path(jar, class_path=brokers.kafka_class_path):
+    [path] = [p for p in class_path().split(os.pathsep) if re.fullmatch(rf"{jar}-[0-9.]+\.jar", os.path.basename(p))]
     return path
 
 
@@ -90,10 +90,10 @@ def kafka_version():
 
 
 @functools.cache
-def messages(jar="kafka-clients"):
+def messages(jar="kafka-clients", class_path=brokers.kafka_class_path):
     """name -> Message, for all messages in a jar of the reference broker, including those that have no version any more."""
     found = {}
-    with zipfile.ZipFile(jar_path(jar)) as archive:
+    with zipfile.ZipFile(jar_path(jar, class_path)) as archive:
         for name in sorted(archive.namelist()):
             if re.fullmatch(r"common/message/\w+\.json", name):
                 text = re.sub(r"^\s*//.*$", "", archive.read(name).decode(), flags=re.MULTILINE)
@@ -102,9 +102,36 @@ def messages(jar="kafka-clients"):
     return found
 
 
-def request(api):
-    return messages()[api + "Request"]
+def of_kafka_3(name):
+    """None if the message is newer."""
+    return messages("kafka-clients", brokers.kafka_3_class_path).get(name)
 
 
-def response(api):
-    return messages()[api + "Response"]
+def merged(fields, old_fields, first_current):
+    """Kafka 4's fields, and in their places those that only the dropped versions have."""
+    out, at = list(fields), 0
+    for old in old_fields:
+        if old.versions[1] < first_current and old.name not in [field.name for field in out]:
+            out.insert(at, old)
+        for place, field in enumerate(out):
+            if field.name == old.name:
+                out[place], at = dataclasses.replace(field, fields=merged(field.fields, old.fields, first_current)), place + 1
+    return tuple(out)
+
+
+@functools.cache
+def definition(name, version):
+    """Kafka 3 defines the versions that Kafka 4 has dropped."""
+    message = messages()[name]
+    is_dropped = version is not None and version < message.versions[0]
+    if not (old := is_dropped and of_kafka_3(name)):
+        return message
+    return dataclasses.replace(message, versions=(old.versions[0], message.versions[1]), fields=merged(message.fields, old.fields, message.versions[0]))
+
+
+def request(api, version=None):
+    return definition(api + "Request", version)
+
+
+def response(api, version=None):
+    return definition(api + "Response", version)

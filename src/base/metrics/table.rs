@@ -112,12 +112,15 @@ metrics! {
         "Partitions whose fetch failed.";
     PRODUCE_CONVERSIONS, "kafka_server_brokertopicmetrics_producemessageconversions_total"
         | "kafka_server_brokertopicmetrics_producemessageconversionspersec", Counter, ["topic"], NAMES,
-        "Produced batches converted from an older format of records.";
+        "Produced records converted from message format 0 or 1.";
     FETCH_CONVERSIONS, "kafka_server_brokertopicmetrics_fetchmessageconversions_total"
         | "kafka_server_brokertopicmetrics_fetchmessageconversionspersec", Counter, ["topic"], NAMES,
-        "Fetched batches converted to an older format of records.";
+        "Fetched records converted to message format 0 or 1.";
     REQUESTS, "kafka_network_requestmetrics_requests_total" | "kafka_network_requestmetrics_requestspersec", Counter, ["request", "version"], CLOSED,
         "Requests answered. A fetch counts as Fetch and as FetchConsumer or FetchFollower, here and below.";
+    DEPRECATED_REQUESTS, "kafka_network_requestmetrics_deprecatedrequests_total"
+        | "kafka_network_requestmetrics_deprecatedrequestspersec", Counter, ["request", "version", "clientid"], NAMES,
+        "Requests in versions that Kafka 4 has dropped, by client id.";
     ERRORS, "kafka_network_requestmetrics_errors_total" | "kafka_network_requestmetrics_errorspersec", Counter, ["request", "error"], CLOSED,
         "Error codes in answers; NONE among them.";
     REQUEST_DURATION, "ottla_request_duration_seconds", Buckets, ["request"], CLOSED,

@@ -36,13 +36,15 @@ const PRODUCES: usize = 4;
 const FETCHES: usize = 5;
 const FAILED_PRODUCES: usize = 6;
 const FAILED_FETCHES: usize = 7;
+const PRODUCE_CONVERSIONS: usize = 8;
+const FETCH_CONVERSIONS: usize = 9;
 const REPLICATION_BYTES_IN: usize = 10;
 const REPLICATION_BYTES_OUT: usize = 11;
 
 /// Records in, bytes in and bytes out: the first numbers of a set.
 pub type Traffic = [u64; 3];
 
-/// The numbers of one topic or of the broker. Conversions stay 0: Ottla has only one record format.
+/// The numbers of one topic or of the broker.
 #[derive(Default)]
 struct Set([AtomicU64; COUNTED.len()]);
 
@@ -146,6 +148,16 @@ impl TopicMetrics {
         self.add(PRODUCES, 1);
         self.add(FAILED_PRODUCES, u64::from(is_failure));
         self.add(BYTES_REJECTED, rejected_bytes);
+    }
+
+    /// Counts records that a producer has sent in format 0 or 1.
+    pub fn converted_for_produce(&self, records: u64) {
+        self.add(PRODUCE_CONVERSIONS, records);
+    }
+
+    /// Counts records that a consumer needs in format 0 or 1.
+    pub fn converted_for_fetch(&self, records: u64) {
+        self.add(FETCH_CONVERSIONS, records);
     }
 
     /// Counts records that were copied from another broker.

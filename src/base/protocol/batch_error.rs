@@ -37,7 +37,7 @@ pub enum BatchError {
     BaseOffset(i64),
     #[error("a record batch of {size} bytes; at most {max} are allowed")]
     TooLarge { size: usize, max: usize },
-    #[error("CRC-32C {stored:#010x} in the record batch, {computed:#010x} computed")]
+    #[error("CRC {stored:#010x} in the record batch, {computed:#010x} computed")]
     Checksum { stored: u32, computed: u32 },
     #[error("compression type {0}; 0 to 4 exist")]
     UnknownCompression(u8),
@@ -61,6 +61,10 @@ pub enum BatchError {
     Decompress(String),
     #[error("the record batch is larger than {0} bytes when decompressed")]
     Bomb(usize),
+    #[error("a message of format 0 or 1: {0}")]
+    Message(&'static str),
+    #[error("the records are compressed with zstd, and the client is too old for that")]
+    ZstdInOldFormat,
     /// Valid records that the topic does not accept.
     #[error("{} of the batch's records refused; the first: {}", .errors.len(), .errors.first().map_or("", |e| e.message.as_str()))]
     Refused { reason: RecordsRefused, errors: Vec<RecordError> },
@@ -84,9 +88,10 @@ impl BatchError {
             | Self::ControlBatch
             | Self::Sequence { .. }
             | Self::Record { .. }
+            | Self::Message(_)
             | Self::TrailingBytes => ResponseError::InvalidRecord,
             Self::TooLarge { .. } => ResponseError::MessageTooLarge,
-            Self::CompressionNotAllowed(_) => ResponseError::UnsupportedCompressionType,
+            Self::CompressionNotAllowed(_) | Self::ZstdInOldFormat => ResponseError::UnsupportedCompressionType,
             // In Kafka these are no API errors (an illegal argument, a failed stream), so clients receive the unknown
             // one.
             Self::UnknownCompression(_) | Self::Decompress(_) => ResponseError::UnknownServerError,

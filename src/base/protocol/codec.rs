@@ -6,7 +6,7 @@ use std::fmt::Display;
 use thiserror::Error;
 
 use super::guard::{self, GuardError};
-use super::{header, newer, schema};
+use super::{header, newer, older, schema};
 
 /// Maximum memory for one decoded request, in addition to its frame. Kafka has no such limit. Only a request with about 250,000 topics, partitions or keys
 /// reaches it.
@@ -27,7 +27,7 @@ pub enum CodecError {
 }
 
 /// Decodes a request's body. First checks that every length in it is possible. Strings and byte fields stay slices of `body`. Bytes after the last field are
-/// ignored, as in Kafka. [`newer`] converts versions that the struct does not have.
+/// ignored, as in Kafka. [`newer`] and `older` convert versions that the struct does not have.
 /// Errors: all except [`CodecError::Encode`].
 pub fn decode<T: Decodable + Message>(api_key: i16, api_version: i16, mut body: Bytes) -> Result<T, CodecError> {
     let refused = |error| CodecError::Guard { api_key, api_version, error };
@@ -42,6 +42,12 @@ pub fn decode<T: Decodable + Message>(api_key: i16, api_version: i16, mut body: 
     let bytes = walk.decoded_bytes();
     if bytes > MAX_DECODED_BYTES {
         return Err(CodecError::TooLarge { api_key, api_version, bytes });
+    }
+    if api_version < T::VERSIONS.min
+        && let Some(request) = schema::request(api_key)
+    {
+        version = T::VERSIONS.min;
+        body = older::convert(request, &body, api_version, version).map_err(|error| refused(error.into()))?;
     }
     T::decode(&mut body, version).map_err(|error| CodecError::Decode {
         api_key,
@@ -58,7 +64,7 @@ pub fn encode_reply<T: Encodable + Message>(
     response: &T,
 ) -> Result<BytesMut, CodecError> {
     let wrong = |error: &dyn Display| CodecError::Encode { api_key, api_version, what: format!("{error:#}") };
-    let version = api_version.min(T::VERSIONS.max);
+    let version = nearest_version::<T>(api_version);
     let size = response.compute_size(version).map_err(|error| wrong(&error))?;
     let mut out = BytesMut::with_capacity(size + 5);
     header::put_response(&mut out, api_key, api_version, correlation_id);
@@ -70,9 +76,17 @@ pub fn encode_reply<T: Encodable + Message>(
     let message = known.ok_or_else(|| wrong(&"there is no such version"))?;
     let mut body = BytesMut::with_capacity(size);
     response.encode(&mut body, version).map_err(|error| wrong(&error))?;
-    let body = newer::convert(message, body.freeze(), version, api_version).map_err(|error| wrong(&error))?;
-    out.extend_from_slice(&body);
+    let converted = match api_version < version {
+        true => older::convert(message, &body, version, api_version),
+        false => newer::convert(message, body.freeze(), version, api_version),
+    };
+    out.extend_from_slice(&converted.map_err(|error| wrong(&error))?);
     Ok(out)
+}
+
+/// The version in which the struct holds a message of `api_version`.
+pub fn nearest_version<T: Message>(api_version: i16) -> i16 {
+    api_version.clamp(T::VERSIONS.min, T::VERSIONS.max)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Decodes FetchRequest v4-18 in one pass. The generated decoder needs a pass of [`super::guard`] first, and its structs would have to be copied once more.
+//! Decodes FetchRequest v0-18 in one pass. The generated decoder needs a pass of [`super::guard`] first, and its structs would have to be copied once more.
 
 use std::sync::Arc;
 use uuid::Uuid;
@@ -8,6 +8,10 @@ use super::guard::DECODED_ELEMENT_BYTES;
 use super::schema::ApiKey;
 use super::wire::{self, WireError};
 
+/// First version with a limit for the whole response (KIP-74).
+pub const MAX_BYTES_VERSION: i16 = 3;
+/// First version with transactions and record batches (KIP-98).
+pub const BATCH_VERSION: i16 = 4;
 const LOG_START_VERSION: i16 = 5;
 /// First version with sessions (KIP-227).
 const SESSION_VERSION: i16 = 7;
@@ -109,8 +113,8 @@ impl<'a> Decoder<'a> {
             replica_epoch: -1,
             max_wait_ms: self.reader.i32("maxWaitMs")?,
             min_bytes: self.reader.i32("minBytes")?,
-            max_bytes: self.reader.i32("maxBytes")?,
-            isolation_level: self.reader.i8("isolationLevel")?,
+            max_bytes: if self.version >= MAX_BYTES_VERSION { self.reader.i32("maxBytes")? } else { i32::MAX },
+            isolation_level: if self.version >= BATCH_VERSION { self.reader.i8("isolationLevel")? } else { 0 },
             session_id: if has_session { self.reader.i32("sessionId")? } else { 0 },
             session_epoch: self.i32_from(SESSION_VERSION, "sessionEpoch")?,
             ..FetchRequest::default()

@@ -1,15 +1,17 @@
-//! Encodes FetchResponse v4-18 as a list of pieces. The generated encoder would need all records in memory and copy them into the reply.
+//! Encodes FetchResponse v0-18 as a list of pieces. The generated encoder would need all records in memory and copy them into the reply.
 
 use bytes::{BufMut, BytesMut};
 use std::sync::Arc;
 use thiserror::Error;
 use uuid::Uuid;
 
+use super::fetch_request::BATCH_VERSION;
 use super::schema::ApiKey;
 use super::wire::{put_length, put_nullable_string, put_string};
 use super::{header, varint};
 use crate::types::piece::Piece;
 
+const THROTTLE_VERSION: i16 = 1;
 /// First version with a session id and an error for the whole response (KIP-227).
 const SESSION_VERSION: i16 = 7;
 /// First version with the log start offset (KIP-107).
@@ -81,7 +83,9 @@ pub fn encode(version: i16, correlation_id: i32, reply: &FetchReply) -> Result<V
     let mut pieces = Vec::new();
     let mut out = BytesMut::with_capacity(256);
     header::put_response(&mut out, ApiKey::Fetch as i16, version, correlation_id);
-    out.put_i32(reply.throttle_time_ms);
+    if version >= THROTTLE_VERSION {
+        out.put_i32(reply.throttle_time_ms);
+    }
     if version >= SESSION_VERSION {
         out.put_i16(reply.error_code);
         out.put_i32(reply.session_id);
@@ -118,6 +122,9 @@ fn put_partition(
     out.put_i32(partition.partition_index);
     out.put_i16(partition.error_code);
     out.put_i64(partition.high_watermark);
+    if version < BATCH_VERSION {
+        return put_records(out, pieces, flexible, &partition.records);
+    }
     out.put_i64(partition.last_stable_offset);
     if version >= LOG_START_VERSION {
         out.put_i64(partition.log_start_offset);

@@ -64,7 +64,7 @@ mod tests {
     /// Every API and version, and some versions that do not exist yet.
     fn each() -> impl Iterator<Item = (ApiKey, i16)> {
         let keys = (0..200).filter_map(|key| ApiKey::try_from(key).ok());
-        let oldest = |key| schema::request(key as i16).map_or(30, |request| request.first);
+        let oldest = |key| schema::request(key as i16).map_or(30, |request| request.first_current);
         keys.flat_map(move |key| (oldest(key)..30).map(move |version| (key, version)))
     }
 

@@ -9,6 +9,7 @@
 //! - **A new version of a request or response.** Nothing to do if the version has no new fields: [`codec`] converts it. For each new field that Ottla
 //!   uses, add a constant in [`newer`]. It reads the field from the struct's `unknown_tagged_fields`, or adds it there.
 //!   Produce, Fetch and Metadata are so frequent that they have code of their own, for example [`fetch_request`]. Add their new fields there.
+//! - **A version that Kafka 4 has dropped.** [`codec`] converts it, too. [`message_set`] converts its records.
 //! - **A new API.** Add two structs in [`messages`]. Then it works like the APIs of `kafka-protocol`.
 //! - **A record of a coordinator's topic.** Define a struct, and use [`schema::read`] and [`schema::write()`] with a definition from [`schema::records`].
 //!
@@ -28,9 +29,11 @@ pub mod fetch_request;
 pub mod fetch_response;
 pub mod guard;
 pub mod header;
+pub mod message_set;
 pub mod messages;
 pub mod metadata_response;
 pub mod newer;
+pub mod older;
 pub mod otlp;
 pub mod produce_request;
 pub mod produce_response;

@@ -153,7 +153,7 @@ impl<'a> Converter<'a> {
         for (field, part) in fields.iter().zip(&parts).filter(|(field, _)| field.tag.is_none()) {
             match (field.is_in(self.to), part.bytes()) {
                 (true, Some(bytes)) => out.put_slice(bytes),
-                (true, None) => schema::put_default(field, self.to, out),
+                (true, None) => schema::put_default(field, self.to, true, out),
                 (false, Some(bytes)) if self.to < self.from => tagged.push((tag_of(field.name) as u32, bytes)),
                 (false, _) => {}
             }

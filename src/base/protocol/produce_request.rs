@@ -1,4 +1,4 @@
-//! Decodes ProduceRequest v3-13. Each partition's records stay a part of the frame that can be changed in place, so the broker can write offsets into them
+//! Decodes ProduceRequest v0-13. Each partition's records stay a part of the frame that can be changed in place, so the broker can write offsets into them
 //! without a copy. The generated decoder returns shared slices, which cannot be changed.
 
 use bytes::BytesMut;
@@ -6,6 +6,8 @@ use uuid::Uuid;
 
 use super::wire::{Reader, WireError};
 
+/// First version with transactions and record batches (KIP-98).
+pub const BATCH_VERSION: i16 = 3;
 /// First flexible version (KIP-482).
 const FLEXIBLE_VERSION: i16 = 9;
 /// First version that names topics by id (KIP-516).
@@ -37,7 +39,8 @@ pub struct PartitionData {
 /// Decodes a request's body. Bytes after it are ignored, as in Kafka.
 pub fn decode(api_version: i16, mut body: BytesMut) -> Result<ProduceRequest, WireError> {
     let mut reader = Reader::new(&mut body, api_version >= FLEXIBLE_VERSION);
-    let transactional_id = reader.nullable_string("transactional id")?;
+    let transactional_id =
+        if api_version >= BATCH_VERSION { reader.nullable_string("transactional id")? } else { None };
     let acks = reader.i16("acks")?;
     let timeout_ms = reader.i32("timeout")?;
     let mut topics = Vec::new();

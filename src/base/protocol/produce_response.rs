@@ -1,4 +1,4 @@
-//! Encodes ProduceResponse v3-13. The generated struct and its encoder cost a short request a twentieth of its time.
+//! Encodes ProduceResponse v0-13. The generated struct and its encoder cost a short request a twentieth of its time.
 
 use bytes::{BufMut, BytesMut};
 use std::sync::Arc;
@@ -9,6 +9,8 @@ use super::header;
 use super::schema::ApiKey;
 use super::wire::{put_length, put_nullable_string, put_string};
 
+const THROTTLE_VERSION: i16 = 1;
+const APPEND_TIME_VERSION: i16 = 2;
 const LOG_START_VERSION: i16 = 5;
 /// First version that explains errors (KIP-467).
 const RECORD_ERRORS_VERSION: i16 = 8;
@@ -71,7 +73,9 @@ pub fn encode(version: i16, correlation_id: i32, reply: &ProduceReply) -> BytesM
             out.put_u8(0);
         }
     }
-    out.put_i32(reply.throttle_time_ms);
+    if version >= THROTTLE_VERSION {
+        out.put_i32(reply.throttle_time_ms);
+    }
     if flexible {
         put_endpoints(&mut out, if version >= CURRENT_LEADER_VERSION { &reply.node_endpoints } else { &[] });
     }
@@ -83,7 +87,9 @@ fn put_partition(out: &mut BytesMut, version: i16, partition: &PartitionReply) {
     out.put_i32(partition.index);
     out.put_i16(partition.error_code);
     out.put_i64(partition.base_offset);
-    out.put_i64(partition.log_append_time_ms);
+    if version >= APPEND_TIME_VERSION {
+        out.put_i64(partition.log_append_time_ms);
+    }
     if version >= LOG_START_VERSION {
         out.put_i64(partition.log_start_offset);
     }
@@ -177,7 +183,7 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_the_generated_encoder() {
-        for version in 3..=13 {
+        for version in 0..=13 {
             for reply in [ProduceReply::default(), sample(false), sample(true)] {
                 let wanted = encode_reply(ApiKey::Produce as i16, version, 5, &as_generated(&reply, version)).unwrap();
                 assert_eq!(encode(version, 5, &reply), wanted, "version {version}");

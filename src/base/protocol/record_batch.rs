@@ -234,7 +234,7 @@ pub fn add_sequence(sequence: i32, increment: i32) -> i32 {
 }
 
 /// The size of the first batch in `bytes`, of any magic, by Kafka's rules.
-fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
+pub(super) fn batch_size(bytes: &[u8]) -> Result<usize, BatchError> {
     let Some(&[.., l0, l1, l2, l3]) = bytes.first_chunk::<LOG_OVERHEAD_BYTES>() else {
         return Err(BatchError::Truncated { size: RECORD_BATCH_HEADER_BYTES, have: bytes.len() });
     };

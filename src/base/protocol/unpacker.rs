@@ -197,6 +197,16 @@ impl<'a> Lz4Blocks<'a> {
     }
 }
 
+/// Clients of message format 0 compute this checksum `with_magic`, against lz4's rules (KIP-57).
+pub(super) fn set_lz4_header_checksum(frame: &mut [u8], with_magic: bool) {
+    let has_size = frame.get(LZ4_MAGIC.len()).is_some_and(|flags| flags & LZ4_CONTENT_SIZE != 0);
+    let length = LZ4_MAGIC.len() + if has_size { 10 } else { 2 };
+    if let Some((header, [checksum, ..])) = frame.split_at_mut_checked(length) {
+        let from = if with_magic { 0 } else { LZ4_MAGIC.len() };
+        *checksum = (xxh32_of_few(&header[from..]) >> 8) as u8;
+    }
+}
+
 /// XXH32 of fewer than 16 bytes, with the seed 0.
 fn xxh32_of_few(bytes: &[u8]) -> u32 {
     const PRIMES: [u32; 5] = [0x9e37_79b1, 0x85eb_ca77, 0xc2b2_ae3d, 0x27d4_eb2f, 0x1656_67b1];

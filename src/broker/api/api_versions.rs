@@ -107,16 +107,10 @@ fn is_offered(broker: &Broker, row: &table::ApiRow) -> bool {
     !is_for_metrics || (broker.client_metrics.has_subscriptions() && broker.config().metrics_address().is_some())
 }
 
-/// Ottla reports Produce from version 0, as Kafka 4 does (KAFKA-18659), although it refuses versions below the table's.
-/// librdkafka derives the compression codecs from the lowest version, and would otherwise send everything uncompressed.
-fn reported_min_version(row: &table::ApiRow) -> i16 {
-    if row.key == ApiKey::Produce { 0 } else { row.min_version }
-}
-
 fn api_version(row: &table::ApiRow) -> ApiVersion {
     ApiVersion::default()
         .with_api_key(row.key as i16)
-        .with_min_version(reported_min_version(row))
+        .with_min_version(row.min_version)
         .with_max_version(row.max_version)
 }
 

@@ -96,6 +96,9 @@ impl Dispatch for Dispatcher {
         {
             login.versions_answered();
         }
+        if api_version < row.first_current {
+            self.broker.old_clients.note(&context);
+        }
         let overlaps_after = row.overlaps.then(|| context.first_stage.clone());
         let timed = Timed {
             row,

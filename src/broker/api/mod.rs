@@ -27,6 +27,7 @@ use request::client_software::SoftwareCounts;
 use request::connections::Connections;
 use request::context::{Connection, Scope};
 use request::fetch_session::FetchSessions;
+use request::old_clients::OldClients;
 use request::quotas::ClientQuotas;
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -74,6 +75,8 @@ pub struct Broker {
     pub quotas: Arc<ClientQuotas>,
     /// For records that are sent to consumers (`ottla.store.read.memory.bytes`).
     pub read_memory: Budget,
+    /// For records that are converted for old consumers. Separate, because their fetches hold `read_memory` meanwhile.
+    pub conversion_memory: Budget,
     /// For decompressed batches, until the store has the result.
     pub open_memory: Budget,
     /// For runs that are searched for a timestamp. Separate from `read_memory`, which slow consumers may hold for a
@@ -82,6 +85,7 @@ pub struct Broker {
     /// Controls the log levels of the process.
     pub loggers: Arc<dyn Loggers>,
     pub client_software: Arc<SoftwareCounts>,
+    pub old_clients: OldClients,
     pub client_metrics: ClientMetrics,
     /// The address of each listener by name. It differs from the configuration if a port is 0.
     pub bound: HashMap<Arc<str>, SocketAddr>,
@@ -164,10 +168,12 @@ impl Broker {
             connections: Connections::default(),
             quotas: Arc::new(ClientQuotas::new(&started_with)),
             read_memory: Budget::new(read_bytes),
+            conversion_memory: Budget::new(read_bytes / 2),
             open_memory: Budget::new(DECOMPRESSED_BATCH_MAX_BYTES),
             search_memory: Budget::new(SEARCH_MEMORY_BYTES),
             loggers,
             client_software: Arc::default(),
+            old_clients: OldClients::default(),
             client_metrics: ClientMetrics::default(),
             bound,
             quorum_directory_id,

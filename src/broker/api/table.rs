@@ -15,7 +15,7 @@ use super::request::needs::refuse;
 use super::request::reply::{Refusals, reply};
 use super::*;
 use crate::protocol::messages::{DescribeShareGroupOffsetsRequest, UnregisterControllerRequest};
-use crate::protocol::schema::ApiKey;
+use crate::protocol::schema::{self, ApiKey};
 use crate::protocol::share_state::{
     DeleteShareGroupStateRequest, InitializeShareGroupStateRequest, ReadShareGroupStateRequest,
     ReadShareGroupStateSummaryRequest, WriteShareGroupStateRequest,
@@ -40,6 +40,8 @@ pub struct ApiRow {
     /// quorum, which is different here.
     pub served_on: &'static [Scope],
     pub min_version: i16,
+    /// Kafka 4 has dropped the versions below this one.
+    pub first_current: i16,
     pub max_version: i16,
     /// Whether the connection's next request may begin before this one is answered, after the first stage (see
     /// `context::Begun`).
@@ -70,6 +72,7 @@ macro_rules! row {
             key: ApiKey::$key,
             served_on: $served_on,
             min_version: $min,
+            first_current: schema::first_current(ApiKey::$key),
             max_version: $max,
             overlaps: false,
             needs_client: false,
@@ -110,6 +113,7 @@ macro_rules! own_row {
             key: ApiKey::$key,
             served_on: $served_on,
             min_version: $min,
+            first_current: schema::first_current(ApiKey::$key),
             max_version: $max,
             overlaps: false,
             needs_client: false,
@@ -120,12 +124,12 @@ macro_rules! own_row {
 
 /// Sorted by key.
 pub static APIS: &[ApiRow] = &[
-    ApiRow { overlaps: true, ..own_row!(Produce, BROKERS, 3..=13, ByHandler, records::produce::handle) },
-    own_row!(Fetch, BROKERS, 4..=18, ByHandler, records::fetch::handle),
-    row!(ListOffsets, BROKERS, 1..=11, ByHandler, ListOffsetsRequest, records::list_offsets::handle, Reported),
+    ApiRow { overlaps: true, ..own_row!(Produce, BROKERS, 0..=13, ByHandler, records::produce::handle) },
+    own_row!(Fetch, BROKERS, 0..=18, ByHandler, records::fetch::handle),
+    own_row!(ListOffsets, BROKERS, 0..=11, ByHandler, records::list_offsets::handle_any_version),
     own_row!(Metadata, BROKERS, 0..=13, ByHandler, topics::metadata::handle),
-    row!(OffsetCommit, BROKERS, 2..=10, ByHandler, OffsetCommitRequest, groups::offset_commit::handle, Reported),
-    row!(OffsetFetch, BROKERS, 1..=10, ByHandler, OffsetFetchRequest, groups::offset_fetch::handle),
+    row!(OffsetCommit, BROKERS, 0..=10, ByHandler, OffsetCommitRequest, groups::offset_commit::handle, Reported),
+    row!(OffsetFetch, BROKERS, 0..=10, ByHandler, OffsetFetchRequest, groups::offset_fetch::handle),
     row!(FindCoordinator, BROKERS, 0..=6, ByHandler, FindCoordinatorRequest, find_coordinator::handle, Reported),
     row!(JoinGroup, BROKERS, 0..=9, ByHandler, JoinGroupRequest, groups::join_group::handle, Reported),
     row!(Heartbeat, BROKERS, 0..=4, ByHandler, HeartbeatRequest, groups::heartbeat::handle, Reported),
@@ -135,8 +139,8 @@ pub static APIS: &[ApiRow] = &[
     row!(ListGroups, BROKERS, 0..=5, ByHandler, ListGroupsRequest, groups::list_groups::handle),
     own_row!(SaslHandshake, EVERYWHERE, 0..=1, Nothing, users::sasl::handshake),
     row!(ApiVersions, EVERYWHERE, 0..=5, Nothing, ApiVersionsRequest, api_versions::handle),
-    leaders_row!(CreateTopics, 2..=7, ByHandler, CreateTopicsRequest, topics::create_topics::handle, Reported),
-    leaders_row!(DeleteTopics, 1..=6, ByHandler, DeleteTopicsRequest, topics::delete_topics::handle),
+    leaders_row!(CreateTopics, 0..=7, ByHandler, CreateTopicsRequest, topics::create_topics::handle, Reported),
+    leaders_row!(DeleteTopics, 0..=6, ByHandler, DeleteTopicsRequest, topics::delete_topics::handle),
     row!(DeleteRecords, BROKERS, 0..=2, ByHandler, DeleteRecordsRequest, records::delete_records::handle),
     row!(
         InitProducerId,
@@ -150,7 +154,7 @@ pub static APIS: &[ApiRow] = &[
     row!(
         OffsetForLeaderEpoch,
         BROKERS,
-        2..=4,
+        0..=4,
         ByHandler,
         OffsetForLeaderEpochRequest,
         records::offset_for_leader_epoch::handle
@@ -185,15 +189,15 @@ pub static APIS: &[ApiRow] = &[
         transactions::txn_offset_commit::handle,
         Reported
     ),
-    row!(DescribeAcls, EVERYWHERE, 1..=3, Cluster(&[Describe], Whole), DescribeAclsRequest, users::acls::describe),
-    leaders_row!(CreateAcls, 1..=3, Cluster(&[Alter], Each), CreateAclsRequest, users::acls::create),
-    leaders_row!(DeleteAcls, 1..=3, Cluster(&[Alter], Each), DeleteAclsRequest, users::acls::delete),
-    row!(DescribeConfigs, EVERYWHERE, 1..=4, ByHandler, DescribeConfigsRequest, configs::describe_configs::handle),
+    row!(DescribeAcls, EVERYWHERE, 0..=3, Cluster(&[Describe], Whole), DescribeAclsRequest, users::acls::describe),
+    leaders_row!(CreateAcls, 0..=3, Cluster(&[Alter], Each), CreateAclsRequest, users::acls::create),
+    leaders_row!(DeleteAcls, 0..=3, Cluster(&[Alter], Each), DeleteAclsRequest, users::acls::delete),
+    row!(DescribeConfigs, EVERYWHERE, 0..=4, ByHandler, DescribeConfigsRequest, configs::describe_configs::handle),
     row!(AlterConfigs, LEADER, 0..=2, ByHandler, AlterConfigsRequest, configs::alter_configs::handle),
     row!(
         AlterReplicaLogDirs,
         BROKERS,
-        1..=2,
+        0..=2,
         ByHandler,
         AlterReplicaLogDirsRequest,
         nodes::alter_replica_log_dirs::handle
@@ -201,7 +205,7 @@ pub static APIS: &[ApiRow] = &[
     row!(
         DescribeLogDirs,
         BROKERS,
-        1..=5,
+        0..=5,
         Cluster(&[Describe], Whole),
         DescribeLogDirsRequest,
         nodes::describe_log_dirs::handle
@@ -211,17 +215,17 @@ pub static APIS: &[ApiRow] = &[
     row!(
         CreateDelegationToken,
         LEADER,
-        1..=3,
+        0..=3,
         ByHandler,
         CreateDelegationTokenRequest,
         users::delegation_tokens::create
     ),
-    row!(RenewDelegationToken, LEADER, 1..=2, Nothing, RenewDelegationTokenRequest, users::delegation_tokens::renew),
-    row!(ExpireDelegationToken, LEADER, 1..=2, Nothing, ExpireDelegationTokenRequest, users::delegation_tokens::expire),
+    row!(RenewDelegationToken, LEADER, 0..=2, Nothing, RenewDelegationTokenRequest, users::delegation_tokens::renew),
+    row!(ExpireDelegationToken, LEADER, 0..=2, Nothing, ExpireDelegationTokenRequest, users::delegation_tokens::expire),
     row!(
         DescribeDelegationToken,
         EVERYWHERE,
-        1..=3,
+        0..=3,
         ByHandler,
         DescribeDelegationTokenRequest,
         users::delegation_tokens::describe
@@ -497,7 +501,6 @@ pub fn find(api_key: i16, scope: Scope) -> Option<&'static ApiRow> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::schema;
     use std::collections::BTreeMap;
     use std::fs;
     use std::path::Path;

@@ -103,6 +103,7 @@ pub fn register(broker: &Arc<Broker>, workers: &Arc<Workers>, lags: &Arc<Lags>) 
         purgatories(&broker, scrape);
         broker.quotas.collect(scrape);
         broker.client_software.collect(scrape);
+        broker.old_clients.collect(scrape);
         broker.client_metrics.collect(scrape);
     });
 }

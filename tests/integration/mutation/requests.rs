@@ -6,7 +6,7 @@
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Encodable, StrBytes};
-use ottla::inside::protocol::{convert_body, request_schema, write_message};
+use ottla::inside::protocol::{convert_body, convert_old_body, request_schema, write_message};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -114,8 +114,9 @@ impl Corpus {
     /// Header and body, without the length prefix.
     pub fn request(&self, random: &mut Random, api_key: i16, version: i16) -> Vec<u8> {
         let Ok(key) = ApiKey::try_from(api_key) else { return self.of_newer_api(random, api_key, version) };
-        // kafka-protocol does not have the newest versions of all APIs.
-        let known = version.min(match key {
+        // kafka-protocol does not have the oldest and the newest versions of all APIs.
+        let schema = request_schema(api_key).unwrap();
+        let known = version.max(schema.first_current).min(match key {
             // `valid_versions` tells the newest version of the responses.
             ApiKey::OffsetCommit | ApiKey::OffsetFetch => 9,
             _ => key.valid_versions().max,
@@ -134,7 +135,9 @@ impl Corpus {
         request.encode(&mut encoded, known).unwrap_or_else(|error| panic!("{key:?} version {known}: {error}"));
         let mut encoded = encoded.freeze();
         if known < version {
-            encoded = convert_body(request_schema(api_key).unwrap(), encoded, known, version).unwrap();
+            encoded = convert_body(schema, encoded, known, version).unwrap();
+        } else if known > version {
+            encoded = convert_old_body(schema, &encoded, known, version).unwrap();
         }
         out.extend_from_slice(&encoded);
         out.to_vec()

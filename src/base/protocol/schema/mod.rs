@@ -31,6 +31,8 @@ const NEVER: i16 = i16::MAX;
 pub struct Message {
     pub name: &'static str,
     pub first: i16,
+    /// Kafka 4 has dropped the versions below this one (KIP-896).
+    pub first_current: i16,
     /// The newest version that Kafka offers without `unstable.api.versions.enable`.
     pub stable: i16,
     pub last: i16,
@@ -148,6 +150,14 @@ pub const fn versions(api: ApiKey) -> VersionRange {
     }
 }
 
+/// See [`Message::first_current`].
+pub const fn first_current(api: ApiKey) -> i16 {
+    match &requests::REQUESTS[api as usize] {
+        Some(request) => request.first_current,
+        None => 0,
+    }
+}
+
 /// `None` if the API does not exist, or if Kafka has removed it.
 pub fn request(api_key: i16) -> Option<&'static Message> {
     at(&requests::REQUESTS, api_key)
@@ -172,7 +182,13 @@ const fn m(
     flexible_from: i16,
     fields: &'static [Field],
 ) -> Message {
-    Message { name, first, stable, last, flexible_from, fields }
+    Message { name, first, first_current: first, stable, last, flexible_from, fields }
+}
+
+impl Message {
+    const fn current_from(self, first_current: i16) -> Self {
+        Self { first_current, ..self }
+    }
 }
 
 const fn f(name: &'static str, kind: Kind) -> Field {

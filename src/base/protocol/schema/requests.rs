@@ -5,21 +5,21 @@ use super::Kind::*;
 use super::{Message, NEVER, f, m};
 
 pub(super) static REQUESTS: [Option<Message>; 95] = [
-    Some(m("ProduceRequest", 3, 13, 13, 9, &[
-        f("transactionalId", String).nullable(3).default_null(), f("acks", Int16), f("timeoutMs", Int32),
+    Some(m("ProduceRequest", 0, 13, 13, 9, &[
+        f("transactionalId", String).from(3).nullable(3).default_null(), f("acks", Int16), f("timeoutMs", Int32),
         f("topicData", Array(&Struct(&[
             f("name", String).to(12).ignorable(), f("topicId", Uuid).from(13).ignorable(),
-            f("partitionData", Array(&Struct(&[f("index", Int32), f("records", Bytes).nullable(3).default_null()]))),
+            f("partitionData", Array(&Struct(&[f("index", Int32), f("records", Bytes).nullable(0).default_null()]))),
         ]))),
-    ])),
-    Some(m("FetchRequest", 4, 18, 18, 12, &[
+    ]).current_from(3)),
+    Some(m("FetchRequest", 0, 18, 18, 12, &[
         f("clusterId", String).from(12).nullable(12).tag(0).default_null().ignorable(),
         f("replicaId", Int32).to(14).default(-1),
         f("replicaState", Struct(&[
             f("replicaId", Int32).from(15).default(-1), f("replicaEpoch", Int64).from(15).default(-1),
         ])).from(15).tag(1),
-        f("maxWaitMs", Int32), f("minBytes", Int32), f("maxBytes", Int32).default(2147483647).ignorable(),
-        f("isolationLevel", Int8).ignorable(), f("sessionId", Int32).from(7).ignorable(),
+        f("maxWaitMs", Int32), f("minBytes", Int32), f("maxBytes", Int32).from(3).default(2147483647).ignorable(),
+        f("isolationLevel", Int8).from(4).ignorable(), f("sessionId", Int32).from(7).ignorable(),
         f("sessionEpoch", Int32).from(7).default(-1).ignorable(),
         f("topics", Array(&Struct(&[
             f("topic", String).to(12).ignorable(), f("topicId", Uuid).from(13).ignorable(),
@@ -36,18 +36,18 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
             f("partitions", Array(&Int32)).from(7),
         ]))).from(7),
         f("rackId", String).from(11).ignorable(),
-    ])),
-    Some(m("ListOffsetsRequest", 1, 11, 11, 6, &[
+    ]).current_from(4)),
+    Some(m("ListOffsetsRequest", 0, 11, 11, 6, &[
         f("replicaId", Int32), f("isolationLevel", Int8).from(2),
         f("topics", Array(&Struct(&[
             f("name", String),
             f("partitions", Array(&Struct(&[
                 f("partitionIndex", Int32), f("currentLeaderEpoch", Int32).from(4).default(-1).ignorable(),
-                f("timestamp", Int64),
+                f("timestamp", Int64), f("maxNumOffsets", Int32).to(0).default(1),
             ]))),
         ]))),
         f("timeoutMs", Int32).from(10).ignorable(),
-    ])),
+    ]).current_from(1)),
     Some(m("MetadataRequest", 0, 13, 13, 9, &[
         f("topics", Array(&Struct(&[
             f("topicId", Uuid).from(10).ignorable(), f("name", String).nullable(10),
@@ -60,20 +60,20 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
     None,
     None,
     None,
-    Some(m("OffsetCommitRequest", 2, 10, 10, 8, &[
-        f("groupId", String), f("generationIdOrMemberEpoch", Int32).default(-1).ignorable(),
-        f("memberId", String).ignorable(), f("groupInstanceId", String).from(7).nullable(7).default_null(),
-        f("retentionTimeMs", Int64).to(4).default(-1).ignorable(),
+    Some(m("OffsetCommitRequest", 0, 10, 10, 8, &[
+        f("groupId", String), f("generationIdOrMemberEpoch", Int32).from(1).default(-1).ignorable(),
+        f("memberId", String).from(1).ignorable(), f("groupInstanceId", String).from(7).nullable(7).default_null(),
+        f("retentionTimeMs", Int64).from(2).to(4).default(-1).ignorable(),
         f("topics", Array(&Struct(&[
             f("name", String).to(9).ignorable(), f("topicId", Uuid).from(10).ignorable(),
             f("partitions", Array(&Struct(&[
                 f("partitionIndex", Int32), f("committedOffset", Int64),
                 f("committedLeaderEpoch", Int32).from(6).default(-1).ignorable(),
-                f("committedMetadata", String).nullable(2),
+                f("commitTimestamp", Int64).from(1).to(1).default(-1), f("committedMetadata", String).nullable(0),
             ]))),
         ]))),
-    ])),
-    Some(m("OffsetFetchRequest", 1, 10, 10, 6, &[
+    ]).current_from(2)),
+    Some(m("OffsetFetchRequest", 0, 10, 10, 6, &[
         f("groupId", String).to(7),
         f("topics", Array(&Struct(&[
             f("name", String).to(7), f("partitionIndexes", Array(&Int32)).to(7),
@@ -87,7 +87,7 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
             ]))).from(8).nullable(8),
         ]))).from(8),
         f("requireStable", Bool).from(7),
-    ])),
+    ]).current_from(1)),
     Some(m("FindCoordinatorRequest", 0, 6, 6, 3, &[
         f("key", String).to(3), f("keyType", Int8).from(1), f("coordinatorKeys", Array(&String)).from(4),
     ])),
@@ -130,20 +130,20 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
         f("clusterId", String).from(5).nullable(5).default_null().ignorable(),
         f("nodeId", Int32).from(5).default(-1).ignorable(),
     ])),
-    Some(m("CreateTopicsRequest", 2, 7, 7, 5, &[
+    Some(m("CreateTopicsRequest", 0, 7, 7, 5, &[
         f("topics", Array(&Struct(&[
             f("name", String), f("numPartitions", Int32), f("replicationFactor", Int16),
             f("assignments", Array(&Struct(&[f("partitionIndex", Int32), f("brokerIds", Array(&Int32))]))),
-            f("configs", Array(&Struct(&[f("name", String), f("value", String).nullable(2)]))),
+            f("configs", Array(&Struct(&[f("name", String), f("value", String).nullable(0)]))),
         ]))),
-        f("timeoutMs", Int32).default(60000), f("validateOnly", Bool),
-    ])),
-    Some(m("DeleteTopicsRequest", 1, 6, 6, 4, &[
+        f("timeoutMs", Int32).default(60000), f("validateOnly", Bool).from(1),
+    ]).current_from(2)),
+    Some(m("DeleteTopicsRequest", 0, 6, 6, 4, &[
         f("topics", Array(&Struct(&[
             f("name", String).from(6).nullable(6).default_null(), f("topicId", Uuid).from(6),
         ]))).from(6),
         f("topicNames", Array(&String)).to(5).ignorable(), f("timeoutMs", Int32),
-    ])),
+    ]).current_from(1)),
     Some(m("DeleteRecordsRequest", 0, 2, 2, 2, &[
         f("topics", Array(&Struct(&[
             f("name", String), f("partitions", Array(&Struct(&[f("partitionIndex", Int32), f("offset", Int64)]))),
@@ -155,15 +155,16 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
         f("producerId", Int64).from(3).default(-1), f("producerEpoch", Int16).from(3).default(-1),
         f("enable2Pc", Bool).from(6), f("keepPreparedTxn", Bool).from(6),
     ])),
-    Some(m("OffsetForLeaderEpochRequest", 2, 4, 4, 4, &[
+    Some(m("OffsetForLeaderEpochRequest", 0, 4, 4, 4, &[
         f("replicaId", Int32).from(3).default(-2).ignorable(),
         f("topics", Array(&Struct(&[
             f("topic", String),
             f("partitions", Array(&Struct(&[
-                f("partition", Int32), f("currentLeaderEpoch", Int32).default(-1).ignorable(), f("leaderEpoch", Int32),
+                f("partition", Int32), f("currentLeaderEpoch", Int32).from(2).default(-1).ignorable(),
+                f("leaderEpoch", Int32),
             ]))),
         ]))),
-    ])),
+    ]).current_from(2)),
     Some(m("AddPartitionsToTxnRequest", 0, 5, 5, 3, &[
         f("transactions", Array(&Struct(&[
             f("transactionalId", String).from(4), f("producerId", Int64).from(4), f("producerEpoch", Int16).from(4),
@@ -200,30 +201,30 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
             ]))),
         ]))),
     ])),
-    Some(m("DescribeAclsRequest", 1, 3, 3, 2, &[
-        f("resourceTypeFilter", Int8), f("resourceNameFilter", String).nullable(1),
-        f("patternTypeFilter", Int8).default(3), f("principalFilter", String).nullable(1),
-        f("hostFilter", String).nullable(1), f("operation", Int8), f("permissionType", Int8),
-    ])),
-    Some(m("CreateAclsRequest", 1, 3, 3, 2, &[
+    Some(m("DescribeAclsRequest", 0, 3, 3, 2, &[
+        f("resourceTypeFilter", Int8), f("resourceNameFilter", String).nullable(0),
+        f("patternTypeFilter", Int8).from(1).default(3), f("principalFilter", String).nullable(0),
+        f("hostFilter", String).nullable(0), f("operation", Int8), f("permissionType", Int8),
+    ]).current_from(1)),
+    Some(m("CreateAclsRequest", 0, 3, 3, 2, &[
         f("creations", Array(&Struct(&[
-            f("resourceType", Int8), f("resourceName", String), f("resourcePatternType", Int8).default(3),
+            f("resourceType", Int8), f("resourceName", String), f("resourcePatternType", Int8).from(1).default(3),
             f("principal", String), f("host", String), f("operation", Int8), f("permissionType", Int8),
         ]))),
-    ])),
-    Some(m("DeleteAclsRequest", 1, 3, 3, 2, &[
+    ]).current_from(1)),
+    Some(m("DeleteAclsRequest", 0, 3, 3, 2, &[
         f("filters", Array(&Struct(&[
-            f("resourceTypeFilter", Int8), f("resourceNameFilter", String).nullable(1),
-            f("patternTypeFilter", Int8).default(3), f("principalFilter", String).nullable(1),
-            f("hostFilter", String).nullable(1), f("operation", Int8), f("permissionType", Int8),
+            f("resourceTypeFilter", Int8), f("resourceNameFilter", String).nullable(0),
+            f("patternTypeFilter", Int8).from(1).default(3), f("principalFilter", String).nullable(0),
+            f("hostFilter", String).nullable(0), f("operation", Int8), f("permissionType", Int8),
         ]))),
-    ])),
-    Some(m("DescribeConfigsRequest", 1, 4, 4, 4, &[
+    ]).current_from(1)),
+    Some(m("DescribeConfigsRequest", 0, 4, 4, 4, &[
         f("resources", Array(&Struct(&[
-            f("resourceType", Int8), f("resourceName", String), f("configurationKeys", Array(&String)).nullable(1),
+            f("resourceType", Int8), f("resourceName", String), f("configurationKeys", Array(&String)).nullable(0),
         ]))),
-        f("includeSynonyms", Bool), f("includeDocumentation", Bool).from(3),
-    ])),
+        f("includeSynonyms", Bool).from(1), f("includeDocumentation", Bool).from(3),
+    ]).current_from(1)),
     Some(m("AlterConfigsRequest", 0, 2, 2, 2, &[
         f("resources", Array(&Struct(&[
             f("resourceType", Int8), f("resourceName", String),
@@ -231,14 +232,14 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
         ]))),
         f("validateOnly", Bool),
     ])),
-    Some(m("AlterReplicaLogDirsRequest", 1, 2, 2, 2, &[
+    Some(m("AlterReplicaLogDirsRequest", 0, 2, 2, 2, &[
         f("dirs", Array(&Struct(&[
             f("path", String), f("topics", Array(&Struct(&[f("name", String), f("partitions", Array(&Int32))]))),
         ]))),
-    ])),
-    Some(m("DescribeLogDirsRequest", 1, 5, 5, 2, &[
-        f("topics", Array(&Struct(&[f("topic", String), f("partitions", Array(&Int32))]))).nullable(1),
-    ])),
+    ]).current_from(1)),
+    Some(m("DescribeLogDirsRequest", 0, 5, 5, 2, &[
+        f("topics", Array(&Struct(&[f("topic", String), f("partitions", Array(&Int32))]))).nullable(0),
+    ]).current_from(1)),
     Some(m("SaslAuthenticateRequest", 0, 2, 2, 2, &[
         f("authBytes", Bytes),
     ])),
@@ -249,20 +250,20 @@ pub(super) static REQUESTS: [Option<Message>; 95] = [
         ]))),
         f("timeoutMs", Int32), f("validateOnly", Bool),
     ])),
-    Some(m("CreateDelegationTokenRequest", 1, 3, 3, 2, &[
+    Some(m("CreateDelegationTokenRequest", 0, 3, 3, 2, &[
         f("ownerPrincipalType", String).from(3).nullable(3), f("ownerPrincipalName", String).from(3).nullable(3),
         f("renewers", Array(&Struct(&[f("principalType", String), f("principalName", String)]))),
         f("maxLifetimeMs", Int64),
-    ])),
-    Some(m("RenewDelegationTokenRequest", 1, 2, 2, 2, &[
+    ]).current_from(1)),
+    Some(m("RenewDelegationTokenRequest", 0, 2, 2, 2, &[
         f("hmac", Bytes), f("renewPeriodMs", Int64),
-    ])),
-    Some(m("ExpireDelegationTokenRequest", 1, 2, 2, 2, &[
+    ]).current_from(1)),
+    Some(m("ExpireDelegationTokenRequest", 0, 2, 2, 2, &[
         f("hmac", Bytes), f("expiryTimePeriodMs", Int64),
-    ])),
-    Some(m("DescribeDelegationTokenRequest", 1, 3, 3, 2, &[
-        f("owners", Array(&Struct(&[f("principalType", String), f("principalName", String)]))).nullable(1),
-    ])),
+    ]).current_from(1)),
+    Some(m("DescribeDelegationTokenRequest", 0, 3, 3, 2, &[
+        f("owners", Array(&Struct(&[f("principalType", String), f("principalName", String)]))).nullable(0),
+    ]).current_from(1)),
     Some(m("DeleteGroupsRequest", 0, 3, 3, 2, &[
         f("groupsNames", Array(&String)),
     ])),

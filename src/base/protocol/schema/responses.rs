@@ -5,12 +5,12 @@ use super::Kind::*;
 use super::{Message, NEVER, f, m};
 
 pub(super) static RESPONSES: [Option<Message>; 95] = [
-    Some(m("ProduceResponse", 3, 13, 13, 9, &[
+    Some(m("ProduceResponse", 0, 13, 13, 9, &[
         f("responses", Array(&Struct(&[
             f("name", String).to(12).ignorable(), f("topicId", Uuid).from(13).ignorable(),
             f("partitionResponses", Array(&Struct(&[
                 f("index", Int32), f("errorCode", Int16), f("baseOffset", Int64),
-                f("logAppendTimeMs", Int64).default(-1).ignorable(),
+                f("logAppendTimeMs", Int64).from(2).default(-1).ignorable(),
                 f("logStartOffset", Int64).from(5).default(-1).ignorable(),
                 f("recordErrors", Array(&Struct(&[
                     f("batchIndex", Int32).from(8),
@@ -22,20 +22,20 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
                 ])).from(10).tag(0),
             ]))),
         ]))),
-        f("throttleTimeMs", Int32).ignorable(),
+        f("throttleTimeMs", Int32).from(1).ignorable(),
         f("nodeEndpoints", Array(&Struct(&[
             f("nodeId", Int32).from(10), f("host", String).from(10), f("port", Int32).from(10),
             f("rack", String).from(10).nullable(10).default_null(),
         ]))).from(10).tag(0),
-    ])),
-    Some(m("FetchResponse", 4, 18, 18, 12, &[
-        f("throttleTimeMs", Int32).ignorable(), f("errorCode", Int16).from(7).ignorable(),
+    ]).current_from(3)),
+    Some(m("FetchResponse", 0, 18, 18, 12, &[
+        f("throttleTimeMs", Int32).from(1).ignorable(), f("errorCode", Int16).from(7).ignorable(),
         f("sessionId", Int32).from(7),
         f("responses", Array(&Struct(&[
             f("topic", String).to(12).ignorable(), f("topicId", Uuid).from(13).ignorable(),
             f("partitions", Array(&Struct(&[
                 f("partitionIndex", Int32), f("errorCode", Int16), f("highWatermark", Int64),
-                f("lastStableOffset", Int64).default(-1).ignorable(),
+                f("lastStableOffset", Int64).from(4).default(-1).ignorable(),
                 f("logStartOffset", Int64).from(5).default(-1).ignorable(),
                 f("divergingEpoch", Struct(&[
                     f("epoch", Int32).from(12).default(-1), f("endOffset", Int64).from(12).default(-1),
@@ -47,26 +47,27 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
                     f("endOffset", Int64).default(-1), f("epoch", Int32).default(-1),
                 ])).from(12).tag(2),
                 f("abortedTransactions", Array(&Struct(&[
-                    f("producerId", Int64), f("firstOffset", Int64),
-                ]))).nullable(4).ignorable(),
-                f("preferredReadReplica", Int32).from(11).default(-1), f("records", Bytes).nullable(4).default_null(),
+                    f("producerId", Int64).from(4), f("firstOffset", Int64).from(4),
+                ]))).from(4).nullable(4).ignorable(),
+                f("preferredReadReplica", Int32).from(11).default(-1), f("records", Bytes).nullable(0).default_null(),
             ]))),
         ]))),
         f("nodeEndpoints", Array(&Struct(&[
             f("nodeId", Int32).from(16), f("host", String).from(16), f("port", Int32).from(16),
             f("rack", String).from(16).nullable(16).default_null(),
         ]))).from(16).tag(0),
-    ])),
-    Some(m("ListOffsetsResponse", 1, 11, 11, 6, &[
+    ]).current_from(4)),
+    Some(m("ListOffsetsResponse", 0, 11, 11, 6, &[
         f("throttleTimeMs", Int32).from(2).ignorable(),
         f("topics", Array(&Struct(&[
             f("name", String),
             f("partitions", Array(&Struct(&[
-                f("partitionIndex", Int32), f("errorCode", Int16), f("timestamp", Int64).default(-1),
-                f("offset", Int64).default(-1), f("leaderEpoch", Int32).from(4).default(-1),
+                f("partitionIndex", Int32), f("errorCode", Int16), f("oldStyleOffsets", Array(&Int64)).to(0),
+                f("timestamp", Int64).from(1).default(-1), f("offset", Int64).from(1).default(-1),
+                f("leaderEpoch", Int32).from(4).default(-1),
             ]))),
         ]))),
-    ])),
+    ]).current_from(1)),
     Some(m("MetadataResponse", 0, 13, 13, 9, &[
         f("throttleTimeMs", Int32).from(3).ignorable(),
         f("brokers", Array(&Struct(&[
@@ -92,21 +93,21 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
     None,
     None,
     None,
-    Some(m("OffsetCommitResponse", 2, 10, 10, 8, &[
+    Some(m("OffsetCommitResponse", 0, 10, 10, 8, &[
         f("throttleTimeMs", Int32).from(3).ignorable(),
         f("topics", Array(&Struct(&[
             f("name", String).to(9).ignorable(), f("topicId", Uuid).from(10).ignorable(),
             f("partitions", Array(&Struct(&[f("partitionIndex", Int32), f("errorCode", Int16)]))),
         ]))),
-    ])),
-    Some(m("OffsetFetchResponse", 1, 10, 10, 6, &[
+    ]).current_from(2)),
+    Some(m("OffsetFetchResponse", 0, 10, 10, 6, &[
         f("throttleTimeMs", Int32).from(3).ignorable(),
         f("topics", Array(&Struct(&[
             f("name", String).to(7),
             f("partitions", Array(&Struct(&[
                 f("partitionIndex", Int32).to(7), f("committedOffset", Int64).to(7),
                 f("committedLeaderEpoch", Int32).from(5).to(7).default(-1).ignorable(),
-                f("metadata", String).to(7).nullable(1), f("errorCode", Int16).to(7),
+                f("metadata", String).to(7).nullable(0), f("errorCode", Int16).to(7),
             ]))).to(7),
         ]))).to(7),
         f("errorCode", Int16).from(2).to(7).ignorable(),
@@ -122,7 +123,7 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
             ]))).from(8),
             f("errorCode", Int16).from(8),
         ]))).from(8),
-    ])),
+    ]).current_from(1)),
     Some(m("FindCoordinatorResponse", 0, 6, 6, 3, &[
         f("throttleTimeMs", Int32).from(1).ignorable(), f("errorCode", Int16).to(3),
         f("errorMessage", String).from(1).to(3).nullable(1).ignorable(), f("nodeId", Int32).to(3),
@@ -192,11 +193,11 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
         ]))).from(3).tag(2).ignorable(),
         f("zkMigrationReady", Bool).from(3).tag(3).ignorable(),
     ])),
-    Some(m("CreateTopicsResponse", 2, 7, 7, 5, &[
-        f("throttleTimeMs", Int32).ignorable(),
+    Some(m("CreateTopicsResponse", 0, 7, 7, 5, &[
+        f("throttleTimeMs", Int32).from(2).ignorable(),
         f("topics", Array(&Struct(&[
             f("name", String), f("topicId", Uuid).from(7).ignorable(), f("errorCode", Int16),
-            f("errorMessage", String).nullable(2).ignorable(),
+            f("errorMessage", String).from(1).nullable(1).ignorable(),
             f("topicConfigErrorCode", Int16).from(5).tag(0).ignorable(),
             f("numPartitions", Int32).from(5).default(-1).ignorable(),
             f("replicationFactor", Int16).from(5).default(-1).ignorable(),
@@ -205,14 +206,14 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
                 f("configSource", Int8).from(5).default(-1).ignorable(), f("isSensitive", Bool).from(5),
             ]))).from(5).nullable(5).ignorable(),
         ]))),
-    ])),
-    Some(m("DeleteTopicsResponse", 1, 6, 6, 4, &[
-        f("throttleTimeMs", Int32).ignorable(),
+    ]).current_from(2)),
+    Some(m("DeleteTopicsResponse", 0, 6, 6, 4, &[
+        f("throttleTimeMs", Int32).from(1).ignorable(),
         f("responses", Array(&Struct(&[
             f("name", String).nullable(6), f("topicId", Uuid).from(6).ignorable(), f("errorCode", Int16),
             f("errorMessage", String).from(5).nullable(5).default_null().ignorable(),
         ]))),
-    ])),
+    ]).current_from(1)),
     Some(m("DeleteRecordsResponse", 0, 2, 2, 2, &[
         f("throttleTimeMs", Int32),
         f("topics", Array(&Struct(&[
@@ -227,16 +228,16 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
         f("producerEpoch", Int16), f("ongoingTxnProducerId", Int64).from(6).default(-1),
         f("ongoingTxnProducerEpoch", Int16).from(6).default(-1),
     ])),
-    Some(m("OffsetForLeaderEpochResponse", 2, 4, 4, 4, &[
-        f("throttleTimeMs", Int32).ignorable(),
+    Some(m("OffsetForLeaderEpochResponse", 0, 4, 4, 4, &[
+        f("throttleTimeMs", Int32).from(2).ignorable(),
         f("topics", Array(&Struct(&[
             f("topic", String),
             f("partitions", Array(&Struct(&[
-                f("errorCode", Int16), f("partition", Int32), f("leaderEpoch", Int32).default(-1).ignorable(),
+                f("errorCode", Int16), f("partition", Int32), f("leaderEpoch", Int32).from(1).default(-1).ignorable(),
                 f("endOffset", Int64).default(-1),
             ]))),
         ]))),
-    ])),
+    ]).current_from(2)),
     Some(m("AddPartitionsToTxnResponse", 0, 5, 5, 3, &[
         f("throttleTimeMs", Int32), f("errorCode", Int16).from(4).ignorable(),
         f("resultsByTransaction", Array(&Struct(&[
@@ -274,45 +275,45 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
             f("partitions", Array(&Struct(&[f("partitionIndex", Int32), f("errorCode", Int16)]))),
         ]))),
     ])),
-    Some(m("DescribeAclsResponse", 1, 3, 3, 2, &[
-        f("throttleTimeMs", Int32), f("errorCode", Int16), f("errorMessage", String).nullable(1),
+    Some(m("DescribeAclsResponse", 0, 3, 3, 2, &[
+        f("throttleTimeMs", Int32), f("errorCode", Int16), f("errorMessage", String).nullable(0),
         f("resources", Array(&Struct(&[
-            f("resourceType", Int8), f("resourceName", String), f("patternType", Int8).default(3),
+            f("resourceType", Int8), f("resourceName", String), f("patternType", Int8).from(1).default(3),
             f("acls", Array(&Struct(&[
                 f("principal", String), f("host", String), f("operation", Int8), f("permissionType", Int8),
             ]))),
         ]))),
-    ])),
-    Some(m("CreateAclsResponse", 1, 3, 3, 2, &[
+    ]).current_from(1)),
+    Some(m("CreateAclsResponse", 0, 3, 3, 2, &[
         f("throttleTimeMs", Int32),
-        f("results", Array(&Struct(&[f("errorCode", Int16), f("errorMessage", String).nullable(1)]))),
-    ])),
-    Some(m("DeleteAclsResponse", 1, 3, 3, 2, &[
+        f("results", Array(&Struct(&[f("errorCode", Int16), f("errorMessage", String).nullable(0)]))),
+    ]).current_from(1)),
+    Some(m("DeleteAclsResponse", 0, 3, 3, 2, &[
         f("throttleTimeMs", Int32),
         f("filterResults", Array(&Struct(&[
-            f("errorCode", Int16), f("errorMessage", String).nullable(1),
+            f("errorCode", Int16), f("errorMessage", String).nullable(0),
             f("matchingAcls", Array(&Struct(&[
-                f("errorCode", Int16), f("errorMessage", String).nullable(1), f("resourceType", Int8),
-                f("resourceName", String), f("patternType", Int8).default(3), f("principal", String), f("host", String),
-                f("operation", Int8), f("permissionType", Int8),
+                f("errorCode", Int16), f("errorMessage", String).nullable(0), f("resourceType", Int8),
+                f("resourceName", String), f("patternType", Int8).from(1).default(3), f("principal", String),
+                f("host", String), f("operation", Int8), f("permissionType", Int8),
             ]))),
         ]))),
-    ])),
-    Some(m("DescribeConfigsResponse", 1, 4, 4, 4, &[
+    ]).current_from(1)),
+    Some(m("DescribeConfigsResponse", 0, 4, 4, 4, &[
         f("throttleTimeMs", Int32),
         f("results", Array(&Struct(&[
-            f("errorCode", Int16), f("errorMessage", String).nullable(1), f("resourceType", Int8),
+            f("errorCode", Int16), f("errorMessage", String).nullable(0), f("resourceType", Int8),
             f("resourceName", String),
             f("configs", Array(&Struct(&[
-                f("name", String), f("value", String).nullable(1), f("readOnly", Bool),
-                f("configSource", Int8).default(-1).ignorable(), f("isSensitive", Bool),
+                f("name", String), f("value", String).nullable(0), f("readOnly", Bool), f("isDefault", Bool).to(0),
+                f("configSource", Int8).from(1).default(-1).ignorable(), f("isSensitive", Bool),
                 f("synonyms", Array(&Struct(&[
-                    f("name", String), f("value", String).nullable(1), f("source", Int8),
-                ]))).ignorable(),
+                    f("name", String).from(1), f("value", String).from(1).nullable(1), f("source", Int8).from(1),
+                ]))).from(1).ignorable(),
                 f("configType", Int8).from(3).ignorable(), f("documentation", String).from(3).nullable(3).ignorable(),
             ]))),
         ]))),
-    ])),
+    ]).current_from(1)),
     Some(m("AlterConfigsResponse", 0, 2, 2, 2, &[
         f("throttleTimeMs", Int32),
         f("responses", Array(&Struct(&[
@@ -320,14 +321,14 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
             f("resourceName", String),
         ]))),
     ])),
-    Some(m("AlterReplicaLogDirsResponse", 1, 2, 2, 2, &[
+    Some(m("AlterReplicaLogDirsResponse", 0, 2, 2, 2, &[
         f("throttleTimeMs", Int32),
         f("results", Array(&Struct(&[
             f("topicName", String),
             f("partitions", Array(&Struct(&[f("partitionIndex", Int32), f("errorCode", Int16)]))),
         ]))),
-    ])),
-    Some(m("DescribeLogDirsResponse", 1, 5, 5, 2, &[
+    ]).current_from(1)),
+    Some(m("DescribeLogDirsResponse", 0, 5, 5, 2, &[
         f("throttleTimeMs", Int32), f("errorCode", Int16).from(3).ignorable(),
         f("results", Array(&Struct(&[
             f("errorCode", Int16), f("logDir", String),
@@ -341,7 +342,7 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
             f("totalBytes", Int64).from(4).default(-1).ignorable(),
             f("usableBytes", Int64).from(4).default(-1).ignorable(), f("isCordoned", Bool).from(5).ignorable(),
         ]))),
-    ])),
+    ]).current_from(1)),
     Some(m("SaslAuthenticateResponse", 0, 2, 2, 2, &[
         f("errorCode", Int16), f("errorMessage", String).nullable(0), f("authBytes", Bytes),
         f("sessionLifetimeMs", Int64).from(1).ignorable(),
@@ -352,19 +353,19 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
             f("name", String), f("errorCode", Int16), f("errorMessage", String).nullable(0).default_null(),
         ]))),
     ])),
-    Some(m("CreateDelegationTokenResponse", 1, 3, 3, 2, &[
+    Some(m("CreateDelegationTokenResponse", 0, 3, 3, 2, &[
         f("errorCode", Int16), f("principalType", String), f("principalName", String),
         f("tokenRequesterPrincipalType", String).from(3), f("tokenRequesterPrincipalName", String).from(3),
         f("issueTimestampMs", Int64), f("expiryTimestampMs", Int64), f("maxTimestampMs", Int64), f("tokenId", String),
         f("hmac", Bytes), f("throttleTimeMs", Int32),
-    ])),
-    Some(m("RenewDelegationTokenResponse", 1, 2, 2, 2, &[
+    ]).current_from(1)),
+    Some(m("RenewDelegationTokenResponse", 0, 2, 2, 2, &[
         f("errorCode", Int16), f("expiryTimestampMs", Int64), f("throttleTimeMs", Int32),
-    ])),
-    Some(m("ExpireDelegationTokenResponse", 1, 2, 2, 2, &[
+    ]).current_from(1)),
+    Some(m("ExpireDelegationTokenResponse", 0, 2, 2, 2, &[
         f("errorCode", Int16), f("expiryTimestampMs", Int64), f("throttleTimeMs", Int32),
-    ])),
-    Some(m("DescribeDelegationTokenResponse", 1, 3, 3, 2, &[
+    ]).current_from(1)),
+    Some(m("DescribeDelegationTokenResponse", 0, 3, 3, 2, &[
         f("errorCode", Int16),
         f("tokens", Array(&Struct(&[
             f("principalType", String), f("principalName", String), f("tokenRequesterPrincipalType", String).from(3),
@@ -373,7 +374,7 @@ pub(super) static RESPONSES: [Option<Message>; 95] = [
             f("renewers", Array(&Struct(&[f("principalType", String), f("principalName", String)]))),
         ]))),
         f("throttleTimeMs", Int32),
-    ])),
+    ]).current_from(1)),
     Some(m("DeleteGroupsResponse", 0, 3, 3, 2, &[
         f("throttleTimeMs", Int32),
         f("results", Array(&Struct(&[

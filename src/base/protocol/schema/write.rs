@@ -47,10 +47,10 @@ pub fn write_value<T: Serialize>(kind: Kind, value: &T) -> Result<Bytes, WriteEr
     Ok(out.freeze())
 }
 
-/// Writes the default of a field, for a flexible version.
-pub fn put_default(field: &'static Field, version: i16, out: &mut BytesMut) {
+/// Writes the default of a field.
+pub fn put_default(field: &'static Field, version: i16, flexible: bool, out: &mut BytesMut) {
     // This cannot fail: the default has the type of its field.
-    let _ = Fields::place(Layout { version, flexible: true }, field, out).default(field.default);
+    let _ = Fields::place(Layout { version, flexible }, field, out).default(field.default);
 }
 
 #[derive(Clone, Copy)]

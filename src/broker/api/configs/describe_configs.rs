@@ -1,4 +1,4 @@
-//! DescribeConfigs v1-4 (KIP-133, KIP-226, KIP-569): values, their sources and their documentation.
+//! DescribeConfigs v0-4 (KIP-133, KIP-226, KIP-569): values, their sources and their documentation.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

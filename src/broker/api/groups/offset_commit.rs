@@ -1,4 +1,4 @@
-//! OffsetCommit v2-10. Refuses offsets of partitions that do not exist, and passes the others to the coordinator.
+//! OffsetCommit v0-10. Refuses offsets of partitions that do not exist, and passes the others to the coordinator.
 
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};

@@ -1,4 +1,4 @@
-//! OffsetFetch v1-10: the committed offsets of one group, from v8 on of several (KIP-709). From v10 on, topics have ids (KIP-848).
+//! OffsetFetch v0-10: the committed offsets of one group, from v8 on of several (KIP-709). From v10 on, topics have ids (KIP-848).
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics;

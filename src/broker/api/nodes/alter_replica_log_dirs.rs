@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs v1-2 (KIP-113): moves replicas to other log directories of this broker.
+//! AlterReplicaLogDirs v0-2 (KIP-113): moves replicas to other log directories of this broker.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{

@@ -1,4 +1,4 @@
-//! DescribeLogDirs v1-5 (KIP-113, KIP-827, KIP-1066): the partitions in each log directory, and its disk space.
+//! DescribeLogDirs v0-5 (KIP-113, KIP-827, KIP-1066): the partitions in each log directory, and its disk space.
 
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,

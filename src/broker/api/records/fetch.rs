@@ -1,9 +1,10 @@
-//! Fetch v4-18 (KIP-74, KIP-227, KIP-320, KIP-516): reads the partitions one after the other within the request's
+//! Fetch v0-18 (KIP-74, KIP-227, KIP-320, KIP-516): reads the partitions one after the other within the request's
 //! limits, and waits if there are too few bytes.
 
 mod followers;
 mod job;
 mod mending;
+mod old_formats;
 mod rights;
 
 pub use followers::FollowerSessions;
@@ -26,12 +27,13 @@ use crate::api::request::request_metrics::CountedAs;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::BrokerState;
 use crate::log::read::Records;
-use crate::protocol::fetch_request::{self, FetchRequest};
+use crate::protocol::fetch_request::{self, BATCH_VERSION, FetchRequest};
 use crate::protocol::fetch_response::{self, FetchReply, NodeEndpoint, PartitionReply, TopicReply};
 use crate::replica::Partition;
 use crate::replica::mender::MENDER_ID;
 use crate::replica::partition::ReplicaError;
 use crate::security::acl::Operation;
+use crate::types::budget::Reservation;
 use crate::types::piece::Piece;
 use crate::types::{BrokerId, TopicIdPartition};
 
@@ -134,7 +136,9 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
     let request =
         fetch_request::decode(context.api_version, &body).map_err(|error| CloseReason::Malformed(error.to_string()))?;
     drop(body);
-    let follower = (request.replica_id >= 0).then_some((request.replica_id, request.replica_epoch));
+    // No follower is that old.
+    let is_old = context.api_version < BATCH_VERSION;
+    let follower = (request.replica_id >= 0 && !is_old).then_some((request.replica_id, request.replica_epoch));
     let access = Access::of(&broker, &context);
     // Who only says that it is a follower may read nothing.
     let poses = follower.is_some() && !access.allows(Operation::ClusterAction, Resource::Cluster);
@@ -161,6 +165,10 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
         drop(image);
         // In a box, so that the fetches of consumers need no space for it.
         return Box::pin(followers::handle(&broker, &context, request, &params, replica)).await;
+    }
+    if is_old {
+        drop(image);
+        return Box::pin(old_formats::handle(&broker, &context, request.partitions, params, most_at_once)).await;
     }
     let is_mender = request.replica_id == MENDER_ID && request.replica_epoch >= 0;
     if is_mender && access.allows(Operation::ClusterAction, Resource::Cluster) {
@@ -191,12 +199,25 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
     let job =
         Job { context: &context, fetch: &fetch, readable: &readable, params: &params, budget: &broker.read_memory };
     let memory = job.read_or_wait(&mut reads).await;
-    let (throttle_time_ms, gets_records) = throttle(&broker, &context, &reads, most_at_once);
+    answer_within_quotas(&broker, &context, &fetch, &params, reads, most_at_once, memory)
+}
+
+/// `memory` is the reservation for the records in `reads`.
+fn answer_within_quotas(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    fetch: &FetchContext,
+    params: &Params,
+    reads: Vec<Read>,
+    most_at_once: usize,
+    memory: Option<Reservation>,
+) -> Outcome {
+    let (throttle_time_ms, gets_records) = throttle(broker, context, &reads, most_at_once);
     if !gets_records {
         let nothing = FetchReply { throttle_time_ms, session_id: fetch.session_id(), ..FetchReply::default() };
-        return reply(&context, nothing, false);
+        return reply(context, nothing, false);
     }
-    answer(&broker, &context, &fetch, &params, reads, throttle_time_ms)
+    answer(broker, context, fetch, params, reads, throttle_time_ms)
         .map(|reply| reply.map(|reply| Reply { memory, ..reply }))
 }
 

@@ -1,6 +1,9 @@
-//! ListOffsets v1-11 (KIP-79, KIP-734, KIP-1023): the earliest and latest offset, the record with the largest timestamp, and the
+//! ListOffsets v0-11 (KIP-79, KIP-734, KIP-1023): the earliest and latest offset, the record with the largest timestamp, and the
 //! first record at or after a timestamp.
 
+mod version_0;
+
+use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -10,8 +13,10 @@ use std::sync::Arc;
 
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
-use crate::api::request::context::RequestContext;
+use crate::api::request::body::decode;
+use crate::api::request::context::{Outcome, RequestContext};
 use crate::api::request::error_code::ErrorCode;
+use crate::api::request::reply::{Refusals, reply};
 use crate::log::read::SearchMemory;
 use crate::replica::Partition;
 use crate::replica::partition::ReplicaError;
@@ -40,6 +45,15 @@ struct Found {
 }
 
 const NOT_FOUND: Found = Found { timestamp_ms: -1, offset: -1, leader_epoch: None };
+
+/// The table's handler.
+pub async fn handle_any_version(broker: Arc<Broker>, context: RequestContext, body: BytesMut) -> Outcome {
+    if context.api_version == 0 {
+        return Box::pin(version_0::handle(&broker, &context, body)).await;
+    }
+    let request = decode(&context, body)?;
+    reply(&broker, &context, Refusals::Reported, &handle(&broker, &context, request).await)
+}
 
 pub async fn handle(
     broker: &Arc<Broker>,

@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch v2-4 (KIP-101, KIP-320): where a leader epoch ends, so that consumers and followers find where
+//! OffsetForLeaderEpoch v0-4 (KIP-101, KIP-320): where a leader epoch ends, so that consumers and followers find where
 //! their log differs from the leader's.
 
 use kafka_protocol::ResponseError;

@@ -1,4 +1,4 @@
-//! Produce v3-13 (KIP-98, KIP-467, KIP-516). Checks each partition's batch and appends it in the first stage. Answers
+//! Produce v0-13 (KIP-98, KIP-467, KIP-516). Checks each partition's batch and appends it in the first stage. Answers
 //! when the replicas that `acks` asks for have it.
 
 use bytes::BytesMut;
@@ -25,7 +25,8 @@ use crate::log::append::BatchInfo;
 use crate::log::producers::AppendOrigin;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::batch_validation::{self, BatchRules, ValidBatch};
-use crate::protocol::produce_request::{self, ProduceRequest, TopicData};
+use crate::protocol::message_set;
+use crate::protocol::produce_request::{self, BATCH_VERSION, ProduceRequest, TopicData};
 use crate::protocol::produce_response::{self, PartitionReply, ProduceReply, TopicReply};
 use crate::protocol::record_batch::{BatchHeader, BatchView, TimestampType};
 use crate::replica::Partition;
@@ -34,11 +35,13 @@ use crate::replica::produced::{self, info};
 use crate::replica::waiters::OffsetWait;
 use crate::security::acl::Operation;
 use crate::types::budget::{Budget, Reservation};
-use crate::types::limits::USUAL_COMPRESSION_RATIO;
+use crate::types::limits::{DECOMPRESSED_BATCH_MAX_BYTES, USUAL_COMPRESSION_RATIO};
 use crate::types::{TopicIdPartition, topic_name};
 
 /// First version that names topics by id (KIP-516).
 const TOPIC_ID_VERSION: i16 = 13;
+/// Up to this version, no client knows KAFKA_STORAGE_ERROR.
+const NO_STORAGE_ERROR_VERSION: i16 = 2;
 /// The only client id that may write to internal topics, as in Kafka.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
@@ -116,10 +119,21 @@ pub async fn handle(broker: Arc<Broker>, mut context: RequestContext, body: Byte
             Some(error) => Err(CloseReason::UnacknowledgedProduceFailed(error.to_string())),
         };
     }
+    if context.api_version <= NO_STORAGE_ERROR_VERSION {
+        hide_storage_errors(&mut response);
+    }
     response.throttle_time_ms = broker.quotas.throttle(&context, throttle_time_ms);
     let bytes = produce_response::encode(context.api_version, context.correlation_id, &response);
     let errors = response.partitions().map(|partition| partition.error_code).collect();
     Ok(Some(Reply::new(vec![bytes.freeze().into()], errors)))
+}
+
+/// Old clients give up after an error that they do not know. With this one they try again.
+fn hide_storage_errors(response: &mut ProduceReply) {
+    let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+    for partition in partitions.filter(|one| one.error_code == ResponseError::KafkaStorageError.code()) {
+        partition.error_code = ResponseError::NotLeaderOrFollower.code();
+    }
 }
 
 /// After each step of `stage`, writes all batches that it has queued together.
@@ -250,6 +264,10 @@ async fn append_one(
     mut records: BytesMut,
     acks: Option<Acks>,
 ) -> Result<Stage, Failure> {
+    let is_old = context.api_version < BATCH_VERSION && message_set::is_old(&records);
+    if is_old {
+        records = Box::pin(from_messages(broker, &records)).await.map_err(|e| batch_failure(&e, -1))?;
+    }
     let batch = batch_validation::produced_batch(&records, context.api_version).map_err(|e| batch_failure(&e, -1))?;
     let header = batch.header;
     let acks = acks.ok_or_else(|| Failure::of(ResponseError::InvalidRequiredAcks))?;
@@ -263,6 +281,9 @@ async fn append_one(
         let leader = is_elsewhere.then(|| advertised::leader(&broker.cluster.image(), &id));
         Failure { detail: error.to_string(), leader, ..Failure::of(error.error()) }
     })?;
+    if is_old {
+        partition.metrics().converted_for_produce(header.record_count.unsigned_abs().into());
+    }
     let refused = records.len() as u64;
     records.truncate(header.size_bytes());
     let appended = append_valid(broker, context, &partition, header, records, acks, target).await;
@@ -275,6 +296,13 @@ async fn append_one(
         let rejected_bytes = if is_too_large { refused } else { 0 };
         partition.metrics().produce_refused(!is_too_large && !is_expected(failure.error), rejected_bytes);
     })
+}
+
+/// Converts messages of format 0 or 1. The batch takes their place, also in the request's reservation.
+async fn from_messages(broker: &Broker, messages: &[u8]) -> Result<BytesMut, BatchError> {
+    let convert = |most_bytes| message_set::produced_to_batch(messages, broker.clock.wall_ms(), most_bytes);
+    let (batch, _) = with_memory(&broker.open_memory, messages.len(), DECOMPRESSED_BATCH_MAX_BYTES, convert).await?;
+    Ok(batch)
 }
 
 /// Errors after which producers send the batch again, with its old sequence number.
@@ -364,16 +392,26 @@ async fn check(
     if !produced::is_converted(&valid, partition)? {
         return Ok((valid, None));
     }
-    // First for a usual compression ratio, and if that is too little, for the largest possible size.
-    let mut bytes = batch.bytes.len().saturating_mul(USUAL_COMPRESSION_RATIO).clamp(LEAST_OPENED_BYTES.min(most), most);
+    let convert = |most_bytes| produced::convert(batch, partition, &limited(most_bytes));
+    Ok((valid, Some(with_memory(budget, batch.bytes.len(), most, convert).await?)))
+}
+
+/// Reserves memory for `convert`: first for a usual compression ratio, and if that is too little, `most` bytes.
+async fn with_memory(
+    budget: &Budget,
+    packed_bytes: usize,
+    most: usize,
+    convert: impl Fn(usize) -> Result<BytesMut, BatchError>,
+) -> Result<(BytesMut, Reservation), BatchError> {
+    let mut bytes = packed_bytes.saturating_mul(USUAL_COMPRESSION_RATIO).clamp(LEAST_OPENED_BYTES.min(most), most);
     loop {
         let mut memory = budget.reserve(bytes).await;
-        match produced::convert(batch, partition, &limited(bytes)) {
+        match convert(bytes) {
             Err(BatchError::Bomb(_)) if bytes < most => bytes = most,
             Err(error) => return Err(error),
             Ok(anew) => {
                 memory.shrink_to(anew.len());
-                return Ok((valid, Some((anew, memory))));
+                return Ok((anew, memory));
             }
         }
     }

@@ -17,6 +17,7 @@ pub mod fetch_session;
 pub mod group_strings;
 pub mod login;
 pub mod needs;
+pub mod old_clients;
 pub mod passed_on;
 pub mod quotas;
 pub mod reply;

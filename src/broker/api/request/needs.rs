@@ -2,14 +2,14 @@
 
 use bytes::BytesMut;
 use kafka_protocol::ResponseError;
-use kafka_protocol::protocol::{Message, Request};
+use kafka_protocol::protocol::Request;
 
 use super::access::{Access, Resource};
 use super::context::{CloseReason, Outcome, RequestContext};
 use super::reply::{Refusals, finish};
 use crate::api::Broker;
 use crate::protocol::refusal::{self, Refusal};
-use crate::protocol::{header, schema};
+use crate::protocol::{codec, header, schema};
 use crate::security::acl::Operation;
 
 #[derive(Clone, Copy, Debug)]
@@ -54,7 +54,7 @@ fn refused<R: Request>(
     let (Some(asked), Some(answered)) = (schema::request(api_key), schema::response(api_key)) else {
         return Err(internal("no definition of its messages".to_owned()));
     };
-    let encoded_as = version.min(<R as Message>::VERSIONS.max);
+    let encoded_as = codec::nearest_version::<R>(version);
     let mut body = BytesMut::new();
     request.encode(&mut body, encoded_as).map_err(|error| internal(format!("{error:#}")))?;
     let operations: Vec<String> = operations.iter().map(|operation| format!("{operation:?}")).collect();

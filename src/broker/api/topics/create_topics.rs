@@ -1,4 +1,4 @@
-//! CreateTopics v2-7 (KIP-4, KIP-464, KIP-525). Answers when this broker serves the new partitions; Kafka does not wait
+//! CreateTopics v0-7 (KIP-4, KIP-464, KIP-525). Answers when this broker serves the new partitions; Kafka does not wait
 //! for that.
 
 use kafka_protocol::ResponseError;

@@ -1,4 +1,4 @@
-//! DeleteTopics v1-6 (KIP-4, KIP-516): by name, and from v6 also by id.
+//! DeleteTopics v0-6 (KIP-4, KIP-516): by name, and from v6 also by id.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;

@@ -1,4 +1,4 @@
-//! DescribeAcls, CreateAcls and DeleteAcls v1-3 (KIP-140, KIP-290). Without an authorizer, each answers that security is disabled.
+//! DescribeAcls, CreateAcls and DeleteAcls v0-3 (KIP-140, KIP-290). Without an authorizer, each answers that security is disabled.
 //!
 //! Clients and consoles ask for ACLs to find out whether there are any. Without an answer they think the broker is an old one.
 

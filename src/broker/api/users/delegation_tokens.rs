@@ -1,4 +1,4 @@
-//! CreateDelegationToken v1-3, RenewDelegationToken v1-2, ExpireDelegationToken v1-2 and DescribeDelegationToken v1-3 (KIP-48, KIP-373).
+//! CreateDelegationToken v0-3, RenewDelegationToken v0-2, ExpireDelegationToken v0-2 and DescribeDelegationToken v0-3 (KIP-48, KIP-373).
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;

@@ -138,7 +138,7 @@ pub fn of_closed(why: &str, listener: &str) -> Finding {
             format!("listener {listener} is for Kafka clients: metrics and /why are on the port in metrics.address"),
         )
     } else if why.contains("is not supported") {
-        ("unknown_version", "the client uses an API version that this broker does not support: let it send ApiVersions first, or use a client for Kafka 2.1 or later".to_owned())
+        ("unknown_version", "the client uses an API version that this broker does not support: let it send ApiVersions first, or set an older version of Kafka in it".to_owned())
     } else if why.contains("socket.request.max.bytes") {
         (
             "too_long",
@@ -213,7 +213,7 @@ mod tests {
         for (why, what) in [
             ("the client uses TLS, but this listener is plaintext", "tls_to_plaintext"),
             ("the client uses HTTP, but this listener is for Kafka clients", "http_to_kafka"),
-            ("Produce version 2 is not supported, only 3 to 13", "unknown_version"),
+            ("Produce version 99 is not supported, only 0 to 13", "unknown_version"),
             (
                 "the request has 99 bytes, but this broker takes at most 9 (socket.request.max.bytes, or a quarter of the memory that it may use)",
                 "too_long",

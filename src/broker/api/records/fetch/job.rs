@@ -295,7 +295,7 @@ impl Plan {
     }
 }
 
-fn wanted_bytes(wanted: &FetchPartition) -> usize {
+pub(super) fn wanted_bytes(wanted: &FetchPartition) -> usize {
     usize::try_from(wanted.max_bytes).unwrap_or(0)
 }
 
