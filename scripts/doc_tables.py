@@ -2,7 +2,7 @@
 """Writes the generated tables in docs/. Each table has markers around it.
 
     scripts/test.sh --all | scripts/doc_tables.py clients -                 from the output of a test run; a client that did not run keeps its row
-    scripts/doc_tables.py differences                                       from compat-tests/oracle/permitted.toml
+    scripts/doc_tables.py differences                                       from compat-tests/oracle/permitted*.toml
     scripts/doc_tables.py bench FILE.json                                   from the results of scripts/bench.sh
     scripts/doc_tables.py ... --check                                       writes nothing; fails if the table is out of date
 
@@ -85,12 +85,13 @@ def clients(text, before):
 
 
 def differences():
-    entries = tomllib.loads((COMPAT / "oracle" / "permitted.toml").read_text()).get("permitted", [])
+    files = [COMPAT / "oracle" / name for name in ("permitted.toml", "permitted-3.toml")]
+    entries = [entry for file in files for entry in tomllib.loads(file.read_text()).get("permitted", [])]
     if not entries:
         return "There are none."
     rows = ["| API | versions | field | why |", "|---|---|---|---|"]
     for entry in entries:
-        versions = "-".join(str(v) for v in entry["versions"]) if "versions" in entry else "all"
+        versions = "-".join(str(v) for v in sorted(set(entry["versions"]))) if "versions" in entry else "all"
         cells = [f"`{entry['api']}`", versions, f"`{entry['path']}`", " ".join(entry["reason"].split())]
         rows.append("| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |")
     return "\n".join(rows)

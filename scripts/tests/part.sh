@@ -132,6 +132,11 @@ run() {
             check "oracle, three nodes" "$folder/compare" --cluster
             [ -z "${OTTLA_TEST_LONG:-}" ] || check "oracle, itself" "$folder/compare" --self-check --prove
             ;;
+        old-clients)
+            count "$part" "$(compat-tests/python/venv.sh)" -m pytest "$folder"
+            check "oracle, old versions" compat-tests/oracle/compare --start --old
+            check "oracle, old rights" compat-tests/oracle/compare --start --old --acls --newest
+            ;;
         tools) count tools "$folder/compare" ;;
         cluster) count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py" ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;

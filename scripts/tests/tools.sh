@@ -29,12 +29,13 @@ tools_of() {
         tools | java | java-old | spring | flink | kafka-tests) echo jdk mvn ;;
         oracle) echo venv jdk mvn ;;
         prometheus) echo venv jdk mvn openssl ;;
+        old-clients) echo venv jdk mvn go node ;;
         go) echo go ;;
         node) echo node ;;
         rust-client) echo zlib ;;
         cluster) echo venv ;;
         security) echo venv jdk mvn go node openssl curl krb5kdc kadmin.local kinit kcat sasl-gssapi ;;
-        compose) echo venv jdk openssl ;;
+        compose) echo venv jdk mvn openssl ;;
         testcontainers) echo venv jdk mvn go pgrep ;;
         package) echo dpkg-shlibdeps ;;
     esac
@@ -117,7 +118,7 @@ install_tools() {
     done
     # Several parts share the Python clients, and must not install them at the same time.
     case " $* " in
-        *\ python\ * | *\ kafka-python\ * | *\ oracle\ * | *\ cluster\ * | *\ security\ * | *\ compose\ *)
+        *\ python\ * | *\ kafka-python\ * | *\ oracle\ * | *\ old-clients\ * | *\ cluster\ * | *\ security\ * | *\ compose\ *)
             ! has_tool venv || "$ROOT/compat-tests/python/venv.sh" >/dev/null
             ;;
     esac

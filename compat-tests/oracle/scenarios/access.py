@@ -225,7 +225,8 @@ def resources(c: Client, **more: Any) -> list[dict[str, Any]]:
 
 @row("DescribeConfigs", "DescribeConfigs topic", "DescribeConfigs group", "DescribeConfigs cluster")
 def describe_configs(c: Client) -> dict[str, Any]:
-    return {"Resources": resources(c, ConfigurationKeys=["none"])}
+    # Kafka 3, the reference for version 0, has no settings of groups.
+    return {"Resources": [one for one in resources(c, ConfigurationKeys=["none"]) if c.s.version > 0 or one["ResourceType"] != 32]}
 
 
 @row("AlterConfigs", "AlterConfigs topic", "AlterConfigs group", "AlterConfigs cluster")

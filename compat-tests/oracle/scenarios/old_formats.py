@@ -66,9 +66,9 @@ def wrong_messages(s: Session) -> None:
 @scenario("Produce", versions=(0, 2))
 def rules_of_the_topic(s: Session) -> None:
     for name, configs in {
-        "small": {"max_message_bytes": 100},
+        "small": {"max_message_bytes": "100"},
         "compacted": {"cleanup_policy": "compact"},
-        "recent": {"message_timestamp_before_max_ms": 60_000},
+        "recent": {"message_timestamp_before_max_ms": "60000"},
         "stamped": {"message_timestamp_type": "LogAppendTime"},
     }.items():
         topic = s.topic(name, **configs)
