@@ -1,0 +1,144 @@
+//! Turns JSON into Avro's binary encoding.
+
+use indexmap::IndexMap;
+
+use super::{Avro, Field, Kind, TypeId, split_name};
+use crate::ValueError;
+use crate::json::{Json, Object};
+use crate::limits::{Budget, Exceeded, MAX_VALUE_BYTES, shortened};
+use crate::wire::put_zigzag;
+
+impl Avro {
+    pub fn encode(&self, json: &str) -> Result<Vec<u8>, ValueError> {
+        let value = Json::parse_value(json)?;
+        if let (Kind::Bytes, Some(bytes)) = (&self.types[self.root].kind, latin1(&value)) {
+            // Confluent's serializers write the schema "bytes" without a length.
+            return Ok(bytes);
+        }
+        let mut encoder = Encoder { avro: self, out: Vec::new(), budget: Budget::for_value(json.len()) };
+        encoder.value(self.root, &value, 0)?;
+        Ok(encoder.out)
+    }
+}
+
+struct Encoder<'a> {
+    avro: &'a Avro,
+    out: Vec<u8>,
+    budget: Budget,
+}
+
+impl Encoder<'_> {
+    fn count(&mut self, count: usize) {
+        put_zigzag(&mut self.out, count as i64);
+    }
+
+    fn bytes(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.out.extend_from_slice(bytes);
+    }
+
+    fn value(&mut self, id: TypeId, value: &Json, depth: usize) -> Result<(), ValueError> {
+        let depth = self.budget.descend(depth)?;
+        self.budget.spend(value.as_str().map_or(0, |text| text.len() / 64))?;
+        if self.out.len() > MAX_VALUE_BYTES {
+            return Err(Exceeded::Bytes(MAX_VALUE_BYTES).into());
+        }
+        let this = &self.avro.types[id];
+        match (&this.kind, value) {
+            (Kind::Union(branches), _) => return self.union(branches, value, depth),
+            (Kind::Record { fields, .. }, Json::Object(given)) => return self.record(fields, given, depth),
+            (Kind::Array(id), Json::Array(items)) => {
+                self.count(items.len());
+                for (index, item) in items.iter().enumerate() {
+                    self.value(*id, item, depth).map_err(|error| error.in_item(index))?;
+                }
+                self.out.extend((!items.is_empty()).then_some(0));
+            }
+            (Kind::Map(id), Json::Object(items)) => {
+                self.count(items.len());
+                for (key, item) in items.iter() {
+                    self.budget.spend(key.len() / 64)?;
+                    self.bytes(key.as_bytes());
+                    self.value(*id, item, depth).map_err(|error| error.in_field(key))?;
+                }
+                self.out.extend((!items.is_empty()).then_some(0));
+            }
+            (kind, _) => self.scalar(kind, value).ok_or_else(|| mismatch(this.name(), value))?,
+        }
+        Ok(())
+    }
+
+    fn scalar(&mut self, kind: &Kind, value: &Json) -> Option<()> {
+        match (kind, value) {
+            (Kind::Null, Json::Null) => {}
+            (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
+            (Kind::Int, _) => put_zigzag(&mut self.out, value.as_number::<i32>()?.into()),
+            (Kind::Long, _) => put_zigzag(&mut self.out, value.as_number()?),
+            (Kind::Float, _) => self.out.extend(float::<f32>(value)?.to_le_bytes()),
+            (Kind::Double, _) => self.out.extend(float::<f64>(value)?.to_le_bytes()),
+            (Kind::String, Json::String(text)) => self.bytes(text.as_bytes()),
+            (Kind::Bytes, _) => self.bytes(&latin1(value)?),
+            (Kind::Fixed(size), _) => self.out.extend(latin1(value).filter(|bytes| bytes.len() == *size)?),
+            (Kind::Enum { symbols, .. }, Json::String(symbol)) => self.count(symbols.get_index_of(symbol)?),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn record(&mut self, fields: &IndexMap<String, Field>, given: &Object, depth: usize) -> Result<(), ValueError> {
+        self.budget.spend(given.len())?;
+        // Otherwise a misspelt field would silently get its default.
+        if let Some(unknown) = given.keys().find(|key| !fields.contains_key(*key)) {
+            return Err(ValueError::new("the schema has no such field").in_field(unknown));
+        }
+        for (name, field) in fields {
+            let outcome = match given.get(name).or(field.default.as_ref()) {
+                Some(value) => self.value(field.type_id, value, depth),
+                None => Err(ValueError::new("it is missing, and has no default")),
+            };
+            outcome.map_err(|error| error.in_field(name))?;
+        }
+        Ok(())
+    }
+
+    /// Takes the branch that the value names, or else the first that fits.
+    fn union(&mut self, branches: &[TypeId], value: &Json, depth: usize) -> Result<(), ValueError> {
+        self.budget.spend(branches.len() / 16)?;
+        let avro = self.avro;
+        let names = || branches.iter().map(|id| avro.types[*id].name());
+        let labelled = value.as_object().filter(|object| object.len() == 1).and_then(|object| {
+            let (label, inner) = object.first()?;
+            let index = names().position(|name| name == label);
+            Some((index.or_else(|| names().position(|name| split_name(name).1 == label))?, inner))
+        });
+        let start = self.out.len();
+        let mut closest = None;
+        for (index, value) in labelled.into_iter().chain((0..branches.len()).map(|index| (index, value))) {
+            self.count(index);
+            let Err(error) = self.value(branches[index], value, depth) else { return Ok(()) };
+            // A limit is no reason to try the next branch.
+            self.budget.descend(depth)?;
+            self.out.truncate(start);
+            if labelled.is_some() || !error.field.is_empty() {
+                closest.get_or_insert(error);
+            }
+        }
+        Err(closest.unwrap_or_else(|| mismatch(&names().collect::<Vec<_>>().join(" or "), value)))
+    }
+}
+
+fn mismatch(wanted: &str, value: &Json) -> ValueError {
+    ValueError::new(format!("expected {}, found {}", shortened(wanted), value.brief()))
+}
+
+/// Avro's JSON has one character for each byte.
+fn latin1(value: &Json) -> Option<Vec<u8>> {
+    value.as_str()?.chars().map(|c| u8::try_from(c).ok()).collect()
+}
+
+fn float<T: std::str::FromStr>(value: &Json) -> Option<T> {
+    match value.as_str() {
+        Some(word @ ("NaN" | "Infinity" | "-Infinity")) => word.parse().ok(),
+        _ => value.as_number(),
+    }
+}

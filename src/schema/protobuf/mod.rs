@@ -1,0 +1,94 @@
+//! Protobuf, with the syntaxes proto2 and proto3.
+//!
+//! Texts and comparisons use a syntax tree of our own. A descriptor has lost what the canonical text keeps, such as
+//! the spelling of options, and Confluent's registry takes files that protoc refuses. Descriptors and values come
+//! from the crates protox-parse and prost-reflect.
+
+mod bundled;
+mod compare;
+mod descriptor;
+mod from_descriptor;
+mod names;
+mod normalize;
+mod parse;
+mod print;
+mod tree;
+mod value;
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD_NO_PAD;
+use indexmap::IndexMap;
+use prost_reflect::FileDescriptor;
+
+use crate::limits::Budget;
+use crate::{Origin, Reference, SchemaError};
+pub use compare::compare;
+use names::{Names, join};
+pub use print::Style;
+use tree::{File, Keyword};
+
+/// What Confluent's registry calls the file of the schema itself.
+const OWN_FILE: &str = "default";
+
+pub struct Protobuf {
+    file: Arc<File>,
+    references: IndexMap<String, Arc<File>>,
+    names: Names,
+    /// Made at its first use.
+    descriptor: OnceLock<Result<FileDescriptor, SchemaError>>,
+}
+
+fn read(name: &str, text: &str) -> Result<Arc<File>, SchemaError> {
+    let file = parse::parse(name, text).or_else(|error| {
+        let bytes = BASE64_STANDARD_NO_PAD.decode(text.trim().trim_end_matches('='));
+        let file = bytes.ok().and_then(|bytes| from_descriptor::file(&bytes)).ok_or(error)?;
+        // The parser checks the names and the depth.
+        parse::parse(name, &print::file(&file, Style::Canonical)?)
+    });
+    file.map(Arc::new)
+}
+
+impl Protobuf {
+    pub fn parse(text: &str, references: &[Reference], origin: Origin) -> Result<Self, SchemaError> {
+        let file = read(OWN_FILE, text)?;
+        let mut budget = Budget::for_schema();
+        let mut schema =
+            Self { file, references: IndexMap::new(), names: Names::default(), descriptor: OnceLock::new() };
+        for Reference { name, text } in references {
+            let file = read(name, text).map_err(|error| error.in_reference(name))?;
+            schema.names.add(&file, &mut budget)?;
+            schema.references.insert(name.clone(), file);
+        }
+        schema.names.add(&schema.file, &mut budget)?;
+        if origin == Origin::New {
+            schema.names.used_files(&schema.file.package, &schema.file.body, &mut BTreeSet::new())?;
+        }
+        Ok(schema)
+    }
+
+    pub fn print(&self, style: Style) -> Result<String, SchemaError> {
+        print::file(&self.file, style)
+    }
+
+    /// A file that only passes on a public import stands for that import.
+    fn main_file(&self) -> &File {
+        match self.file.public_imports.as_slice() {
+            [only] if self.file.body.blocks.is_empty() => self.references.get(only).unwrap_or(&self.file),
+            _ => &self.file,
+        }
+    }
+
+    pub fn record_name(&self) -> Option<String> {
+        let file = self.main_file();
+        let first = file.body.all(Keyword::Message).chain(file.body.all(Keyword::Enum)).next()?;
+        Some(join(&file.package, &first.name))
+    }
+
+    pub fn has_top_level_field(&self, name: &str) -> bool {
+        let mut messages = self.main_file().body.all(Keyword::Message);
+        messages.any(|message| message.fields_with_oneof().any(|(field, _)| field.name == name))
+    }
+}

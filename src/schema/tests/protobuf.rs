@@ -1,0 +1,127 @@
+use super::*;
+
+fn proto3(text: &str) -> Schema {
+    parse(Format::Protobuf, &format!("syntax = 'proto3'; {text}"))
+}
+
+const SHOP: &str = "package shop; import 'confluent/meta.proto'; // A note.
+    enum State { NEW = 0; LOST = -1; }
+    message Order { oneof pay { string card = 4; } map<string, Line> lines = 2; reserved 9, 5 to 7;
+        optional int64 order_id = 1 [(confluent.field_meta).tags = 'PII', deprecated = true];
+        message Line { State state = 1; reserved 'old'; } }
+    service Shop { rpc Buy(Order) returns (stream Order) {} }";
+
+#[test]
+fn the_canonical_text_has_confluents_layout() {
+    let wanted = "syntax = 'proto3';
+package shop;
+
+import 'confluent/meta.proto';
+
+message Order {
+  reserved 9, 5 to 7;
+
+  map<string, Line> lines = 2;
+  optional int64 order_id = 1 [
+    (confluent.field_meta).tags = 'PII',
+    deprecated = true
+  ];
+
+  oneof pay {
+    string card = 4;
+  }
+
+  message Line {
+    reserved 'old';\n  \n    State state = 1;
+  }
+}
+enum State {
+  NEW = 0;
+  LOST = -1;
+}
+
+service Shop {
+  rpc Buy (Order) returns (stream Order);
+}
+";
+    assert_eq!(proto3(SHOP).canonical(), quotes(wanted));
+    assert_eq!(proto3(SHOP).record_name().unwrap(), "shop.Order");
+}
+
+#[test]
+fn text_and_descriptor_normalize_alike() {
+    let old = "message M { optional bytes b = 1 [default = '\\377\\0']; repeated group G = 2 { required int32 n = 1; }
+        extensions 10 to max; } extend M { optional float f = 10 [default = 1.50]; }";
+    for schema in [proto3(SHOP), parse(Format::Protobuf, old)] {
+        let normalized = schema.normalized().unwrap();
+        for form in [schema, parse(Format::Protobuf, &normalized)] {
+            let back = parse(Format::Protobuf, &form.formatted("serialized").unwrap());
+            assert_eq!(back.normalized().unwrap(), normalized);
+            assert!(messages(&form, &back).is_empty() && messages(&back, &form).is_empty());
+            assert_eq!(parse(Format::Protobuf, &back.formatted("serialized").unwrap()).canonical(), back.canonical());
+        }
+    }
+}
+
+#[test]
+fn invalid_files_are_refused() {
+    for (text, words) in [
+        ("nonsense", "found 'nonsense'"),
+        ("message M {\n optional int32 a = ; }", "a number in line 2"),
+        ("message M { int32 a = 1; }", "needs optional"),
+        ("message M { optional Other a = 1; }", "resolve type: Other"),
+        ("message M { option map_entry = true; }", "map entry"),
+        ("edition = '2023';", "editions"),
+    ] {
+        assert_says(try_parse(Format::Protobuf, text, &[]), words);
+    }
+}
+
+#[test]
+fn changes_get_confluents_verdicts() {
+    check_changes(
+        "int32 a = 1; string b = 2; => E c = 1; repeated bytes d = 2; enum E { X = 0; } =>
+        int32 a = 1; => sint32 a = 1; => FIELD_SCALAR_KIND_CHANGED
+        bytes a = 1; => M a = 1; => FIELD_KIND_CHANGED
+        M a = 1; => N a = 1; message N {} => FIELD_NAMED_TYPE_CHANGED
+        message N {} => => MESSAGE_REMOVED
+        map<string, int32> a = 1; => map<string, float> b = 1; => FIELD_SCALAR_KIND_CHANGED
+        optional int32 a = 1; => repeated int32 a = 1; => FIELD_NUMERIC_LABEL_CHANGED
+        M a = 1; => oneof o { M a = 1; M b = 2; } =>
+        M a = 1; M b = 2; => oneof o { M a = 1; M b = 2; } => MULTIPLE_FIELDS_MOVED_TO_ONEOF
+        M a = 1; oneof o { M b = 2; } => oneof o { M a = 1; M b = 2; } => FIELD_MOVED_TO_EXISTING_ONEOF
+        oneof o { M a = 1; M b = 2; } => oneof o { M a = 1; } => ONEOF_FIELD_REMOVED",
+        |body| proto3(&format!("message M {{ {body} }}")),
+    );
+    check_changes(
+        "package a; => package b; => PACKAGE_CHANGED
+        message M {required M a = 1;} => message M {required M a = 2;} => REQUIRED_FIELD_REMOVED REQUIRED_FIELD_ADDED",
+        |text| parse(Format::Protobuf, text),
+    );
+}
+
+#[test]
+fn imports_count_for_changes_and_values() {
+    let [old, new] = ["string", "int32"].map(|kind| {
+        let id = format!("package ids; message Id {{ required {kind} code = 1; }}");
+        let text = "import 'id.proto'; import 'absent.proto'; message M { optional ids.Id id = 1 [(unknown) = 1]; }";
+        try_parse(Format::Protobuf, text, &[("id.proto", &id)]).unwrap()
+    });
+    assert!(messages(&old, &new)[0].contains("The field 'code' at path '#/Id/1'"));
+    let payload = old.encode(&quotes("{'id':{'code':'a'}}"), None).unwrap();
+    assert_eq!(payload, b"\0\x0a\x03\x0a\x01a");
+    assert_says(new.validate(&payload), "'id.code': expected int32");
+    assert_says(new.encode(&quotes("{'id':{'code':'a'}}"), None), "'id.code'");
+    assert_says(new.encode(&quotes("{'id':{}}"), None), "'id.code': it is required");
+}
+
+#[test]
+fn indexes_name_the_message() {
+    let schema = proto3(SHOP);
+    let payload = schema.encode("{}", Some("Order.Line")).unwrap();
+    assert_eq!(payload, [4, 0, 0]);
+    assert_eq!(schema.decode(&payload).unwrap(), quotes("{'state':'NEW'}"));
+    let payload = schema.encode(&quotes("{'order_id':9007199254740993}"), None).unwrap();
+    assert_eq!(schema.decode(&payload).unwrap(), quotes("{'orderId':'9007199254740993','lines':{}}"));
+    assert_says(schema.validate(&[2, 2]), "indexes");
+}
