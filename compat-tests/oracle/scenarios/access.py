@@ -285,6 +285,7 @@ def commits(c: Client) -> list[dict[str, Any]]:
 
 @row("OffsetCommit", "Read group", "Read topic")
 def offset_commit(c: Client) -> dict[str, Any]:
+    c.s.coordinator(c.group)
     return {"GroupId": c.group, "GenerationIdOrMemberEpoch": -1, "Topics": commits(c)}
 
 

@@ -44,7 +44,8 @@ def counts(s: Session) -> None:
     create(s, "defaults of both", entry(s.name("defaults"), -1, -1))
 
 
-@scenario("CreateTopics")
+# Version 0 has no dry run, so it would create the topics whose names are the same in each run.
+@scenario("CreateTopics", versions=(1, 7))
 def names(s: Session) -> None:
     for label, name in [("empty", ""), ("dot", "."), ("dots", ".."), ("space", "a b"), ("slash", "a/b"), ("unicode", "ż"), ("250 letters", "x" * 250), ("null byte", "a\0b"),
                         ("colon", "a:b"), ("newline", "a\n")]:
