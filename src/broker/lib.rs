@@ -12,6 +12,7 @@
 use ottla_base::{client, config, metrics, protocol, security, types};
 use ottla_coordinators::{coordinator, group, share, transaction};
 use ottla_replication::{cluster, log, peers, replica};
+use ottla_schema as schema;
 use ottla_store as store;
 use ottla_tools as tools;
 
@@ -23,6 +24,7 @@ mod embedded;
 pub mod inside;
 mod net;
 mod node;
+mod registry;
 #[cfg(test)]
 mod sim;
 mod status;

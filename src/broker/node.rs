@@ -51,6 +51,7 @@ use crate::net::listener::{NetError, RunningServer, Server};
 use crate::net::settings::{Counted, Endpoint, NetSettings};
 use crate::peers::leader::LeaderChannel;
 use crate::peers::link::Links;
+use crate::registry::SchemaRegistry;
 use crate::replica::ReplicaManager;
 use crate::replica::compactor::Compactor;
 use crate::replica::leaders::RegisteredLeaders;
@@ -309,6 +310,7 @@ impl Node {
         ));
         let of_transactions = ReplicaLog { topic: TRANSACTION_STATE_TOPIC, ..log.clone() };
         let transactions = coordinators::transactions(Arc::clone(&groups), of_transactions, &config, &clock, &metrics);
+        let schemas = SchemaRegistry::new(log.clone(), Arc::clone(&groups), Arc::clone(&clock));
         let log = ReplicaLog { topic: SHARE_GROUP_STATE_TOPIC, ..log };
         let share_groups = coordinators::share_groups(groups, log, &config, &clock, &metrics);
         let broker = Arc::new(Broker::new(BrokerParts {
@@ -318,6 +320,7 @@ impl Node {
             replicas,
             share_groups,
             transactions,
+            schemas,
             metrics: Arc::clone(&metrics),
             loggers,
             bound,

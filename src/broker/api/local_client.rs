@@ -145,7 +145,17 @@ impl LocalClient {
 
     /// Whether the ACLs allow this. The audit log has the decision, with the API `HTTP`.
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        Access::of(&self.clients.broker, &self.context()).allows_in("HTTP", operation, resource)
+        self.is_unlimited() || Access::of(&self.clients.broker, &self.context()).allows_in("HTTP", operation, resource)
+    }
+
+    /// As [`Self::allows`], without a line in the audit log: for the items of a list.
+    pub fn shows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.is_unlimited() || Access::of(&self.clients.broker, &self.context()).shows(operation, resource)
+    }
+
+    /// Whether the broker has no ACLs.
+    pub fn is_unlimited(&self) -> bool {
+        self.clients.broker.authorizer.is_none()
     }
 
     /// For rights and quotas outside of Kafka's requests.

@@ -41,6 +41,7 @@ use crate::config::key::Value;
 use crate::group::GroupCoordinator;
 use crate::metrics::Registry;
 use crate::peers::leader::LeaderChannel;
+use crate::registry::SchemaRegistry;
 use crate::replica::ReplicaManager;
 use crate::security::authorizer::Authorizer;
 use crate::security::delegation_token::TokenSecret;
@@ -66,6 +67,7 @@ pub struct Broker {
     pub groups: Arc<GroupCoordinator>,
     pub share_groups: Arc<ShareGroups>,
     pub transactions: Arc<TransactionCoordinator>,
+    pub schemas: Arc<SchemaRegistry>,
     pub metrics: Arc<Registry>,
     pub fetch_sessions: FetchSessions,
     pub follower_sessions: FollowerSessions,
@@ -115,6 +117,7 @@ pub struct BrokerParts {
     pub replicas: Arc<ReplicaManager>,
     pub share_groups: Arc<ShareGroups>,
     pub transactions: Arc<TransactionCoordinator>,
+    pub schemas: Arc<SchemaRegistry>,
     pub metrics: Arc<Registry>,
     pub loggers: Arc<dyn Loggers>,
     pub bound: HashMap<Arc<str>, SocketAddr>,
@@ -133,6 +136,7 @@ impl Broker {
             replicas,
             share_groups,
             transactions,
+            schemas,
             metrics,
             loggers,
             bound,
@@ -160,6 +164,7 @@ impl Broker {
             groups: Arc::clone(&share_groups.groups),
             share_groups,
             transactions,
+            schemas,
             metrics,
             fetch_sessions,
             follower_sessions: FollowerSessions::default(),

@@ -102,6 +102,7 @@ pub fn register(broker: &Arc<Broker>, workers: &Arc<Workers>, lags: &Arc<Lags>) 
         scrape.set(&table::FETCH_SESSION_EVICTIONS, &[], broker.fetch_sessions.evictions() as f64);
         purgatories(&broker, scrape);
         broker.quotas.collect(scrape);
+        broker.schemas.collect(scrape);
         broker.client_software.collect(scrape);
         broker.old_clients.collect(scrape);
         broker.client_metrics.collect(scrape);

@@ -6,6 +6,7 @@ mod console;
 pub mod guard;
 mod origin;
 mod pages;
+mod registry;
 mod response;
 mod routes;
 pub mod server;
@@ -76,7 +77,9 @@ fn for_registry(status: Arc<Status>) -> Routes {
 }
 
 fn registry_routes(status: Arc<Status>) -> Routes {
-    Routes::new(Web::new(status, Port::Clients))
+    let is_enabled = status.config.registry_enable;
+    let routes = Routes::new(Web::new(status, Port::Clients));
+    if is_enabled { registry::add_to(routes) } else { routes }
 }
 
 /// Health checks of a schema registry ask for this.

@@ -8,7 +8,7 @@ use crate::cluster::Cluster;
 use crate::cluster::decide::growth::Target;
 use crate::config::BrokerConfig;
 use crate::config::key::Value;
-use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::types::topic_name::{GROUP_METADATA_TOPIC, SCHEMAS_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
 
 /// The request that creates the topic. `most_replicas` comes from [`most_replicas`]. A user's topic gets the size that this broker's configuration sets. What
 /// that does not set, the quorum's leader takes from its own, as in Kafka.
@@ -35,21 +35,21 @@ pub fn creatable(config: &BrokerConfig, name: TopicName, most_replicas: i16) -> 
         CreatableTopicConfig::default().with_name(StrBytes::from_static_str(key)).with_value(Some(value))
     });
     topic
-        .with_num_partitions(text(internal.partitions).parse().unwrap_or(-1))
+        .with_num_partitions(internal.partitions.map_or(1, |key| text(key).parse().unwrap_or(-1)))
         .with_replication_factor(replicas)
         .with_configs(set.collect())
 }
 
 /// The number of partitions of a new internal topic.
 pub fn partition_count(config: &BrokerConfig, name: &str) -> i32 {
-    let value = internal_topic(name).and_then(|internal| config.value(internal.partitions)).and_then(Value::to_text);
+    let value = internal_topic(name).and_then(|internal| config.value(internal.partitions?)).and_then(Value::to_text);
     value.and_then(|text| text.parse().ok()).unwrap_or(1)
 }
 
 /// Each internal topic's name, the broker key for its number of replicas, and what it grows to when brokers come.
 pub fn targets(config: &BrokerConfig) -> impl Iterator<Item = (&'static str, &'static str, Target)> + '_ {
     let count = move |key: &str| config.value(key).and_then(Value::to_text).and_then(|text| text.parse::<usize>().ok());
-    TOPICS.iter().map(move |topic| {
+    TOPICS.iter().filter(|topic| topic.name != SCHEMAS_TOPIC || config.registry_enable).map(move |topic| {
         let min_in_sync = topic.settings.iter().find_map(|(_, setting)| match setting {
             Setting::InSync(broker_key) => count(broker_key),
             Setting::Is(_) | Setting::As(_) => None,
@@ -62,7 +62,8 @@ pub fn targets(config: &BrokerConfig) -> impl Iterator<Item = (&'static str, &'s
 /// An internal topic: the broker keys for its size, and its configuration.
 struct InternalTopic {
     name: &'static str,
-    partitions: &'static str,
+    /// `None`: it has one partition.
+    partitions: Option<&'static str>,
     replication_factor: &'static str,
     settings: &'static [(&'static str, Setting)],
 }
@@ -85,7 +86,7 @@ const TOPICS: &[InternalTopic] = {
     &[
         InternalTopic {
             name: GROUP_METADATA_TOPIC,
-            partitions: "offsets.topic.num.partitions",
+            partitions: Some("offsets.topic.num.partitions"),
             replication_factor: "offsets.topic.replication.factor",
             settings: &[
                 ("cleanup.policy", Is("compact")),
@@ -95,7 +96,7 @@ const TOPICS: &[InternalTopic] = {
         },
         InternalTopic {
             name: TRANSACTION_STATE_TOPIC,
-            partitions: "transaction.state.log.num.partitions",
+            partitions: Some("transaction.state.log.num.partitions"),
             replication_factor: "transaction.state.log.replication.factor",
             settings: &[
                 ("unclean.leader.election.enable", Is("false")),
@@ -107,7 +108,7 @@ const TOPICS: &[InternalTopic] = {
         },
         InternalTopic {
             name: SHARE_GROUP_STATE_TOPIC,
-            partitions: "share.coordinator.state.topic.num.partitions",
+            partitions: Some("share.coordinator.state.topic.num.partitions"),
             replication_factor: "share.coordinator.state.topic.replication.factor",
             settings: &[
                 ("cleanup.policy", Is("delete")),
@@ -115,6 +116,13 @@ const TOPICS: &[InternalTopic] = {
                 ("segment.bytes", As("share.coordinator.state.topic.segment.bytes")),
                 ("retention.ms", Is("-1")),
             ],
+        },
+        // Clients may write to this one, as they do in Kafka.
+        InternalTopic {
+            name: SCHEMAS_TOPIC,
+            partitions: None,
+            replication_factor: "offsets.topic.replication.factor",
+            settings: &[("cleanup.policy", Is("compact")), ("unclean.leader.election.enable", Is("false"))],
         },
     ]
 };
@@ -157,6 +165,7 @@ mod tests {
             (GROUP_METADATA_TOPIC, 4, None),
             (TRANSACTION_STATE_TOPIC, 3, Some(2)),
             (SHARE_GROUP_STATE_TOPIC, 3, None),
+            (SCHEMAS_TOPIC, 4, None),
         ];
         assert_eq!(found, expected);
     }

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 
-use super::{console_task, node_status};
+use super::{console_task, node_status, schemas};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised::{self, Node};
@@ -24,6 +24,9 @@ pub async fn handle(
     }
     if let Some(task) = request.unknown_tagged_fields.get(&console_task::TAG) {
         return console_task::handle(broker, context, task.clone()).await;
+    }
+    if let Some(question) = request.unknown_tagged_fields.get(&schemas::TAG) {
+        return schemas::handle(broker, context, question).await;
     }
     let access = Access::of(broker, context);
     if context.scope == Scope::Controller

@@ -7,5 +7,6 @@ pub mod describe_log_dirs;
 pub mod describe_quorum;
 pub mod node_status;
 pub mod raft_voters;
+mod schemas;
 pub mod unregister;
 pub mod update_features;

@@ -36,10 +36,14 @@ pub async fn handle(broker: &Broker, context: &RequestContext, question: Bytes) 
     }
 }
 
-async fn answer(broker: &Broker, context: &RequestContext, question: Bytes) -> Result<Bytes, (ResponseError, String)> {
+pub fn is_from_node(broker: &Broker, context: &RequestContext) -> bool {
     let is_for_nodes =
         context.scope == Scope::Controller || *context.connection.listener == *broker.config().listeners.inter_broker;
-    if !is_for_nodes || !Access::of(broker, context).allows(Operation::ClusterAction, Resource::Cluster) {
+    is_for_nodes && Access::of(broker, context).allows(Operation::ClusterAction, Resource::Cluster)
+}
+
+async fn answer(broker: &Broker, context: &RequestContext, question: Bytes) -> Result<Bytes, (ResponseError, String)> {
+    if !is_from_node(broker, context) {
         let why = "only nodes may ask for a status report: with ClusterAction on the cluster, at the listener inter.broker.listener.name or at a controller's";
         return Err((ResponseError::ClusterAuthorizationFailed, why.to_owned()));
     }

@@ -44,6 +44,7 @@ pub const ROOMS: &[Room] = &[
     Room { name: "net", module: "ottla::net", folders: &[] },
     Room { name: "node", module: "ottla::node", folders: &[] },
     Room { name: "peers", module: "ottla_replication::peers", folders: &[] },
+    Room { name: "registry", module: "ottla::registry", folders: &[] },
     Room { name: "replica", module: "ottla_replication::replica", folders: &[] },
     Room { name: "security", module: "ottla_base::security", folders: &[] },
     Room { name: "share", module: "ottla_coordinators::share", folders: &[] },

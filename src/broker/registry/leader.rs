@@ -1,0 +1,194 @@
+//! What the leader of `_schemas` does: it gives the committed records to all nodes, and it is the only writer.
+//!
+//! It decides one change at a time, on a state that has its whole log, and appends in the same leader epoch. So no two
+//! decisions start from the same state, and no id is given twice.
+
+use bytes::Bytes;
+use kafka_protocol::messages::IncrementalAlterConfigsRequest;
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use serde_json::Value;
+use std::sync::Arc;
+use tokio::time::timeout;
+use tracing::info;
+
+use super::error::{RegistryError, Result, code};
+use super::message::{Chunk, Position};
+use super::rules::{Change, Decision};
+use super::{SchemaRegistry, WORK_PATIENCE};
+use crate::cluster::decide;
+use crate::cluster::metadata::record::{ConfigResource, Record};
+use crate::coordinator::log::{AppendError, Batch, CoordinatorLog, LoadError};
+use crate::coordinator::records::{CoordinatorRecord, batch_size_bound_bytes, encode_batch};
+use crate::peers::leader::Caller;
+use crate::protocol::compression::Compression;
+use crate::protocol::record_batch::Batches;
+use crate::replica::Partition;
+use crate::store::Health;
+use crate::types::LeaderEpoch;
+use crate::types::topic_name::SCHEMAS_TOPIC;
+
+/// Kafka's code for a topic in IncrementalAlterConfigs.
+const TOPIC_RESOURCE: i8 = 2;
+
+/// The partition, while this node leads it.
+pub struct Led {
+    partition: Arc<Partition>,
+    epoch: LeaderEpoch,
+}
+
+impl Led {
+    /// Whether a node at this position has all committed records.
+    pub fn ends_at(&self, position: Position) -> bool {
+        (position.topic_id, position.leader_epoch) == (self.partition.id().topic_id, self.epoch)
+            && !self.partition.has_old_high_watermark()
+            && position.offset == self.partition.high_watermark()
+    }
+
+    /// Whether this log has the records before the position. After an unclean election it may have others.
+    fn contains(&self, position: Position) -> bool {
+        let log = self.partition.log();
+        position.topic_id == self.partition.id().topic_id
+            && position.offset <= log.end_offset()
+            && (position.leader_epoch == self.epoch
+                || matches!(log.diverging_epoch(position.batch_epoch, position.offset), Ok(None)))
+    }
+}
+
+impl SchemaRegistry {
+    pub(super) fn led(&self) -> Result<Led> {
+        let cluster = &self.brokers.cluster;
+        let partition = cluster.image().topic_id(SCHEMAS_TOPIC).and_then(|id| self.log.replicas.partition(id, 0));
+        let partition = partition.ok_or_else(|| RegistryError::no_leader("it does not have the partition yet"))?;
+        let leadership = partition.check_leader(-1).map_err(RegistryError::no_leader)?;
+        // Another broker may lead by now, and have newer schemas.
+        if leadership.replicas > 1 && cluster.lease().is_over() {
+            return Err(RegistryError::no_leader("it has lost contact with the quorum"));
+        }
+        Ok(Led { partition, epoch: leadership.leader_epoch })
+    }
+
+    pub(super) async fn read_as_leader(&self, from: Position) -> Result<(Chunk, Bytes)> {
+        let led = self.led()?;
+        if led.ends_at(from) {
+            return Ok((Chunk { starts_over: false, next: from, is_last: true, lost_records: 0 }, Bytes::new()));
+        }
+        let topic_id = led.partition.id().topic_id;
+        if from.topic_id == topic_id && from.leader_epoch > led.epoch {
+            return Err(RegistryError::no_leader("another broker leads by now"));
+        }
+        let starts_over = !led.contains(from);
+        let from = if starts_over { Position::default() } else { from };
+        let (from_offset, committed) =
+            (from.offset.max(led.partition.log().start_offset()), led.partition.high_watermark());
+        let loaded = timeout(WORK_PATIENCE, self.log.load(0, led.epoch, from_offset)).await;
+        let loaded = loaded.map_err(|_| timed_out())?.map_err(|error| match error {
+            LoadError::NotLeader { .. } | LoadError::Damaged(_) => RegistryError::no_leader(error),
+            LoadError::Storage(_) => RegistryError::store(error),
+        })?;
+        let batches = Bytes::from(loaded.batches.concat());
+        let last = Batches::new(&batches).last().transpose().map_err(RegistryError::store)?.map(|batch| batch.header);
+        let read_to = last.map_or(from_offset, |header| header.last_offset() + 1);
+        let offset = loaded.next_offset.unwrap_or(committed.max(read_to));
+        let batch_epoch = last.map_or(from.batch_epoch, |header| header.leader_epoch);
+        // The load moves on without a read only where it skips damage.
+        let lost_records = if loaded.memory.is_none() { i32::try_from(offset - from_offset).unwrap_or(0) } else { 0 };
+        let next = Position { topic_id, offset, batch_epoch, leader_epoch: led.epoch };
+        Ok((Chunk { starts_over, next, is_last: loaded.next_offset.is_none(), lost_records }, batches))
+    }
+
+    /// May be dropped at any time: the next change waits for what this one has appended.
+    pub(super) async fn change_as_leader(self: &Arc<Self>, change: Arc<Change>) -> Result<Value> {
+        timeout(WORK_PATIENCE, self.decide_and_append(change)).await.map_err(|_| timed_out())?
+    }
+
+    async fn decide_and_append(self: &Arc<Self>, change: Arc<Change>) -> Result<Value> {
+        let mut last_search = self.writer.lock().await;
+        let led = self.led()?;
+        led.partition.all_committed().await.map_err(RegistryError::no_leader)?;
+        self.catch_up().await?;
+        let decided = self.work(move |rules| Ok((rules.decide(&change)?, rules.state.position))).await;
+        let (Decision { records, answer }, position) = decided?;
+        if records.is_empty() {
+            return Ok(answer);
+        }
+        self.check_no_other_registry(&mut last_search).await?;
+        let batches = self.batches(&records)?;
+        if led.partition.config().cleanup_delete {
+            self.stop_retention().await?;
+        }
+        // The log would take the records, into the space that it keeps for groups and transactions.
+        if matches!(led.partition.log().place().store.health(), Health::LowSpace { .. }) {
+            return Err(RegistryError::store("the disk of its leader is full. Delete topics or add space"));
+        }
+        if !led.ends_at(position) || led.partition.log().next_offset() != position.offset {
+            return Err(RegistryError::no_leader("another program writes to the topic"));
+        }
+        for bytes in batches {
+            let appended = self.log.append(0, led.epoch, Batch { bytes, may_be_lost: false, ends: None }).await;
+            appended.map_err(|error| match error {
+                AppendError::NotLeader { .. } | AppendError::UnknownPartition { .. } => RegistryError::no_leader(error),
+                _ => RegistryError::store(error),
+            })?;
+        }
+        Ok(answer)
+    }
+
+    /// One batch, unless thousands of versions are deleted.
+    fn batches(&self, mut records: &[CoordinatorRecord]) -> Result<Vec<Bytes>> {
+        let (max_bytes, mut batches) = (self.log.max_batch_bytes(), Vec::new());
+        while !records.is_empty() {
+            let mut bytes = batch_size_bound_bytes(0);
+            let fitting = records.iter().take_while(|record| {
+                bytes += record.size_bound_bytes();
+                bytes <= max_bytes
+            });
+            let (batch, rest) = records.split_at(fitting.count());
+            if batch.is_empty() {
+                let message = format!(
+                    "The schema is too large: its record has {bytes} bytes, but max.message.bytes of the topic _schemas \
+                     is {max_bytes}"
+                );
+                return Err(RegistryError::new(code::TOO_LARGE, message));
+            }
+            batches.push(
+                encode_batch(batch, None, self.clock.wall_ms(), Compression::None).map_err(RegistryError::store)?,
+            );
+            records = rest;
+        }
+        Ok(batches)
+    }
+
+    /// Somebody else has created the topic, with a policy that would delete schemas after a week.
+    async fn stop_retention(&self) -> Result<()> {
+        let (key, value) = ("cleanup.policy", "compact");
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(SCHEMAS_TOPIC.into())
+            .with_configs(vec![AlterableConfig::default().with_name(key.into()).with_value(Some(value.into()))]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let is_set = match self.log.quorum_leader.ask(&request, 1, Caller::NODE).await {
+            Some(answer) => answer.responses.iter().all(|response| response.error_code == 0),
+            None => {
+                let proposed = self.brokers.cluster.propose(move |image| {
+                    let resource = ConfigResource::topic(SCHEMAS_TOPIC);
+                    let record = Record::ConfigChanged { resource, key: key.into(), value: Some(value.into()) };
+                    let mut decision = decide::Decision::unchanged(());
+                    decision.records.extend(image.topic(SCHEMAS_TOPIC).map(|_| record));
+                    decision
+                });
+                proposed.await.is_ok()
+            }
+        };
+        if !is_set {
+            return Err(RegistryError::store("retention would delete its schemas. Set its cleanup.policy to compact"));
+        }
+        info!("set cleanup.policy=compact for the topic _schemas, so that retention deletes no schema");
+        Ok(())
+    }
+}
+
+fn timed_out() -> RegistryError {
+    let message = "The leader of the topic _schemas waits for its disk, its replicas or other changes. A change may \
+        still take effect. Try again";
+    RegistryError::new(code::TIMEOUT, message)
+}

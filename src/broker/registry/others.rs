@@ -1,0 +1,85 @@
+//! Finds out whether another registry runs on this cluster. Two writers could give one id twice, so Ottla only reads then.
+//!
+//! Confluent's registry and Karapace elect their writer in a group with the protocol type `sr`. Its name is a setting.
+
+use futures_util::future::join_all;
+use kafka_protocol::messages::ListGroupsRequest;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+use super::SchemaRegistry;
+use super::error::{RegistryError, Result};
+use super::message::{Question, unanswered};
+use crate::types::BrokerId;
+use crate::types::topic_name::GROUP_METADATA_TOPIC;
+
+const PROTOCOL_TYPE: &str = "sr";
+
+const STATES_WITH_MEMBERS: [&str; 3] = ["PreparingRebalance", "CompletingRebalance", "Stable"];
+
+const PATIENCE: Duration = Duration::from_millis(500);
+
+/// A result holds so many times as long as its search took. So many groups do not slow an import down.
+const VALIDITY_FACTOR: u32 = 10;
+
+pub struct Search {
+    group: Option<String>,
+    valid_until: Instant,
+}
+
+impl SchemaRegistry {
+    pub(super) async fn check_no_other_registry(&self, last: &mut Option<Search>) -> Result<()> {
+        let began = Instant::now();
+        if last.as_ref().is_none_or(|last| last.valid_until <= began) {
+            // While a coordinator is away, no registry can join its groups. So the last result still holds.
+            let group = self.other_registry().await.or_else(|error| last.take().map(|last| last.group).ok_or(error))?;
+            *last = Some(Search { group, valid_until: began + began.elapsed() * VALIDITY_FACTOR });
+        }
+        let Some(group) = last.as_ref().and_then(|last| last.group.as_ref()) else { return Ok(()) };
+        Err(RegistryError::not_permitted(format!(
+            "Another schema registry runs on this cluster, in the group '{group}', so Ottla's is read-only. Send \
+             changes to that registry, or stop it"
+        )))
+    }
+
+    async fn other_registry(&self) -> Result<Option<String>> {
+        let image = self.brokers.cluster.image();
+        let partitions = image.topic(GROUP_METADATA_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
+        let coordinators: BTreeSet<BrokerId> = partitions.map(|state| state.leader).filter(|id| *id >= 0).collect();
+        let mut result = Ok(None);
+        for answer in join_all(coordinators.into_iter().map(|broker| self.other_registry_at(broker))).await {
+            match answer {
+                Ok(Some(_)) => return answer,
+                Ok(None) => {}
+                Err(_) => result = answer,
+            }
+        }
+        result
+    }
+
+    async fn other_registry_at(&self, broker: BrokerId) -> Result<Option<String>> {
+        if broker == self.brokers.own_id {
+            return self.other_registry_here().await;
+        }
+        let asked = timeout(PATIENCE, self.ask(broker, &Question::OtherRegistry)).await;
+        if let Some((group, _)) = asked.map_err(|error| unanswered(broker, error))?? {
+            return Ok(group);
+        }
+        // Only for older nodes, because ListGroups needs a right that nodes may lack.
+        let request = ListGroupsRequest::default().with_states_filter(STATES_WITH_MEMBERS.map(Into::into).to_vec());
+        let listed = self.brokers.send_alone(broker, &request).await.map_err(|error| unanswered(broker, error))?;
+        if listed.error_code != 0 {
+            return Err(unanswered(broker, "it cannot list its groups"));
+        }
+        let group = listed.groups.iter().find(|group| group.protocol_type.as_str() == PROTOCOL_TYPE);
+        Ok(group.map(|group| group.group_id.as_str().to_owned()))
+    }
+
+    pub(super) async fn other_registry_here(&self) -> Result<Option<String>> {
+        let listed = self.groups.list(STATES_WITH_MEMBERS.map(str::to_owned).to_vec(), Vec::new()).await;
+        let listed =
+            listed.map_err(|error| unanswered(self.brokers.own_id, format!("it cannot list its groups: {error}")))?;
+        Ok(listed.iter().find(|group| *group.protocol_type == *PROTOCOL_TYPE).map(|group| group.group_id.to_string()))
+    }
+}

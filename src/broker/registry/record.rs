@@ -1,0 +1,142 @@
+//! The records of `_schemas`, in Confluent's format. Karapace and Redpanda write the same with other bytes.
+//!
+//! Never write a new type of key: Confluent's registry stops reading at one that it does not know.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use uuid::Uuid;
+
+use super::content::{SchemaJson, Stored};
+use super::settings::{Config, Mode};
+use super::subject;
+use crate::coordinator::records::CoordinatorRecord;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Key {
+    Schema(Arc<str>, i32),
+    Config(Arc<str>),
+    Mode(Arc<str>),
+    /// Soft-deletes the versions up to the one in the value.
+    DeleteSubject(Arc<str>),
+    /// Removes the soft-deleted versions of a scope.
+    ClearSubject(Arc<str>),
+    Context(Arc<str>),
+    /// Other registries ignore its value. Ottla keeps [`HighestIds`] there.
+    Noop,
+}
+
+impl Key {
+    /// `None` for a type that means nothing here.
+    pub fn decode(bytes: &[u8]) -> serde_json::Result<Option<Self>> {
+        #[derive(Deserialize)]
+        struct Fields {
+            keytype: String,
+            subject: Option<String>,
+            version: Option<i32>,
+            context: Option<String>,
+        }
+        let fields: Fields = serde_json::from_slice(bytes)?;
+        let subject: Arc<str> = fields.subject.unwrap_or_default().into();
+        Ok(match fields.keytype.as_str() {
+            "SCHEMA" => fields.version.map(|version| Self::Schema(subject, version)),
+            "CONFIG" => Some(Self::Config(subject)),
+            "MODE" => Some(Self::Mode(subject)),
+            "DELETE_SUBJECT" => Some(Self::DeleteSubject(subject)),
+            "CLEAR_SUBJECT" => Some(Self::ClearSubject(subject)),
+            "CONTEXT" => fields.context.map(|name| Self::Context(subject::context_prefix(&name).into())),
+            "NOOP" => Some(Self::Noop),
+            _ => None,
+        })
+    }
+
+    /// Confluent's exact bytes, because compaction compares them.
+    pub fn encode(&self) -> Bytes {
+        let of_scope = |keytype: &str, scope: &str| match scope {
+            "" => format!(r#"{{"keytype":"{keytype}","magic":0}}"#),
+            _ => format!(r#"{{"keytype":"{keytype}","subject":{},"magic":0}}"#, json!(scope)),
+        };
+        Bytes::from(match self {
+            Self::Schema(subject, version) => {
+                format!(r#"{{"keytype":"SCHEMA","subject":{},"version":{version},"magic":1}}"#, json!(subject))
+            }
+            Self::Config(scope) => of_scope("CONFIG", scope),
+            Self::Mode(scope) => of_scope("MODE", scope),
+            Self::DeleteSubject(subject) => of_scope("DELETE_SUBJECT", subject),
+            Self::ClearSubject(scope) => of_scope("CLEAR_SUBJECT", scope),
+            Self::Context(prefix) => {
+                let name = json!(subject::context_name(prefix));
+                format!(r#"{{"keytype":"CONTEXT","tenant":"default","context":{name},"magic":0}}"#)
+            }
+            Self::Noop => of_scope("NOOP", ""),
+        })
+    }
+
+    fn with(&self, value: &Value) -> CoordinatorRecord {
+        CoordinatorRecord { key: self.encode(), value: Some(value.to_string().into()) }
+    }
+}
+
+#[derive(Deserialize)]
+pub struct ModeValue {
+    pub mode: Mode,
+}
+
+#[derive(Deserialize)]
+pub struct DeleteSubjectValue {
+    pub version: i32,
+}
+
+/// By context. After a hard deletion and compaction, no other record shows that these ids were used.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct HighestIds {
+    #[serde(default)]
+    pub highest_ids: BTreeMap<String, i32>,
+}
+
+pub fn stored_guid(value: &SchemaJson) -> Option<Uuid> {
+    Uuid::from_slice(&STANDARD.decode(value.md5.as_ref()?).ok()?).ok()
+}
+
+pub fn schema(subject: &str, version: i32, id: i32, stored: &Stored, is_deleted: bool) -> CoordinatorRecord {
+    Key::Schema(subject.into(), version).with(&json!(SchemaJson {
+        subject: Some(subject.to_owned()),
+        version: Some(version),
+        id: Some(id),
+        md5: (stored.guid != stored.content.guid()).then(|| STANDARD.encode(stored.guid)),
+        deleted: Some(is_deleted),
+        ..SchemaJson::of(&stored.content)
+    }))
+}
+
+pub fn config(scope: &str, config: &Config) -> CoordinatorRecord {
+    Key::Config(scope.into()).with(&with_scope(scope, config.fields()))
+}
+
+pub fn mode(scope: &str, mode: Mode) -> CoordinatorRecord {
+    Key::Mode(scope.into()).with(&with_scope(scope, Map::from_iter([("mode".to_owned(), json!(mode))])))
+}
+
+pub fn delete_subject(subject: &str, version: i32) -> CoordinatorRecord {
+    Key::DeleteSubject(subject.into()).with(&json!({ "subject": subject, "version": version }))
+}
+
+pub fn context(prefix: &str) -> CoordinatorRecord {
+    Key::Context(prefix.into()).with(&json!({ "tenant": "default", "context": subject::context_name(prefix) }))
+}
+
+pub fn highest_ids(by_context: &BTreeMap<&str, i32>) -> CoordinatorRecord {
+    Key::Noop.with(&json!({ "highestIds": by_context }))
+}
+
+fn with_scope(scope: &str, mut fields: Map<String, Value>) -> Value {
+    if !scope.is_empty() {
+        fields.insert("subject".to_owned(), scope.into());
+    }
+    fields.into()
+}
