@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Installs the clients. Two suites need them, and may ask at the same time.
+# Installs the clients, or those of the folder $1. Two suites need them, and may ask at the same time.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/../../scripts/report-errors.sh"
-cd "$(dirname "$0")"
+cd "${1:-$(dirname "$0")}"
 exec 9<package.json
 ! command -v flock >/dev/null || flock 9
 

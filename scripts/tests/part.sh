@@ -137,6 +137,7 @@ run() {
             check "oracle, old versions" compat-tests/oracle/compare --start --old
             check "oracle, old rights" compat-tests/oracle/compare --start --old --acls --newest
             ;;
+        registry) count registry "$folder/run.sh" ;;
         tools) count tools "$folder/compare" ;;
         cluster) count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py" ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;

@@ -30,6 +30,7 @@ tools_of() {
         oracle) echo venv jdk mvn ;;
         prometheus) echo venv jdk mvn openssl ;;
         old-clients) echo venv jdk mvn go node ;;
+        registry) echo venv jdk mvn go node openssl curl ;;
         go) echo go ;;
         node) echo node ;;
         rust-client) echo zlib ;;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, error, warn};
 
 use super::error::{RegistryError, Result};
-use super::message::{Chunk, Position, Question};
+use super::message::{Chunk, Question};
 use super::state::State;
 use super::{LEADER_PATIENCE, RETRY_PAUSE, SchemaRegistry, WORK_PATIENCE};
 use crate::peers::leader::Caller;
@@ -155,7 +155,7 @@ impl SchemaRegistry {
 
 /// Records of aborted transactions count too, as in Confluent's registry.
 fn apply(mut state: State, batches: &[u8]) -> Result<State, BatchError> {
-    let Position { offset: from_offset, .. } = state.position;
+    let from_offset = state.position.offset;
     let (mut skipped, mut first_skipped) = (0, None);
     for batch in Batches::new(batches) {
         let batch = batch?;

@@ -75,6 +75,7 @@ static ROUTES: &[(Method, &str, Handler)] = routes! {
     GET "/associations/{*resource}" associations,
     GET "/v1/metadata/id" cluster_id,
     GET "/v1/metadata/version" version,
+    GET "/master_available" has_leader,
 };
 
 pub(super) fn add_to(routes: Routes) -> Routes {
@@ -103,6 +104,11 @@ async fn serve(web: Arc<Web>, handler: Handler, request: Request) -> Response {
 /// New serializers ask which subject belongs to a topic. If none does, they take `TOPIC-key` and `TOPIC-value`.
 async fn associations(_: Arc<Call>) -> Answer {
     Ok("[]".to_owned())
+}
+
+/// Karapace's question whether the registry is ready.
+async fn has_leader(call: Arc<Call>) -> Answer {
+    Ok(json!({ "master_available": call.registry().catch_up().await.is_ok() }).to_string())
 }
 
 async fn cluster_id(call: Arc<Call>) -> Answer {

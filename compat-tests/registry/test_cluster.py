@@ -1,0 +1,121 @@
+"""The registry on several nodes."""
+
+import concurrent.futures
+import itertools
+import re
+import threading
+import time
+from typing import Any
+
+import other_registry
+from kit import Registry, record
+from nodes import Cluster, Node, eventually, pause, resume, tool, until
+
+SETTINGS = {"offsets.topic.num.partitions": "6", "group.initial.rebalance.delay.ms": "0"}
+
+
+class Retrying(Registry):
+    """Asks again after the status 5xx, as the real clients do. Every other answer counts."""
+
+    def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+        deadline = time.monotonic() + 120
+        while (answer := super().ask(method, path, body))[0] >= 500 and time.monotonic() < deadline:
+            time.sleep(0.02)
+        return answer
+
+
+def leader_with(cluster: Cluster, in_sync: int) -> Node:
+    """The leader of _schemas, when so many replicas are in sync."""
+
+    def leader() -> Node | None:
+        described = tool("topics", "--describe", "--topic", "_schemas", node=cluster.running()[0], check=False)
+        found = re.search(r"Leader: (\d+).*Isr: ([\d,]+)", described)
+        return cluster.nodes[int(found[1])] if found and len(found[2].split(",")) == in_sync else None
+
+    return until(f"{in_sync} replicas are in sync", leader, 120)[0]
+
+
+def test_two_clients_register_while_the_leader_is_killed() -> None:
+    with Cluster(settings=SETTINGS) as cluster:
+        first = Retrying(cluster.nodes[1].port)
+        first.ok("PUT", "/config", {"compatibility": "NONE"})
+        given: list[tuple[str, int]] = []
+        numbers = itertools.count()
+
+        def register(own: Registry, other: Registry, stop: threading.Event) -> None:
+            while not stop.is_set():
+                schema = record(f"R{next(numbers)}")
+                schema_id = own.register("shared", schema)
+                assert other.get(f"/schemas/ids/{schema_id}") == {"schema": schema}
+                given.append((schema, schema_id))
+
+        for _ in range(2):
+            leader, stop = leader_with(cluster, 3), threading.Event()
+            one, two = (Retrying(node.port) for node in cluster.nodes.values() if node is not leader)
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                clients = [pool.submit(register, one, two, stop), pool.submit(register, two, one, stop)]
+                try:
+                    for step in (leader.kill, stop.set):
+                        goal = len(given) + 40
+                        until("more schemas", lambda: len(given) >= goal or any(client.done() for client in clients), 120)
+                        step()
+                finally:
+                    stop.set()
+                for client in clients:
+                    client.result()
+            cluster.restart(leader)
+        assert sorted(schema_id for _, schema_id in given) == list(range(1, len(given) + 1))
+        for node in cluster.nodes.values():
+            registry = Retrying(node.port)
+            assert registry.get(f"/subjects/shared/versions/{len(given)}")["id"] == len(given)
+            pages = (registry.get(f"/schemas?offset={offset}") for offset in range(0, len(given) + 1, 1000))
+            assert sorted((found["schema"], found["id"]) for page in pages for found in page) == sorted(given)
+
+
+def test_a_node_without_a_replica_answers_and_never_denies_a_schema() -> None:
+    with Cluster(settings=SETTINGS | {"offsets.topic.replication.factor": "1"}) as cluster:
+        registries = [Retrying(node.port) for node in cluster.nodes.values()]
+        for number, writer in enumerate(registries):
+            schema = record(f"R{number}", a=("string", "x" * 500_000))
+            writer.register(f"s{number}", schema)
+            assert all(reader.get(f"/subjects/s{number}/versions/1")["schema"] == schema for reader in registries)
+        leader = leader_with(cluster, 1)
+        other = next(Registry(node.port) for node in cluster.nodes.values() if node is not leader)
+        pause(leader)
+        assert other.get("/schemas/ids/3")["schema"] == schema
+        assert other.register("s2", schema) == 3
+        assert {other.error("GET", "/schemas/ids/4"), other.refuses("new", '"int"')} <= {50003, 50004}
+        assert other.get("/master_available") == {"master_available": False}
+        resume(leader)
+        assert Retrying(other.port).register("new", '"int"') == 4
+
+
+def test_the_topic_grows_and_another_registry_is_found_on_any_node() -> None:
+    with Cluster(settings=SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        tool("topics", "--create", "--topic", "_schemas", "--replication-factor", 1, node=node)
+        registry, leader = Retrying(node.port), leader_with(cluster, 3)
+        for number in itertools.count():
+            with other_registry.running(node, f"registry-{number}") as coordinator_port:
+                if coordinator_port != leader.port:
+                    assert registry.refuses("a", '"int"') == 42205
+                    break
+        until("it writes", lambda: registry.ask("POST", "/subjects/a/versions", {"schema": '"int"'}) == (200, {"id": 1}))
+        until("it is compacted", lambda: "cleanup.policy=compact" in tool("topics", "--describe", "--topic", "_schemas", node=node))
+
+
+def test_all_nodes_agree_after_an_unclean_election() -> None:
+    with Cluster(voters=1, outside=2, settings=SETTINGS | {"offsets.topic.replication.factor": "2"}) as cluster:
+        reader, first, second = cluster.nodes.values()
+        unclean = ("--config", "unclean.leader.election.enable=true", "--config", "min.insync.replicas=1")
+        tool("topics", "--create", "--topic", "_schemas", "--replica-assignment", "2:3", *unclean, node=reader)
+        registry = Retrying(reader.port)
+        registry.register("kept", '"int"')
+        second.kill()
+        leader_with(cluster, 1)
+        registry.register("lost", '"long"')
+        assert registry.get("/subjects") == ["kept", "lost"]
+        first.kill()
+        cluster.restart(second)
+        Retrying(second.port).register("new", '"bytes"')
+        eventually("the reader has the new leader's log", lambda: registry.get("/subjects") == ["kept", "new"])

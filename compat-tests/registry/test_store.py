@@ -1,0 +1,118 @@
+"""The topic _schemas: what Ottla writes, what other registries have written, and what survives."""
+
+import json
+import pathlib
+import shutil
+import subprocess
+from collections.abc import Iterator
+from typing import Any
+
+import other_registry
+import pytest
+from kit import Broker, compact, consume, produce, record
+from nodes import OTTLA, tool, until
+
+
+@pytest.fixture
+def broker(tmp_path: pathlib.Path) -> Iterator[Broker]:
+    with Broker(tmp_path) as started:
+        yield started
+
+
+def stored(subject: str, schema_id: int, schema: str, key: str | None = None, **fields: Any) -> tuple[str, str]:
+    """The record of a subject's version 1."""
+    value = {"subject": subject, "version": 1, "id": schema_id, "schema": schema, "deleted": False, **fields}
+    return key or compact({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1}), json.dumps(value)
+
+
+def test_records_have_confluents_keys_to_the_byte(broker: Broker) -> None:
+    registry = broker.registry
+    registry.ok("PUT", "/config", {"compatibility": "FULL"})
+    registry.ok("PUT", "/mode/a", {"mode": "READONLY"})
+    registry.register(":.c:b", "{}", schemaType="JSON")
+    registry.remove(":.c:b")
+    schema_key = '{"keytype":"SCHEMA","subject":":.c:b","version":1,"magic":1}'
+    assert [(key.decode(), value and json.loads(value)) for key, value in consume(broker, "_schemas")] == [
+        ('{"keytype":"CONFIG","magic":0}', {"compatibilityLevel": "FULL"}),
+        ('{"keytype":"MODE","subject":"a","magic":0}', {"subject": "a", "mode": "READONLY"}),
+        ('{"keytype":"CONTEXT","tenant":"default","context":".c","magic":0}', {"tenant": "default", "context": ".c"}),
+        (schema_key, {"subject": ":.c:b", "version": 1, "id": 1, "schemaType": "JSON", "schema": "{}", "deleted": False}),
+        ('{"keytype":"DELETE_SUBJECT","subject":":.c:b","magic":0}', {"subject": ":.c:b", "version": 1}),
+        ('{"keytype":"NOOP","magic":0}', {"highestIds": {":.c:": 1}}),
+        (schema_key, None),
+    ]
+
+
+def test_a_topic_of_other_registries_works_with_its_ids(broker: Broker) -> None:
+    registry, order = broker.registry, record("Order", a="int")
+    tool("topics", "--create", "--topic", "_schemas", node=broker)
+    records: list[tuple[Any, Any]] = [
+        ('{"keytype":"NOOP","magic":0}', None),
+        ('{"keytype":"CONFIG","subject":null,"magic":0}', '{"compatibilityLevel":"FULL"}'),
+        stored("karapace", 7, json.dumps(json.loads(order), sort_keys=True), '{"subject":"karapace","version":1,"magic":1,"keytype":"SCHEMA"}'),
+        stored("redpanda", 8, '"long"', '{"keytype":"SCHEMA","subject":"redpanda","version":1,"magic":1,"seq":3,"node":0}'),
+        stored("second-with-8", 8, '"int"'),
+        stored("bad-default", 9, record("Old", a=("int", None))),
+        stored("deleted", 10, '"bytes"'),
+        ('{"keytype":"DELETE_SUBJECT","subject":"deleted","magic":0}', '{"subject":"deleted","version":1}'),
+        stored("cleared", 11, '"float"', deleted=True),
+        ('{"keytype":"CLEAR_SUBJECT","subject":"cleared","magic":0}', '{"subject":"cleared"}'),
+        stored("circle", 12, '"Circle"', references=[{"name": "Circle", "subject": "circle", "version": 1}]),
+        stored("plugin", 20, "<xml/>", schemaType="XML"),
+        ('{"keytype":"FUTURE","magic":0}', "{}"),
+        ("no JSON", b"\xff"),
+        (None, "no key"),
+    ]
+    produce(broker, "_schemas", records)
+    assert registry.get("/subjects") == ["bad-default", "circle", "karapace", "redpanda"]
+    assert registry.get("/subjects?deletedOnly=true") == ["deleted"]
+    assert (registry.get("/config"), registry.get("/schemas/ids/8")) == ({"compatibilityLevel": "FULL"}, {"schema": '"long"'})
+    assert [registry.register("karapace", order), registry.register("bad-default", record("Old", a=("int", None)))] == [7, 9]
+    assert "in a circle" in registry.ask("GET", "/schemas/ids/12?format=resolved")[1]["message"]
+    assert registry.register("bad-default", record("Old", a=("int", 0))) == 21
+    assert "cleanup.policy=compact" in tool("topics", "--describe", "--topic", "_schemas", node=broker)
+    assert "skips invalid records" in broker.log
+
+
+def test_compaction_brings_back_no_schema_and_frees_no_id(broker: Broker) -> None:
+    registry = broker.registry
+    produce(broker, "_schemas", [stored("a", 1, '"int"'), stored("b", 2, '"long"', '{"subject":"b","version":1,"magic":1,"keytype":"SCHEMA"}')])
+    registry.remove("b")
+    # What compaction leaves in the end: the last value of each key, and no tombstone.
+    left = [(key, value) for key, value in dict(consume(broker, "_schemas")).items() if value]
+    tool("topics", "--delete", "--topic", "_schemas", node=broker)
+    assert registry.get("/subjects") == []
+    produce(broker, "_schemas", left)
+    assert (registry.get("/subjects?deleted=true"), registry.register("c", '"bytes"')) == (["a"], 3)
+
+
+def test_a_topic_with_several_partitions_is_not_taken_for_empty(broker: Broker) -> None:
+    tool("topics", "--create", "--topic", "_schemas", "--partitions", 2, node=broker)
+    assert broker.registry.error("GET", "/subjects") == 50001
+
+
+def test_schemas_survive_a_kill_and_are_in_a_backup(broker: Broker, tmp_path: pathlib.Path) -> None:
+    registry = broker.registry
+    # More than one read takes.
+    schemas = [record(f"R{number}", a=("string", "x" * 400_000)) for number in range(4)]
+    for number, schema in enumerate(schemas):
+        registry.register(f"s{number}", schema)
+    broker.restart()
+    assert [found["schema"] for found in registry.get("/schemas")] == schemas
+    subprocess.run([OTTLA, "store", "backup", tmp_path / "backup", "--config", broker.write_properties()], check=True, timeout=120)
+    broker.kill()
+    broker.empty()
+    shutil.copytree(tmp_path / "backup", tmp_path / "data")
+    broker.restart()
+    assert [found["schema"] for found in registry.get("/schemas")] == schemas
+    assert registry.register("next", '"int"') == 5
+
+
+def test_beside_another_registry_it_only_reads(broker: Broker) -> None:
+    registry = broker.registry
+    with other_registry.running(broker, "schema-registry"):
+        produce(broker, "_schemas", [stored("a", 5, '"int"')])
+        assert registry.register("a", '"int"') == 5
+        assert registry.refuses("a", '"long"') == registry.error("DELETE", "/subjects/a") == 42205
+        assert len(consume(broker, "_schemas")) == 1
+    until("it writes again", lambda: registry.ask("POST", "/subjects/a/versions", {"schema": '"long"'}) == (200, {"id": 6}))
