@@ -88,11 +88,11 @@ def measure_reads(broker: Any, count: int, seconds: float) -> None:
     process = launch(broker)
     os.sched_setaffinity(0, cores[-1:])
     wait_until(lambda: has_schema(broker, count), process)
-    before_s = proc.cpu_seconds(process.pid)
+    before_s = sum(proc.cpu_seconds(process.pid))
     took = read(broker.port, count, seconds)
     show("a schema by its id, on one core", len(took) / seconds, "per second", "30000")
     show("  p99", 1000 * statistics.quantiles(took, n=100)[98], "ms", "1")
-    show("  the broker's core was busy", 100 * (proc.cpu_seconds(process.pid) - before_s) / seconds, "%", "")
+    show("  the broker's core was busy", 100 * (sum(proc.cpu_seconds(process.pid)) - before_s) / seconds, "%", "")
 
 
 def show(what: str, value: float, unit: str, goal: str) -> None:

@@ -3,14 +3,15 @@
 import json
 import pathlib
 import shutil
-import subprocess
 from collections.abc import Iterator
 from typing import Any
 
 import other_registry
 import pytest
+from disks import store
 from kit import Broker, compact, consume, produce, record
-from nodes import OTTLA, tool, until
+from losses import damage
+from nodes import tool, until
 
 
 @pytest.fixture
@@ -99,13 +100,25 @@ def test_schemas_survive_a_kill_and_are_in_a_backup(broker: Broker, tmp_path: pa
         registry.register(f"s{number}", schema)
     broker.restart()
     assert [found["schema"] for found in registry.get("/schemas")] == schemas
-    subprocess.run([OTTLA, "store", "backup", tmp_path / "backup", "--config", broker.write_properties()], check=True, timeout=120)
+    store(broker, "backup", str(tmp_path / "backup"))
     broker.kill()
     broker.empty()
     shutil.copytree(tmp_path / "backup", tmp_path / "data")
     broker.restart()
     assert [found["schema"] for found in registry.get("/schemas")] == schemas
     assert registry.register("next", '"int"') == 5
+
+
+@pytest.mark.parametrize("repairs", [False, True])
+def test_the_id_in_a_damaged_record_is_not_given_again(broker: Broker, repairs: bool) -> None:
+    registry = broker.registry
+    assert [registry.register(name, record(name)) for name in ("Whole", "Spoiled")] == [1, 2]
+    broker.stop()
+    damage(broker, b"Spoiled")
+    if repairs:
+        store(broker, "repair", "--yes")
+    broker.restart()
+    assert (registry.get("/subjects"), registry.register("next", '"int"')) == (["Whole"], 3)
 
 
 def test_beside_another_registry_it_only_reads(broker: Broker) -> None:

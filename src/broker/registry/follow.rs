@@ -109,13 +109,14 @@ impl SchemaRegistry {
         };
         let before = self.state();
         let mut state = if starts_over { State::default() } else { State::clone(&before) };
+        let mut after_last_record = state.position.offset;
         loop {
             let (chunk, batches): (Chunk, Bytes) = match leader == self.brokers.own_id {
                 true => self.read_as_leader(state.position).await?,
                 false => self.ask_leader(leader, &Question::Read(state.position)).await?,
             };
             if chunk.starts_over {
-                state = State::default();
+                (state, after_last_record) = (State::default(), 0);
                 // The log may have lost records, whose ids clients still use.
                 if before.position.topic_id == chunk.next.topic_id {
                     before.highest_ids().into_iter().for_each(|(context, id)| state.note_id(context, id));
@@ -124,8 +125,12 @@ impl SchemaRegistry {
             if chunk.lost_records > 0 {
                 error!(records = chunk.lost_records, "records of _schemas are damaged; import their schemas again");
                 state.skip_ids(chunk.lost_records);
+                after_last_record = chunk.next.offset;
             }
-            if !batches.is_empty() {
+            if let Some(last) =
+                Batches::new(&batches).map_while(Result::ok).filter(|batch| batch.header.record_count > 0).last()
+            {
+                after_last_record = last.header.last_offset() + 1;
                 let applied = tokio::task::spawn_blocking(move || apply(state, &batches)).await;
                 state = applied.map_err(RegistryError::store)?.map_err(RegistryError::store)?;
                 // A round that fails again and again is no progress.
@@ -135,6 +140,10 @@ impl SchemaRegistry {
             }
             state.position = chunk.next;
             if chunk.is_last {
+                // `ottla store repair` leaves a gap where it has removed records.
+                if let Ok(missing @ 1..) = i32::try_from(chunk.next.offset - after_last_record) {
+                    state.skip_ids(missing);
+                }
                 self.state.store(Arc::new(state));
                 return Ok(());
             }

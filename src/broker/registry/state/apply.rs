@@ -62,7 +62,7 @@ impl State {
         context.highest_id = context.highest_id.max(id);
     }
 
-    /// So many records are damaged. Each may have given out an id.
+    /// So many records are lost. Each may have given out an id.
     pub fn skip_ids(&mut self, count: i32) {
         let contexts: Vec<String> = self.contexts().map(str::to_owned).collect();
         for context in &contexts {

@@ -51,10 +51,13 @@ impl Call {
         let (clients, client) = known.ok_or_else(|| refusal(StatusCode::SERVICE_UNAVAILABLE))?;
         let path = RawPathParams::from_request_parts(&mut head, &()).await.map_err(|error| refusal(error.status()))?;
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-        let takes_new_fields = head.headers.get(NEW_FIELDS_HEADER).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+        let takes_new_fields =
+            head.headers.get(NEW_FIELDS_HEADER).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
         let body = match head.method {
             Method::POST | Method::PUT if media::is_readable(&head.headers) => {
-                Bytes::from_request(Request::from_parts(head, body), &()).await.map_err(|error| refusal(error.status()))?
+                Bytes::from_request(Request::from_parts(head, body), &())
+                    .await
+                    .map_err(|error| refusal(error.status()))?
             }
             Method::POST | Method::PUT => return Err(refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE)),
             _ => Bytes::new(),
@@ -178,7 +181,8 @@ impl Call {
     /// Call it within [`Self::work`]: the body may be large.
     pub fn body<T: DeserializeOwned>(&self) -> Result<T> {
         if self.body.len() > BODY_MAX_BYTES {
-            let message = format!("The request is too large: it has {} bytes of at most {BODY_MAX_BYTES}", self.body.len());
+            let message =
+                format!("The request is too large: it has {} bytes of at most {BODY_MAX_BYTES}", self.body.len());
             return Err(RegistryError::new(code::TOO_LARGE, message));
         }
         let invalid = |why: String| RegistryError::new(code::BAD_REQUEST, format!("Invalid request body: {why}"));

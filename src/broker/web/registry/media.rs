@@ -21,7 +21,8 @@ pub fn of_response(headers: &HeaderMap) -> Option<&'static str> {
         let name = parts.next()?;
         let weight: f32 = parts.find_map(|part| part.strip_prefix("q=")?.parse().ok()).unwrap_or(1.0);
         let is_any = name.starts_with('*') || name == "application/*";
-        let rank = if is_any { TYPES.len() } else { TYPES.iter().position(|known| known.eq_ignore_ascii_case(name))? };
+        let rank =
+            if is_any { TYPES.len() } else { TYPES.iter().position(|known| known.eq_ignore_ascii_case(name))? };
         (weight > 0.0).then_some((weight, rank))
     });
     let (_, rank) = accepted.min_by(|a, b| b.0.total_cmp(&a.0).then(a.1.cmp(&b.1)))?;

@@ -94,7 +94,10 @@ async fn serve(web: Arc<Web>, handler: Handler, request: Request) -> Response {
     let (status, body) = match answer.await {
         Ok(body) if body.is_empty() => (StatusCode::NO_CONTENT, body),
         Ok(body) => (StatusCode::OK, body),
-        Err(error) => (StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), json!(error).to_string()),
+        Err(error) => (
+            StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+            json!(error).to_string(),
+        ),
     };
     let labels = [("method", method.as_str()), ("status", status.as_str())];
     web.status.metrics.counter(&table::REGISTRY_REQUESTS, &labels).increment(1);

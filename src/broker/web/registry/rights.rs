@@ -30,7 +30,8 @@ pub(super) fn check(client: &LocalClient, operation: Operation, scope: &str) -> 
     if is_allowed {
         return Ok(());
     }
-    let what = if let Resource::Topic(name) = resource { format!("the topic '{name}'") } else { "the cluster".to_owned() };
+    let what =
+        if let Resource::Topic(name) = resource { format!("the topic '{name}'") } else { "the cluster".to_owned() };
     Err(RegistryError::new(code::FORBIDDEN, format!("You need an ACL that allows {operation:?} on {what}")))
 }
 

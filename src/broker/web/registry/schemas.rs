@@ -29,7 +29,8 @@ pub async fn types(_: Arc<Call>) -> Answer {
 
 pub async fn by_id(call: Arc<Call>) -> Answer {
     let version = known_or_fresh(&call, with_id).await?;
-    let max_id = call.flag("fetchMaxId").then(|| call.registry().state().highest_id(subject::context(&version.subject)));
+    let max_id =
+        call.flag("fetchMaxId").then(|| call.registry().state().highest_id(subject::context(&version.subject)));
     let shown = SchemaJson { id: None, max_id, ..shape::formatted(&call, version).await? };
     json(&if call.takes_new_fields { shown } else { SchemaJson { subject: None, version: None, ..shown } })
 }
@@ -61,7 +62,9 @@ pub async fn subjects(call: Arc<Call>) -> Answer {
 
 pub async fn versions(call: Arc<Call>) -> Answer {
     let listed = call.work(|call, rules| {
-        call.list(uses(call, rules.state)?.iter().map(|(subject, number)| json!({ "subject": subject, "version": number })))
+        call.list(
+            uses(call, rules.state)?.iter().map(|(subject, number)| json!({ "subject": subject, "version": number })),
+        )
     });
     call.fresh(listed).await
 }
@@ -72,9 +75,12 @@ pub async fn list(call: Arc<Call>) -> Answer {
 
 fn listed(call: &Call, state: &State) -> Answer {
     let prefix = call.subject_prefix("");
-    let mut subjects: BTreeMap<Arc<str>, Vec<Arc<str>>> = state.subjects(&prefix).map(|name| (Arc::clone(name), Vec::new())).collect();
+    let mut subjects: BTreeMap<Arc<str>, Vec<Arc<str>>> =
+        state.subjects(&prefix).map(|name| (Arc::clone(name), Vec::new())).collect();
     if call.flag("aliases") {
-        for (alias, target) in state.aliases().filter(|(alias, _)| subject::has_prefix(alias, &prefix) && call.may_read(alias)) {
+        for (alias, target) in
+            state.aliases().filter(|(alias, _)| subject::has_prefix(alias, &prefix) && call.may_read(alias))
+        {
             subjects.entry(target.into()).or_default().push(Arc::clone(alias));
         }
     }
@@ -93,7 +99,8 @@ fn listed(call: &Call, state: &State) -> Answer {
         let item = json(&SchemaJson { aliases, ..shape::plain(call, version) })?;
         bytes += item.len();
         if bytes > LIST_MAX_BYTES {
-            let message = format!("The list has over {LIST_MAX_BYTES} bytes. Ask for it in pages, with limit={}", items.len());
+            let message =
+                format!("The list has over {LIST_MAX_BYTES} bytes. Ask for it in pages, with limit={}", items.len());
             return Err(RegistryError::new(code::TOO_LARGE, message));
         }
         items.push(item);
@@ -125,7 +132,8 @@ fn with_guid(call: &Call, state: &State) -> Result<Version> {
 
 fn first_readable<'a>(call: &Call, uses: impl Iterator<Item = &'a Version>, id: impl Display) -> Result<Version> {
     let mut uses = uses.peekable();
-    let first = *uses.peek().ok_or_else(|| RegistryError::new(code::SCHEMA_NOT_FOUND, format!("Schema {id} not found")))?;
+    let first =
+        *uses.peek().ok_or_else(|| RegistryError::new(code::SCHEMA_NOT_FOUND, format!("Schema {id} not found")))?;
     let version = uses.find(|version| call.may_read(&version.subject)).unwrap_or(first);
     // The usual message would name the topic.
     call.check(READ, &version.subject).map_err(|_| {

@@ -45,7 +45,8 @@ pub async fn set_mode(call: Arc<Call>) -> Answer {
     let scope = call.scope(Operation::AlterConfigs)?;
     let body: Map<String, Value> = call.work(|call, _| call.body()).await?;
     let name = body.get("mode").filter(|name| !name.is_null());
-    let mode = name.map(|name| from_name(name).ok_or_else(|| RegistryError::new(code::INVALID_MODE, MODES))).transpose()?;
+    let mode =
+        name.map(|name| from_name(name).ok_or_else(|| RegistryError::new(code::INVALID_MODE, MODES))).transpose()?;
     change(&call, Change::SetMode { scope, mode, force: call.flag("force") }).await
 }
 

@@ -33,7 +33,8 @@ pub fn plain(call: &Call, version: &Version) -> SchemaJson {
 /// With the text that the parameter `format` asks for.
 pub async fn formatted(call: &Arc<Call>, version: Version) -> Result<SchemaJson> {
     let mut shown = plain(call, &version);
-    if let (Format::Avro, Some(format @ "resolved")) | (Format::Protobuf, Some(format @ ("serialized" | "ignore_extensions"))) =
+    if let (Format::Avro, Some(format @ "resolved"))
+    | (Format::Protobuf, Some(format @ ("serialized" | "ignore_extensions"))) =
         (version.schema.content.format, call.parameter("format"))
     {
         let format = format.to_owned();

@@ -94,11 +94,15 @@ pub async fn register(call: Arc<Call>) -> Answer {
             serde_json::from_value(answer).map_err(RegistryError::store)?
         }
     };
-    let version = call.registry().state().version(&subject, number, Filter::All).filter(|found| found.id == id).cloned();
+    let version =
+        call.registry().state().version(&subject, number, Filter::All).filter(|found| found.id == id).cloned();
     // Clients that know data contracts run the rules that the schema has inherited.
-    let has_contract = |version: &Version| version.schema.content.metadata.is_some() || version.schema.content.rule_set.is_some();
+    let has_contract =
+        |version: &Version| version.schema.content.metadata.is_some() || version.schema.content.rule_set.is_some();
     match version.filter(|version| call.takes_new_fields || has_contract(version)) {
-        Some(version) => json(&SchemaJson { subject: None, ts: None, deleted: None, ..shape::formatted(&call, version).await? }),
+        Some(version) => {
+            json(&SchemaJson { subject: None, ts: None, deleted: None, ..shape::formatted(&call, version).await? })
+        }
         None => json(&json!({ "id": id })),
     }
 }
