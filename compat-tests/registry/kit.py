@@ -63,6 +63,16 @@ class Registry:
         self.ok("DELETE", f"/subjects/{subject}?permanent=true")
 
 
+class Retrying(Registry):
+    """Asks again after the status 5xx, as the real clients do. Every other answer counts."""
+
+    def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
+        deadline = time.monotonic() + 120
+        while (answer := super().ask(method, path, body))[0] >= 500 and time.monotonic() < deadline:
+            time.sleep(0.02)
+        return answer
+
+
 class Broker(Node):
     """A single node, as a context manager."""
 

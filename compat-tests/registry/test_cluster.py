@@ -4,24 +4,12 @@ import concurrent.futures
 import itertools
 import re
 import threading
-import time
-from typing import Any
 
 import other_registry
-from kit import Registry, record
+from kit import Registry, Retrying, record
 from nodes import Cluster, Node, eventually, pause, resume, tool, until
 
 SETTINGS = {"offsets.topic.num.partitions": "6", "group.initial.rebalance.delay.ms": "0"}
-
-
-class Retrying(Registry):
-    """Asks again after the status 5xx, as the real clients do. Every other answer counts."""
-
-    def ask(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
-        deadline = time.monotonic() + 120
-        while (answer := super().ask(method, path, body))[0] >= 500 and time.monotonic() < deadline:
-            time.sleep(0.02)
-        return answer
 
 
 def leader_with(cluster: Cluster, in_sync: int) -> Node:

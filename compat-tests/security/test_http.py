@@ -104,7 +104,7 @@ def test_a_session_ends_with_a_logout_or_a_new_password(broker):
     assert (broker.user("SASL_SSL", other), broker.user("SASL_SSL", basic("dave:first"))) == (None, None)
 
 
-@pytest.mark.parametrize("line", ["GET /api/session"])
+@pytest.mark.parametrize("line", ["GET /api/session", "GET /subjects", "DELETE /subjects/orders-value"])
 def test_a_foreign_page_gets_nothing(broker, line):
     assert broker.ask("PLAINTEXT", line, {"Origin": f"http://{broker.address('PLAINTEXT')}"}).status != 403
     for headers in ({"Origin": "https://foreign.test"}, {"Host": "foreign.test", "User-Agent": "Mozilla/5.0"}):
@@ -124,6 +124,7 @@ def test_a_request_may_come_byte_by_byte_and_with_the_next_one(broker):
 
 def test_the_registrys_own_port_has_no_console(broker):
     assert broker.ask("REGISTRY", "GET /").json == {}
+    assert [broker.ask("REGISTRY", "GET /subjects", login).status for login in (None, ALICE)] == [401, 200]
     assert broker.ask("REGISTRY", headers=ALICE).status == 404
 
 

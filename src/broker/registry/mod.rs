@@ -165,8 +165,17 @@ impl SchemaRegistry {
         if let Some(parsed) = self.cached(found) {
             return Ok(parsed);
         }
-        let (registry, found) = (Arc::clone(self), found.clone());
-        on_thread(&self.threads_for_records, move || registry.parse(&found)).await
+        let found = found.clone();
+        self.work_on_records(move |registry| registry.parse(&found)).await
+    }
+
+    /// Runs a job that applies schemas to records, on a thread that may block.
+    pub async fn work_on_records<T: Send + 'static>(
+        self: &Arc<Self>,
+        job: impl FnOnce(&Self) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let registry = Arc::clone(self);
+        on_thread(&self.threads_for_records, move || job(&registry)).await
     }
 
     /// Runs a job that parses schemas or goes through many subjects, on a thread that may block.

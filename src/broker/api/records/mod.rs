@@ -7,3 +7,4 @@ pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod produce_in_transaction;
+mod schema_validation;

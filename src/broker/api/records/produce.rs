@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use super::produce_in_transaction::Confirmed;
-use super::{fetch, produce_in_transaction};
+use super::{fetch, produce_in_transaction, schema_validation};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::activity::Wait;
@@ -29,6 +29,7 @@ use crate::protocol::message_set;
 use crate::protocol::produce_request::{self, BATCH_VERSION, ProduceRequest, TopicData};
 use crate::protocol::produce_response::{self, PartitionReply, ProduceReply, TopicReply};
 use crate::protocol::record_batch::{BatchHeader, BatchView, TimestampType};
+use crate::registry::RegistryError;
 use crate::replica::Partition;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::produced::{self, info};
@@ -345,6 +346,12 @@ async fn append_valid(
         Some((anew, memory)) => (anew, Some(Arc::new(memory))),
         None => (records, context.memory.clone()),
     };
+    let schema_rules = partition.config().schema_validation;
+    if let Some(rules) = schema_rules {
+        // In a box, so that the requests of other topics need no space for it.
+        let checked = Box::pin(schema_validation::check(&broker.schemas, rules, target.topic, &records)).await;
+        checked.map_err(registry_failure)?.map_err(|error| batch_failure(&error, partition.log().start_offset()))?;
+    }
     let guard = target.confirmed.guard(partition).map_err(|error| {
         let message = (error == ResponseError::InvalidTxnState)
             .then(|| "the producer has not added this partition to its transaction".to_owned());
@@ -511,6 +518,12 @@ fn batch_failure(error: &BatchError, log_start_offset: i64) -> Failure {
         log_start_offset: if known_offset { log_start_offset } else { -1 },
         leader: None,
     }
+}
+
+/// With this code, every producer sends the batch again.
+fn registry_failure(error: RegistryError) -> Failure {
+    let detail = format!("the topic checks schemas, but the schema registry cannot answer: {error}");
+    Failure { message: Some(detail.clone()), detail, ..Failure::of(ResponseError::NotEnoughReplicas) }
 }
 
 fn replica_failure(error: &ReplicaError, partition: &Partition) -> Failure {

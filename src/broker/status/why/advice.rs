@@ -81,7 +81,7 @@ fn kind(api_key: i16, error: ResponseError) -> (&'static str, &'static str) {
         ),
         ResponseError::CorruptMessage | ResponseError::InvalidRecord => (
             "bad_records",
-            "the producer sent invalid records: check its library and everything between it and the broker",
+            "the producer sent invalid records: check its serializer, its library, and everything between it and the broker",
         ),
         ResponseError::RequestTimedOut if is_produce => (
             "not_acknowledged",
