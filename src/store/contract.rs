@@ -7,8 +7,8 @@ use std::path::Path;
 
 use crate::types::piece::Piece;
 use crate::{
-    BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement, Retention, Run, RunInfo,
-    Select, Space, StateKind, StoreError, Write, WrittenEnd,
+    AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement, Retention, Run,
+    RunInfo, Select, Space, StateKind, StoreError, Write, WrittenEnd,
 };
 
 /// One log directory, for those who own it. `disk::DiskStore` and `MemoryStore` of the tests pass the same conformance
@@ -136,7 +136,7 @@ pub trait StoreSpace: StoreStatus {
     /// The result of the last look at the file system. It is a second old, unless the disk stalls.
     fn space(&self) -> Result<Space, StoreError>;
 
-    /// The sum of [`LogStore::size_bytes`] over all partitions.
+    /// The sum of [`LogStore::size_bytes`] over all partitions, without borrowed segments.
     fn live_bytes(&self) -> u64;
 
     /// How much disk space records take: live ones, dead ones that are not removed yet, and space allocated for the next ones. While there are writes, the
@@ -145,6 +145,16 @@ pub trait StoreSpace: StoreStatus {
 
     /// How much of [`Self::used_bytes`] is dead, but shares a file with live records.
     fn trapped_bytes(&self) -> u64 {
+        0
+    }
+
+    /// The partitions with records in borrowed segments, sorted. To delete these records frees no space.
+    fn borrowers(&self) -> Vec<LocalId> {
+        Vec::new()
+    }
+
+    /// How much disk space Kafka's borrowed files take, dead or alive. It is no part of [`Self::used_bytes`].
+    fn borrowed_bytes(&self) -> u64 {
         0
     }
 
@@ -162,7 +172,7 @@ pub trait StoreSpace: StoreStatus {
 
 /// The log directory as a whole: what a node needs for its start and stop, for upgrades and for backups.
 ///
-/// Nothing here changes a partition.
+/// Nothing here changes a partition that is in use.
 pub trait StoreAdmin: StoreStatus {
     /// The partitions with records in files that are missing or too short, each with the error for the first such run.
     fn find_missing(&self) -> BoxFuture<Result<Vec<(LocalId, StoreError)>, StoreError>> {
@@ -174,6 +184,18 @@ pub trait StoreAdmin: StoreStatus {
 
     /// Lets the store write what older versions do not read: a spool, and packs in the index. So call this only when nobody can go back to one.
     fn allow_newest_format(&self) {}
+
+    /// Adds Kafka's segments to partitions that nobody else uses yet. They are read where they are, and never changed or
+    /// removed. Blocks until this is durable. Older versions refuse the folder from then on.
+    fn borrow_segments(&self, _logs: &[AdoptedLog]) -> Result<(), StoreError> {
+        Err(self.offline().unwrap_or(StoreError::Closed))
+    }
+
+    /// Takes the borrowed segments away from Kafka, and removes the dead ones. The others are copied into ordinary files
+    /// in the background. Blocks. After a crash the store has all its records, and this can be repeated.
+    fn own_segments(&self) -> Result<(), StoreError> {
+        self.offline().map_or(Ok(()), Err)
+    }
 
     /// Where the writes end that are done, for a backup. `None` if the store has no record files.
     fn written_end(&self) -> Option<WrittenEnd> {

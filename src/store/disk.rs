@@ -8,9 +8,12 @@
 //!           index/            RocksDB
 //!           records/N.rec     record files: the log of all writes
 //!           records/N.moved   records that were moved out of mostly dead files, or compacted
+//!           records/N.kafka   segments that Kafka wrote, unless the file `borrowed` says where they are
 //!           records/N.index   a copy of the index
 //!           records/spool     the newest writes, on their way to the record files
 //! ```
+
+mod segments;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -22,9 +25,10 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use super::folder::{damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
+use super::folder::{Properties, damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
 use super::index::apply::{Applier, DeadFile};
 use super::index::table::Table;
+use super::io::borrowed::Borrowing;
 use super::io::pool::IoPool;
 use super::io::{Disk, Folder, sync_folder};
 use super::read::Reader;
@@ -39,8 +43,8 @@ use super::write::spool::replay::replay;
 use super::write::spool::{Backlog, Spool};
 use super::write::writer::Writer;
 use super::{
-    BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement, Retention, Run,
-    RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
+    AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement,
+    Retention, Run, RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
 };
 use crate::types::piece::Piece;
 
@@ -50,6 +54,8 @@ pub use super::options::StoreOptions;
 /// [`crate::RecordStore`] in a folder. If it is dropped without [`StoreAdmin::close`], it completes the queued writes, and the next start recovers as after a crash.
 pub struct DiskStore {
     shared: Arc<Shared>,
+    properties: Arc<Properties>,
+    borrowing: Arc<Borrowing>,
     pool: IoPool,
     writer: Mutex<Option<JoinHandle<()>>>,
     #[cfg(test)]
@@ -95,10 +101,12 @@ impl DiskStore {
         let reserves = options.fit(disk.space().map_err(failed)?);
         let properties = Arc::new(read_or_make_properties(&path)?);
         let store_id = properties.store_id;
+        let borrowing = Arc::new(Borrowing::open(disk, &path).map_err(failed)?);
+        let disk: Arc<dyn Disk> = borrowing.clone();
         replay(&*disk, &path, options.on_failure).map_err(refused)?;
         let (index, is_made_again) = open_index(&options, store_id, &*disk).map_err(refused)?;
         let opened_clean = take_clean_stop(&path).map_err(failed)? && !is_made_again;
-        if properties.has_newest_version() {
+        if properties.allows_packs() {
             index.allow_packs();
         }
         let index = Arc::new(index);
@@ -108,7 +116,12 @@ impl DiskStore {
         table.restore(index.partitions().map_err(refused)?);
         let files = index.files().map_err(refused)?;
         let next_local_id = position.map_or(1, |position| position.next_local_id);
-        let mut applier = Applier::new(index.clone(), table.clone(), files, next_local_id).map_err(refused)?;
+        let mut applier =
+            Applier::new(index.clone(), table.clone(), files, next_local_id, disk.clone()).map_err(refused)?;
+        if applier.segments().next().is_some() {
+            // The properties may have been lost, and made again.
+            properties.allow_segments().map_err(failed)?;
+        }
         let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, options.cut_damage);
         let recovered = recovery.run(position).map_err(refused)?;
         index.end_recovery().map_err(refused)?;
@@ -134,13 +147,13 @@ impl DiskStore {
             took_ms = begun.elapsed().as_millis() as u64,
             "opened the log directory"
         );
-        let for_space = Arc::downgrade(&shared);
+        let (for_space, version) = (Arc::downgrade(&shared), properties.clone());
         let on_space = Box::new(move |space: io::Result<Space>| match for_space.upgrade() {
             Some(shared) => {
                 // This runs every second anyway. A timer of its own would wake an idle broker more often.
                 shared.reader.scans.release(Instant::now());
                 // After an error, there are no packs until the next attempt.
-                if shared.may_use_newest_format() && properties.raise_version().is_ok() {
+                if shared.may_use_newest_format() && version.raise_version().is_ok() {
                     shared.index.allow_packs();
                 }
                 spare::refill(&shared.path);
@@ -178,6 +191,8 @@ impl DiskStore {
         let writer = std::thread::Builder::new().name("store-writer".into()).spawn(write).map_err(failed)?;
         Ok(DiskStore {
             shared,
+            properties,
+            borrowing,
             pool,
             writer: Mutex::new(Some(writer)),
             #[cfg(test)]
@@ -399,6 +414,18 @@ impl StoreSpace for DiskStore {
         self.shared.trapped_bytes()
     }
 
+    fn borrowers(&self) -> Vec<LocalId> {
+        let segments = if self.borrowing.borrows() { self.shared.reader.segments() } else { Vec::new() };
+        let mut borrowers: Vec<LocalId> = segments.into_iter().map(|(_, local_id)| local_id).collect();
+        borrowers.sort_unstable();
+        borrowers.dedup();
+        borrowers
+    }
+
+    fn borrowed_bytes(&self) -> u64 {
+        self.borrowing.bytes()
+    }
+
     fn limit_to(&self, budget_bytes: Option<u64>) -> u64 {
         self.shared.limit_to(budget_bytes)
     }
@@ -428,6 +455,14 @@ impl StoreAdmin for DiskStore {
 
     fn allow_newest_format(&self) {
         self.shared.allow_newest_format();
+    }
+
+    fn borrow_segments(&self, logs: &[AdoptedLog]) -> Result<(), StoreError> {
+        self.borrow(logs)
+    }
+
+    fn own_segments(&self) -> Result<(), StoreError> {
+        self.own()
     }
 
     fn written_end(&self) -> Option<super::WrittenEnd> {
@@ -656,8 +691,8 @@ mod tests {
         subject.store.take();
         let path = subject.folder.path().join(PROPERTIES);
         let text = std::fs::read_to_string(&path).expect("properties");
-        std::fs::write(&path, text.replace("version=1", "version=3")).expect("write");
+        std::fs::write(&path, text.replace("version=1", "version=4")).expect("write");
         let error = DiskStore::open(small(subject.folder.path())).err().expect("refused").to_string();
-        assert!(error.contains("format 3") && error.contains("newer version"), "{error}");
+        assert!(error.contains("format 4") && error.contains("newer version"), "{error}");
     }
 }

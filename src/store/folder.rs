@@ -14,11 +14,13 @@ use super::io::sync_folder;
 
 /// Version of the folder's layout. A folder with a newer one is refused. It rises with each change that older programs cannot read: a new kind of row, entry or key,
 /// or a new version of one. Then an older program says so, and does not stumble over the first new row.
-pub(super) const FORMAT_VERSION: u32 = SECOND_VERSION;
+pub(super) const FORMAT_VERSION: u32 = THIRD_VERSION;
 /// A folder keeps this version, so that people can go back, until it needs a later one.
 const FIRST_VERSION: u32 = 1;
 /// The folder may have a spool, and its index packs. An older program would cut off the records that are only in the spool.
 const SECOND_VERSION: u32 = 2;
+/// The index may have rows for Kafka's segments. Only a folder that adopts some gets this version.
+const THIRD_VERSION: u32 = 3;
 pub(super) const PROPERTIES: &str = "store.properties";
 const CLEAN_STOP: &str = "clean-stop";
 /// A file in `records` that only takes up space. When the disk is full, it is removed, so that there is room to delete
@@ -91,16 +93,25 @@ pub(super) struct Properties {
 }
 
 impl Properties {
-    pub(super) fn has_newest_version(&self) -> bool {
-        *self.version.lock() == FORMAT_VERSION
+    pub(super) fn allows_packs(&self) -> bool {
+        *self.version.lock() >= SECOND_VERSION
     }
 
-    /// Keeps older programs out. Call this before you write something that they cannot read. Blocks.
+    /// Keeps older programs out. Call this before you write a spool or packs. Blocks.
     pub(super) fn raise_version(&self) -> io::Result<()> {
+        self.raise_to(SECOND_VERSION)
+    }
+
+    /// Keeps programs out that would take Kafka's segments for missing files. Blocks.
+    pub(super) fn allow_segments(&self) -> io::Result<()> {
+        self.raise_to(THIRD_VERSION)
+    }
+
+    fn raise_to(&self, needed: u32) -> io::Result<()> {
         let mut version = self.version.lock();
-        if *version < FORMAT_VERSION {
-            make_properties(&self.path, self.store_id, FORMAT_VERSION)?;
-            *version = FORMAT_VERSION;
+        if *version < needed {
+            make_properties(&self.path, self.store_id, needed)?;
+            *version = needed;
         }
         Ok(())
     }

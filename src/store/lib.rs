@@ -1,6 +1,6 @@
 //! The partition store. Keeps runs of record batches, and the state rows that change together with them. Finds them again after any crash.
 //!
-//! A store knows runs, offsets and rows. It never looks into a record batch. Only this room uses record files.
+//! A store knows runs, offsets and rows. It looks into a record batch only in Kafka's segments. Only this room uses record files.
 //!
 //! ```text
 //!             log start offset                       end offset
@@ -206,6 +206,28 @@ pub struct NewRun {
     pub last_offset: i64,
     pub max_timestamp_ms: i64,
     pub batches: Bytes,
+}
+
+/// A file of Kafka with record batches of format 2. Paths lead from the store's folder.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Segment {
+    pub path: String,
+    pub offset_index: Option<String>,
+    pub time_index: Option<String>,
+    /// The offset in its name.
+    pub base_offset: i64,
+    /// The last offset of the batch that ends at `length_bytes`. Otherwise the last run counts as damaged.
+    pub last_offset: i64,
+    pub length_bytes: u64,
+    pub max_timestamp_ms: i64,
+}
+
+/// The segments of one partition, in order. They share no offsets with its runs, and none ends below its log start.
+#[derive(Clone, Debug)]
+pub struct AdoptedLog {
+    pub local_id: LocalId,
+    pub end_offset: i64,
+    pub segments: Vec<Segment>,
 }
 
 /// When a write counts as done.

@@ -5,5 +5,6 @@ pub mod dump;
 pub(super) mod far_copy;
 pub(super) mod new_file;
 pub(super) mod record_file;
+pub(super) mod segment;
 pub(super) mod walk;
 pub(super) mod write_group;

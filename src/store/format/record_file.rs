@@ -70,13 +70,15 @@ pub(crate) enum FileKind {
     Log,
     /// `N.moved`: runs that were moved or compacted. Only the index knows which of them count.
     Moved,
+    /// `N.kafka`: a segment that Kafka wrote ([`super::segment`]). It is never written to, and may be borrowed.
+    Segment,
 }
 
 impl FileKind {
-    const ALL: [Self; 2] = [Self::Log, Self::Moved];
+    const ALL: [Self; 3] = [Self::Log, Self::Moved, Self::Segment];
 
     pub(crate) fn of(file_id: u64) -> Self {
-        if file_id < Self::Moved.first_id() { Self::Log } else { Self::Moved }
+        Self::ALL.into_iter().rfind(|kind| file_id >= kind.first_id()).unwrap_or(Self::Log)
     }
 
     /// The id of the file with the number 0 in its name. A part of the format.
@@ -84,6 +86,7 @@ impl FileKind {
         match self {
             Self::Log => 0,
             Self::Moved => 1 << 32,
+            Self::Segment => 1 << 48,
         }
     }
 
@@ -91,7 +94,7 @@ impl FileKind {
     pub(crate) fn is_in_log(self) -> bool {
         match self {
             Self::Log => true,
-            Self::Moved => false,
+            Self::Moved | Self::Segment => false,
         }
     }
 
@@ -99,6 +102,7 @@ impl FileKind {
         match self {
             Self::Log => ".rec",
             Self::Moved => ".moved",
+            Self::Segment => ".kafka",
         }
     }
 }
@@ -107,6 +111,18 @@ impl FileKind {
 pub(crate) fn file_name(file_id: u64) -> String {
     let kind = FileKind::of(file_id);
     format!("{}{}", file_id - kind.first_id(), kind.suffix())
+}
+
+const INDEX_SUFFIXES: [&str; 2] = ["-offsets", "-times"];
+
+/// The names of a segment's offset index and time index.
+pub(crate) fn index_names(file_id: u64) -> [String; 2] {
+    INDEX_SUFFIXES.map(|suffix| file_name(file_id) + suffix)
+}
+
+/// Like [`file_id_of`], but an index of a segment has the id of the segment.
+pub(crate) fn owner_of(name: &str) -> Option<u64> {
+    file_id_of(INDEX_SUFFIXES.iter().find_map(|suffix| name.strip_suffix(suffix)).unwrap_or(name))
 }
 
 /// The id in the name of a record file; `None` for other names.
@@ -480,6 +496,7 @@ mod tests {
             ((1 << 32) - 1, FileKind::Log, "4294967295.rec"),
             (1 << 32, FileKind::Moved, "0.moved"),
             ((1 << 32) + 12, FileKind::Moved, "12.moved"),
+            ((1 << 48) + 3, FileKind::Segment, "3.kafka"),
         ] {
             assert_eq!((FileKind::of(file_id), &*file_name(file_id), file_id_of(name)), (kind, name, Some(file_id)));
         }

@@ -13,6 +13,7 @@ use super::values::{FileValue, NO_TIMESTAMP, PartitionValue, Position, RunValue}
 use super::{Batch, Index};
 use crate::format::record_file::{FileKind, Seed};
 use crate::format::write_group::{Change, Entry};
+use crate::io::Disk;
 use crate::{LocalId, StoreError};
 
 /// One step removes at most this many index rows, so that the writer returns to its queue within a few milliseconds.
@@ -33,6 +34,10 @@ pub(crate) struct Applier {
     pub(crate) filling: HashSet<u64>,
     /// Bytes of the live runs in all files.
     live_bytes: u64,
+    /// The part of them in Kafka's segments.
+    live_segment_bytes: u64,
+    /// Tells whether segments are borrowed. Then they take none of the store's space, and their death frees none.
+    disk: Arc<dyn Disk>,
     /// Whether a file has lost its last live run since the last checkpoint.
     has_dead_file: bool,
     dirty_files: HashSet<u64>,
@@ -62,12 +67,17 @@ struct Reaped {
     bytes: u64,
 }
 
+fn is_segment(file_id: u64) -> bool {
+    FileKind::of(file_id) == FileKind::Segment
+}
+
 impl Applier {
     pub(crate) fn new(
         index: Arc<Index>,
         table: Arc<Table>,
         files: Vec<(u64, FileValue)>,
         next_local_id: u64,
+        disk: Arc<dyn Disk>,
     ) -> Result<Self, StoreError> {
         let mut to_reap: VecDeque<_> =
             index.deleted()?.into_iter().map(|local_id| Reap::Deleted(local_id, 0)).collect();
@@ -79,6 +89,8 @@ impl Applier {
             table,
             filling: HashSet::default(),
             live_bytes: files.iter().map(|(_, file)| file.live_bytes).sum(),
+            live_segment_bytes: files.iter().filter(|(id, _)| is_segment(*id)).map(|(_, file)| file.live_bytes).sum(),
+            disk,
             has_dead_file: false,
             files: files.into_iter().collect(),
             dirty_files: HashSet::default(),
@@ -126,9 +138,26 @@ impl Applier {
         self.files.keys().copied().rfind(|file_id| FileKind::of(*file_id).is_in_log()).unwrap_or(0)
     }
 
-    /// Bytes of the live runs in all files.
+    /// Bytes of the live runs in all files that are not borrowed.
     pub(crate) fn live_bytes(&self) -> u64 {
-        self.live_bytes
+        self.live_bytes - self.live_segment_bytes + self.own_segment_bytes()
+    }
+
+    /// Bytes of the live runs in segments that are not borrowed.
+    pub(crate) fn own_segment_bytes(&self) -> u64 {
+        if self.disk.borrows() { 0 } else { self.live_segment_bytes }
+    }
+
+    pub(crate) fn segments(&self) -> impl Iterator<Item = (u64, &FileValue)> {
+        self.files.range(FileKind::Segment.first_id()..).map(|(file_id, file)| (*file_id, file))
+    }
+
+    pub(crate) fn is_borrowed(&self, file_id: u64) -> bool {
+        is_segment(file_id) && self.disk.borrows()
+    }
+
+    fn own_files(&self) -> impl Iterator<Item = &FileValue> {
+        self.files.iter().filter(|(file_id, _)| !self.is_borrowed(**file_id)).map(|(_, file)| file)
     }
 
     /// Files that get no more writes: those of the log before `log_file_id`, and finished ones with moved runs.
@@ -136,18 +165,19 @@ impl Applier {
         let is_full = move |file_id: u64| match FileKind::of(file_id) {
             FileKind::Log => file_id < log_file_id,
             FileKind::Moved => !self.filling.contains(&file_id),
+            FileKind::Segment => true,
         };
         self.files.iter().map(|(file_id, file)| (*file_id, file)).filter(move |(file_id, _)| is_full(*file_id))
     }
 
     /// How much disk space the full files take.
     pub(crate) fn full_bytes(&self) -> u64 {
-        self.files.values().map(|file| file.length_bytes).sum()
+        self.own_files().map(|file| file.length_bytes).sum()
     }
 
     /// The dead bytes in files that also have live records. Only a copy of the live ones frees them.
     pub(crate) fn trapped_bytes(&self) -> u64 {
-        let files = self.files.values().filter(|file| file.live_bytes > 0);
+        let files = self.own_files().filter(|file| file.live_bytes > 0);
         files.map(|file| file.length_bytes.saturating_sub(file.live_bytes)).sum()
     }
 
@@ -305,6 +335,9 @@ impl Applier {
         if let Some(file) = self.files.get_mut(&run.file_id) {
             file.live_bytes += u64::from(run.length_bytes);
             self.live_bytes += u64::from(run.length_bytes);
+            if is_segment(run.file_id) {
+                self.live_segment_bytes += u64::from(run.length_bytes);
+            }
             self.dirty_files.insert(run.file_id);
         }
     }
@@ -315,6 +348,9 @@ impl Applier {
             let dead_bytes = u64::from(run.length_bytes).min(file.live_bytes);
             file.live_bytes -= dead_bytes;
             self.live_bytes = self.live_bytes.saturating_sub(dead_bytes);
+            if is_segment(run.file_id) {
+                self.live_segment_bytes -= dead_bytes;
+            }
             self.has_dead_file |= file.live_bytes == 0;
             self.dirty_files.insert(run.file_id);
         }
@@ -514,7 +550,9 @@ impl Applier {
             }
         }
         let dead = self.full_files(position.file_id).filter(|(_, file)| file.live_bytes == 0);
-        let dead: Vec<_> = dead.map(|(file_id, file)| DeadFile { file_id, length_bytes: file.length_bytes }).collect();
+        let freed_bytes = |file_id, file: &FileValue| if self.is_borrowed(file_id) { 0 } else { file.length_bytes };
+        let dead: Vec<_> =
+            dead.map(|(file_id, file)| DeadFile { file_id, length_bytes: freed_bytes(file_id, file) }).collect();
         for DeadFile { file_id, .. } in &dead {
             self.files.remove(file_id);
             batch.delete_file(*file_id);

@@ -19,11 +19,6 @@ const MOST_PACKED_RUNS: usize = 128;
 pub(super) type Edit = (RunKey, Option<RunValue>);
 
 impl Index {
-    /// The run that begins at `base_offset`.
-    pub(crate) fn run(&self, local_id: LocalId, base_offset: i64) -> Result<Option<RunValue>, StoreError> {
-        Ok(self.runs_at(local_id, &[base_offset])?.pop().flatten())
-    }
-
     /// The runs that begin at these offsets, which must rise.
     pub(crate) fn runs_at(&self, local_id: LocalId, base_offsets: &[i64]) -> Result<Vec<Option<RunValue>>, StoreError> {
         let mut packs = Packs::of(self, self.families_with(Rows::Runs)?, local_id);

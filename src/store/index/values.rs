@@ -1,6 +1,7 @@
 //! Values of the index: a version byte, then variable-length integers. Unknown bytes are an error, never a guess.
 
 pub(crate) mod pack;
+mod segment;
 
 use uuid::Uuid;
 
@@ -68,7 +69,7 @@ pub(crate) struct Position {
 /// A record file's row.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct FileValue {
-    /// Same as in the file's header. The header is read only for files without a row.
+    /// Same as in the file's header. The header is read only for files without a row. For a segment: its partition.
     pub salt: u64,
     /// Bytes of the runs that have an index row.
     pub live_bytes: u64,
@@ -119,7 +120,7 @@ pub(crate) struct RunValue {
     pub position: u64,
     /// Length of the batches.
     pub length_bytes: u32,
-    /// Checksum of the batches, made by [`crate::format::record_file::Seed`].
+    /// Checksum of the batches, made by [`crate::format::record_file::Seed`]. For a run in a segment, see [`segment`].
     pub crc: u32,
     /// The largest timestamp of this run and all runs before it, even deleted ones. It never falls from run to run. So a binary search finds a timestamp even
     /// if the timestamps themselves are in any order.
@@ -428,7 +429,7 @@ mod tests {
         run.encode_to(0, &mut run_bytes);
         let written = [position.encode(), file.encode(), partition.encode(), run_bytes].map(|bytes| hex(&bytes));
         let expected = match crate::folder::FORMAT_VERSION {
-            1 | 2 => [
+            1..=3 => [
                 "010102030405",
                 "02010203",
                 "030000000000000000000000000000000100000002000304000a",

@@ -3,6 +3,7 @@
 //! It knows names, bytes and when they are durable, but not what the bytes mean. Every call blocks. It also waits while descriptors or
 //! memory are short, so its errors are those of the disk.
 
+pub(super) mod borrowed;
 pub(super) mod buffers;
 pub(super) mod errors;
 pub(super) mod group_memory;
@@ -65,6 +66,14 @@ pub trait Disk: Send + Sync {
     /// Whether [`WriteMode::Direct`] really goes past the page cache.
     fn has_direct_io(&self) -> bool {
         true
+    }
+    /// Whether some files lie elsewhere, and belong to Kafka. Does not block.
+    fn borrows(&self) -> bool {
+        false
+    }
+    /// The path of a file that lies elsewhere, from the store's folder.
+    fn borrowed_path(&self, _name: &str) -> Option<String> {
+        None
     }
 }
 

@@ -11,6 +11,7 @@ mod parts;
 mod read_ahead;
 mod scan;
 mod scanning;
+mod segments;
 mod shape;
 #[cfg(test)]
 pub(crate) mod test_consumer;
@@ -42,6 +43,7 @@ use loaded::{ReadFile, ReadFiles};
 use parts::Parts;
 use read_ahead::ReadAhead;
 use scan::Scans;
+use segments::Divisions;
 use shape::Shape;
 use way::{Facts, Way};
 
@@ -88,6 +90,7 @@ pub(super) struct Reader {
     open: Mutex<HashMap<(u64, Through), Arc<dyn DiskFile>>>,
     /// The full files that the index knew at the start, with their lengths.
     pub(super) first_files: Vec<(u64, u64)>,
+    divisions: Divisions,
     ahead: ReadAhead,
     read_files: ReadFiles,
     pub(super) drop_behind: DropBehind,
@@ -117,6 +120,7 @@ impl Reader {
             salts: RwLock::default(),
             open: Mutex::default(),
             first_files: Vec::new(),
+            divisions: Divisions::default(),
             ahead: ReadAhead::default(),
             read_files: ReadFiles::default(),
             drop_behind: DropBehind::new(options.fast_read_bytes_per_s),
@@ -148,6 +152,7 @@ impl Reader {
         open.remove(&(file_id, Through::Cache));
         open.remove(&(file_id, Through::Device));
         drop(open);
+        self.divisions.forget_file(file_id);
         self.ahead.forget_file(file_id);
         self.read_files.forget_file(file_id);
     }
@@ -179,7 +184,7 @@ impl Reader {
         match FileKind::of(file_id) {
             FileKind::Log => {}
             // The index has no row for a moved run before it is written.
-            FileKind::Moved => return u64::MAX,
+            FileKind::Moved | FileKind::Segment => return u64::MAX,
         }
         // In this order: the writer puts a group into the spool before it counts as written.
         let written = *self.written.lock();
@@ -216,15 +221,24 @@ impl Reader {
         &self,
         local_id: LocalId,
     ) -> Result<impl Iterator<Item = Result<Row, StoreError>> + '_, StoreError> {
-        self.rows_from(local_id, 0)
+        self.runs_from(local_id, 0)
     }
 
-    /// The live runs from the one that holds `from_offset` on, or from the next one.
+    /// Like [`Self::runs_from`], but an undivided segment is one row.
     fn rows_from(
         &self,
         local_id: LocalId,
         from_offset: i64,
     ) -> Result<impl Iterator<Item = Result<Row, StoreError>> + '_, StoreError> {
+        Ok(self.live_rows(local_id, from_offset)?.0)
+    }
+
+    /// Like [`Self::rows_from`]. Also returns `from_offset`, or the log start offset if that is higher.
+    fn live_rows(
+        &self,
+        local_id: LocalId,
+        from_offset: i64,
+    ) -> Result<(impl Iterator<Item = Result<Row, StoreError>> + '_, i64), StoreError> {
         let value = self.value(local_id)?;
         let from_offset = from_offset.max(value.log_start_offset);
         let mut rows = self.index.runs_from(local_id, from_offset)?.peekable();
@@ -235,8 +249,9 @@ impl Reader {
                 self.index.runs_from(local_id, first.map_or(from_offset, |(base_offset, _)| base_offset))?.peekable();
         }
         // A new run may be in the index shortly before its group counts as applied.
-        Ok(rows
-            .take_while(move |row| row.as_ref().map_or(true, |(base_offset, _)| *base_offset < value.log_end_offset)))
+        let rows = rows
+            .take_while(move |row| row.as_ref().map_or(true, |(base_offset, _)| *base_offset < value.log_end_offset));
+        Ok((rows, from_offset))
     }
 
     /// Calls `read` with the wanted rows. Tries again if the first run was moved to another file in the meantime, and if the index may keep the wanted rows back.
@@ -259,7 +274,7 @@ impl Reader {
             let result = read(&rows, filled);
             if result.is_err()
                 && let Some((base_offset, run)) = rows.first()
-                && self.index.run(request.local_id, *base_offset)?.as_ref() != Some(run)
+                && self.run_at(request.local_id, *base_offset)?.as_ref() != Some(run)
             {
                 continue;
             }
@@ -354,7 +369,8 @@ impl Reader {
     /// Chooses the way for runs of one file, and scans or loads them. If that fails, it chooses again without that way.
     fn begin_way(&self, local_id: LocalId, file_id: u64, shape: Shape) -> (Way, Option<Scanned>) {
         let mut facts = Facts {
-            scans: self.scans.facts(Instant::now()),
+            // A segment has one partition, so nobody else needs its chunks.
+            scans: self.scans.facts(Instant::now()).filter(|_| FileKind::of(file_id) != FileKind::Segment),
             is_in_scan_memory: self.scans.has_all(file_id, &shape.span),
             may_load: self.written_to(file_id) == u64::MAX,
             neighbours_follow: self.read_file(file_id).is_some_and(|file| file.want(shape.bytes)),
@@ -424,7 +440,7 @@ impl Reader {
         }
         let mut cut = |batches: &[u8]| select.cut(&info, batches).map_err(|what| self.damaged(base_offset, run, &what));
         if !is_long(run)
-            && let Some(batches) = at.read_into(run, parts.room(run.length_bytes as usize))
+            && let Some(batches) = at.read_into(base_offset, run, parts.room(run.length_bytes as usize))
         {
             let cut = cut(batches)?;
             if let Some(wanted) = cut.range {
@@ -535,7 +551,7 @@ impl Reader {
     fn wanted_rows(&self, request: &ReadRequest, may_scan: bool) -> Result<(Vec<Row>, bool), StoreError> {
         let mut rows = Vec::new();
         let (mut bytes, mut section) = (0, None);
-        for row in self.rows_from(request.local_id, request.from_offset)? {
+        for row in self.runs_from(request.local_id, request.from_offset)? {
             let (base_offset, run) = row?;
             if base_offset >= request.end_offset || bytes >= request.max_bytes {
                 break;
@@ -568,7 +584,7 @@ impl Reader {
         let read = |through| self.read_part(run.file_id, through, run.position, run.length_bytes as usize);
         // If the page cache cannot read the run, or returns wrong bytes, the device decides.
         if let Ok(found) = read(Through::Cache)
-            && seed.checksum(run.position, &found) == run.crc
+            && run.matches(base_offset, seed, &found)
         {
             return Ok((found, true));
         }
@@ -576,14 +592,14 @@ impl Reader {
         if found.len() < run.length_bytes as usize {
             return Err(self.damaged(base_offset, run, "the file ends within the run"));
         }
-        if seed.checksum(run.position, &found) != run.crc {
+        if !run.matches(base_offset, seed, &found) {
             return Err(self.damaged(base_offset, run, "the run's checksum is wrong"));
         }
         Ok((found, false))
     }
 
     fn damaged(&self, base_offset: i64, run: &RunValue, what: &str) -> StoreError {
-        let (file, position) = (file_name(run.file_id), run.position);
+        let (file, position) = (self.name_of(run.file_id), run.position);
         StoreError::BrokenRun { run: run.info(base_offset), file, position, what: what.to_owned() }
     }
 
@@ -598,13 +614,13 @@ impl Reader {
         from_offset: i64,
         limit: usize,
     ) -> Result<Vec<RunInfo>, StoreError> {
-        let rows = self.rows_from(local_id, from_offset)?.take(limit);
+        let rows = self.runs_from(local_id, from_offset)?.take(limit);
         rows.map(|row| row.map(|(base_offset, run)| run.info(base_offset))).collect()
     }
 
-    /// See [`super::LogStore::find_timestamp`]. Uses binary search over the largest timestamps so far. Reads run by run only if a run before the first one
+    /// The first row with such a timestamp. Uses binary search over the largest timestamps so far. Reads run by run only if a run before the first one
     /// has a larger timestamp than the wanted one, or if rows of an older version have no such timestamp.
-    pub(super) fn find_timestamp(
+    fn find_row_by_timestamp(
         &self,
         local_id: LocalId,
         timestamp_ms: i64,
@@ -690,7 +706,8 @@ impl Reader {
                 best = Some(run.info(base_offset));
             }
         }
-        Ok(best)
+        // The row may stand for all runs of a segment.
+        best.map_or(Ok(None), |row| self.find_timestamp(local_id, row.max_timestamp_ms, row.base_offset))
     }
 }
 
@@ -706,10 +723,10 @@ struct At {
 
 impl At {
     /// Reads a run from the page cache. `None` if it is not in its file yet, cannot be read, or has a wrong checksum. [`Reader::read_run`] handles these cases.
-    fn read_into<'a>(&self, run: &RunValue, room: &'a mut [u8]) -> Option<&'a [u8]> {
+    fn read_into<'a>(&self, base_offset: i64, run: &RunValue, room: &'a mut [u8]) -> Option<&'a [u8]> {
         let (file, seed) = self.file.as_ref().filter(|_| end_of(run) <= self.written_to)?;
         file.read_into(run.position, room).ok()?;
-        (seed.checksum(run.position, room) == run.crc).then_some(room)
+        run.matches(base_offset, *seed, room).then_some(room)
     }
 }
 

@@ -107,7 +107,7 @@ impl Reader {
     ) -> Option<Result<bool, StoreError>> {
         let (info, window) = (run.info(base_offset), &scanned.window);
         let batches = window.bytes(place_of(run))?;
-        if scanned.seed.checksum(run.position, &batches) != run.crc {
+        if !run.matches(base_offset, scanned.seed, &batches) {
             return None;
         }
         let cut = match select.cut(&info, &batches) {

@@ -14,7 +14,7 @@ use crate::{LocalId, StoreError};
 impl Reader {
     /// The error for a run that the device has not delivered.
     pub(crate) fn unreadable(&self, base_offset: i64, run: &RunValue, error: &io::Error) -> StoreError {
-        let (file, what) = (file_name(run.file_id), error.to_string());
+        let (file, what) = (self.name_of(run.file_id), error.to_string());
         // A file may go during the read, because its records were deleted.
         if is_shortage(error) || !self.is_alive(run.file_id) {
             return StoreError::Io { file, what };
@@ -28,7 +28,7 @@ impl Reader {
 
     /// See [`crate::LogStore::read_remains`]. Blocks.
     pub(crate) fn read_remains(&self, local_id: LocalId, base_offset: i64) -> Result<Bytes, StoreError> {
-        let Some(run) = self.index.run(local_id, base_offset)? else { return Ok(Bytes::new()) };
+        let Some(run) = self.run_at(local_id, base_offset)? else { return Ok(Bytes::new()) };
         let failed = |error: &io::Error| StoreError::Io { file: file_name(run.file_id), what: error.to_string() };
         let file = match self.file(run.file_id, Through::Cache) {
             Ok(file) => file,
@@ -62,15 +62,21 @@ impl Reader {
         if short.is_empty() {
             return Ok(missing);
         }
-        for (local_id, _) in self.table.values() {
-            let rows = match self.live_runs(local_id) {
+        for (local_id, value) in self.table.values() {
+            let rows = match self.rows_from(local_id, 0) {
                 Err(StoreError::UnknownPartition(_)) => continue,
                 rows => rows?,
             };
             for row in rows {
                 let (base_offset, run) = row?;
-                if short.get(&run.file_id).is_some_and(|found_bytes| end_of(&run) > *found_bytes) {
-                    missing.extend(self.read_run(base_offset, &run).err().map(|error| (local_id, error)));
+                if let Some(found_bytes) = short.get(&run.file_id).filter(|found_bytes| end_of(&run) > **found_bytes) {
+                    let mut first = (base_offset, run);
+                    if run.is_undivided() {
+                        let mut runs = self.runs_of_segment(first, value.log_start_offset)?;
+                        let Some(found) = runs.find(|(_, run)| end_of(run) > *found_bytes) else { continue };
+                        first = found;
+                    }
+                    missing.extend(self.read_run(first.0, &first.1).err().map(|error| (local_id, error)));
                     break;
                 }
             }

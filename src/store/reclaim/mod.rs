@@ -1,5 +1,6 @@
 //! Frees disk space: moves live runs out of files that are mostly dead, and keeps a reserve for a full disk.
 
+pub(super) mod adoption;
 pub(super) mod move_jobs;
 pub(super) mod mover;
 pub(super) mod relocation;

@@ -3,6 +3,7 @@
 //! It writes to files of its own (`N.moved`) and makes them durable. Then it asks the writer to update the index ([`super::relocation`]). It changes nothing
 //! else, so a crash at any step only wastes a copy.
 
+mod segments;
 mod source;
 
 use ahash::HashSet;
@@ -13,11 +14,12 @@ use std::time::Instant;
 use uuid::Uuid;
 
 use self::source::{LiveRun, Round, Source};
+use super::adoption::Adoption;
 use super::move_jobs::{Job, Moves};
 use super::relocation::{Relocation, Relocations};
 use super::spare;
 use crate::format::new_file::{NewFile, make_file};
-use crate::format::record_file::{ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, file_id_of, file_name};
+use crate::format::record_file::{ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, FileKind, file_id_of, file_name};
 use crate::format::write_group::{Change, Entry, GROUP_TARGET_BYTES, GroupPlace, group_bytes, lay_out};
 use crate::index::Index;
 use crate::index::table::Table;
@@ -38,11 +40,12 @@ const JOINED_SPAN_MS: i64 = 10 * 60 * 1000;
 /// The smallest file for moved runs, so that many small jobs do not create many small files.
 const SMALLEST_OUTPUT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Messages from the mover to the writer.
+/// Changes of the index that are not logged: messages to the writer, mostly from the mover.
 pub(crate) enum Moved {
     Runs(Relocations),
     /// The mover has finished this file.
     FileIsFull(u64),
+    Segments(Adoption),
 }
 
 /// What the mover asks of the writer, which changes the index and knows the free space.
@@ -172,6 +175,10 @@ impl Mover {
 
     /// Adds the live runs of a file to the round. Moves them whenever it is full.
     fn collect(&mut self, file_id: u64, round: &mut Round) -> Result<(), StoreError> {
+        match FileKind::of(file_id) {
+            FileKind::Log | FileKind::Moved => {}
+            FileKind::Segment => return self.collect_segment(file_id, round),
+        }
         let Some(mut source) = Source::open(&self.shared, file_id)? else { return Ok(()) };
         while source.fill(&self.shared, round, self.shared.options.move_round_bytes)? {
             self.move_runs(std::mem::take(round).runs)?;
@@ -272,8 +279,14 @@ impl Mover {
     fn replace(&mut self, replacement: Replacement) -> Result<bool, StoreError> {
         let Replacement { local_id, replaced, runs, state } = replacement;
         let base_offsets: Vec<i64> = replaced.iter().map(|info| info.base_offset).collect();
+        let mut rows = self.shared.index.runs_at(local_id, &base_offsets)?;
+        if rows.iter().any(|row| row.is_none_or(|row| row.is_undivided()))
+            && self.divide_segments_at(local_id, &base_offsets)?
+        {
+            rows = self.shared.index.runs_at(local_id, &base_offsets)?;
+        }
         let mut old = Vec::with_capacity(replaced.len());
-        for (info, row) in replaced.iter().zip(self.shared.index.runs_at(local_id, &base_offsets)?) {
+        for (info, row) in replaced.iter().zip(rows) {
             match row {
                 Some(row) if row.info(info.base_offset) == *info => old.push((info.base_offset, row)),
                 _ => return Ok(false),

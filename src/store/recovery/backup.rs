@@ -17,9 +17,10 @@ use uuid::Uuid;
 use super::moment;
 use crate::WrittenEnd;
 use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
-use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, file_id_of, file_name};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, file_id_of, file_name, owner_of};
 use crate::format::walk::{Cursor, Walked};
 use crate::index::copy;
+use crate::io::borrowed::{self, Paths};
 use crate::io::{Disk, Folder, Through, sync_folder};
 use crate::reclaim::spare;
 use crate::write::spool::replay;
@@ -212,6 +213,7 @@ struct Records<'a> {
     store_id: Uuid,
     /// Links need the same file system. If the backup is on another one, this folder holds the files until they are copied.
     held: Option<PathBuf>,
+    borrowed: Paths,
 }
 
 impl<'a> Records<'a> {
@@ -231,7 +233,7 @@ impl<'a> Records<'a> {
             // A volume that is full needs its backup most. The broker takes this space back.
             spare::release(from, LINKS_BYTES);
         }
-        Ok(Some(Self { place, store_id, held }))
+        Ok(Some(Self { place, store_id, held, borrowed: borrowed::read_list(from)? }))
     }
 
     fn linked(&self) -> PathBuf {
@@ -278,8 +280,31 @@ impl<'a> Records<'a> {
         let saved = self.place.unfinished().join("records");
         fs::create_dir_all(&saved)?;
         let bytes = keep_whole(&self.linked(), &saved, self.store_id, end, self.held.is_some())?;
+        let bytes = bytes + self.save_borrowed(&saved)?;
         fs::set_permissions(&saved, fs::metadata(self.place.from.join("records"))?.permissions()).ok();
         sync_folder(&saved).map(|()| bytes)
+    }
+
+    /// The backup owns its segments. They are no links, because Kafka writes to its files if people go back to it.
+    fn save_borrowed(&self, saved: &Path) -> io::Result<u64> {
+        let (from, mut bytes) = (&self.place.from, 0);
+        for (name, path) in &self.borrowed {
+            // A copy onto a link would empty the broker's file.
+            if saved.join(name).try_exists()? {
+                continue;
+            }
+            for source in [from.join(path), from.join("records").join(name)] {
+                match copy(&source, &saved.join(name), u64::MAX) {
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                    copied => bytes += copied?,
+                }
+                break;
+            }
+        }
+        if borrowed::read_list(from)? != self.borrowed {
+            return Err(io::Error::other("the adoption of Kafka's files was finished meanwhile; try again"));
+        }
+        Ok(bytes)
     }
 }
 
@@ -399,7 +424,7 @@ fn link_all(records: &Path, linked: &Path) -> io::Result<bool> {
         fs::write(linked.join(format!("{name}.length")), length.to_string())?;
     }
     let now = names(records)?;
-    for name in now.iter().filter(|name| file_id_of(name).is_some()) {
+    for name in now.iter().filter(|name| owner_of(name).is_some()) {
         if !link(name)? {
             return Ok(false);
         }
@@ -428,7 +453,7 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
     let mut bytes = 0;
     for name in names {
         let (source, target) = (linked.join(&name), saved.join(&name));
-        let length = match (file_id_of(&name).map(|file_id| (FileKind::of(file_id), file_id)), log_end) {
+        let length = match (owner_of(&name).map(|file_id| (FileKind::of(file_id), file_id)), log_end) {
             _ if name == index_name => Some(index_bytes),
             (Some((FileKind::Moved, file_id)), _) if Some(file_id) == newest_moved => Some(u64::MAX),
             (Some((FileKind::Log, file_id)), (last, end)) if file_id == last => {
@@ -438,7 +463,7 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
                 fs::rename(own, &target)?;
                 continue;
             }
-            (Some((FileKind::Moved, _)), _) => None,
+            (Some((FileKind::Moved | FileKind::Segment, _)), _) => None,
             (Some((FileKind::Log, file_id)), (last, _)) if file_id < last => None,
             (Some((FileKind::Log, _)) | None, _) => {
                 fs::remove_file(source)?;

@@ -68,11 +68,17 @@ impl<'a> Recovery<'a> {
     pub(super) fn run(mut self, indexed: Option<Position>) -> Result<Recovered, StoreError> {
         let names = self.disk.list().map_err(|error| failed(0, &error))?;
         let (mut file_ids, mut moved_file_ids) = (BTreeSet::<u64>::new(), BTreeSet::<u64>::new());
+        let mut segment_ids = BTreeSet::<u64>::new();
         for file_id in names.iter().filter_map(|name| file_id_of(name)) {
             match FileKind::of(file_id) {
                 FileKind::Log => file_ids.insert(file_id),
                 FileKind::Moved => moved_file_ids.insert(file_id),
+                FileKind::Segment => segment_ids.insert(file_id),
             };
+        }
+        if self.index_is_lost && !segment_ids.is_empty() {
+            let what = "the index is lost, there is no copy of it, and only it knew the segments that were adopted from Kafka. Nothing is removed. Restore the folder from a backup, or go back to Kafka".into();
+            return Err(StoreError::Io { file: "index".into(), what });
         }
         let next_moved_file_id = moved_file_ids.last().map_or(FileKind::Moved.first_id(), |file_id| *file_id + 1);
         let highest = file_ids.last().copied().unwrap_or(0).max(self.applier.highest_log_file_id());
@@ -95,7 +101,7 @@ impl<'a> Recovery<'a> {
             }
             file_id => return Err(missing(file_id)),
         };
-        self.report_missing(&file_ids, &moved_file_ids);
+        self.report_missing([&file_ids, &moved_file_ids, &segment_ids]);
         let lost_end = match &mut walked {
             Some(walked) => lost_end(walked, &cursor)?,
             None => None,
@@ -143,6 +149,7 @@ impl<'a> Recovery<'a> {
         let (mut current, mut leftovers) = (None, Vec::new());
         if damage.is_none() {
             leftovers = self.settle_moved_files(&moved_file_ids)?;
+            leftovers.extend(segment_ids.iter().filter(|file_id| self.applier.salt(**file_id).is_none()));
             leftovers.extend(self.cut(&mut file_ids, indexed.map_or(0, |at| at.file_id), &cursor)?);
             current = match walked {
                 Some(walked) if self.clean && groups_applied == 0 => self.reuse(walked, &cursor)?,
@@ -262,11 +269,12 @@ impl<'a> Recovery<'a> {
     }
 
     /// Says which files with live records are missing. Their readers get an error, and everything else is served.
-    fn report_missing(&self, file_ids: &BTreeSet<u64>, moved_file_ids: &BTreeSet<u64>) {
+    fn report_missing(&self, there: [&BTreeSet<u64>; 3]) {
         for (file_id, live_bytes) in self.applier.live_files() {
-            if !file_ids.contains(&file_id) && !moved_file_ids.contains(&file_id) {
+            if !there.iter().any(|file_ids| file_ids.contains(&file_id)) {
+                let name = file_name(file_id);
                 tracing::error!(
-                    file = file_name(file_id),
+                    file = self.disk.borrowed_path(&name).unwrap_or(name),
                     bytes = live_bytes,
                     "a record file is missing; put it back, or let `ottla store repair` remove its records from the index"
                 );

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::spool::Backlog;
 use crate::folder::BALLAST;
 use crate::format::new_file::{NewFile, make_file};
-use crate::format::record_file::file_name;
+use crate::format::record_file::{FileKind, file_name, index_names};
 use crate::index::Index;
 use crate::index::apply::DeadFile;
 use crate::io::{Disk, DiskFile};
@@ -300,13 +300,25 @@ impl Worker {
 
     fn remove(&self, file_ids: impl Iterator<Item = u64>) {
         for file_id in file_ids {
-            if let Err(error) = self.disk.remove(&file_name(file_id)) {
+            if let Err(error) = remove_file(&*self.disk, file_id) {
                 tracing::warn!(%error, file_id, "cannot remove a record file that is no longer needed");
             }
         }
         if let Err(error) = self.disk.sync_names() {
             tracing::warn!(%error, "cannot sync the removal of record files; after a crash the next start repeats it");
         }
+    }
+}
+
+/// Removes a dead file. A segment goes after its indexes, because only its own name is looked for at a start.
+pub(crate) fn remove_file(disk: &dyn Disk, file_id: u64) -> io::Result<()> {
+    let remove_if_there = |name: String| match disk.remove(&name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    };
+    match FileKind::of(file_id) {
+        FileKind::Log | FileKind::Moved => disk.remove(&file_name(file_id)),
+        FileKind::Segment => index_names(file_id).into_iter().chain([file_name(file_id)]).try_for_each(remove_if_there),
     }
 }
 

@@ -171,6 +171,13 @@ impl Shared {
         LocalId(self.next_local_id.fetch_add(1, Ordering::Relaxed))
     }
 
+    /// Lets appends go on where the table says that the partition ends. None of its writes may be queued.
+    pub(crate) fn accept_applied_offsets(&self, local_id: LocalId) {
+        if let Some(value) = self.table.value(local_id) {
+            self.queue.lock().accepted_offsets.restore(local_id, value.log_start_offset, value.log_end_offset);
+        }
+    }
+
     pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes.load(Ordering::Relaxed)
     }
@@ -411,6 +418,11 @@ impl Shared {
         self.usable_bytes.load(Ordering::Relaxed).min(budget_bytes.saturating_sub(self.used_bytes()))
     }
 
+    /// How much a copy that can wait may take, so that space does not become short.
+    pub(crate) fn spare_bytes(&self) -> u64 {
+        self.free_bytes().saturating_sub(self.reserves.floor_bytes.saturating_mul(2))
+    }
+
     /// Whether to copy live records at any cost in order to free space. Where old records make room for new ones, that is cheaper: their files become empty
     /// without a copy.
     pub(crate) fn must_gain_space(&self) -> bool {
@@ -442,6 +454,9 @@ impl Shared {
         match (self.refuses.swap(refuses, Ordering::Relaxed), refuses) {
             (false, true) => {
                 tracing::warn!(path = %self.path.display(), free_bytes, needed_bytes, "low on space: records are refused; delete topics or records, lower a retention, or raise ottla.disk.budget.bytes");
+                if self.reader.disk.borrows() {
+                    tracing::warn!(path = %self.path.display(), "Kafka's files stay for the way back, even if their records are deleted; `ottla adopt --finish` frees them");
+                }
             }
             (true, false) => {
                 tracing::info!(path = %self.path.display(), free_bytes, "there is space again: records are taken");

@@ -8,6 +8,7 @@
 mod checkpoint;
 mod choice;
 mod files;
+mod segments;
 mod space;
 mod sync;
 
@@ -116,6 +117,8 @@ pub(crate) struct Writer {
     /// Messages from the mover that are not handled yet.
     moved: VecDeque<Moved>,
     last_search: Instant,
+    /// When the log last said that segments are being copied.
+    told_of_segments: Option<Instant>,
     memory: GroupMemory,
     builder: GroupBuilder,
     group: Pending,
@@ -188,6 +191,7 @@ impl Writer {
             removing_bytes: 0,
             moved: VecDeque::new(),
             last_search: Instant::now(),
+            told_of_segments: None,
             memory: GroupMemory::default(),
             builder: GroupBuilder::default(),
             group: Pending::default(),
@@ -266,7 +270,8 @@ impl Writer {
         let flush = self.dirty_since.map(|since| in_time(since, self.shared.options.flush_interval));
         let planned = [self.tail.next_shrink(), self.memory.next_release(), self.next_sync(), self.next_flush()]
             .into_iter()
-            .flatten();
+            .flatten()
+            .chain(self.next_look_at_segments());
         let planned = planned.map(|at| at.saturating_duration_since(Instant::now()).max(SHORTEST_WAIT));
         let flush = flush.into_iter().chain(planned).min();
         let flush = match self.shared.is_low_on_space() {

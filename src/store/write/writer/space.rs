@@ -4,12 +4,13 @@ use std::time::{Duration, Instant};
 
 use super::Writer;
 use crate::StoreError;
+use crate::reclaim::adoption::Adoption;
 use crate::reclaim::move_jobs::Job;
 use crate::reclaim::mover::{Moved, WriterLink};
 use crate::reclaim::victims::{Need, victims};
 
 /// At most this many live bytes are copied out of mostly dead files at once.
-const MOST_MOVED_BYTES: u64 = 256 * 1024 * 1024;
+pub(super) const MOST_MOVED_BYTES: u64 = 256 * 1024 * 1024;
 /// The lowest speed for copying, so that it finishes even if nothing is written.
 const SLOWEST_MOVE_BYTES_PER_S: u64 = 16 * 1024 * 1024;
 /// How often to look for space to free while the disk is nearly full.
@@ -46,6 +47,11 @@ impl Writer {
                 happened?;
             }
             Moved::FileIsFull(file_id) => self.applier.end_filling(file_id),
+            Moved::Segments(Adoption { partitions, done }) => {
+                let adopted = self.adopt(&partitions);
+                done(adopted.clone());
+                adopted?;
+            }
         }
         self.dirty_since.get_or_insert_with(Instant::now);
         Ok(())
@@ -83,7 +89,8 @@ impl Writer {
         }
         let below = self.current.as_ref().map_or(self.end.file_id, |current| current.seed.file_id);
         let unsynced = self.unsynced.first().map_or(below, |full| full.file.seed.file_id.min(below));
-        let files = self.applier.full_files(unsynced).filter(|(file_id, _)| !self.shared.moves.is_left_alone(*file_id));
+        let may_go = |file_id| !self.shared.moves.is_left_alone(file_id) && !self.applier.is_borrowed(file_id);
+        let files = self.applier.full_files(unsynced).filter(|(file_id, _)| may_go(*file_id));
         let need = Need {
             slack_bytes: self.shared.options.spare_waste_bytes.unwrap_or_else(|| self.next_file_bytes(0) / 2),
             most_bytes: MOST_MOVED_BYTES.min(4 * self.next_file_bytes(0)).min(self.shared.options.record_file_bytes),
@@ -95,7 +102,10 @@ impl Writer {
                 (true, true) => 5,
             },
         };
-        let chosen = victims(files, need);
+        let mut chosen = victims(files, need);
+        if chosen.is_empty() {
+            chosen = self.segments_to_copy();
+        }
         if !chosen.is_empty() {
             self.shared.moves.set_bytes_per_s(self.move_bytes_per_s(is_urgent));
             self.shared.moves.ask(Job::Empty(chosen));

@@ -1,0 +1,158 @@
+//! Shows files of Kafka as if they were in the folder of record files. While they are **borrowed**, they are only read.
+//!
+//! The file `borrowed` lists them: on each line a name, and a path from the store's folder. So the volume may be mounted
+//! anywhere. Links would be simpler, but not every file system has them, and many tools copy what they point to.
+
+use parking_lot::RwLock;
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+use super::{Disk, DiskFile, Through, sync_folder};
+use crate::Space;
+
+const LIST: &str = "borrowed";
+
+/// The path of each borrowed file, by its name in the store.
+pub(crate) type Paths = BTreeMap<String, String>;
+
+/// What the store in this folder has borrowed.
+pub(crate) fn read_list(folder: &Path) -> io::Result<Paths> {
+    let text = match fs::read_to_string(folder.join(LIST)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Paths::new()),
+        text => text?,
+    };
+    let entry = |line: &str| line.split_once(' ').map(|(name, path)| (name.to_owned(), path.to_owned()));
+    let damaged = || io::Error::other(format!("{} is damaged", folder.join(LIST).display()));
+    text.lines().map(entry).collect::<Option<Paths>>().ok_or_else(damaged)
+}
+
+fn size_bytes(folder: &Path, paths: &Paths) -> u64 {
+    let files = paths.values().filter_map(|path| fs::metadata(folder.join(path)).ok());
+    // After a crash, Kafka's indexes are long and sparse.
+    files.map(|file| file.len().min(file.blocks() * 512)).sum()
+}
+
+pub(crate) struct Borrowing {
+    own: Arc<dyn Disk>,
+    folder: PathBuf,
+    paths: RwLock<Paths>,
+    /// Whether there are paths. For those who must not wait for their lock.
+    borrows: AtomicBool,
+    bytes: AtomicU64,
+}
+
+impl Borrowing {
+    /// `own` is `records` in the store's folder.
+    pub(crate) fn open(own: Arc<dyn Disk>, folder: &Path) -> io::Result<Self> {
+        let paths = read_list(folder)?;
+        let borrows = AtomicBool::new(!paths.is_empty());
+        let bytes = AtomicU64::new(size_bytes(folder, &paths));
+        Ok(Borrowing { own, folder: folder.to_owned(), paths: RwLock::new(paths), borrows, bytes })
+    }
+
+    /// The size of the borrowed files.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Adds files, durably. A file that is borrowed already loses its old name.
+    pub(crate) fn borrow(&self, new: Paths) -> io::Result<()> {
+        let mut paths = self.paths.write();
+        let names: BTreeMap<&String, &String> = paths.iter().chain(&new).map(|(name, path)| (path, name)).collect();
+        let lines: Vec<String> = names.iter().map(|(path, name)| format!("{name} {path}\n")).collect();
+        let unfinished = self.folder.join("borrowed.tmp");
+        let mut file = File::create(&unfinished)?;
+        file.write_all(lines.concat().as_bytes())?;
+        file.sync_all()?;
+        fs::rename(unfinished, self.folder.join(LIST))?;
+        sync_folder(&self.folder)?;
+        *paths = read_list(&self.folder)?;
+        self.bytes.store(size_bytes(&self.folder, &paths), Ordering::Relaxed);
+        self.borrows.store(!paths.is_empty(), Ordering::Release);
+        Ok(())
+    }
+
+    /// Moves all borrowed files into the store's folder. Each has one of its two names at any time, so this can be repeated.
+    pub(crate) fn take_all(&self) -> io::Result<()> {
+        let records = self.folder.join("records");
+        for (name, path) in read_list(&self.folder)? {
+            let (from, to) = (self.folder.join(path), records.join(name));
+            if !to.try_exists()? && from.try_exists()? {
+                let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", from.display()));
+                fs::rename(&from, to).map_err(failed)?;
+            }
+        }
+        sync_folder(&records)?;
+        match fs::remove_file(self.folder.join(LIST)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => sync_folder(&self.folder)?,
+        }
+        self.paths.write().clear();
+        self.bytes.store(0, Ordering::Relaxed);
+        self.borrows.store(false, Ordering::Release);
+        Ok(())
+    }
+}
+
+impl Disk for Borrowing {
+    fn list(&self) -> io::Result<Vec<String>> {
+        let paths = self.paths.read().clone();
+        let there = paths.into_iter().filter(|(_, path)| self.folder.join(path).try_exists().unwrap_or(true));
+        let mut names: Vec<String> = there.map(|(name, _)| name).collect();
+        names.extend(self.own.list()?);
+        Ok(names)
+    }
+
+    fn create(&self, name: &str, size_bytes: u64) -> io::Result<Arc<dyn DiskFile>> {
+        self.own.create(name, size_bytes)
+    }
+
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        self.own.open(name)
+    }
+
+    fn open_for_read(&self, name: &str, through: Through) -> io::Result<Arc<dyn DiskFile>> {
+        let path = self.paths.read().get(name).map(|path| format!("../{path}"));
+        match path.map(|path| self.own.open_for_read(&path, through)) {
+            Some(Ok(file)) => Ok(file),
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => self.own.open_for_read(name, through),
+        }
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        if self.paths.read().contains_key(name) {
+            return Ok(());
+        }
+        self.own.remove(name)
+    }
+
+    fn unshare(&self, name: &str) -> io::Result<()> {
+        self.own.unshare(name)
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
+        self.own.sync_names()
+    }
+
+    fn space(&self) -> io::Result<Space> {
+        self.own.space()
+    }
+
+    fn has_direct_io(&self) -> bool {
+        self.own.has_direct_io()
+    }
+
+    fn borrows(&self) -> bool {
+        self.borrows.load(Ordering::Acquire)
+    }
+
+    fn borrowed_path(&self, name: &str) -> Option<String> {
+        self.paths.read().get(name).cloned()
+    }
+}
