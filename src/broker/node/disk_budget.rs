@@ -3,6 +3,7 @@
 //! It first deletes records that every active group has read. If that is not enough, it deletes records that a group has
 //! not read yet, and reports this in the log, on `/metrics` and on `/why`. It never deletes records of compacted topics
 //! or of topics that keep everything (`retention.ms=-1`). If these fill the budget, producers receive an error.
+//! The same holds for partitions that begin in Kafka's files, until `ottla adopt --finish`: those files stay anyway.
 //!
 //! Old records make room for new ones, but hardly for the files of other programs ([`claim`]).
 
@@ -157,7 +158,10 @@ impl Budget {
         }
         // There may be 100,000 partitions, so they are looked at only now.
         let partitions: Vec<Arc<Partition>> = self.broker.replicas.partitions();
-        let partitions: Vec<_> = partitions.into_iter().filter(|partition| partition.log().is_in(store)).collect();
+        let borrowers = store.borrowers();
+        let borrows = |partition: &Partition| borrowers.binary_search(&partition.log().place().local_id).is_ok();
+        let partitions: Vec<_> =
+            partitions.into_iter().filter(|partition| partition.log().is_in(store) && !borrows(partition)).collect();
         let is_known = self.survey.refresh().await;
         let spare_bytes = allowed_bytes.saturating_sub(live_bytes);
         dangers.extend(self.dangers(&partitions, spare_bytes, bytes_per_s));

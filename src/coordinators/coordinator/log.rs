@@ -99,6 +99,11 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// The offset after the last committed record. `None`: this broker does not lead the partition.
     fn end_offset(&self, partition: i32) -> Option<i64>;
 
+    /// When this broker adopted the partition from Kafka, if it did.
+    fn adopted_at_ms(&self, _partition: i32) -> Option<i64> {
+        None
+    }
+
     /// Deletes all records before `offset`.
     fn delete_before(&self, partition: i32, offset: i64) -> BoxFuture<Result<(), AppendError>>;
 

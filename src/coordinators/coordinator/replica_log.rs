@@ -18,7 +18,7 @@ use crate::log::read::ReadRange;
 use crate::peers::leader::LeaderChannel;
 use crate::protocol::record_batch::BatchView;
 use crate::replica::partition::{Acks, ReplicaError};
-use crate::replica::{Partition, ReplicaManager};
+use crate::replica::{Partition, ReplicaManager, rows};
 use crate::store::StoreError;
 use crate::types::budget::Budget;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
@@ -100,6 +100,12 @@ impl CoordinatorLog for ReplicaLog {
 
     fn end_offset(&self, partition: i32) -> Option<i64> {
         self.partition(partition, ANY_EPOCH).ok().map(|found| found.high_watermark())
+    }
+
+    fn adopted_at_ms(&self, partition: i32) -> Option<i64> {
+        let topic_id = self.quorum_leader.cluster.image().topic_id(self.topic)?;
+        let place = self.replicas.partition(topic_id, partition)?.log().place();
+        rows::read(&*place.store, place.local_id).ok()?.number(rows::ADOPTED_AT)
     }
 
     fn delete_before(&self, partition: i32, offset: i64) -> BoxFuture<Result<(), AppendError>> {

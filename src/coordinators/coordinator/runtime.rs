@@ -59,6 +59,8 @@ pub trait Shard: Send + Sized + 'static {
     fn may_be_lost(&self, record: &CoordinatorRecord) -> bool;
     /// Applies a record while loading.
     fn replay(&mut self, replayed: Replayed<'_>);
+    /// The log was adopted from Kafka at this time. Before that, no broker may have run for long.
+    fn adopted(&mut self, _at_ms: i64) {}
     /// All records were replayed.
     fn loaded(&mut self, effects: &mut Effects<Self>);
     fn timer(&mut self, timer: Self::Timer, effects: &mut Effects<Self>);
@@ -512,6 +514,9 @@ impl<S: Shard> Worker<S> {
             for batches in &chunk.batches {
                 decode_batches(batches, &mut |replayed| self.shard.replay(replayed))?;
             }
+        }
+        if let Some(at_ms) = self.log.adopted_at_ms(self.partition) {
+            self.shard.adopted(at_ms);
         }
         Ok(true)
     }

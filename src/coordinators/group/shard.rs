@@ -103,6 +103,8 @@ pub struct GroupShard {
     syncs: HashMap<Token, oneshot::Sender<SyncReply>>,
     /// Records of an unknown type or version that were skipped while loading.
     skipped: u64,
+    /// No retention of offsets begins before this time.
+    adopted_at_ms: Option<i64>,
 }
 
 fn millis(ms: i32) -> Duration {
@@ -123,6 +125,7 @@ impl GroupShard {
             joins: HashMap::default(),
             syncs: HashMap::default(),
             skipped: 0,
+            adopted_at_ms: None,
         }
     }
 
@@ -337,6 +340,10 @@ impl Shard for GroupShard {
             }
             Replayed::Marker { producer_id, committed } => drop(self.offsets.end_transaction(producer_id, committed)),
         }
+    }
+
+    fn adopted(&mut self, at_ms: i64) {
+        self.adopted_at_ms = Some(at_ms);
     }
 
     fn loaded(&mut self, effects: &mut GroupEffects) {

@@ -42,7 +42,6 @@ impl Epochs {
         self.entries.last().copied()
     }
 
-    #[cfg(test)]
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }

@@ -195,7 +195,7 @@ impl PartitionLog {
         let place = self.place();
         let Some(run) = place.store.max_timestamp(place.local_id).await? else { return Ok(None) };
         let mut best: Option<TimestampOffset> = None;
-        let (pieces, _paid) = whole_run(&place, &run, memory).await?;
+        let (pieces, paid) = whole_run(&place, &run, memory).await?;
         for piece in pieces {
             for batch in Batches::new(&piece) {
                 let batch = batch.map_err(|e| self.damaged(run.base_offset, &e))?;
@@ -205,6 +205,11 @@ impl PartitionLog {
                 let found = self.first_at_or_after(&batch, batch.header.max_timestamp_ms, memory).await?;
                 best = found.or(best);
             }
+        }
+        if run.max_timestamp_ms >= 0 && best.is_none_or(|best| best.timestamp_ms < run.max_timestamp_ms) {
+            // A run in one of Kafka's segments may have the timestamp of a later one.
+            drop(paid);
+            return Ok(self.offset_for_timestamp(run.max_timestamp_ms, self.end_offset(), memory).await?.or(best));
         }
         Ok(best)
     }

@@ -6,6 +6,8 @@ use crate::store::{LocalId, LogStore, StateKind, StateRow, StoreError};
 
 /// The metadata offset at which the partition was created.
 pub const CREATED_AT: &[u8] = b"created-at";
+/// When the partition was adopted from Kafka, in milliseconds since 1970.
+pub const ADOPTED_AT: &[u8] = b"adopted-at";
 /// When the partition was set aside, in milliseconds since 1970.
 pub const STRAY_SINCE: &[u8] = b"stray-since";
 /// Set on a partition that was set aside although its topic may never have been deleted. It is never removed.

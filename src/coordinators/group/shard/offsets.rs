@@ -259,6 +259,7 @@ impl GroupShard {
     /// Removes expired offsets, and empty groups without offsets (KIP-211).
     pub(super) fn expire(&mut self, effects: &mut GroupEffects) {
         let retention_ms = self.environment.config().offsets_retention_ms;
+        let is_too_early = self.adopted_at_ms.is_some_and(|at_ms| effects.now_ms.saturating_sub(at_ms) < retention_ms);
         let mut group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         group_ids.sort();
         for group_id in group_ids {
@@ -270,6 +271,7 @@ impl GroupShard {
             let has_offsets = self.offsets.group(&group_id).is_some();
             let all_expired = match group.retention_from() {
                 _ if !has_offsets => !self.offsets.has_pending_in(&group_id),
+                _ if is_too_early => false,
                 None => false,
                 Some(from) => {
                     let (expired, all) = self

@@ -24,7 +24,7 @@ use super::{LogError, PartitionLog};
 use crate::store::{StateKind, StateRow};
 
 /// The key of the row that holds the clean end.
-const CLEAN_END: &[u8] = b"clean-end";
+pub const CLEAN_END: &[u8] = b"clean-end";
 
 /// An offset must be stored together with the changes of the records, not before them. Otherwise a crash could bring an
 /// old value back into the clean part, and it would stay after its tombstone is gone. `None` may be stored at any time.
