@@ -311,7 +311,7 @@ def shown(values, unit):
 
 
 def main():
-    other = {f"--{name}": f"measure_{name}" for name in ("disk", "groups", "transactions", "security", "registry")}.get(next(iter(sys.argv[1:]), ""))
+    other = {f"--{name}": f"measure_{name}" for name in ("disk", "groups", "transactions", "security", "registry", "adopt")}.get(next(iter(sys.argv[1:]), ""))
     if other:
         # It uses this module, too.
         sys.modules["measure"] = sys.modules[__name__]
@@ -322,6 +322,7 @@ def main():
     parser.add_argument("--transactions", action="store_true", help="as the first argument: measure transactions instead")
     parser.add_argument("--security", action="store_true", help="as the first argument: measure encryption and logins instead")
     parser.add_argument("--registry", action="store_true", help="as the first argument: measure the schema registry instead")
+    parser.add_argument("--adopt", action="store_true", help="as the first argument: measure the adoption of Kafka's volume instead")
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka 4.4.0, too")
     parser.add_argument("--rounds", type=int, default=5, help="starts and stops of each kind")
     parser.add_argument("--gib", type=float, default=5, help="data before the kill")

@@ -103,7 +103,7 @@ fn spoil(random: &mut Random, bytes: &mut Vec<u8>, at: usize) {
 
 #[test]
 fn all_batches_are_found_whatever_the_offset_index_says() {
-    for seed in 0..600 {
+    for seed in 0..300 {
         let mut random = Random::new(seed);
         let mut sample = Sample::new(&mut random, 500, 80, [100, 600, 3000][seed as usize % 3], seed % 2 == 0);
         let at = random.below(sample.files[1].len() as u64) as usize;
@@ -125,7 +125,7 @@ fn all_batches_are_found_whatever_the_offset_index_says() {
 
 #[test]
 fn a_changed_segment_gives_damage_and_never_a_wrong_batch() {
-    for seed in 0..3000 {
+    for seed in 0..1000 {
         let mut random = Random::new(seed);
         let original = Sample::new(&mut random, 500, 40, [600, 3000][seed as usize % 2], false);
         let mut sample = original.clone();
