@@ -1,0 +1,163 @@
+//! Changes Ottla's batches so that the Kafka which wrote the folder can go on with them.
+//!
+//! Kafka's controller has not heard of Ottla's leader epochs, and goes on with lower ones. So none of them may stay:
+//! a partition would refuse its transaction coordinator, and a consumer would wait for newer metadata for ever.
+//! And older versions of Kafka load no group from a partition with a record that they cannot read.
+
+use bytes::{Bytes, BytesMut};
+use std::fs;
+use std::path::Path;
+
+use super::survey::KafkaLog;
+use super::{RecordsError, if_there};
+use crate::config::meta_properties;
+use crate::coordinator::records::{FormatError, Writer};
+use crate::group::records::{CommittedOffset, Key, StoredGroup, parse_group, parse_key, parse_offset};
+use crate::protocol::batch_builder::BatchBuilder;
+use crate::protocol::batch_error::BatchError;
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::{BatchView, empty_batch, stamp};
+use crate::protocol::records::RecordReader;
+use crate::share::records::Loaded;
+use crate::types::LeaderEpoch;
+use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
+use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
+use crate::{share, transaction};
+
+/// Before Kafka 2.1, each committed offset says when it expires. This is the default of later versions.
+const OFFSET_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
+
+/// What Kafka surely reads. A folder does not name Kafka's version, but `meta.properties` has grown twice.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Before2_4,
+    Before3_7,
+    /// It skips kinds of records that it does not know.
+    Current,
+}
+
+impl Dialect {
+    pub(super) fn of(log_dir: &Path) -> Result<Self, RecordsError> {
+        let text = if_there(&log_dir.join(meta_properties::FILE), fs::read_to_string)?.unwrap_or_default();
+        let has = |key: &str| text.lines().any(|line| line.starts_with(key));
+        Ok(match (has("directory.id"), has("cluster.id")) {
+            (true, _) => Self::Current,
+            (false, true) => Self::Before3_7,
+            (false, false) => Self::Before2_4,
+        })
+    }
+}
+
+pub(super) struct Translator<'a> {
+    pub dialect: Dialect,
+    pub log: &'a KafkaLog,
+    /// Kafka's last one.
+    pub leader_epoch: LeaderEpoch,
+    pub now_ms: i64,
+}
+
+impl Translator<'_> {
+    /// Returns batches for the same offsets.
+    pub(super) fn translate(&self, batch: &BatchView<'_>) -> Result<BytesMut, BatchError> {
+        let header = &batch.header;
+        if header.leader_epoch <= self.leader_epoch {
+            return Ok(batch.bytes.into());
+        }
+        if is_internal(&self.log.topic) && !header.attributes.is_control() && header.record_count > 0 {
+            return self.coordinator_batch(batch);
+        }
+        let mut bytes = match EndMarker::parse(batch) {
+            Some(marker) => {
+                let known = self.log.recovered.producers.entries.get(&marker.producer_id);
+                let coordinator_epoch = known.map_or(0, |known| known.coordinator_epoch.max(0));
+                EndMarker { coordinator_epoch, ..marker }.encode(header.max_timestamp_ms)?
+            }
+            None => batch.bytes.into(),
+        };
+        stamp(&mut bytes, header.base_offset, self.leader_epoch, header.timestamp_type(), header.max_timestamp_ms)?;
+        Ok(bytes)
+    }
+
+    fn coordinator_batch(&self, batch: &BatchView<'_>) -> Result<BytesMut, BatchError> {
+        let header = &batch.header;
+        let mut builder = BatchBuilder::default()
+            .base_offset(header.base_offset)
+            .leader_epoch(self.leader_epoch)
+            .producer(header.producer_id, header.producer_epoch, header.base_sequence)
+            .transactional(header.attributes.is_transactional());
+        let (mut records, mut next_offset) =
+            (RecordReader::new(batch, DECOMPRESSED_BATCH_MAX_BYTES)?, header.base_offset);
+        while let Some(record) = records.next() {
+            let record = record?;
+            // Ottla's coordinators skip what they cannot read, too.
+            let Some(key) = record.key.filter(|key| self.knows(key)) else { continue };
+            let Ok(value) = record.value.map(|value| self.value(key, value)).transpose() else { continue };
+            let delta = (record.offset - header.base_offset) as i32;
+            builder.add_at(delta, record.timestamp_ms, Some(key), value.as_deref(), std::iter::empty());
+            next_offset = record.offset + 1;
+        }
+        let mut bytes = if builder.is_empty() { BytesMut::new() } else { builder.build()? };
+        if next_offset <= header.last_offset() {
+            bytes.extend_from_slice(&empty_batch(next_offset, header.last_offset(), self.leader_epoch));
+        }
+        Ok(bytes)
+    }
+
+    fn knows(&self, key: &[u8]) -> bool {
+        self.dialect == Dialect::Current
+            || self.log.topic != GROUP_METADATA_TOPIC
+            || !matches!(parse_key(key), Ok(Key::Other(_)))
+    }
+
+    fn value(&self, key: &[u8], value: &[u8]) -> Result<Bytes, FormatError> {
+        let changed = match self.log.topic.as_str() {
+            GROUP_METADATA_TOPIC => match parse_key(key)? {
+                Key::Offset { .. } => Some(self.offset_value(&parse_offset(value)?)),
+                Key::Group { .. } if self.dialect == Dialect::Before2_4 => Some(old_group_value(&parse_group(value)?)),
+                Key::Group { .. } | Key::Other(_) => None,
+            },
+            TRANSACTION_STATE_TOPIC if self.dialect != Dialect::Current => {
+                match transaction::records::read(key, Some(value))? {
+                    Some((id, Some(state))) => transaction::records::record(&id, &state, 0)?.value,
+                    _ => None,
+                }
+            }
+            SHARE_GROUP_STATE_TOPIC => match share::records::read(key, Some(value))? {
+                Some((id, Loaded::Snapshot(mut state))) => {
+                    state.leader_epoch = state.leader_epoch.min(0);
+                    share::records::snapshot(&id, &state).value
+                }
+                Some((id, Loaded::Update(mut update))) => {
+                    update.leader_epoch = update.leader_epoch.min(0);
+                    share::records::update(&id, &update).value
+                }
+                Some((_, Loaded::Removed)) | None => None,
+            },
+            _ => None,
+        };
+        Ok(changed.unwrap_or_else(|| Bytes::copy_from_slice(value)))
+    }
+
+    /// In version 1 or 2, which have no leader epoch.
+    fn offset_value(&self, committed: &CommittedOffset) -> Bytes {
+        let fields = |version| {
+            Writer::new(version).i64(committed.offset).string(&committed.metadata).i64(committed.commit_timestamp_ms)
+        };
+        let needed_ms = (self.dialect == Dialect::Before2_4).then_some(self.now_ms + OFFSET_RETENTION_MS);
+        match committed.expire_timestamp_ms.or(needed_ms) {
+            Some(expire_timestamp_ms) => fields(1).i64(expire_timestamp_ms).done(),
+            None => fields(2).done(),
+        }
+    }
+}
+
+/// In version 1, and without members. They join again.
+fn old_group_value(group: &StoredGroup) -> Bytes {
+    Writer::new(1)
+        .string(&group.protocol_type)
+        .i32(group.generation)
+        .nullable_string(None)
+        .nullable_string(None)
+        .i32(0)
+        .done()
+}

@@ -1,0 +1,59 @@
+//! The second half of the way back: puts the staged files into Kafka's folders.
+//!
+//! First everything goes that they replace, then the plan, and then they move. So a repetition never removes a new file.
+
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::path::Path;
+
+use super::listing::names;
+use super::{RecordsError, at, if_there, parent, read_note, sync_names};
+
+/// A folder in the store's folder. It has the new files under the paths that they get in the log directory.
+pub(super) const STAGE: &str = "back";
+/// A file in [`STAGE`], with all [`Removal`]s.
+pub(super) const PLAN: &str = "plan";
+
+/// What a partition's folder loses.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Removal {
+    pub folder: String,
+    pub files: Vec<String>,
+    /// A segment, and its new length.
+    pub cut: Option<(String, u64)>,
+}
+
+/// Call this after [`super::give_back`]. The store cannot be used afterwards: it may have borrowed what goes.
+pub fn install(store_dir: &Path) -> Result<(), RecordsError> {
+    let (stage, log_dir) = (store_dir.join(STAGE), parent(store_dir));
+    if if_there(&stage, fs::metadata)?.is_none() {
+        return Ok(());
+    }
+    for Removal { folder, files, cut } in read_note::<Vec<Removal>>(&stage.join(PLAN))?.unwrap_or_default() {
+        let folder = log_dir.join(folder);
+        for name in files {
+            if_there(&folder.join(name), fs::remove_file)?;
+        }
+        if let Some((name, length_bytes)) = cut {
+            let path = folder.join(name);
+            let file = File::options().write(true).open(&path).map_err(at(&path))?;
+            file.set_len(length_bytes).and_then(|()| file.sync_all()).map_err(at(&path))?;
+        }
+        sync_names(&folder)?;
+    }
+    if_there(&stage.join(PLAN), fs::remove_file)?;
+    sync_names(&stage)?;
+    move_files(&stage, log_dir)
+}
+
+fn move_files(from: &Path, to: &Path) -> Result<(), RecordsError> {
+    for name in names(from)? {
+        let (from, to) = (from.join(&name), to.join(&name));
+        match from.is_dir() {
+            true => move_files(&from, &to)?,
+            false => fs::rename(from, &to).map_err(at(&to))?,
+        }
+    }
+    sync_names(to)?;
+    fs::remove_dir(from).map_err(at(from))
+}

@@ -1,0 +1,94 @@
+//! The records in a log directory of Kafka: finds them, lends them to a store, and gives new ones back.
+//!
+//! | step | what it changes |
+//! |---|---|
+//! | [`survey()`] | nothing |
+//! | [`import()`], [`give_back`] | only the store's folder |
+//! | [`install()`] | Kafka's files: they get what Ottla has written |
+//! | [`finish()`] | Kafka's files: the store takes them |
+//!
+//! The store's folder lies in the log directory. Each step blocks, and can be repeated after a crash.
+
+mod back;
+mod dialect;
+mod finish;
+mod import;
+mod install;
+mod listing;
+mod producers;
+mod recovery;
+mod side_files;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod walk;
+
+pub use back::{GivenBack, give_back};
+pub use finish::finish;
+pub use import::{Target, import};
+pub use install::install;
+pub use survey::{KafkaLog, Survey, survey};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use crate::store::StoreError;
+use crate::store::io::sync_folder;
+
+/// Hears often how many bytes are done, and how many there are.
+pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecordsError {
+    #[error("{path}: {error}")]
+    Io { path: PathBuf, error: io::Error },
+    #[error("{path} {what}")]
+    Damaged { path: PathBuf, what: String },
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Adds the path to an error.
+fn at(path: &Path) -> impl Fn(io::Error) -> RecordsError + '_ {
+    |error| RecordsError::Io { path: path.to_owned(), error }
+}
+
+fn damaged(path: &Path, what: impl Into<String>) -> RecordsError {
+    RecordsError::Damaged { path: path.to_owned(), what: what.into() }
+}
+
+/// Does something with a file. `None` if there is no such file.
+fn if_there<'a, T>(path: &'a Path, work: impl FnOnce(&'a Path) -> io::Result<T>) -> Result<Option<T>, RecordsError> {
+    match work(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        done => done.map(Some).map_err(at(path)),
+    }
+}
+
+fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+fn sync_names(folder: &Path) -> Result<(), RecordsError> {
+    sync_folder(folder).map_err(at(folder))
+}
+
+/// Writes a file of Ottla's own. After a crash it is whole, or as it was.
+fn write_note(path: &Path, note: &impl Serialize) -> Result<(), RecordsError> {
+    let write = || {
+        let unfinished = path.with_extension("tmp");
+        let mut file = File::create(&unfinished)?;
+        file.write_all(&serde_json::to_vec(note)?)?;
+        file.sync_all()?;
+        fs::rename(unfinished, path)?;
+        sync_folder(parent(path))
+    };
+    write().map_err(at(path))
+}
+
+fn read_note<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, RecordsError> {
+    if_there(path, |path| Ok(serde_json::from_slice(&fs::read(path)?)?))
+}

@@ -1,0 +1,177 @@
+//! Finds the partitions of a log directory, and all that an import needs to know of them. It only reads.
+
+use parking_lot::Mutex;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use uuid::Uuid;
+
+use super::listing::{Listing, names, partition_of};
+use super::recovery::{Recovered, Recovery};
+use super::side_files::{
+    self, CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, Offsets, RECOVERY_POINTS, TOPIC_ID,
+};
+use super::{Progress, RecordsError, damaged, if_there};
+use crate::types::LeaderEpoch;
+
+/// They mostly wait for small reads, which a device answers at the same time.
+const THREADS: usize = 16;
+/// A running Kafka removes and cuts files. Then a partition is read again.
+const ATTEMPTS: usize = 5;
+
+#[derive(Debug, Default)]
+pub struct Survey {
+    pub path: PathBuf,
+    /// Sorted by topic and partition.
+    pub partitions: Vec<KafkaLog>,
+    /// What people should know, in whole sentences.
+    pub notes: Vec<String>,
+}
+
+/// A partition, as Kafka would serve it.
+#[derive(Debug)]
+pub struct KafkaLog {
+    pub topic: String,
+    pub partition: i32,
+    pub topic_id: Option<Uuid>,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    pub last_epoch: Option<LeaderEpoch>,
+    /// Whether Kafka has compacted it at least once.
+    pub is_compacted: bool,
+    pub bytes: u64,
+    /// The size of the segments with the formats 0 and 1. The import copies them.
+    pub old_format_bytes: u64,
+    pub producers: usize,
+    pub open_transactions: usize,
+    pub max_producer_id: Option<i64>,
+    pub(super) high_watermark: Option<i64>,
+    pub(super) clean_end: Option<i64>,
+    pub(super) recovered: Recovered,
+}
+
+impl KafkaLog {
+    pub(super) fn folder_name(&self) -> String {
+        format!("{}-{}", self.topic, self.partition)
+    }
+}
+
+/// Reads a log directory of Kafka, which may be running.
+pub fn survey(log_dir: &Path, progress: Progress<'_>) -> Result<Survey, RecordsError> {
+    let (names, mut notes) = (names(log_dir)?, Vec::new());
+    let mut dispensable = |name: &str| match read_offsets(&log_dir.join(name)) {
+        Err(RecordsError::Damaged { path, .. }) => {
+            notes.push(format!("{} is damaged. Ottla does without it.", path.display()));
+            Ok(Offsets::new())
+        }
+        read => read,
+    };
+    let directory = Directory {
+        path: log_dir,
+        stopped_cleanly: names.contains(CLEAN_STOP),
+        recovery_points: dispensable(RECOVERY_POINTS)?,
+        high_watermarks: dispensable(HIGH_WATERMARKS)?,
+        clean_ends: dispensable(CLEAN_ENDS)?,
+        log_starts: read_offsets(&log_dir.join(LOG_STARTS))?,
+    };
+    let strays = names.iter().filter(|name| name.ends_with("-stray"));
+    notes
+        .extend(strays.map(|name| format!("Kafka has set {} aside. It is not adopted.", log_dir.join(name).display())));
+    let folders: Vec<&String> =
+        names.iter().filter(|name| partition_of(name).is_some() && !log_dir.join(name).is_file()).collect();
+    let sized =
+        in_parallel(&folders, |name| (*name, Listing::read(&log_dir.join(name)).map_or(0, |files| files.bytes())));
+    let (all_bytes, done_bytes) = (sized.iter().map(|(_, bytes)| bytes).sum::<u64>(), AtomicU64::new(0));
+    let read = in_parallel(&sized, |(name, bytes)| {
+        let log = directory.read_patiently(name);
+        progress(done_bytes.fetch_add(*bytes, Ordering::Relaxed) + bytes, all_bytes);
+        log
+    });
+    let mut partitions = read.into_iter().filter_map(Result::transpose).collect::<Result<Vec<_>, _>>()?;
+    partitions.sort_unstable_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+    partitions.iter_mut().for_each(|log| notes.append(&mut log.recovered.notes));
+    Ok(Survey { path: log_dir.to_owned(), partitions, notes })
+}
+
+/// Returns the results in any order.
+pub(super) fn in_parallel<T: Sync, R: Send>(items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+    let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    let work_on = || {
+        while let Some(result) = items.get(next.fetch_add(1, Ordering::Relaxed)).map(&work) {
+            results.lock().push(result);
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 1..THREADS.min(items.len()) {
+            // If the system gives no thread, the others do its work.
+            let _ = std::thread::Builder::new().name("adopt".into()).spawn_scoped(scope, work_on);
+        }
+        work_on();
+    });
+    results.into_inner()
+}
+
+pub(super) fn read_offsets(path: &Path) -> Result<Offsets, RecordsError> {
+    let offsets = side_files::offsets(&if_there(path, fs::read)?.unwrap_or_default());
+    offsets.ok_or_else(|| damaged(path, "is damaged. Remove it; then records that were deleted may be there again"))
+}
+
+struct Directory<'a> {
+    path: &'a Path,
+    stopped_cleanly: bool,
+    recovery_points: Offsets,
+    high_watermarks: Offsets,
+    clean_ends: Offsets,
+    log_starts: Offsets,
+}
+
+impl Directory<'_> {
+    /// `None` if Kafka has deleted the partition meanwhile.
+    fn read_patiently(&self, name: &str) -> Result<Option<KafkaLog>, RecordsError> {
+        let Some((topic, partition)) = partition_of(name) else { return Ok(None) };
+        let (folder, key) = (self.path.join(name), (topic.to_owned(), partition));
+        for _ in 1..ATTEMPTS {
+            match self.read(&folder, &key) {
+                Err(RecordsError::Io { error, .. })
+                    if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof) => {}
+                read => return read.map(Some),
+            }
+        }
+        if_there(&folder, fs::symlink_metadata)?.map(|_| self.read(&folder, &key)).transpose()
+    }
+
+    fn read(&self, folder: &Path, key: &(String, i32)) -> Result<KafkaLog, RecordsError> {
+        let read = |name: &str| if_there(&folder.join(name), fs::read).map(Option::unwrap_or_default);
+        let epochs = side_files::epochs(&read(EPOCHS)?);
+        let epochs =
+            epochs.ok_or_else(|| damaged(&folder.join(EPOCHS), "is damaged. Remove it; no record needs it"))?;
+        let (listing, recovery_point) = (&Listing::read(folder)?, self.recovery_points.get(key).copied());
+        let mut recovered =
+            Recovery { folder, listing, stopped_cleanly: self.stopped_cleanly, recovery_point }.run(epochs)?;
+        let first_offset = listing.segments.first().map_or(0, |first| first.base_offset);
+        let start_offset = self.log_starts.get(key).map_or(first_offset, |start| first_offset.max(*start));
+        let end_offset = recovered.end_offset().max(start_offset);
+        let last_epoch = recovered.epochs.latest().map(|entry| entry.epoch);
+        recovered.epochs.trim_end(end_offset);
+        recovered.epochs.trim_start(start_offset);
+        let contents = || recovered.segments.iter().map(|segment| segment.content);
+        Ok(KafkaLog {
+            topic: key.0.clone(),
+            partition: key.1,
+            topic_id: side_files::topic_id(&read(TOPIC_ID)?),
+            start_offset,
+            end_offset,
+            last_epoch,
+            is_compacted: self.clean_ends.contains_key(key),
+            bytes: contents().map(|content| content.length_bytes).sum(),
+            old_format_bytes: contents().filter(|content| content.has_old_format).map(|old| old.length_bytes).sum(),
+            producers: recovered.producers.entries.len(),
+            open_transactions: recovered.producers.open_transactions(),
+            max_producer_id: recovered.producers.entries.keys().next_back().copied(),
+            high_watermark: self.high_watermarks.get(key).map(|offset| end_offset.min(*offset)),
+            clean_end: self.clean_ends.get(key).copied().filter(|offset| *offset <= end_offset),
+            recovered,
+        })
+    }
+}

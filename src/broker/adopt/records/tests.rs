@@ -1,0 +1,277 @@
+//! The readers of Kafka's files with cut and changed bytes, and the rare cases of each step.
+//! `compat-tests/adopt/` has the tests with volumes of real Kafkas.
+
+use bytes::BufMut;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use uuid::Uuid;
+
+use super::listing::{file_name, names};
+use super::side_files::{CLEAN_STOP, EPOCHS, LOG_STARTS, RECOVERY_POINTS};
+use super::*;
+use crate::log::epochs::EpochEntry;
+use crate::log::transactions::AbortedTransaction;
+use crate::protocol::batch_builder::BatchBuilder;
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::{Batches, TimestampType, stamp};
+use crate::store::disk::{DiskStore, StoreOptions};
+use crate::store::sim::Random;
+use crate::store::{Append, Durability, LocalId, ReadRequest, RecordStore, StateKind, StateRow, Write};
+use crate::types::crc::crc32c;
+
+const EPOCH: i32 = 3;
+const END: i64 = 30;
+/// The producer has this aborted transaction, and an open one at offset 25.
+const ABORTED: AbortedTransaction =
+    AbortedTransaction { producer_id: 7, first_offset: 12, last_offset: 14, last_stable_offset: 15 };
+
+/// Each batch has one record.
+fn batch(offset: i64, epoch: i32, text: &str) -> Vec<u8> {
+    let mut builder = match offset {
+        12 | 25 => BatchBuilder::default().producer(7, 0, i32::from(offset == 25)).transactional(true),
+        _ => BatchBuilder::default(),
+    };
+    builder.add(1000 + offset, None, Some(format!("{text} {offset}").as_bytes()), &[]);
+    let marker = EndMarker { producer_id: 7, producer_epoch: 0, coordinator_epoch: 1, committed: false };
+    let mut bytes = if offset == 14 { marker.encode(1014) } else { builder.build() }.unwrap();
+    stamp(&mut bytes, offset, epoch, TimestampType::CreateTime, 1000 + offset).unwrap();
+    bytes.to_vec()
+}
+
+fn batches(offsets: std::ops::Range<i64>, text: &str) -> Vec<u8> {
+    offsets.flat_map(|offset| batch(offset, EPOCH, text)).collect()
+}
+
+fn snapshot(sequence: i32, last_offset: i64, open_since: i64) -> Vec<u8> {
+    let mut body = Vec::new();
+    for (number, bytes) in
+        [(1, 4), (7, 8), (0, 2), (sequence.into(), 4), (last_offset, 8), (0, 4), (1000, 8), (1, 4), (open_since, 8)]
+    {
+        body.put_int(number, bytes);
+    }
+    [&[0, 1][..], &crc32c(&body).to_be_bytes(), &body].concat()
+}
+
+fn name(offset: i64, kind: &str) -> String {
+    format!("t-0/{}", file_name(offset, kind))
+}
+
+type Files = BTreeMap<String, Vec<u8>>;
+
+/// A partition with three segments.
+fn files(stopped_cleanly: bool) -> Files {
+    let mut files = Files::new();
+    for base in [0, 10, 20] {
+        let position = batches(base..base + 7, "old").len() as u32;
+        files.insert(name(base, "log"), batches(base..base + 10, "old"));
+        files.insert(name(base, "index"), [7_u32.to_be_bytes(), position.to_be_bytes()].concat());
+        files.insert(name(base, "timeindex"), [&(1009 + base).to_be_bytes()[..], &9_u32.to_be_bytes()].concat());
+    }
+    files.insert(name(10, "txnindex"), [vec![0, 0], [7, 12, 14, 15].map(i64::to_be_bytes).concat()].concat());
+    files.insert(name(20, "snapshot"), snapshot(0, 12, -1));
+    files.insert(format!("t-0/{EPOCHS}"), format!("0\n1\n{EPOCH} 0\n").into());
+    files.insert(RECOVERY_POINTS.into(), format!("0\n1\nt 0 {}\n", if stopped_cleanly { END } else { 10 }).into());
+    if stopped_cleanly {
+        files.insert(name(END, "snapshot"), snapshot(1, 25, 25));
+        files.insert(CLEAN_STOP.into(), Vec::new());
+    }
+    files
+}
+
+struct Volume(tempfile::TempDir);
+
+impl Volume {
+    fn with(files: &Files) -> Self {
+        let volume = Volume(tempfile::tempdir().unwrap());
+        fs::create_dir(volume.path("t-0")).unwrap();
+        files.iter().for_each(|(name, bytes)| fs::write(volume.path(name), bytes).unwrap());
+        volume
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn log(&self) -> Result<KafkaLog, RecordsError> {
+        survey(self.0.path(), &|_, _| ()).map(|mut found| found.partitions.remove(0))
+    }
+
+    fn adopt(&self) -> Arc<dyn RecordStore> {
+        let options = StoreOptions {
+            free_space_floor_bytes: Some(0),
+            ballast_bytes: Some(0),
+            ..StoreOptions::new(&self.path("home"))
+        };
+        let (store, found) = (DiskStore::open(options).unwrap(), survey(self.0.path(), &|_, _| ()).unwrap());
+        import(&found, &store, &|_| Some(Target { topic_id: Uuid::max(), leader_epoch: EPOCH }), 0, &|_, _| ())
+            .unwrap();
+        Arc::new(store)
+    }
+
+    /// Returns the content of all segments.
+    fn go_back(&self, store: Arc<dyn RecordStore>) -> Vec<u8> {
+        (0..2).for_each(|_| drop(give_back(std::slice::from_ref(&store), 0, &|_, _| ()).unwrap()));
+        (0..2).for_each(|_| install(store.path()).unwrap());
+        let segments = names(&self.path("t-0")).unwrap().into_iter().filter(|name| name.ends_with(".log"));
+        segments.flat_map(|name| fs::read(self.path("t-0").join(name)).unwrap()).collect()
+    }
+}
+
+/// The runs from an offset on, up to the first damaged one.
+fn read(store: &dyn RecordStore, from_offset: i64) -> Result<Vec<u8>, StoreError> {
+    let local_id = store.partitions()?[0].local_id;
+    let request = ReadRequest { local_id, from_offset, end_offset: i64::MAX, max_bytes: 1 << 20, most_bytes: 1 << 20 };
+    let runs = tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(store.read(request))?;
+    Ok(runs.into_iter().flat_map(|run| run.pieces).flatten().collect())
+}
+
+fn write(store: &dyn RecordStore, write: Write) {
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let write = write.at(store.partitions().unwrap()[0].local_id);
+    store.submit(write, Durability::Written, Box::new(move |result| sender.send(result).unwrap())).unwrap();
+    receiver.recv().unwrap().unwrap();
+}
+
+/// As a leader with a new epoch does it.
+fn append(store: &dyn RecordStore, offsets: std::ops::Range<i64>) {
+    let (key, value) = EpochEntry { epoch: EPOCH + 1, start_offset: offsets.start }.row();
+    let append = Append {
+        local_id: LocalId(0),
+        base_offset: offsets.start,
+        last_offset: offsets.end - 1,
+        leader_epoch: EPOCH + 1,
+        max_timestamp_ms: 0,
+        batches: offsets.flat_map(|offset| batch(offset, EPOCH + 1, "new")).collect(),
+        state: vec![StateRow { kind: StateKind::LeaderEpoch, key, value: Some(value) }],
+        may_leave_gap: true,
+        may_use_reserve: false,
+        checked_end: None,
+    };
+    write(store, Write::Append(append));
+}
+
+/// Cuts the bytes or changes one. Returns where.
+fn spoil(random: &mut Random, bytes: &mut Vec<u8>) -> usize {
+    let at = random.below(bytes.len() as u64) as usize;
+    match random.once_in(3) {
+        true => bytes.truncate(at),
+        false => bytes[at] ^= 1 << random.below(8),
+    }
+    at
+}
+
+#[test]
+fn the_batches_tell_what_a_spoiled_index_or_snapshot_does_not() {
+    for seed in 0..300 {
+        let (mut random, mut files) = (Random::new(seed), files(seed % 2 == 0));
+        let is_spoiled = |name: &&String| [".index", ".timeindex", ".snapshot"].iter().any(|kind| name.ends_with(kind));
+        for name in files.keys().filter(is_spoiled).cloned().collect::<Vec<_>>() {
+            match random.below(6) {
+                0 => drop(files.remove(&name)),
+                1 => _ = spoil(&mut random, files.get_mut(&name).unwrap()),
+                _ => {}
+            }
+        }
+        let log = Volume::with(&files).log().unwrap();
+        let (state, producer) = (&log.recovered.producers, &log.recovered.producers.entries[&7]);
+        assert_eq!((log.end_offset, &state.aborted[..]), (END, &[ABORTED][..]), "seed {seed}");
+        assert_eq!((producer.last_sequence(), producer.current_txn_first_offset), (1, Some(25)), "seed {seed}");
+        let is_late_enough = |content: recovery::Content| content.max_timestamp_ms >= 999 + content.end_offset;
+        assert!(log.recovered.segments.iter().all(|segment| is_late_enough(segment.content)), "seed {seed}");
+    }
+}
+
+#[test]
+fn any_spoiled_file_gives_a_refusal_or_a_log_that_fits_together() {
+    for seed in 0..300 {
+        let (mut random, mut files) = (Random::new(seed), files(seed % 2 == 0));
+        let mut all: Vec<_> = files.values_mut().filter(|bytes| !bytes.is_empty()).collect();
+        let chosen = all.swap_remove(random.below(all.len() as u64) as usize);
+        spoil(&mut random, chosen);
+        let Ok(log) = Volume::with(&files).log() else { continue };
+        let segments = &log.recovered.segments;
+        assert!(segments.is_sorted_by(|one, next| one.content.end_offset <= next.files.base_offset), "seed {seed}");
+        let mut known = log.recovered.producers.entries.values().flat_map(|producer| &producer.batches);
+        assert!(known.all(|batch| batch.last_offset < log.end_offset), "seed {seed}");
+        assert!(log.end_offset >= if seed % 2 == 0 { END } else { 10 }, "seed {seed}: synced offsets are gone");
+    }
+}
+
+#[test]
+fn a_spoiled_segment_gives_errors_or_fewer_records_but_no_wrong_one() {
+    for seed in 0..24 {
+        let (mut random, mut files) = (Random::new(seed), files(seed % 2 == 0));
+        let spoiled = seed as i64 % 3 * 10;
+        spoil(&mut random, files.get_mut(&name(spoiled, "log")).unwrap());
+        let volume = Volume::with(&files);
+        let store = volume.adopt();
+        for base in [0, 10, 20] {
+            let found = read(&*store, base).unwrap_or_default();
+            let must_be_whole = base < spoiled || (base > spoiled && seed % 2 == 0);
+            assert!(!must_be_whole || found.starts_with(&batches(base..base + 10, "old")), "seed {seed}");
+            for found in Batches::new(&found).map(Result::unwrap) {
+                assert_eq!(
+                    found.bytes,
+                    batch(found.header.base_offset, found.header.leader_epoch, "old"),
+                    "seed {seed}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn an_interrupted_compaction_counts_only_if_all_its_files_were_ready() {
+    let mut files = files(false);
+    files.insert(name(0, "log.swap"), batches(18..20, "old"));
+    files.insert(name(0, "log.deleted"), b"anything".into());
+    let volume = Volume::with(&files);
+    assert_eq!(read(&*volume.adopt(), 0), Ok(batches(18..END, "old")));
+    files.insert(name(0, "index.cleaned"), Vec::new());
+    let volume = Volume::with(&files);
+    assert_eq!(read(&*volume.adopt(), 0), Ok(batches(0..END, "old")));
+}
+
+#[test]
+fn only_an_unfinished_import_begins_anew() {
+    let volume = Volume::with(&files(true));
+    drop(volume.adopt());
+    fs::write(volume.path("home/import.unfinished"), "").unwrap();
+    append(&*volume.adopt(), END..32);
+    let store = volume.adopt();
+    assert_eq!(store.partitions().unwrap().iter().map(|row| row.log_end_offset).collect::<Vec<_>>(), [32]);
+    (0..2).for_each(|_| finish(&*store).unwrap());
+    assert!(read(&*store, 0).unwrap().starts_with(&batches(0..END, "old")));
+    assert!(names(volume.0.path()).unwrap().iter().eq(["home"]));
+}
+
+#[test]
+fn kafka_gets_new_batches_in_the_place_of_a_torn_end_and_of_truncated_ones() {
+    for is_torn in [true, false] {
+        let mut files = files(!is_torn);
+        if is_torn {
+            files.get_mut(&name(10, "log")).unwrap().truncate(batches(10..17, "old").len() + 30);
+        }
+        let volume = Volume::with(&files);
+        let store = volume.adopt();
+        assert_eq!(store.partitions().unwrap()[0].log_end_offset, if is_torn { 17 } else { END });
+        write(&*store, Write::Truncate { local_id: LocalId(0), end_offset: 17, state: Vec::new() });
+        append(&*store, 17..35);
+        assert!(volume.go_back(store) == [batches(0..17, "old"), batches(17..35, "new")].concat());
+        assert!(!volume.path(&name(20, "snapshot")).exists() && !volume.path(&name(10, "index")).exists());
+    }
+}
+
+#[test]
+fn kafka_gets_the_whole_log_if_new_records_have_gone() {
+    for first in [5, 35] {
+        let volume = Volume::with(&files(true));
+        let store = volume.adopt();
+        append(&*store, 32..35);
+        write(&*store, Write::SetLogStart { local_id: LocalId(0), log_start_offset: first, state: Vec::new() });
+        assert!(volume.go_back(store) == [batches(first..END, "old"), batches(first.max(32)..35, "new")].concat());
+        let log = volume.log().unwrap();
+        assert_eq!((log.start_offset, log.end_offset), (first, 35));
+        assert_eq!(fs::read_to_string(volume.path(LOG_STARTS)).unwrap(), format!("0\n1\nt 0 {first}\n"));
+    }
+}
