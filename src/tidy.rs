@@ -22,6 +22,7 @@ const LAYERS: &[&[&str]] = &[
     &["console"],
     &["status"],
     &["cli", "net"],
+    &["adopt"],
     &["tools"],
     &["api"],
     &["share", "transaction", "registry"],
@@ -77,6 +78,7 @@ const LENGTH_EXCEPTIONS: &[(&str, &str)] = &[("protocol/schema/responses.rs", "a
 
 /// These rooms handle bytes from the network or the disk, so they must not panic.
 const NO_PANIC_ROOMS: &[&str] = &[
+    "adopt",
     "web",
     "console",
     "net",

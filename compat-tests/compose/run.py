@@ -493,7 +493,7 @@ def check_refusals(_):
         mount = ["--volume", f"{volume}:/var/lib/kafka/data"]
         docker("run", "--rm", *mount, IMAGE, "sh", "-c", "mkdir /var/lib/kafka/data/__cluster_metadata-0; printf 'version=1\\nnode.id=1\\ncluster.id=a\\n' > /var/lib/kafka/data/meta.properties")
         done = subprocess.run(["docker", "run", "--rm", *mount, IMAGE], capture_output=True, text=True, timeout=30)
-        if done.returncode == 0 or "has data of Apache Kafka" not in done.stderr:
+        if done.returncode == 0 or "has no metadata.version" not in done.stderr:
             raise Broken(f"a volume of Apache Kafka's: exit code {done.returncode}, said {done.stderr.strip()!r}")
     finally:
         docker("volume", "rm", "--force", volume)

@@ -140,6 +140,7 @@ run() {
         registry) count registry "$folder/run.sh" ;;
         tools) count tools "$folder/compare" ;;
         cluster) count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py" ;;
+        adopt) count adopt "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         python) count --repeat pytest python "$("$folder/venv.sh")" "$folder/run.py" --with ottla ;;
         kafka-python)

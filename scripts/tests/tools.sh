@@ -31,6 +31,7 @@ tools_of() {
         prometheus) echo venv jdk mvn openssl ;;
         old-clients) echo venv jdk mvn go node ;;
         registry) echo venv jdk mvn go node openssl curl ;;
+        adopt) echo venv jdk mvn ;;
         go) echo go ;;
         node) echo node ;;
         rust-client) echo zlib ;;

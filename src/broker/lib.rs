@@ -16,6 +16,7 @@ use ottla_schema as schema;
 use ottla_store as store;
 use ottla_tools as tools;
 
+mod adopt;
 mod api;
 mod cli;
 mod console;

@@ -1,10 +1,11 @@
 //! Starts and stops a node in the right order. Only this module connects the events of one module to another.
 //!
 //! ```text
-//! start:  directories -> ports, HTTP -> store and quorum -> replicas follow the image -> broker registered -> declared topics made -> listeners accept -> ready
+//! start:  Kafka's folders adopted -> directories -> ports, HTTP -> store and quorum -> replicas follow the image -> broker registered -> declared topics made -> listeners accept -> ready
 //! stop:   not ready -> listeners drain -> coordinators -> replicas -> store closed -> quorum closed
 //! ```
 
+mod adoption;
 mod backups;
 mod bootstrap;
 mod channel_security;
@@ -34,6 +35,7 @@ use thiserror::Error;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
+use crate::adopt::{AdoptError, Adopted};
 use crate::api::dispatch::Dispatcher;
 use crate::api::local_client::LocalClients;
 use crate::api::{Broker, BrokerParts};
@@ -97,6 +99,8 @@ pub enum NodeError {
     #[error(transparent)]
     Meta(#[from] MetaError),
     #[error(transparent)]
+    Adopt(#[from] AdoptError),
+    #[error(transparent)]
     Door(#[from] ChannelSecurityError),
     #[error(transparent)]
     Net(#[from] NetError),
@@ -136,6 +140,7 @@ impl NodeError {
     pub fn is_refusal(&self) -> bool {
         match self {
             Self::Config(_) | Self::LogLevels(_) | Self::NoClusterId => true,
+            Self::Adopt(error) => error.is_refusal(),
             Self::Meta(error) => !matches!(error, MetaError::Io { .. }),
             _ => false,
         }
@@ -218,6 +223,8 @@ pub struct Node {
     tasks: Tasks,
     compactor: Option<Compactor>,
     http: Option<web::server::Server>,
+    /// Keeps Kafka out of its folders.
+    adopted: Arc<Adopted>,
     status: Arc<Status>,
 }
 
@@ -242,8 +249,9 @@ impl Node {
     /// As [`Self::start`], in a program whose log levels clients may change.
     async fn start_logging(config: Arc<BrokerConfig>, loggers: Arc<dyn Loggers>) -> Result<Self, NodeError> {
         let declared = bootstrap::declared(&config)?;
+        let adopted = adoption::prepare(&config).await?;
         let (directories, unusable) = directories(&config)?;
-        let identity = Identity::settle(&config, &directories)?;
+        let identity = Identity::settle(&config, &directories, adopted)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
         let channels = Arc::new(ChannelSecurity::new(&config)?);
         let server = Server::bind(&endpoints(&config.listeners, &channels), NetSettings::of(&config))?;
@@ -332,7 +340,7 @@ impl Node {
         let mut providers = Tasks::default();
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
         providers.spawn(backups::tell_moments(stores));
-        let mut begun = Self::begin(Arc::clone(&broker), &channels, server, status, &declared).await;
+        let mut begun = Self::begin(Arc::clone(&broker), &channels, server, status, &declared, identity.adopted).await;
         match &mut begun {
             Ok(node) => {
                 node.tasks.spawn(channel_security::watch(channels, broker));
@@ -353,6 +361,7 @@ impl Node {
         server: Server,
         status: Arc<Status>,
         declared: &[DeclaredTopic],
+        adopted: Arc<Adopted>,
     ) -> Result<Self, NodeError> {
         let config = broker.config();
         let (limits, progress) = (server.limits(), &status.progress);
@@ -368,6 +377,7 @@ impl Node {
         let controllers = controllers.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
+        adoption::joined(&adopted, &broker).await?;
         meta_properties::has_metadata_again(&config.metadata_log_dir());
         progress.takes(Step::FollowingMetadata);
         let mut tasks = Tasks::default();
@@ -410,8 +420,9 @@ impl Node {
         status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));
         let (losses, lags) = (Arc::clone(&status.losses), Arc::clone(&status.lags));
         upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));
+        tasks.spawn(adoption::finish_when_asked(adopted.folders.clone(), Arc::clone(&broker.replicas)));
         let compactor = upkeep::compactor(&broker)?;
-        Ok(Self { broker, server, controllers, tasks, compactor, http: None, status })
+        Ok(Self { broker, server, controllers, tasks, compactor, http: None, adopted, status })
     }
 
     /// The address of each listener by name.
@@ -431,7 +442,7 @@ impl Node {
 
     /// Answers the requests in progress, writes everything to disk, and ends.
     pub async fn stop(self) {
-        let Self { broker, server, controllers, tasks, compactor, http, status } = self;
+        let Self { broker, server, controllers, tasks, compactor, http, adopted, status } = self;
         status.progress.stops();
         if broker.config().controlled_shutdown_enable {
             broker.cluster.leave().await;
@@ -449,6 +460,7 @@ impl Node {
         if close(broker.replicas.stores(), Some(&broker.cluster)).await {
             last_run::directories(&broker.config()).iter().for_each(|directory| last_run::end(directory));
         }
+        drop(adopted);
         if let Some(http) = http {
             http.stop().await;
         }

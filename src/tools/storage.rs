@@ -14,6 +14,7 @@ use uuid::Uuid;
 use super::features::{self, versions};
 use super::options::{Command, Exclusive, Grammar, Kind, Opt, Parsed};
 use super::{Fault, Terminal, Tool};
+use crate::config::kafka_folder;
 use crate::config::meta_properties::{self, MetaProperties, random_id_text};
 use crate::config::{BrokerConfig, Settings, first_features, properties};
 use crate::security::sasl::first_users::{self, FirstUser};
@@ -129,7 +130,8 @@ fn config(parsed: &Parsed) -> Result<(BrokerConfig, bool), Fault> {
 
 /// Each directory once, sorted by name.
 fn directories(config: &BrokerConfig) -> BTreeSet<PathBuf> {
-    config.log_dirs().into_iter().chain([config.metadata_log_dir()]).collect()
+    let homes = config.log_dirs().into_iter().chain([config.metadata_log_dir()]);
+    homes.map(|home| kafka_folder::configured(&home).to_owned()).collect()
 }
 
 fn info(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
@@ -237,6 +239,11 @@ impl Formatting<'_> {
         let thrown = |error: meta_properties::MetaError| Fault::thrown(error.to_string());
         let (mut formatted, mut new) = (Vec::new(), Vec::new());
         for directory in directories(config) {
+            if kafka_folder::KafkaIdentity::read(&directory).is_ok_and(|found| found.uses_zookeeper) {
+                // The broker adopts it, with ZooKeeper's cluster id.
+                formatted.push(directory);
+                continue;
+            }
             match meta_properties::read(&directory).map_err(thrown)? {
                 Some(found) => {
                     self.check(&directory.join(meta_properties::FILE), &found)?;

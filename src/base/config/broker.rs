@@ -15,7 +15,7 @@ mod validate;
 use super::key::{ConfigKey, FromValue, Value, split_list};
 use super::listener::{self, BindAddress, Listener, Listeners, Voter};
 use super::topic::TopicConfig;
-use super::{ConfigError, Origin, Settings, dynamic, machine};
+use super::{ConfigError, Origin, Settings, dynamic, kafka_folder, machine};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{self, Path, PathBuf};
@@ -230,6 +230,8 @@ broker_fields! {
     store_index_memory_bytes: i64 = "ottla.store.index.memory.bytes";
     store_read_memory_bytes: i64 = "ottla.store.read.memory.bytes";
     store_record_file_bytes: i32 = "ottla.store.record.file.bytes";
+    adopt_allow_open: bool = "ottla.adopt.allow.open";
+    adopt_zookeeper_dirs: Vec<String> = "ottla.adopt.zookeeper.dirs";
     recovery_wait_ms: i64 = "ottla.recovery.wait.ms";
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
@@ -294,6 +296,7 @@ impl BrokerConfig {
     /// together.
     pub fn new(mut settings: Settings) -> Result<Self, ConfigError> {
         let resolved = settings.resolve();
+        settings.find_kafka_folders();
         let settings = Arc::new(settings);
         let built = resolved.and_then(|()| Self::build(Arc::clone(&settings), Arc::default(), Arc::default()));
         built.map_err(|error| {
@@ -405,23 +408,24 @@ impl BrokerConfig {
         self.roles.contains(&Role::Controller)
     }
 
-    /// The data directories: at least one.
+    /// The data directories: at least one. For one that Kafka has used, this is Ottla's home in it.
     pub fn log_dirs(&self) -> Vec<PathBuf> {
         let of = |name: &str| self.values.get(name).and_then(Vec::<String>::from_value);
         let dirs = of("log.dirs").or_else(|| of("log.dir")).unwrap_or_default();
-        dirs.iter().map(|dir| absolute(dir)).collect()
+        dirs.iter().map(|dir| self.settings.home_of(absolute(dir))).collect()
     }
 
     /// Whether a log directory gets no new replicas (KIP-1066).
     pub fn is_cordoned(&self, log_dir: &Path) -> bool {
         let cordoned = self.values.get("cordoned.log.dirs").and_then(Vec::<String>::from_value).unwrap_or_default();
-        cordoned.iter().any(|dir| dir == "*" || absolute(dir) == log_dir)
+        cordoned.iter().any(|dir| dir == "*" || absolute(dir) == kafka_folder::configured(log_dir))
     }
 
     /// Whether the broker was started with all its log directories cordoned. A dynamic value overrides that.
     pub fn starts_cordoned(&self) -> bool {
         let cordoned = split_list(self.settings.get("cordoned.log.dirs").unwrap_or_default());
-        let is_cordoned = |dir: &PathBuf| cordoned.iter().any(|one| one == "*" || absolute(one) == *dir);
+        let is_cordoned =
+            |dir: &PathBuf| cordoned.iter().any(|one| one == "*" || absolute(one) == kafka_folder::configured(dir));
         self.log_dirs().iter().all(is_cordoned)
     }
 
@@ -433,7 +437,9 @@ impl BrokerConfig {
     /// The directory of the quorum's log: `metadata.log.dir`, or the first log directory.
     pub fn metadata_log_dir(&self) -> PathBuf {
         let set = self.values.get("metadata.log.dir").and_then(String::from_value);
-        set.map(|dir| absolute(&dir)).or_else(|| self.log_dirs().into_iter().next()).unwrap_or_default()
+        set.map(|dir| self.settings.home_of(absolute(&dir)))
+            .or_else(|| self.log_dirs().into_iter().next())
+            .unwrap_or_default()
     }
 
     /// The address for HTTP; `None` turns it off.

@@ -213,6 +213,8 @@ impl Settings {
         if matches!(image, ContainerImage::Wurstmeister) {
             listeners::of_hosts_and_ports(&mut reading)?;
         }
+        let zookeeper = reading.get("KAFKA_CFG_ZOOKEEPER_CONNECT").or_else(|| reading.get("KAFKA_ZOOKEEPER_CONNECT"));
+        self.zookeeper_variable = zookeeper.map(str::to_owned);
         secrets::locate(&mut reading)?;
         reading.take_properties()?;
         let earlier = |name: &str| self.get(name).map(str::to_owned);
@@ -308,7 +310,10 @@ impl Reading {
             }
         }
         if !gone.is_empty() {
-            self.notices.push(format!("{}: ignored, because Ottla does not use ZooKeeper", gone.join(", ")));
+            self.notices.push(format!(
+                "{}: ignored, because Ottla needs ZooKeeper only to adopt Kafka's data",
+                gone.join(", ")
+            ));
         }
         Ok(())
     }

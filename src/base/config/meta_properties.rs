@@ -8,14 +8,14 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::config::container::APACHE_CLUSTER_ID;
-use crate::config::properties;
+use crate::config::{kafka_folder, properties};
 use crate::types::BrokerId;
 use crate::types::id::{uuid_from_text, uuid_text};
 
 pub const FILE: &str = "meta.properties";
 
 /// A directory with this file belongs to Ottla (`store/disk.rs`).
-const OWN: &str = "store.properties";
+pub const OWN: &str = "store.properties";
 
 /// The SCRAM users that `kafka-storage` adds to a new cluster.
 pub const FIRST_USERS: &str = "scram-users.json";
@@ -40,7 +40,7 @@ pub const LAST_REGISTRATION: &str = "last.registration";
 pub const REPAIRED: &str = "repaired";
 
 /// Files of Kafka's records or metadata. A directory that is only formatted has none of them.
-const KAFKAS: &[&str] = &[
+pub(super) const KAFKAS: &[&str] = &[
     "__cluster_metadata-0",
     "cleaner-offset-checkpoint",
     "log-start-offset-checkpoint",
@@ -89,7 +89,7 @@ pub enum MetaError {
     )]
     OtherCluster { path: PathBuf, stored: String, configured: String },
     #[error(
-        "{path} has data of Apache Kafka ({found}), which Ottla cannot read: set log.dirs to an empty folder, or give this container a new volume"
+        "{path} has data of Apache Kafka ({found}): stop Kafka, name this folder in log.dirs, and start Ottla to adopt it"
     )]
     OfKafka { path: PathBuf, found: String },
     #[error("{path} has files of another program ({found}): set log.dirs to an empty folder")]
@@ -172,7 +172,9 @@ pub fn leave_out_unmounted(directories: Vec<PathBuf>) -> Result<(Vec<PathBuf>, V
         }
     }
     let is_unmounted = |directory: &PathBuf| {
-        let was_used = known.iter().any(|(id, path)| path == directory && !present.contains(id));
+        let was_used = known.iter().any(|(id, path)| {
+            kafka_folder::configured(path) == kafka_folder::configured(directory) && !present.contains(id)
+        });
         Ok::<_, MetaError>(was_used && read(directory)?.is_none())
     };
     let (mut used, mut left_out) = (Vec::new(), Vec::new());

@@ -21,6 +21,7 @@ pub mod dynamic;
 pub mod first_features;
 pub mod group;
 pub mod java_options;
+pub mod kafka_folder;
 pub mod key;
 pub mod listener;
 mod machine;
@@ -89,6 +90,9 @@ fn unknown_name_notice(name: &str, origin: &Origin) -> Option<String> {
     }
     if is_of_plugin(name) {
         return None;
+    }
+    if name == "zookeeper.connect" {
+        return Some(format!("{name} ({origin}) is only used to adopt Kafka's log directories"));
     }
     let hint = nearest(name).map(|near| format!(", did you mean {near}?")).unwrap_or_default();
     Some(format!("{name} ({origin}) is unknown and ignored{hint}"))

@@ -36,7 +36,11 @@ impl fmt::Display for Origin {
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Settings {
     entries: BTreeMap<String, (String, Origin)>,
-    cluster_id: Option<String>,
+    pub(super) cluster_id: Option<String>,
+    /// The log directories that Apache Kafka has used.
+    pub(super) kafka_folders: Vec<PathBuf>,
+    /// `zookeeper.connect` from the environment.
+    pub(super) zookeeper_variable: Option<String>,
     /// The image that this container replaces.
     pub(super) container_image: Option<ContainerImage>,
     /// Topics to create at start.

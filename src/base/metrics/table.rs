@@ -515,6 +515,8 @@ metrics! {
         "Bytes of the file system of a log directory.";
     STORE_WRITABLE, "ottla_store_writable", Gauge, ["log_dir"], CLOSED,
         "1 while a log directory accepts records, 0 after a failed write or sync, or when disk space is low.";
+    STORE_ADOPTED_BYTES, "ottla_store_adopted_bytes", Gauge, ["log_dir"], CLOSED,
+        "Bytes of Kafka's segments in an adopted log directory. They stay until `ottla adopt --finish`.";
     STORE_GROUP_WRITES, "ottla_store_group_writes", Histogram, [], 1,
         "Writes in one write group.";
     STORE_GROUP_BYTES, "ottla_store_group_bytes", Histogram, [], 1,

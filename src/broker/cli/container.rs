@@ -3,7 +3,7 @@
 
 use super::{Secure, data_folder, registry_proxy};
 use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known};
-use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
+use crate::config::{BrokerConfig, ConfigError, Origin, Settings, kafka_folder};
 use clap::Subcommand;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -154,6 +154,10 @@ pub(super) fn configure(
     if let (Some((variable, address)), false) = (of_java_agent, settings.contains("metrics.address")) {
         eprintln!("ottla: metrics are served at {address}, the address of Prometheus' Java agent in {variable}");
         settings.set("metrics.address", address, Origin::Environment(variable.to_owned()));
+    }
+    if let Some(address) = settings.zookeeper_connect().map(str::to_owned) {
+        // The broker sees neither the variables nor unknown keys.
+        settings.set(kafka_folder::ZOOKEEPER_CONNECT, address, Origin::Ottla);
     }
     // With `--secure` the settings are not complete yet. The broker adds the rest, and checks them then.
     if !is_secure {

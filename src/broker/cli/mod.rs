@@ -2,6 +2,7 @@
 //!
 //! `main` passes the function that serves to [`run`], so this room does not import the rooms above it.
 
+mod adopt;
 mod container;
 mod data_folder;
 mod join;
@@ -77,6 +78,8 @@ enum Command {
     /// Back up log directories. Find damaged records in them and remove them.
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Check Apache Kafka's log directories before a swap, give them back, or keep them for good.
+    Adopt(adopt::Adopt),
     /// Measure a broker under load.
     #[command(subcommand)]
     Bench(bench::Workload),
@@ -177,6 +180,7 @@ pub fn run<E: Display>(
         Some(Command::ConfigDocs) => return print(&docs::markdown()),
         Some(Command::Completions { shell }) => return print_completions(&shell),
         Some(Command::Man { tool }) => return print_man(tool.as_deref()),
+        Some(Command::Adopt(asked)) => return asked.run(environment),
         Some(Command::Why(asked)) => return why::run(&asked),
         Some(Command::Store(command)) => return command.run(|| folders_only(command.config_file(), environment)),
         Some(Command::Bench(workload)) => {

@@ -22,6 +22,7 @@ use super::lost_disk;
 use crate::client::address::parse_list;
 use crate::config::broker::absolute;
 use crate::config::container::APACHE_CLUSTER_ID;
+use crate::config::kafka_folder::{self, KafkaIdentity};
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{self, MetaProperties};
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
@@ -97,9 +98,15 @@ pub fn data_folder(settings: &Settings) -> PathBuf {
     // The start reports what cannot be resolved.
     let settings = if resolved.resolve().is_ok() { &resolved } else { settings };
     let folders = settings.get("log.dirs").or_else(|| settings.get("log.dir")).unwrap_or_default();
-    let mut all = folders.split(',').map(|folder| absolute(folder.trim()));
+    let mut all = folders.split(',').map(|folder| kafka_folder::home_of(&absolute(folder.trim())));
     let known = all.clone().find(|folder| folder.join("secure/token").exists());
     known.or_else(|| all.next()).unwrap_or_default()
+}
+
+/// The ids that a folder will have when it is adopted.
+fn identity_of_kafka(home: &Path) -> Option<MetaProperties> {
+    let found = KafkaIdentity::read(kafka_folder::configured(home)).ok()?;
+    Some(MetaProperties::new(found.cluster_id.unwrap_or_else(meta_properties::random_id_text), found.node_id))
 }
 
 /// A broker that was closed must not become open because somebody has forgotten the switch.
@@ -203,7 +210,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     let address = |listener: &str, otherwise: &str| address(&given, &listeners, listener, otherwise);
     let (for_clients, for_controllers) = (address(CLIENTS.0, "localhost")?, address(CONTROLLERS.0, &host)?);
     // A broker with records keeps its cluster and its id. If the file cannot be read, the start says so.
-    let existing = meta_properties::read(folder).ok().flatten();
+    let existing = meta_properties::read(folder).ok().flatten().or_else(|| identity_of_kafka(folder));
     let last_run = fs::read_to_string(folder.join(meta_properties::LAST_RUN)).unwrap_or_default();
     let folder = folder.join("secure");
     let wrong = |path: &Path| {

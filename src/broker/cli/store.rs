@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{FAILED, REFUSED};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
-use crate::config::{BrokerConfig, ConfigError};
+use crate::config::{BrokerConfig, ConfigError, kafka_folder};
 use crate::log::repair::remove_damaged;
 use crate::replica::rows;
 use crate::store::backup;
@@ -77,7 +77,7 @@ impl StoreCommand {
     /// Runs the command for each folder. Calls `configured` only if no folder was given.
     pub(super) fn run(&self, configured: impl FnOnce() -> Result<BrokerConfig, ConfigError>) -> ExitCode {
         let paths = match self.folders().paths.is_empty() {
-            false => self.folders().paths.clone(),
+            false => self.folders().paths.iter().map(|path| kafka_folder::home_of(path)).collect(),
             true => match configured() {
                 Ok(config) => self.configured(&config),
                 Err(error) => return super::refused(error),
@@ -112,7 +112,7 @@ impl StoreCommand {
 
 /// The place of a log directory's backup. If there are several, each gets a folder with its path as the name.
 fn place_in(to: &Path, path: &Path, count: usize) -> PathBuf {
-    let parts = path.components().filter_map(|part| match part {
+    let parts = kafka_folder::configured(path).components().filter_map(|part| match part {
         Component::Normal(name) => Some(name.to_string_lossy()),
         _ => None,
     });

@@ -13,6 +13,7 @@ use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 use super::{NodeError, backups, last_run};
+use crate::adopt::Adopted;
 use crate::api::Broker;
 use crate::cluster::decide::features;
 use crate::cluster::decide::losses::Losses;
@@ -52,6 +53,8 @@ pub(super) struct Identity {
     pub directory_id: Uuid,
     /// Whether this node has records, but no metadata any more.
     has_lost_metadata: bool,
+    /// The directories that Kafka has used.
+    pub adopted: Arc<Adopted>,
 }
 
 impl Identity {
@@ -59,9 +62,10 @@ impl Identity {
     ///
     /// # Errors
     /// When the directories belong to another node or cluster, or when a cluster of several nodes has no common cluster id.
-    pub fn settle(config: &BrokerConfig, directories: &[PathBuf]) -> Result<Self, NodeError> {
+    pub fn settle(config: &BrokerConfig, directories: &[PathBuf], adopted: Arc<Adopted>) -> Result<Self, NodeError> {
         let metadata_dir = config.metadata_log_dir();
         let has_lost_metadata = config.is_controller()
+            && adopted.inheritance.is_none()
             && meta_properties::find_metadata(directories, &metadata_dir, is_alone(config), disk::has_records)?
                 == Metadata::Lost;
         if has_lost_metadata {
@@ -78,7 +82,7 @@ impl Identity {
         if config.is_controller() && !directory_id.is_nil() {
             directory_id = id_of_log(&quorum_directory, directory_id, &meta.cluster_id, config.node_id)?;
         }
-        Ok(Self { cluster_id: Arc::from(meta.cluster_id), directory_id, has_lost_metadata })
+        Ok(Self { cluster_id: Arc::from(meta.cluster_id), directory_id, has_lost_metadata, adopted })
     }
 }
 
@@ -239,6 +243,7 @@ pub(super) async fn open_cluster(
         cluster_id: Arc::clone(&identity.cluster_id),
         features: finalized,
         users,
+        inheritance: identity.adopted.inheritance.clone(),
         voters: if identity.has_lost_metadata { others(config) } else { voters(config) },
         address: own_address(config),
         founding: Founding {

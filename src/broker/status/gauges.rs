@@ -14,6 +14,7 @@ use crate::api::request::activity::Wait;
 use crate::cluster::PartitionState;
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::record::RarePartitionState;
+use crate::config::kafka_folder;
 use crate::group::classic::State;
 use crate::group::kinds::{GroupKind, GroupState};
 use crate::group::share::ShareGroupState;
@@ -240,12 +241,13 @@ fn leader_series(
 fn stores(broker: &Broker, scrape: &mut Scrape) {
     let (config, mut offline, mut cordoned) = (broker.config(), Vec::new(), 0u32);
     for (place, store) in broker.replicas.stores().iter().enumerate() {
-        let path = store.path().display().to_string();
+        let path = kafka_folder::configured(store.path()).display().to_string();
         let labels: &[(&'static str, &str)] = &[("log_dir", &path)];
         let health = store.health();
         flag(scrape, &table::STORE_WRITABLE, labels, health == Health::Writable);
         scrape.set(&table::STORE_QUEUED_WRITES, labels, store.queued_writes() as f64);
         scrape.set(&table::STORE_USED_BYTES, labels, store.used_bytes() as f64);
+        scrape.set(&table::STORE_ADOPTED_BYTES, labels, store.borrowed_bytes() as f64);
         if let Ok(space) = store.space() {
             scrape.set(&table::LOG_DIR_USABLE_BYTES, labels, space.usable_bytes as f64);
             scrape.set(&table::LOG_DIR_TOTAL_BYTES, labels, space.total_bytes as f64);

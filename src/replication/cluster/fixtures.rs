@@ -18,6 +18,7 @@ pub fn options(node_id: BrokerId, store: Arc<dyn QuorumStorage>) -> ClusterOptio
         cluster_id: "test-cluster".into(),
         features: BTreeMap::from([("metadata.version".into(), 29)]),
         users: Vec::new(),
+        inheritance: None,
         voters: BTreeMap::from([(node_id, "here:1".to_owned())]),
         address: String::new(),
         founding: Founding::default(),

@@ -50,6 +50,7 @@ pub use metadata::image::{MetadataImage, Topic};
 pub use metadata::publish::{Publication, Subscription};
 pub use metadata::record::{ConfigResource, NO_LEADER, PartitionState, ResourceKind};
 pub use quorum::form::Formation;
+pub use quorum::inheritance::Inheritance;
 pub use quorum::restored::Backup;
 pub use quorum::status::{QuorumStatus, ReplicaStatus};
 
@@ -86,6 +87,8 @@ pub struct ClusterOptions {
     pub features: BTreeMap<Arc<str>, i16>,
     /// SCRAM users that a new cluster starts with.
     pub users: Vec<FirstUser>,
+    /// Kafka's metadata, if this node has adopted its folders and has not been in the quorum since.
+    pub inheritance: Option<Arc<Inheritance>>,
     /// The quorum's voters and their addresses, this node included if it is one. Addresses where the ids are not known have negative numbers instead.
     pub voters: BTreeMap<BrokerId, String>,
     /// Where other nodes reach this one's listener for controllers, if it is not among `voters`.
@@ -268,6 +271,7 @@ impl Cluster {
                     network: network.clone(),
                     features,
                     users,
+                    inheritance: options.inheritance,
                     voters,
                     address,
                     founding,

@@ -39,7 +39,7 @@ use super::quorum::raft::{MemberId, Raft};
 use super::quorum::restored;
 use super::quorum::status::QuorumStatus;
 use super::quorum::versions;
-use super::{ClusterError, ClusterMetrics, Founding, QuorumTiming};
+use super::{ClusterError, ClusterMetrics, Founding, Inheritance, QuorumTiming};
 use crate::cluster::quorum::storage::{LentStore, QuorumStorage};
 use crate::metrics::sampled::Sampled;
 use crate::security::sasl::first_users::FirstUser;
@@ -83,6 +83,7 @@ pub struct Start {
     pub network: Network,
     pub features: BTreeMap<Arc<str>, i16>,
     pub users: Vec<FirstUser>,
+    pub inheritance: Option<Arc<Inheritance>>,
     pub voters: BTreeMap<BrokerId, String>,
     pub address: String,
     pub founding: Founding,
@@ -115,6 +116,7 @@ pub struct Voter {
     publisher: Arc<Publisher>,
     feed: Arc<Feed>,
     image_bytes: ImageBytes,
+    inheritance: Option<Arc<Inheritance>>,
     /// Closed once Raft's last task has let go of the store.
     store_closed: watch::Receiver<()>,
     proposals: Proposals,
@@ -137,7 +139,7 @@ impl Voter {
         let failed = |error: &dyn std::fmt::Display| ClusterError::Start(error.to_string());
         let (is_alone, told) = (start.is_alone(), start.told());
         let Start { network, features, users, voters, address, founding, store, .. } = start;
-        let Start { clock, timing, elections, metrics, publisher, .. } = start;
+        let Start { clock, timing, elections, metrics, publisher, inheritance, .. } = start;
         let (store, store_closed) = LentStore::new(store);
         if let Some(own) = voters.get(&network.member.node_id) {
             network.addresses.set_own(own);
@@ -163,6 +165,7 @@ impl Voter {
             publisher: publisher.clone(),
             bootstrap: bootstrap(&cluster_id, features, elections.min_in_sync, users),
             commit_latency_ms: commit_latency_ms.clone(),
+            inheritance: inheritance.clone(),
             caught_up_in: None,
         };
         // Not among the tasks: it ends when the last proposal is answered.
@@ -220,6 +223,7 @@ impl Voter {
             publisher,
             feed,
             image_bytes,
+            inheritance,
             store_closed,
             proposals,
             clock,
@@ -541,6 +545,7 @@ impl Voter {
                 }
                 Response::Broker(self.decide(request).await)
             }
+            Request::Inheritance => Response::Inheritance(self.inheritance.clone()),
             Request::Clock => Response::Clock { wall_ms: contacts.wall_ms() },
             Request::Goodbye { incarnation } => {
                 contacts.said_goodbye(from.node_id, incarnation);

@@ -6,6 +6,12 @@ use crate::config::key::{ConfigKey, keys};
 pub(super) const OTTLA: &[ConfigKey] = keys! {
     "metrics.address", String, Is(":9404"), Valid::HttpAddress, Medium, ReadOnly, Works:
         "The HTTP address of /metrics, /healthz, /ready, /lag and /why, as host:port or :port. Empty: no HTTP.";
+    "ottla.adopt.allow.open", Boolean, Is("false"), Any, Low, ReadOnly, Works:
+        "Whether a broker may serve Kafka's log directories without the ACLs, logins or encryption that Kafka had.";
+    "ottla.adopt.zookeeper.connect", String, Null, Any, Low, ReadOnly, Works:
+        "The ZooKeeper that the first start on Kafka's log directories asks for the metadata. Default: zookeeper.connect. none: adopt the topics without their settings, and without users and ACLs.";
+    "ottla.adopt.zookeeper.dirs", List, Is(""), LIST, Low, ReadOnly, Works:
+        "ZooKeeper's dataDir and dataLogDir. If they are set, the first start on Kafka's log directories reads the metadata there, and no ZooKeeper has to run.";
     "ottla.bootstrap.file", String, Null, Any, Medium, ReadOnly, Works:
         "A YAML file that declares topics with their partitions and configurations. They are created at start, before clients are served. The variable OTTLA_BOOTSTRAP_FILE also sets this.";
     "ottla.console", String, Is("read"), OneOf(&["write", "read", "off"]), Medium, ReadOnly, Works:

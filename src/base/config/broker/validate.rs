@@ -90,7 +90,7 @@ impl BrokerConfig {
             return self.at_most("log.cleaner.min.compaction.lag.ms", "log.cleaner.max.compaction.lag.ms");
         }
         let cordoned: Vec<String> = self.of("cordoned.log.dirs")?;
-        let dirs = self.log_dirs();
+        let dirs: Vec<_> = self.log_dirs().iter().map(|dir| super::kafka_folder::configured(dir).to_owned()).collect();
         if cordoned.contains(&"*".to_owned()) {
             if cordoned.len() != 1 {
                 return Err(ConfigError::Relation("cordoned.log.dirs must be * alone, or a list without *".into()));

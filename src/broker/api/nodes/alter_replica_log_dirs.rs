@@ -12,6 +12,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::error_code::NONE;
 use crate::config::broker::absolute;
+use crate::config::kafka_folder;
 use crate::security::acl::Operation;
 use crate::types::TopicIdPartition;
 
@@ -60,7 +61,7 @@ async fn place(broker: &Broker, topic: &TopicName, index: i32, dir: &str) -> Res
         return Err(ResponseError::InvalidTopicException);
     }
     let path = absolute(dir);
-    let target = broker.replicas.stores().iter().position(|store| store.path() == path);
+    let target = broker.replicas.stores().iter().position(|store| kafka_folder::configured(store.path()) == path);
     let target = target.ok_or(ResponseError::LogDirNotFound)?;
     if broker.config().is_cordoned(&path) {
         return Err(ResponseError::InvalidReplicaAssignment);

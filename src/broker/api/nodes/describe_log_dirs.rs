@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::error_code::ErrorCode;
+use crate::config::kafka_folder;
 use crate::protocol::newer;
 use crate::replica::Partition;
 use crate::replica::manager::Move;
@@ -63,8 +64,8 @@ fn describe<'a>(
     store: &dyn StoreSpace,
     partitions: impl Iterator<Item = (&'a Arc<Partition>, DescribeLogDirsPartition)>,
 ) -> DescribeLogDirsResult {
-    let mut result =
-        DescribeLogDirsResult::default().with_log_dir(StrBytes::from_string(store.path().display().to_string()));
+    let mut result = DescribeLogDirsResult::default()
+        .with_log_dir(StrBytes::from_string(kafka_folder::configured(store.path()).display().to_string()));
     match store.space() {
         Ok(space) => {
             result.total_bytes = i64::try_from(space.total_bytes).unwrap_or(i64::MAX);

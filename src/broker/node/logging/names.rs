@@ -19,6 +19,7 @@ pub struct Room {
 
 /// The rooms that write to the log. Their loggers exist from the start, more detailed ones after their first line.
 pub const ROOMS: &[Room] = &[
+    Room { name: "adopt", module: "ottla::adopt", folders: &[] },
     Room {
         name: "api",
         module: "ottla::api",

@@ -19,6 +19,7 @@ use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::{Command, Record};
 use crate::cluster::quorum::elect::LeaderWatch;
 use crate::cluster::quorum::feed::weight;
+use crate::cluster::quorum::inheritance::{self, Inheritance};
 use crate::cluster::quorum::majority::Majority;
 use crate::cluster::quorum::raft::{Applied, MemberId, Raft};
 use crate::cluster::quorum::versions;
@@ -47,6 +48,8 @@ pub(crate) struct Proposer {
     pub publisher: Arc<Publisher>,
     /// The first records of a new cluster.
     pub bootstrap: Vec<Record>,
+    /// The newest metadata of Kafka that this node knows.
+    pub inheritance: Option<Arc<Inheritance>>,
     pub commit_latency_ms: Arc<Sampled>,
     /// The term in which this leader has seen all that came before.
     pub caught_up_in: Option<u64>,
@@ -138,7 +141,7 @@ impl Proposer {
         while let Some(first) = queue.recv().await {
             let mut next = Some(first);
             while next.is_some() {
-                if let Err(error) = self.check_leader().await {
+                if let Err(error) = self.prepare().await {
                     if let Some(proposal) = next.take() {
                         proposal(Err(error.clone()));
                     }
@@ -163,13 +166,24 @@ impl Proposer {
         }
     }
 
+    /// Succeeds when this node may decide.
+    async fn prepare(&mut self) -> Result<(), ClusterError> {
+        self.check_leader().await?;
+        if self.publisher.image().cluster_id().is_empty() {
+            self.inheritance =
+                inheritance::newest(self.inheritance.clone(), &self.raft, &self.majority.network).await?;
+        }
+        Ok(())
+    }
+
     fn begin(&self) -> Batch {
         let image = MetadataImage::clone(&self.publisher.image());
         let mut batch =
             Batch { base_offset: image.offset(), image, records: Vec::new(), weight: 0, completes: Vec::new() };
         if batch.image.cluster_id().is_empty() {
             let contacts = &self.majority.network.contacts;
-            let records = versions::for_all_members(self.bootstrap.clone(), &self.raft, contacts);
+            let mut records = versions::for_all_members(self.bootstrap.clone(), &self.raft, contacts);
+            records.extend(self.inheritance.iter().flat_map(|inheritance| &inheritance.records).cloned());
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
         }
         batch

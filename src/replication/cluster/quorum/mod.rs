@@ -13,6 +13,7 @@ pub(super) mod form;
 #[cfg(test)]
 mod founding_tests;
 pub(super) mod identity;
+pub(super) mod inheritance;
 #[cfg(test)]
 mod kill_tests;
 pub(super) mod majority;

@@ -18,6 +18,7 @@ use crate::cluster::metadata::format::{FIRST_VERSION, FormatError, NEWEST_VERSIO
 use crate::cluster::metadata::image::version_of_snapshot;
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest};
 use crate::cluster::quorum::feed::{News, Pulled};
+use crate::cluster::quorum::inheritance::Inheritance;
 use crate::types::BrokerId;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -75,6 +76,8 @@ pub enum Request {
     Broker(BrokerRequest),
     /// What time it is there.
     Clock,
+    /// What a voter has of Kafka's metadata, from the first leader. An older node cannot read this, and has none.
+    Inheritance,
 }
 
 impl Request {
@@ -84,6 +87,7 @@ impl Request {
             Self::Append(request) => request.entries.iter().map(version_of).max().unwrap_or(FIRST_VERSION),
             Self::InstallSnapshot(piece) if piece.offset == 0 => version_of_snapshot(&piece.data),
             Self::Broker(request) => request.since(),
+            Self::Inheritance => 6,
             Self::InstallSnapshot(_)
             | Self::Vote(_)
             | Self::Canvass
@@ -112,6 +116,7 @@ pub enum Response {
     Clock {
         wall_ms: i64,
     },
+    Inheritance(Option<Arc<Inheritance>>),
 }
 
 /// How a voter stands before an election.
@@ -187,6 +192,7 @@ impl Response {
             Self::Broker(_) => "Broker",
             Self::Refused(_) => "Refused",
             Self::Clock { .. } => "Clock",
+            Self::Inheritance(_) => "Inheritance",
         }
     }
 }

@@ -1,0 +1,46 @@
+"""The jars of released versions of Apache Kafka, from Maven Central. Those up to 3.9 bring ZooKeeper."""
+
+import functools
+import pathlib
+import sys
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "oracle"))
+import brokers
+
+# The version that the other suites have downloaded already.
+NEWEST = "4.4.0"
+
+POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>ottla.compat</groupId><artifactId>adopt</artifactId><version>1</version><packaging>pom</packaging>
+  <dependencies>
+    <dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_{scala}</artifactId><version>{version}</version></dependency>
+    <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
+{more}  </dependencies>
+  <build><plugins>
+    <plugin><artifactId>maven-dependency-plugin</artifactId><version>3.8.1</version></plugin>
+  </plugins></build>
+</project>
+"""
+
+# ZooKeeper 3.4 needs the classes of log4j 1.
+LOG4J = "<dependency><groupId>ch.qos.reload4j</groupId><artifactId>reload4j</artifactId><version>1.2.25</version></dependency>"
+
+
+def numbers(version: str) -> tuple[int, ...]:
+    return tuple(int(part) for part in version.split("."))
+
+
+@functools.cache
+def class_path(version: str) -> str:
+    if version == NEWEST:
+        return str(brokers.kafka_class_path())
+    pom = brokers.CACHE / "adopt" / f"{version}.xml"
+    text = POM.format(scala="2.12" if numbers(version) < (2, 4) else "2.13", version=version, more=LOG4J if numbers(version) < (2, 4) else "")
+    with brokers.locked("adopt"):
+        pom.parent.mkdir(parents=True, exist_ok=True)
+        if not pom.exists() or pom.read_text() != text:
+            pom.write_text(text)
+    jars = brokers.class_path(pom, "adopt").split(":")
+    # The first logger in the path wins.
+    return ":".join(sorted(jars, key=lambda jar: "slf4j-simple" not in jar))

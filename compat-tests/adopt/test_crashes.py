@@ -1,0 +1,65 @@
+"""kill -9 before each change of phase, and before some other changes of files. With OTTLA_TEST_LONG: before every one."""
+
+import itertools
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+
+import content
+import pytest
+from harness import HERE, OTTLA, Site, until
+from jars import brokers
+
+POINTS = [("", 1)] if os.environ.get("OTTLA_TEST_LONG") else [("state.json", 1), ("", 37)]
+
+
+@pytest.fixture(scope="module")
+def killer(tmp_path_factory: pytest.TempPathFactory) -> pathlib.Path:
+    library = tmp_path_factory.mktemp("killer") / "kill_at.so"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, HERE / "kill_at.c", "-ldl"], check=True)
+    return library
+
+
+@pytest.mark.parametrize("step", ["serve", "--back", "--finish"])
+def test_a_kill_loses_nothing(step: str, killer: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        node, expected, kafkas = site.node, site.expected["content"], site.files()
+        if step != "serve":
+            with site.ottla():
+                for partition in range(2):
+                    content.write(site.bootstrap, "plain", ["new"], partition)
+                content.position(site.bootstrap, commit=101)
+                expected = content.observe(site.bootstrap)
+        for folder in node.folders:
+            folder.rename(f"{folder}.before")
+        arguments = ["serve"] if step == "serve" else ["adopt", step, "--config"]
+
+        def is_killed(path: str, number: int) -> bool:
+            for folder in node.folders:
+                shutil.rmtree(folder, ignore_errors=True)
+                subprocess.run(["cp", "-a", "--sparse=always", f"{folder}.before", folder], check=True)
+            victim = site.spawn("victim", ["env", f"LD_PRELOAD={killer}", f"KILL_PATH={path}", f"KILL_AT={number}", OTTLA, *arguments, node.properties()])
+            until("its end", lambda: victim.process.poll() is not None or brokers.serves(node.port))
+            code = victim.process.poll()
+            victim.kill()
+            assert code in (None, 0, -signal.SIGKILL), victim.log()
+            return code == -signal.SIGKILL
+
+        kills = 0
+        for path, stride in POINTS:
+            for number in itertools.takewhile(lambda number: is_killed(path, number), itertools.count(stride, stride)):
+                print(f"killed before change {number} of {path!r}")
+                kills += 1
+                half_done, is_barred = site.files(), any((folder / "in_use_by_ottla").exists() for folder in node.folders)
+                if step == "--back":
+                    node.adopt("--back")
+                assert is_barred or half_done == kafkas or (step == "--back" and half_done == site.files()), "Kafka could start on half of it"
+                # After --back, this start knows only what Kafka's files have.
+                with site.ottla() as [broker]:
+                    if step == "--finish":
+                        node.adopt("--finish")
+                    assert content.observe(site.bootstrap) == expected
+                    broker.kill()
+        assert kills >= 4

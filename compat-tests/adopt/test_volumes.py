@@ -1,0 +1,214 @@
+"""Ottla on the volumes that real Kafkas have left. No Java runs."""
+
+import fcntl
+import json
+import pathlib
+import shutil
+
+import content
+import pytest
+from confluent_kafka import KafkaException
+from harness import CENTURY_MS, HOME, Site, ottla, until
+
+
+def tool(site: Site, name: str, *arguments: str) -> str:
+    return ottla(name, "--bootstrap-server", site.bootstrap, *arguments)
+
+
+def check_metadata(site: Site) -> None:
+    topics = tool(site, "topics", "--describe")
+    assert f"retention.ms={CENTURY_MS}" in topics and "segment.bytes=1048576" in topics
+    assert "max.message.bytes=5000" not in topics, "that was the deleted topic's"
+    for file in site.folder.glob("data*/plain-0/partition.metadata"):
+        assert file.read_text().split()[-1] in topics
+    assert site.expected["cluster_id"] in ottla("cluster", "cluster-id", "--bootstrap-server", site.bootstrap)
+    quotas = tool(site, "configs", "--describe", "--entity-type", "users", "--entity-type", "clients")
+    assert "'CN=bob b'" in quotas and "default" in quotas and "producer_byte_rate=123456" in quotas
+    if not site.kind.has_users:
+        return
+    users, alice = site.node.users_bootstrap, content.login("alice", content.PASSWORD)
+    assert all(content.read(users, {"plain": 1, "again": 1}, alice).values())
+    for forbidden in ["txn", "empty"]:
+        with pytest.raises(KafkaException, match="AUTHORIZATION"):
+            content.read(users, {forbidden: 1}, alice)
+    if site.expected["token"]:
+        token, password = site.expected["token"]
+        file = content.login_file(site, token, password, 'tokenauth="true"')
+        assert ottla("topics", "--bootstrap-server", users, "--command-config", file, "--list").split() == ["again", "empty", "plain"]
+
+
+def refusal(site: Site) -> str:
+    before = site.files(with_ottlas=True)
+    said = site.node.refusal()
+    assert site.files(with_ottlas=True) == before
+    return said
+
+
+@pytest.mark.parametrize("name", ["4.3", "3.9", "2.8", "1.1"])
+def test_everything_is_there_and_kafkas_files_stay(name: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored(name, tmp_path) as site:
+        kafkas, everything = site.files(), site.files(with_ottlas=True)
+        assert "SCRAM users: 1, ACLs: 5" in site.node.adopt("--check")
+        assert site.files(with_ottlas=True) == everything
+        with site.ottla() as [broker]:
+            assert "SCRAM users: 1, ACLs: 5" in broker.log() and "ottla adopt --back" in broker.log()
+            assert content.observe(site.bootstrap) == site.expected["content"]
+            check_metadata(site)
+            described = json.loads(tool(site, "log-dirs", "--describe").splitlines()[-1])
+            assert {one["logDir"] for one in described["brokers"][0]["logDirs"]} == set(map(str, site.node.folders))
+            content.write(site.bootstrap, "again", ["new"])
+            broker.kill()
+        shutil.rmtree(tmp_path / "zookeeper", ignore_errors=True)
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["second life", "new"]
+        assert site.files() == kafkas
+
+
+@pytest.mark.parametrize("name", ["4.3", "1.1"])
+def test_a_closed_broker_never_comes_up_open(name: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored(name, tmp_path) as site:
+        node, usual = site.node, dict(site.node.changes)
+        node.changes = usual | {"listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,USERS:PLAINTEXT,CONTROLLER:PLAINTEXT"}
+        assert "login" in refusal(site)
+        node.changes = usual | {"authorizer.class.name": None}
+        assert "Kafka has ACLs" in refusal(site) and "Kafka has ACLs" in node.adopt("--check", code=1)
+        node.changes["ottla.adopt.allow.open"] = "true"
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["second life"]
+        del node.changes["ottla.adopt.allow.open"]
+        assert "Kafka has ACLs" in refusal(site)
+
+
+def test_refusals_name_their_cause_and_change_nothing(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        node = site.node
+        node.changes = {"log.dirs": str(node.folders[0])}
+        assert "in none of these folders" in refusal(site)
+        node.changes = {"log.dirs": str(node.folders[1])}
+        assert "metadata.log.dir" in refusal(site)
+        node.changes = {"node.id": "2", "controller.quorum.voters": f"2@127.0.0.1:{node.controller_port}"}
+        assert "Set node.id=1" in refusal(site)
+        node.changes = {}
+        assert "has not adopted" in node.adopt("--finish", code=2)
+        with open(next(node.folders[0].glob("__cluster_metadata-0/*.log")), "r+b") as log:
+            log.seek(2000)
+            log.write(b"damage" * 10)
+        assert "is damaged" in refusal(site)
+
+
+def test_only_one_broker_has_the_folders(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        node, lock = site.node, site.node.folders[1] / ".lock"
+        with site.ottla(), open(lock, "r+") as file:
+            with pytest.raises(BlockingIOError):
+                fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            assert "another process of Ottla" in node.adopt("--back", code=2)
+        with open(lock, "r+") as file:
+            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            assert "Kafka is running" in node.refusal() and "Kafka is running" in node.adopt("--finish", code=2)
+        assert "adopted together" in ottla("adopt", "--back", str(node.folders[0]), code=2)
+        assert "already formatted" in ottla("storage", "format", "--ignore-formatted", "-t", site.expected["cluster_id"], "-c", node.properties())
+
+
+def test_a_volume_that_is_not_mounted_comes_back(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        second = site.node.folders[1]
+        with site.ottla():
+            pass
+        second.rename(tmp_path / "away")
+        second.mkdir()
+        with site.ottla() as [broker]:
+            assert "Is its volume mounted?" in broker.log()
+        second.rmdir()
+        (tmp_path / "away").rename(second)
+        with site.ottla():
+            assert content.observe(site.bootstrap) == site.expected["content"]
+        shutil.rmtree(second / HOME)
+        assert "--keep kafka" in refusal(site)
+        site.node.adopt("--keep", "kafka")
+        with site.ottla():
+            assert content.observe(site.bootstrap) == site.expected["content"]
+
+
+def test_without_zookeeper_nothing_is_deleted(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8", tmp_path) as site:
+        node = site.node
+        node.changes = {"zookeeper.connection.timeout.ms": "1", "log.retention.ms": "1"}
+        assert "does not answer" in refusal(site)
+        node.changes["zookeeper.connect"] = None
+        assert "users and ACLs of this broker are in ZooKeeper" in refusal(site)
+        node.changes |= {"ottla.adopt.zookeeper.connect": "none", "allow.everyone.if.no.acl.found": "true"}
+        assert "would open every topic" in refusal(site)
+        del node.changes["allow.everyone.if.no.acl.found"]
+        with site.ottla() as [broker]:
+            assert "unlimited retention" in broker.log()
+            assert "retention.ms=-1" in tool(site, "topics", "--describe", "--topic", "plain")
+            assert "cleanup.policy=compact" in tool(site, "topics", "--describe", "--topic", "compacted")
+            assert content.observe(site.bootstrap) == site.expected["content"]
+
+
+@pytest.mark.parametrize(("choice", "last"), [("kafka", "second life"), ("ottla", "by Ottla")])
+def test_people_choose_between_two_histories(choice: str, last: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with site.ottla():
+            content.write(site.bootstrap, "again", ["by Ottla"])
+        # Kafka gets the same batch again, at the next offset.
+        segment = next(tmp_path.glob("data1a/again-0/*.log"))
+        batch = segment.read_bytes()
+        segment.write_bytes(batch + (1).to_bytes(8, "big") + batch[8:])
+        for said in [refusal(site), site.node.adopt("--back", code=2), site.node.adopt("--finish", code=2)]:
+            assert "two histories" in said and "again-0" in said
+        site.node.adopt("--keep", choice)
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["second life", last]
+        assert (tmp_path / "data1a/__cluster_metadata-2").exists() == (choice == "kafka")
+        site.node.adopt("--back", code=0 if choice == "kafka" else 2)
+
+
+def test_what_stays_behind_can_be_read(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with site.ottla():
+            content.create(site, {"young": (1, {})})
+            content.write(site.bootstrap, "young", ["stays behind"])
+        assert "young-0" in site.node.adopt("--back")
+        with site.ottla():
+            assert "young" not in content.partitions(site.bootstrap)
+        site.node.changes["log.dirs"] = str(tmp_path / "data1a/__cluster_metadata-2")
+        with site.ottla():
+            assert content.values(site.bootstrap, "young") == ["stays behind"]
+
+
+@pytest.mark.parametrize(("name", "fate"), [("4.3-three", "outdated"), ("4.3-three", "lost"), ("2.8-three", "whole")])
+def test_three_nodes(name: str, fate: str, tmp_path: pathlib.Path) -> None:
+    """Node 1 begins the quorum, whatever it has."""
+    with Site.stored(name, tmp_path) as site:
+        first = site.node
+        if site.kind.zookeeper:
+            assert "also has the brokers 2, 3" in refusal(site)
+            for node in site.nodes:
+                node.changes |= node.quorum()
+        elif fate == "outdated":
+            first.changes = {"controller.quorum.voters": f"1@127.0.0.1:{first.controller_port}"}
+            assert "has 3 voters" in refusal(site)
+            first.changes = {}
+            log = next(first.folders[0].glob("__cluster_metadata-0/*.log"))
+            log.write_bytes(log.read_bytes().split(b"plain")[0])
+            (first.folders[0] / ".kafka_cleanshutdown").unlink(missing_ok=True)
+            assert "ACLs: 0" in first.adopt("--check")
+        else:
+            shutil.rmtree(first.folders[0])
+            ottla("storage", "format", "-t", site.expected["cluster_id"], "-c", first.properties())
+        # A node that waits for the others can be killed.
+        early = site.nodes[2].spawn_ottla()
+        early.wait_for("the adoption", lambda: "adopted Apache Kafka's data" in early.log())
+        early.kill()
+        with site.ottla() as processes:
+            until("all replicas in sync", lambda: content.is_in_sync(site))
+            assert content.observe(site.bootstrap) == site.expected["content"]
+            check_metadata(site)
+            content.write(site.bootstrap, "again", ["new"])
+            if fate == "whole":
+                processes[2].stop()
+                site.nodes[2].adopt("--keep", "kafka")
+                assert "goes on with Ottla's history" in site.nodes[2].refusal()
+            assert content.values(first.bootstrap, "again") == ["second life", "new"]

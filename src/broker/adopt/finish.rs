@@ -1,0 +1,76 @@
+//! `ottla adopt --finish`: ends the way back, so that the adopted records become ordinary ones.
+//!
+//! The command notes the wish in the folders. Whoever has the stores carries it out: the running broker, or the command.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use super::folder::{Folder, Phase, has_store, phase, phase_of_all, remove, states, with_stores};
+use super::histories::{self, HALF_BACK};
+use super::{AdoptError, failed, kraft, records, refuse};
+use crate::config::BrokerConfig;
+use crate::store::RecordStore;
+
+/// How long the command waits for a running broker.
+const PATIENCE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns what to tell people.
+pub fn run(config: &BrokerConfig) -> Result<Vec<String>, AdoptError> {
+    let folders = Folder::all(config);
+    let _kafka = folders.iter().map(Folder::lock_kafka_out).collect::<Result<Vec<_>, _>>()?;
+    let locks = folders.iter().map(Folder::try_lock).collect::<Result<Option<Vec<_>>, _>>()?;
+    match phase_of_all(&folders)? {
+        Phase::GoingBack => return refuse(HALF_BACK),
+        Phase::Importing | Phase::Imported | Phase::Abandoned => {
+            return refuse("Ottla does not serve this data yet: start it first, and see that all is there");
+        }
+        Phase::Finishing | Phase::Finished => folders.iter().try_for_each(Folder::raise_barrier)?,
+        Phase::Serving => {
+            histories::check_single(&folders)?;
+            folders.iter().try_for_each(Folder::raise_barrier)?;
+            // One note is enough, and from then on only one process writes.
+            folders.iter().take(1).try_for_each(|folder| folder.enter(Phase::Finishing))?;
+        }
+    }
+    if locks.is_some() {
+        let homes: Vec<_> = folders.iter().map(|folder| folder.home.clone()).filter(|home| has_store(home)).collect();
+        with_stores(config, &homes, |stores| carry_out(&folders, stores))?;
+    }
+    let deadline = Instant::now() + PATIENCE;
+    while states(&folders)?.iter().any(|state| state.phase != Phase::Finished) {
+        if Instant::now() > deadline {
+            return Err(failed("the broker has not finished the adoption yet. It keeps trying, and its log says why"));
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Ok(vec![
+        "The adoption is finished. Kafka cannot start on these folders any more.".to_owned(),
+        "While the broker runs, it copies the adopted records into its own files. Its log shows the progress."
+            .to_owned(),
+    ])
+}
+
+/// Finishes the adoption if somebody has asked for that. Returns whether nothing is left to do.
+pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<bool, AdoptError> {
+    // The barrier comes first, and it is cheaper to look for.
+    if !folders.iter().any(Folder::has_barrier)
+        || !matches!(phase(&states(folders)?), Some(Phase::Finishing | Phase::Finished))
+    {
+        return Ok(false);
+    }
+    for folder in folders {
+        if folder.state()?.is_none_or(|state| state.phase == Phase::Finished) {
+            continue;
+        }
+        folder.enter(Phase::Finishing)?;
+        if let Some(store) = stores.iter().find(|store| store.path() == folder.home) {
+            records::finish(&**store)?;
+        }
+        remove(&folder.path, kraft::LOG)?;
+        remove(&folder.path, "bootstrap.checkpoint")?;
+        folder.enter(Phase::Finished)?;
+        tracing::info!(log_dir = %folder.path.display(), "the adoption is finished: Kafka cannot come back");
+    }
+    Ok(true)
+}

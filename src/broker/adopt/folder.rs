@@ -1,0 +1,288 @@
+//! One log directory of Kafka: its locks, and the files that say how far its adoption is.
+
+use rustix::fs::{FlockOperation, fcntl_lock, flock};
+use rustix::io::Errno;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::guards::Guards;
+use super::histories::Ends;
+use super::{AdoptError, at, failed, names, refuse, some_of};
+use crate::cluster::Inheritance;
+use crate::config::BrokerConfig;
+use crate::config::kafka_folder::{HOME, configured};
+use crate::config::meta_properties::{OWN, QUORUM};
+use crate::store::disk::{DiskStore, StoreOptions, has_records};
+use crate::store::{RecordStore, spare};
+
+/// In the home. Kafka 2 must be able to read all files of the home itself, but it does not look into folders.
+const ADOPTION: &str = "adoption";
+const STATE: &str = "state.json";
+const INHERITANCE: &str = "metadata.json";
+
+/// `--secure` fills this folder of the home before the adoption begins.
+const SECURE: &str = "secure";
+
+/// Kafka does not start beside this folder, and shows its name.
+const BARRIER: &str = "in_use_by_ottla";
+
+/// Space for a change of phase. `--finish` is a way out of a full disk, so it must work on one.
+const NOTE_BYTES: u64 = 256 * 1024;
+
+const KAFKAS_LOCK: &str = ".lock";
+
+/// README.md says what each means after a crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Phase {
+    Importing,
+    Imported,
+    Serving,
+    GoingBack,
+    Abandoned,
+    Finishing,
+    Finished,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct State {
+    pub phase: Phase,
+    /// All log directories that were adopted together.
+    pub folders: Vec<PathBuf>,
+    /// Whether the cluster has no other node.
+    pub is_alone: bool,
+    pub ends: Ends,
+    /// Whether Kafka has run since the swap, and people have chosen Ottla's history.
+    pub has_diverged: bool,
+    pub guards: Guards,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Folder {
+    pub(super) path: PathBuf,
+    pub(super) home: PathBuf,
+}
+
+impl Folder {
+    /// Those of a node's log directories that Kafka has used.
+    pub fn all(config: &BrokerConfig) -> Vec<Self> {
+        let mut all = Vec::new();
+        for home in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
+            let folder = Self { path: configured(&home).to_owned(), home };
+            if folder.path != folder.home && !all.contains(&folder) {
+                all.push(folder);
+            }
+        }
+        all
+    }
+
+    /// Keeps other processes of Ottla out. `None` if one is in.
+    pub(super) fn try_lock(&self) -> Result<Option<File>, AdoptError> {
+        let folder = File::open(&self.path).map_err(at(&self.path))?;
+        // Some network file systems cannot lock a folder. The store has a lock of its own.
+        Ok((flock(&folder, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK)).then_some(folder))
+    }
+
+    /// Keeps Kafka out, if its lock file exists. A lock for reading is enough, and needs no right to write.
+    ///
+    /// The process loses this lock when it closes any descriptor of the file.
+    pub(super) fn lock_kafka_out(&self) -> Result<Option<File>, AdoptError> {
+        let path = self.path.join(KAFKAS_LOCK);
+        let Some(file) = if_there(File::open(&path)).map_err(at(&path))? else { return Ok(None) };
+        match fcntl_lock(&file, FlockOperation::NonBlockingLockShared) {
+            Ok(()) => Ok(Some(file)),
+            Err(Errno::AGAIN | Errno::ACCESS) => {
+                refuse(format!("Apache Kafka is running in {}: stop it first", self.path.display()))
+            }
+            Err(error) => Err(at(&path)(error.into())),
+        }
+    }
+
+    /// As [`Self::lock_kafka_out`], and makes the file: Kafka removes it when it stops.
+    pub(super) fn keep_kafka_out(&self) -> Result<Option<File>, AdoptError> {
+        let path = self.path.join(KAFKAS_LOCK);
+        if !path.exists() {
+            let file = File::options().append(true).create(true).open(&path).map_err(at(&path))?;
+            // Kafka may come back as another user. Not every file system has modes.
+            let _ = file.set_permissions(Permissions::from_mode(0o666));
+        }
+        self.lock_kafka_out()
+    }
+
+    /// Keeps Kafka out also when no process of Ottla runs.
+    pub(super) fn raise_barrier(&self) -> Result<(), AdoptError> {
+        spare::lend(&self.home, NOTE_BYTES, || fs::create_dir_all(self.path.join(BARRIER))).map_err(at(&self.path))?;
+        sync(&self.path)
+    }
+
+    pub(super) fn has_barrier(&self) -> bool {
+        self.path.join(BARRIER).exists()
+    }
+
+    pub(super) fn remove_barrier(&self) -> Result<(), AdoptError> {
+        remove(&self.path, BARRIER)
+    }
+
+    pub(super) fn state(&self) -> Result<Option<State>, AdoptError> {
+        self.read(STATE)
+    }
+
+    pub(super) fn note(&self, state: &State) -> Result<(), AdoptError> {
+        self.write(STATE, state, 0o644)
+    }
+
+    pub(super) fn enter(&self, phase: Phase) -> Result<(), AdoptError> {
+        let other = self.state()?.filter(|state| state.phase != phase);
+        other.map_or(Ok(()), |state| self.note(&State { phase, ..state }))
+    }
+
+    pub(super) fn inheritance(&self) -> Result<Option<Inheritance>, AdoptError> {
+        self.read(INHERITANCE)
+    }
+
+    /// It has the keys of SCRAM users.
+    pub(super) fn keep_inheritance(&self, inheritance: &Inheritance) -> Result<(), AdoptError> {
+        self.write(INHERITANCE, inheritance, 0o600)
+    }
+
+    pub(super) fn forget_inheritance(&self) -> Result<(), AdoptError> {
+        remove(&self.home.join(ADOPTION), INHERITANCE)
+    }
+
+    fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, AdoptError> {
+        let path = self.home.join(ADOPTION).join(name);
+        let Some(bytes) = if_there(fs::read(&path)).map_err(at(&path))? else { return Ok(None) };
+        serde_json::from_slice(&bytes).map(Some).or_else(|error| {
+            refuse(format!(
+                "{} is damaged, or a newer Ottla wrote it ({error}). Start that version, or remove the file and start again",
+                path.display()
+            ))
+        })
+    }
+
+    fn write(&self, name: &str, value: &impl Serialize, mode: u32) -> Result<(), AdoptError> {
+        let folder = self.home.join(ADOPTION);
+        let (path, beside) = (folder.join(name), folder.join(format!("{name}.tmp")));
+        let bytes = serde_json::to_vec(value).map_err(failed)?;
+        let write = || -> io::Result<()> {
+            fs::create_dir_all(&folder)?;
+            let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&beside)?;
+            file.write_all(&bytes)?;
+            file.sync_all()?;
+            fs::rename(&beside, &path)
+        };
+        spare::lend(&self.home, NOTE_BYTES + bytes.len() as u64, write).map_err(at(&path))?;
+        [&folder, &self.home, &self.path].into_iter().try_for_each(|folder| sync(folder))
+    }
+
+    /// Removes what an import has left that did not get to its end.
+    pub(super) fn clear_home(&self) -> Result<(), AdoptError> {
+        let mut left = names(&self.home)?.into_iter().filter(|name| name != ADOPTION && name != SECURE);
+        left.try_for_each(|name| remove(&self.home, &name))
+    }
+
+    /// Gives the home another name that Kafka skips, and returns it.
+    pub(super) fn set_home_aside(&self) -> Result<PathBuf, AdoptError> {
+        let topic = HOME.trim_end_matches('1');
+        let mut places = (2..u32::MAX).map(|number| self.path.join(format!("{topic}{number}")));
+        let place = places.find(|place| !place.exists()).unwrap_or_default();
+        fs::rename(&self.home, &place).map_err(at(&self.home))?;
+        if place.join(SECURE).exists() {
+            fs::create_dir(&self.home).map_err(at(&self.home))?;
+            fs::rename(place.join(SECURE), self.home.join(SECURE)).map_err(at(&self.home))?;
+        }
+        sync(&self.path)?;
+        Ok(place)
+    }
+}
+
+/// Whether a broker of Ottla has used this log directory.
+pub(super) fn is_used(directory: &Path) -> bool {
+    has_store(directory) || directory.join(QUORUM).exists()
+}
+
+pub(super) fn has_store(directory: &Path) -> bool {
+    directory.join(OWN).exists() || has_records(directory)
+}
+
+/// Keeps other processes of Ottla out of all folders, and Kafka as far as that changes nothing.
+pub(super) fn lock_all(folders: &[Folder]) -> Result<Vec<File>, AdoptError> {
+    let mut locks = Vec::new();
+    for folder in folders {
+        let Some(lock) = folder.try_lock()? else {
+            return refuse(format!("{} is in use by another process of Ottla: stop it first", folder.path.display()));
+        };
+        locks.push(lock);
+        locks.extend(folder.lock_kafka_out()?);
+    }
+    Ok(locks)
+}
+
+/// The states of those folders that have one.
+pub(super) fn states(folders: &[Folder]) -> Result<Vec<State>, AdoptError> {
+    folders.iter().filter_map(|folder| folder.state().transpose()).collect()
+}
+
+/// The phase of the node. Its folders change one after the other, so a crash can leave them in two phases.
+pub(super) fn phase(states: &[State]) -> Option<Phase> {
+    use Phase::{Abandoned, Finished, Finishing, GoingBack, Imported, Importing, Serving};
+    let strongest_first = [Finishing, Finished, Abandoned, GoingBack, Serving, Importing, Imported];
+    strongest_first.into_iter().find(|phase| states.iter().any(|state| state.phase == *phase))
+}
+
+/// For a command, which must never change only some folders of a node.
+pub(super) fn phase_of_all(folders: &[Folder]) -> Result<Phase, AdoptError> {
+    let states = states(folders)?;
+    if let Some(state) = states.iter().find(|state| state.folders.len() > folders.len()) {
+        let all = some_of(state.folders.iter().map(|path| path.display()));
+        return refuse(format!("these folders were adopted together: {all}. Mount and name all of them"));
+    }
+    phase(&states).map_or_else(|| refuse("Ottla has not adopted these folders. Name the broker's log.dirs"), Ok)
+}
+
+/// Opens the stores in these directories for `work`, and closes them.
+pub(super) fn with_stores<T>(
+    config: &BrokerConfig,
+    directories: &[PathBuf],
+    work: impl FnOnce(&[Arc<dyn RecordStore>]) -> Result<T, AdoptError>,
+) -> Result<T, AdoptError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(failed)?;
+    let mut stores: Vec<Arc<dyn RecordStore>> = Vec::new();
+    let opened = directories.iter().try_for_each(|directory| {
+        spare::prepare_start(directory);
+        let mut options = StoreOptions::new(directory);
+        options.direct_io = config.store_direct_io;
+        options.record_file_bytes = u64::try_from(config.store_record_file_bytes).unwrap_or(options.record_file_bytes);
+        DiskStore::open(options).map(|store| stores.push(Arc::new(store))).map_err(failed)
+    });
+    let mut result = opened.and_then(|()| work(&stores));
+    for store in &stores {
+        let closed = runtime.block_on(async { store.close().await }).map_err(failed);
+        result = result.and_then(|value| closed.map(|()| value));
+    }
+    result
+}
+
+pub(super) fn if_there<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        other => other.map(Some),
+    }
+}
+
+/// Removes a file or a folder, if it exists.
+pub(super) fn remove(folder: &Path, name: &str) -> Result<(), AdoptError> {
+    let path = folder.join(name);
+    let Some(found) = if_there(fs::symlink_metadata(&path)).map_err(at(&path))? else { return Ok(()) };
+    let removed = if found.is_dir() { fs::remove_dir_all(&path) } else { fs::remove_file(&path) };
+    removed.map_err(at(&path))?;
+    sync(folder)
+}
+
+fn sync(folder: &Path) -> Result<(), AdoptError> {
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))
+}

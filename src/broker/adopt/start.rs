@@ -1,0 +1,213 @@
+//! What a start does in Kafka's log directories, before the node opens anything.
+
+use std::fs::File;
+use std::sync::Arc;
+use tracing::{info, warn};
+
+use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
+use super::guards::Guards;
+use super::histories::{self, Ends, HALF_BACK};
+use super::{AdoptError, Plan, failed, now_ms, progress, records, refuse};
+use crate::cluster::metadata::record::Record;
+use crate::cluster::{Inheritance, MetadataImage};
+use crate::config::BrokerConfig;
+use crate::config::meta_properties::{self, MetaProperties};
+
+pub(super) const WAY_BACK: &str = "Kafka's files stay as they are. To go back, stop Ottla, run `ottla adopt --back`, and start Kafka. \
+    Without that command, Kafka goes on from the swap. When you are sure, run `ottla adopt --finish`: until then, deleting adopted records frees no space";
+
+/// The adopted folders of a running node. Kafka cannot start in them while this exists.
+#[derive(Debug, Default)]
+pub struct Adopted {
+    pub folders: Vec<Folder>,
+    /// Kafka's metadata, if this node has not seen them in its quorum yet.
+    pub inheritance: Option<Arc<Inheritance>>,
+    locks: Vec<File>,
+}
+
+fn log(line: &str) {
+    info!("{line}");
+}
+
+impl Adopted {
+    /// # Errors
+    /// A refusal leaves the folders as they were.
+    pub fn open(config: &BrokerConfig) -> Result<Self, AdoptError> {
+        let folders = Folder::all(config);
+        let mut adopted = Self { locks: lock_all(&folders)?, folders, inheritance: None };
+        if is_new(&adopted.folders)? {
+            adopted.adopt(config)?;
+        } else {
+            adopted.resume(config)?;
+        }
+        Ok(adopted)
+    }
+
+    fn keep_kafka_out(&mut self) -> Result<(), AdoptError> {
+        for folder in &self.folders {
+            self.locks.extend(folder.keep_kafka_out()?);
+        }
+        Ok(())
+    }
+
+    fn adopt(&mut self, config: &BrokerConfig) -> Result<(), AdoptError> {
+        let ends = self.folders.iter().map(|folder| Ends::read(&folder.path)).collect::<Result<Vec<_>, _>>()?;
+        let plan = Plan::new(config, &self.folders, log)?;
+        let obstacles = [plan.obstacles.clone(), plan.demands(config)].concat();
+        if !obstacles.is_empty() {
+            return refuse(format!("cannot adopt Kafka's data, which stays as it is:\n- {}", obstacles.join("\n- ")));
+        }
+        let inheritance = plan.inheritance()?;
+        self.keep_kafka_out()?;
+        self.set_earlier_homes_aside()?;
+        let paths: Vec<_> = self.folders.iter().map(|folder| folder.path.clone()).collect();
+        for (folder, ends) in self.folders.iter().zip(ends) {
+            let (is_alone, guards) = (plan.is_alone(config), plan.guards());
+            folder.note(&State {
+                phase: Phase::Importing,
+                folders: paths.clone(),
+                is_alone,
+                ends,
+                has_diverged: false,
+                guards,
+            })?;
+        }
+        for folder in &self.folders {
+            folder.clear_home()?;
+            meta_properties::write(&folder.home, &MetaProperties::new(plan.cluster_id.as_str(), plan.node_id))
+                .map_err(failed)?;
+            folder.keep_inheritance(&inheritance)?;
+        }
+        let progress = progress("adopting Kafka's records", log);
+        for (home, survey) in &plan.surveys {
+            with_stores(config, std::slice::from_ref(home), |stores| {
+                for store in stores {
+                    records::import(survey, &**store, &|log| Some(plan.target(log)), now_ms(), &progress)?;
+                }
+                Ok(())
+            })?;
+        }
+        if !histories::changed(&self.folders)?.is_empty() {
+            return refuse("Kafka's files have changed while Ottla read them: stop Kafka, and start Ottla again");
+        }
+        self.folders.iter().try_for_each(|folder| folder.enter(Phase::Imported))?;
+        info!("adopted {}", plan.origin());
+        plan.contents().iter().for_each(|line| log(line));
+        plan.notes.iter().for_each(|note| warn!("{note}"));
+        log(WAY_BACK);
+        self.inheritance = Some(Arc::new(inheritance));
+        Ok(())
+    }
+
+    fn set_earlier_homes_aside(&self) -> Result<(), AdoptError> {
+        let is_abandoned = phase(&states(&self.folders)?) == Some(Phase::Abandoned);
+        if is_abandoned {
+            histories::abandon(&self.folders)?;
+        }
+        for folder in &self.folders {
+            // Only what has surely served nobody may be removed.
+            if folder.state()?.map_or_else(|| is_used(&folder.home), |_| is_abandoned) {
+                let place = folder.set_home_aside()?;
+                warn!(path = %place.display(), "set aside the files of Ottla's earlier run; remove them if you do not need them");
+            }
+        }
+        Ok(())
+    }
+
+    fn resume(&mut self, config: &BrokerConfig) -> Result<(), AdoptError> {
+        let states = states(&self.folders)?;
+        let phase = phase(&states);
+        if matches!(phase, Some(Phase::Finishing | Phase::Finished)) {
+            return self.folders.iter().try_for_each(Folder::raise_barrier);
+        }
+        check_resumable(&self.folders)?;
+        if let Some(why) = states.iter().find_map(|state| state.guards.missing_in(config)) {
+            return refuse(why);
+        }
+        self.keep_kafka_out()?;
+        match phase {
+            Some(Phase::Imported) => {
+                let found = self.folders.iter().find_map(|folder| folder.inheritance().transpose()).transpose()?;
+                if found.is_none() || states.iter().any(|state| state.folders.len() > states.len()) {
+                    return refuse(
+                        "a part of the adopted folders is missing: mount all of them, or adopt them anew after `ottla adopt --keep kafka`",
+                    );
+                }
+                self.inheritance = found.map(Arc::new);
+            }
+            Some(_) => {
+                self.note_serving()?;
+                // A command was killed before it had decided anything.
+                self.folders.iter().try_for_each(Folder::remove_barrier)?;
+                log(WAY_BACK);
+            }
+            None => {
+                warn!(
+                    "the state of the adoption is missing, so Ottla cannot tell whether Kafka has run here since. To free Kafka's segments, make a backup and restore it"
+                )
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the quorum goes on from this node's history. From then on, only the quorum has the metadata.
+    ///
+    /// # Errors
+    /// When it has another history.
+    pub fn joined(&self, image: &MetadataImage, config: &BrokerConfig) -> Result<(), AdoptError> {
+        let Some(inheritance) = &self.inheritance else { return Ok(()) };
+        if image.broker(config.node_id).is_some() {
+            return refuse(
+                "this node has adopted Kafka's data anew, but its cluster goes on with Ottla's history. Stop all nodes, and run `ottla adopt --keep kafka` on each. Or start this node with empty folders, so that it copies from the others",
+            );
+        }
+        let is_known = |record: &Record| match record {
+            Record::TopicCreated { id, .. } => Some(image.topic_by_id(id).is_some()),
+            _ => None,
+        };
+        if inheritance.records.iter().filter_map(is_known).max() == Some(false) {
+            return refuse(
+                "the controllers know none of the topics that Kafka had on this node. Stop all nodes, and start the controllers on the folders of Kafka's controllers. After ZooKeeper, make the brokers the controllers",
+            );
+        }
+        // Another node may have had newer metadata.
+        if let Some(why) = (Guards { has_acls: !image.acls().is_empty(), ..Guards::default() }).missing_in(config) {
+            return refuse(why);
+        }
+        self.note_serving()
+    }
+
+    fn note_serving(&self) -> Result<(), AdoptError> {
+        self.folders.iter().try_for_each(|folder| folder.enter(Phase::Serving))?;
+        self.folders.iter().try_for_each(Folder::forget_inheritance)
+    }
+}
+
+/// Whether a start begins with what Kafka's files have now.
+pub(super) fn is_new(folders: &[Folder]) -> Result<bool, AdoptError> {
+    let states = states(folders)?;
+    Ok(match phase(&states) {
+        // Somebody may have put a backup in the place of the home.
+        None => !folders.iter().any(|folder| is_used(&folder.home)),
+        Some(Phase::Importing | Phase::Abandoned) => true,
+        // Nobody was served, and no other node counts on this one's vote.
+        Some(Phase::Imported) => states.iter().all(|state| state.is_alone),
+        Some(Phase::Serving | Phase::GoingBack | Phase::Finishing | Phase::Finished) => false,
+    })
+}
+
+/// Refuses adopted folders on which Ottla cannot go on.
+pub(super) fn check_resumable(folders: &[Folder]) -> Result<(), AdoptError> {
+    if phase(&states(folders)?) == Some(Phase::GoingBack) {
+        return refuse(HALF_BACK);
+    }
+    for folder in folders {
+        if folder.state()?.is_none() && !is_used(&folder.home) {
+            return refuse(format!(
+                "{} is missing, but the other log directories are adopted. Put it back, or take its directory out of log.dirs. To begin again from Kafka's files, run `ottla adopt --keep kafka`",
+                folder.home.display()
+            ));
+        }
+    }
+    histories::check_single(folders)
+}

@@ -1,0 +1,151 @@
+//! The metadata of a Kafka with ZooKeeper: from ZooKeeper's files, from a running one, or guessed from Kafka's folders.
+
+mod client;
+pub mod files;
+mod nodes;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::metadata::{Metadata, Partition, Topic, derived_id};
+use super::records::KafkaLog;
+use super::{AdoptError, Say, refuse, some_of};
+use crate::cluster::ConfigResource;
+use crate::cluster::metadata::record::Replicas;
+use crate::config::BrokerConfig;
+use crate::protocol::wire::Reader;
+use crate::types::BrokerId;
+use crate::types::topic_name::is_internal;
+
+/// The value of `ottla.adopt.zookeeper.connect` that asks nobody.
+const NONE: &str = "none";
+
+const WAYS_OUT: &str = "Let Kafka's ZooKeeper run at zookeeper.connect, with its own image, until Ottla has started once. Or name its dataDir and dataLogDir in ottla.adopt.zookeeper.dirs. \
+    If it is lost, ottla.adopt.zookeeper.connect=none adopts the topics without their settings, and without users and ACLs";
+
+pub(super) const GUESSED: &str = "without ZooKeeper (zookeeper.connect), the topics' settings, quotas, users and ACLs are unknown. \
+    All topics get unlimited retention, so that nothing is deleted. Set retention.ms and cleanup.policy again with `ottla configs`";
+
+type Fault = Box<dyn std::error::Error>;
+
+/// ZooKeeper's encoding has the numbers and byte strings of Kafka's older requests.
+type Fields<'a> = Reader<&'a [u8]>;
+
+fn bytes<'a>(fields: &mut Fields<'a>) -> Result<&'a [u8], Fault> {
+    Ok(fields.nullable_bytes("data")?.unwrap_or_default())
+}
+
+fn text<'a>(fields: &mut Fields<'a>) -> Result<&'a str, Fault> {
+    Ok(std::str::from_utf8(bytes(fields)?)?)
+}
+
+/// ZooKeeper's nodes by their paths.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Tree {
+    nodes: BTreeMap<String, Vec<u8>>,
+    /// The id of the last transaction.
+    pub zxid: i64,
+}
+
+impl Tree {
+    pub fn data(&self, path: &str) -> Option<&[u8]> {
+        self.nodes.get(path).map(Vec::as_slice)
+    }
+
+    pub fn children(&self, path: &str) -> Vec<&str> {
+        self.below(path).map(|(name, _)| name).filter(|name| !name.contains('/')).collect()
+    }
+
+    /// All descendants, with their paths from there on.
+    fn below<'a>(&'a self, path: &str) -> impl Iterator<Item = (&'a str, &'a [u8])> + use<'a> {
+        let prefix = format!("{}/", path.trim_end_matches('/'));
+        let from = self.nodes.range(prefix.clone()..);
+        from.map_while(move |(path, data)| Some((path.strip_prefix(prefix.as_str())?, data.as_slice())))
+    }
+
+    fn within(&self, chroot: &str) -> Self {
+        Self {
+            nodes: self.below(chroot).map(|(path, data)| (format!("/{path}"), data.to_vec())).collect(),
+            zxid: self.zxid,
+        }
+    }
+}
+
+pub(super) struct Found {
+    pub place: String,
+    pub cluster_id: String,
+    pub metadata: Metadata,
+    pub notes: Vec<String>,
+}
+
+/// `None` if the configuration names no ZooKeeper. One that it names must have this cluster.
+pub(super) fn find(
+    config: &BrokerConfig,
+    cluster_id: Option<&str>,
+    logs: &[&KafkaLog],
+    say: Say,
+) -> Result<Option<Found>, AdoptError> {
+    let connect = config.static_settings().zookeeper_connect().unwrap_or_default();
+    let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
+    let folders: Vec<PathBuf> = config.adopt_zookeeper_dirs.iter().map(PathBuf::from).collect();
+    let (place, tree) = if connect == NONE || (connect.is_empty() && folders.is_empty()) {
+        return Ok(None);
+    } else if folders.is_empty() {
+        (format!("ZooKeeper at {connect}"), client::read(servers, chroot.trim_end_matches('/'), patience(config), say))
+    } else {
+        let tree = files::read(&folders).map(|tree| tree.within(nodes::chroot_of(&tree, cluster_id).unwrap_or(chroot)));
+        (format!("ZooKeeper's files in {}", some_of(&config.adopt_zookeeper_dirs)), tree.map_err(Fault::from))
+    };
+    let found = tree.and_then(|tree| {
+        let stored = nodes::cluster_id(&tree, "").ok_or("it has no Kafka cluster")?;
+        if let Some(own) = cluster_id.filter(|own| *own != stored) {
+            return Err(format!("it has the cluster {stored}, but the folders belong to {own}").into());
+        }
+        let metadata = nodes::read(&tree)?;
+        // A snapshot without its log looks like a young cluster.
+        if !logs.is_empty() && logs.iter().all(|log| tree.data(&format!("/brokers/topics/{}", log.topic)).is_none()) {
+            return Err("it knows none of the topics in Kafka's folders".into());
+        }
+        Ok(Found { place: place.clone(), cluster_id: stored, metadata, notes: nodes::left_out(&tree) })
+    });
+    found.map(Some).or_else(|what| refuse(format!("cannot take Kafka's metadata from {place}: {what}. {WAYS_OUT}")))
+}
+
+/// ZooKeeper's container may start at the same time as this one.
+fn patience(config: &BrokerConfig) -> std::time::Duration {
+    let given =
+        config.static_settings().get("zookeeper.connection.timeout.ms").and_then(|ms| ms.trim().parse::<u32>().ok());
+    std::time::Duration::from_millis(given.unwrap_or(30_000).into())
+}
+
+/// What the folders of a single broker tell.
+pub(super) fn guess(logs: &[&KafkaLog], node_id: BrokerId) -> Metadata {
+    let mut metadata = Metadata::default();
+    for log in logs {
+        let id = log.topic_id.unwrap_or_else(|| derived_id(&log.topic));
+        let topic = metadata.topics.entry(log.topic.clone()).or_insert(Topic { id, partitions: BTreeMap::new() });
+        topic
+            .partitions
+            .insert(log.partition, Partition { replicas: Replicas::from_slice(&[node_id]), ..Partition::default() });
+        let configs = metadata.configs.entry(ConfigResource::topic(log.topic.as_str())).or_default();
+        configs.extend(["retention.ms", "retention.bytes"].map(|key| (key.to_owned(), "-1".to_owned())));
+        // The broker's default could be compaction, which deletes records, too.
+        let policy = configs.entry("cleanup.policy".to_owned()).or_insert_with(|| "delete".to_owned());
+        if log.is_compacted || is_internal(&log.topic) || log.topic == "_schemas" {
+            *policy = "compact".to_owned();
+        }
+    }
+    metadata
+}
+
+/// Why a broker with this configuration cannot do without the users and ACLs in ZooKeeper.
+pub(super) fn objection_to_guessing(config: &BrokerConfig) -> Option<String> {
+    if config.has_authorizer() && config.allows_without_acl() && !config.adopt_allow_open {
+        return Some(
+            "without ZooKeeper's ACLs, allow.everyone.if.no.acl.found=true would open every topic. Set it to false until you have made the ACLs again, or let Ottla read ZooKeeper".to_owned(),
+        );
+    }
+    let is_closed = config.has_authorizer() || config.listeners.broker.iter().any(|one| one.protocol.has_login());
+    let is_chosen = config.static_settings().zookeeper_connect() == Some(NONE);
+    (is_closed && !is_chosen).then(|| format!("the users and ACLs of this broker are in ZooKeeper. {WAYS_OUT}"))
+}

@@ -1,0 +1,96 @@
+//! `ottla adopt`: what people do before and after a swap. The swap itself is a normal start on Kafka's log directories.
+
+use clap::{ArgGroup, Args, ValueEnum};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use super::{FAILED, Overrides, print, refused, settings_of};
+use crate::adopt::{self, AdoptError, back, finish, histories};
+use crate::config::{BrokerConfig, ConfigError, Settings};
+
+#[derive(Args, Debug)]
+#[command(group(ArgGroup::new("step").required(true)))]
+pub(super) struct Adopt {
+    /// Say what a start would take over, and what is in its way. Changes nothing. Kafka may run.
+    #[arg(long, group = "step")]
+    check: bool,
+    /// Give Kafka the records and offsets that were written since the swap. Stop Ottla first.
+    #[arg(long, group = "step")]
+    back: bool,
+    /// End the way back, so that the space of adopted records can be freed. Ottla may run.
+    #[arg(long, group = "step")]
+    finish: bool,
+    /// Choose whose history counts, after both brokers have run.
+    #[arg(long, group = "step", value_name = "BROKER")]
+    keep: Option<History>,
+    /// All log directories of the broker. Default: those in the configuration.
+    #[arg(value_name = "FOLDER")]
+    folders: Vec<String>,
+    /// The broker's properties file.
+    #[arg(long, value_name = "server.properties")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    overrides: Overrides,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum History {
+    Kafka,
+    Ottla,
+}
+
+fn say(line: &str) {
+    eprintln!("{line}");
+}
+
+impl Adopt {
+    pub(super) fn run(&self, environment: Vec<(String, String)>) -> ExitCode {
+        crate::types::open_files::raise_limit();
+        let config = match self.configuration(environment) {
+            Ok(config) => config,
+            Err(error) => return refused(error),
+        };
+        match self.step(&config) {
+            Ok((lines, works)) => {
+                let printed = print(&(lines.join("\n") + "\n"));
+                if works { printed } else { ExitCode::from(FAILED) }
+            }
+            Err(error) if error.is_refusal() && !self.check => refused(error),
+            Err(error) => {
+                eprintln!("ottla: {error}");
+                ExitCode::from(FAILED)
+            }
+        }
+    }
+
+    fn step(&self, config: &BrokerConfig) -> Result<(Vec<String>, bool), AdoptError> {
+        let lines = match self.keep {
+            Some(History::Kafka) => histories::keep_kafka(config),
+            Some(History::Ottla) => histories::keep_ottla(config),
+            None if self.back => back::run(config, say),
+            None if self.finish => finish::run(config),
+            None => return adopt::check(config, self.config.is_some() || self.folders.is_empty(), say),
+        };
+        Ok((lines?, true))
+    }
+
+    fn configuration(&self, environment: Vec<(String, String)>) -> Result<BrokerConfig, ConfigError> {
+        let mut overrides = self.overrides.overrides.clone();
+        if !self.folders.is_empty() {
+            overrides.push(format!("log.dirs={}", self.folders.join(",")));
+        }
+        let mut given = settings_of(self.config.clone(), environment, &overrides)?;
+        if self.check {
+            return BrokerConfig::new(given);
+        }
+        // The way back must also work with a configuration that Ottla refuses.
+        given.resolve()?;
+        let mut needed = Settings::default();
+        for (key, value, origin) in given.entries() {
+            if ["log.dirs", "log.dir", "metadata.log.dir"].contains(&key) || key.starts_with("ottla.store.") {
+                needed.set(key, value, origin);
+            }
+        }
+        BrokerConfig::new(needed)
+    }
+}

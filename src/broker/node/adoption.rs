@@ -1,0 +1,66 @@
+//! What a node does in log directories that Apache Kafka has used. The room `adopt` blocks, so it runs on other threads.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{NodeError, last_run};
+use crate::adopt::{self, AdoptError, Adopted};
+use crate::api::Broker;
+use crate::config::BrokerConfig;
+use crate::replica::ReplicaManager;
+
+/// How often a node looks whether somebody has run `ottla adopt --finish`.
+const LOOK: Duration = Duration::from_millis(500);
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(30);
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, AdoptError> + Send + 'static,
+) -> Result<T, NodeError> {
+    let failed = |error| NodeError::Io { what: "adopting Kafka's log directories", source: io::Error::other(error) };
+    Ok(tokio::task::spawn_blocking(work).await.map_err(failed)??)
+}
+
+/// Adopts Kafka's folders at the first start. At later ones, checks that Kafka has not run meanwhile.
+pub(super) async fn prepare(config: &Arc<BrokerConfig>) -> Result<Arc<Adopted>, NodeError> {
+    if adopt::Folder::all(config).is_empty() {
+        return Ok(Arc::default());
+    }
+    let config = Arc::clone(config);
+    blocking(move || {
+        let adopted = Adopted::open(&config)?;
+        if adopted.inheritance.is_some() {
+            // They have all that Kafka's metadata count on, so the replicas stay in sync.
+            last_run::directories(&config).iter().for_each(|directory| last_run::end(directory));
+        }
+        Ok(Arc::new(adopted))
+    })
+    .await
+}
+
+/// The node has the quorum's metadata, and has not served anybody yet.
+pub(super) async fn joined(adopted: &Arc<Adopted>, broker: &Broker) -> Result<(), NodeError> {
+    if adopted.inheritance.is_none() {
+        return Ok(());
+    }
+    let (adopted, image, config) = (Arc::clone(adopted), broker.cluster.image(), broker.config());
+    blocking(move || adopted.joined(&image, &config)).await
+}
+
+/// Ends when no folder has a way back any more.
+pub(super) async fn finish_when_asked(folders: Vec<adopt::Folder>, replicas: Arc<ReplicaManager>) {
+    if folders.is_empty() {
+        return;
+    }
+    loop {
+        let (folders, stores) = (folders.clone(), replicas.stores().to_vec());
+        match blocking(move || adopt::finish::carry_out(&folders, &stores)).await {
+            Ok(true) => return,
+            Ok(false) => tokio::time::sleep(LOOK).await,
+            Err(error) => {
+                tracing::error!(%error, "cannot finish the adoption; trying again soon");
+                tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+            }
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! The metadata that a new quorum takes over from Apache Kafka.
+//!
+//! Each voter brings what its own folder has, and some have stopped earlier than others. So the first leader asks all of
+//! them, and writes the newest in the entry that creates the cluster. No image has the cluster without its ACLs.
+
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+use super::raft::Raft;
+use super::raft::message::{Request, Response};
+use super::raft::network::Network;
+use crate::cluster::ClusterError;
+use crate::cluster::metadata::record::Record;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inheritance {
+    /// The epoch and the end offset of KRaft's log, or 0 and ZooKeeper's zxid. The highest has all that was committed.
+    pub position: (i32, i64),
+    /// They follow the first records of a new cluster.
+    pub records: Vec<Record>,
+}
+
+/// The newest inheritance of all voters.
+///
+/// # Errors
+/// When there is one, and a voter that may have a newer one does not answer.
+pub(crate) async fn newest(
+    own: Option<Arc<Inheritance>>,
+    raft: &Raft,
+    network: &Network,
+) -> Result<Option<Arc<Inheritance>>, ClusterError> {
+    let members = raft.server_metrics().borrow().membership_config.clone();
+    let others = members.nodes().filter(|(member, _)| member.node_id != network.member.node_id);
+    let others: Vec<_> = others.map(|(member, node)| (member.node_id, node.addr.clone())).collect();
+    let (mut found, mut silent) = (Vec::from_iter(own), None);
+    for (node, address) in others {
+        match network.ask(node, &address, None, Request::Inheritance).await {
+            Ok(Response::Inheritance(other)) => found.extend(other),
+            _ => silent = Some(node),
+        }
+    }
+    match silent.filter(|_| !found.is_empty()) {
+        Some(node) => {
+            tracing::warn!(node, "waiting for this voter, which may have newer metadata of Kafka: start it");
+            Err(ClusterError::TimedOut { what: format!("asking node {node} for its metadata of Kafka").into() })
+        }
+        None => Ok(found.into_iter().max_by_key(|inheritance| inheritance.position)),
+    }
+}
