@@ -144,7 +144,8 @@ impl Division<'_> {
             position += size_bytes;
             if last_offset >= offset {
                 // Before version 2.0, Kafka noted the first offset. A wrong one would reach into the next batch.
-                let agrees = (last_offset == offset || base_offset == offset) && self.header(position)?.is_none_or(|next| next.base_offset > last_offset);
+                let agrees = (last_offset == offset || base_offset == offset)
+                    && self.header(position)?.is_none_or(|next| next.base_offset > last_offset);
                 let is_inside = (rest.base_offset..rest.last_offset).contains(&last_offset)
                     && position < rest.position + rest.length_bytes;
                 return Ok((agrees && is_inside).then_some(End { last_offset, position }));
