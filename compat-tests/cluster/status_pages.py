@@ -1,4 +1,4 @@
-"""/lag and /why for the whole cluster: beside a node of the last release, and beside one that does not answer."""
+"""/lag, /why and the console for the whole cluster: beside a node of the last release, and beside one that does not answer."""
 
 import json
 import subprocess
@@ -19,7 +19,8 @@ def url(node: Node) -> str:
 
 
 def page(node: Node, path: str) -> dict[str, Any]:
-    with urllib.request.urlopen(f"{url(node)}{path}", timeout=60) as response:
+    address = f"http://{node.bootstrap}" if path.startswith("/api/") else url(node)
+    with urllib.request.urlopen(f"{address}{path}", timeout=60) as response:
         return json.load(response)
 
 
@@ -81,5 +82,7 @@ def test_each_node_answers_for_the_cluster_and_says_who_is_missing() -> None:
         when_missing(second, "/lag?cluster=true", {3: "too_old"})
         said = subprocess.run([OTTLA, "why", "--cluster", "--url", url(first)], capture_output=True, text=True, check=True).stdout
         assert "node 3 is missing here: it runs an older Ottla" in said and "\nnode 1:" in said, said
+        console = when_missing(second, "/api/topics", {3: "too_old"})
+        assert [topic["name"] for topic in console["topics"]] == ["orders"], console
         # The old node takes no offence.
         assert page(third, "/why")["closed"] == [] and "request refused" not in third.log, third.log

@@ -1,0 +1,106 @@
+"""Each change is made twice, by the API and by the command line of its preview, and checked with a Kafka client."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+from confluent_kafka.admin import AdminClient, ConfigResource
+from console_kit import Api, wait
+
+Change = Callable[..., Any]
+
+
+@pytest.fixture(params=["ok", "by_command"])
+def change(api: Api, request: pytest.FixtureRequest) -> Change:
+    return getattr(api, request.param)
+
+
+def test_the_life_of_a_topic(api: Api, change: Change, name: str) -> None:
+    admin, topic, similar = AdminClient(api.kafka), f"{name}.a", f"{name}-a"
+
+    def partitions() -> dict[str, int]:
+        return {one.topic: len(one.partitions) for one in admin.list_topics(timeout=120).topics.values() if name in one.topic}
+
+    api.create(similar)
+    change("POST", "topics", {"name": topic, "partitions": 2, "configs": {"retention.bytes": "100000"}})
+    change("POST", f"topics/{topic}/partitions", {"count": 3})
+    assert partitions() == {topic: 3, similar: 1}
+    first = api.get(f"topics/{topic}/configs")["configs"][0]
+    assert (first["name"], first["value"], first["default"], first["source"]) == ("retention.bytes", "100000", "-1", "topic")
+    api.produce(topic, ({"key": "k", "value": "v", "partition": index % 3} for index in range(6)))
+    assert "4 records" in change("POST", f"topics/{topic}/empty", {"partitions": [0, 2]})["summary"]
+    assert [len(api.consume(topic, index)) for index in range(3)] == [0, 2, 0]
+    assert change("POST", f"topics/{topic}/configs", {"configs": {"retention.bytes": None, "cleanup.policy": "compact,delete"}})["warnings"]
+    (configs,) = (future.result(120) for future in admin.describe_configs([ConfigResource("topic", topic)]).values())
+    assert (configs["retention.bytes"].value, configs["cleanup.policy"].value) == ("-1", "compact,delete")
+    change("DELETE", f"topics/{topic}")
+    assert partitions() == {similar: 1}
+
+
+def test_wrong_changes_and_previews_change_nothing(api: Api, name: str) -> None:
+    api.create(name, 2, configs={"cleanup.policy": "compact"})
+    at = f"topics/{name}"
+    wrong: list[tuple[int, str, Any]] = [
+        (409, "topics", {"name": name}),
+        (400, "topics", {"name": "a b"}),
+        (400, f"{at}/partitions", {"count": 1}),
+        (400, f"{at}/configs", {"configs": {"retention.ms": "soon"}}),
+        (409, f"{at}/empty", {}),
+        (400, f"{at}/empty", {"partition": 1}),
+        (400, f"{at}/moves", {"moves": [{"partition": 0, "replicas": [7]}]}),
+        (400, f"{at}/records", {"records": [{"value": "no key"}]}),
+        (400, f"{at}/records", {"records": [{"key": "k", "value": {"text": "an object", "id": 1}}]}),
+        (404, f"{at}/records", {"records": [{"key": "k"}, {"key": "k", "partition": 2}]}),
+        (404, "groups/none/offsets", {"to": "earliest"}),
+    ]
+    for status, path, body in wrong:
+        assert wait("the broker answers", lambda: {api.ask("POST", path, body)[0]} - {503}) == {status}, (path, body)
+    assert "deletes its key" in api.ok("POST", f"{at}/records", {"records": [{"key": "k"}]}, dry_run="true")["warnings"][0]
+    assert [api.ask("DELETE", at, **query)[0] for query in ({"dry_run": "true"}, {"dryrun": "true"}, {"dry_run": "1"})] == [200, 400, 400]
+    assert api.send("DELETE", f"/api/{at}", headers={"Origin": "http://other.example"})[0].status == 403
+    assert api.get(at)["records"] == 0
+
+
+def test_records_are_produced_and_sent_again_byte_for_byte(api: Api, change: Change, name: str) -> None:
+    api.create(name, 3)
+    text = "it's $(echo no) `a` \\n !! %s ü"
+    # Java's producer sends the key "k" to partition 2 of 3.
+    change("POST", f"topics/{name}/records", {"records": [{"key": "k", "value": text, "headers": [{"name": "a", "value": "b:c"}]}]})
+    assert api.consume(name, 2) == [(b"k", text.encode(), [("a", b"b:c")])]
+    records = [{"key": "k", "value": {"base64": "AP8K"}, "headers": [{"name": "h"}], "partition": 0}, {"key": "", "value": None, "partition": 0}]
+    change("POST", f"topics/{name}/records", {"records": records})
+    change("POST", f"topics/{name}/resend", {"records": [{"partition": 0, "offset": 0}, {"partition": 0, "offset": 1}]})
+    assert api.consume(name) == [(b"k", b"\0\xff\n", [("h", None)]), (b"", None, [])] * 2
+
+
+def test_dead_letters_go_back_to_their_partition(api: Api, change: Change, name: str) -> None:
+    api.create(name, 2)
+    api.create(dead := f"{name}.dead")
+    connect = [("trace", b"1"), ("__connect.errors.topic", name), ("__connect.errors.partition", "1"), ("__connect.errors.stage", "x")]
+    spring = [("kafka_dlt-original-topic", name), ("kafka_dlt-original-partition", b"\0\0\0\1")]
+    api.produce(dead, [{"value": "a", "headers": connect}, {"value": "b", "headers": spring}, {"value": "c"}, {"headers": [("__dlq.errors.topic", name)]}])
+    assert [one.get("original_topic") for one in api.search(dead)] == [name, name, None, name]
+    places = [{"partition": 0, "offset": offset} for offset in range(4)]
+    assert [api.ask("POST", f"topics/{dead}/resend", {"records": [places[0], one], "to_original": True})[0] for one in places[2:]] == [400, 409]
+    change("POST", f"topics/{dead}/resend", {"records": places[:2], "to_original": True})
+    assert api.consume(name, 1) == [(None, b"a", [("trace", b"1")]), (None, b"b", [])]
+
+
+def test_offsets_are_reset(api: Api, change: Change, name: str) -> None:
+    group = f"--{name}/../it's <b>"
+    api.create(name, 2)
+    api.produce(name, ({"value": "v", "partition": index % 2, "timestamp": 1000 + index} for index in range(10)))
+    api.commit(group, name, 2)
+    resets: list[tuple[Any, list[int], str]] = [
+        ({"to": "shift", "value": 1, "topic": name, "partitions": [1]}, [2, 3], "skips 1 record"),
+        ({"to": "earliest"}, [0, 0], "reads 5 records again"),
+        ({"to": "time", "value": 1009}, [5, 4], "goes to its end"),
+        ({"to": "offset", "value": -5}, [0, 0], "outside"),
+        ({"to": "latest"}, [5, 5], "skips 10 records"),
+        ({"to": "positions", "positions": [{"topic": name, "partition": 0, "offset": 1}]}, [1, 5], "reads 4 records again"),
+    ]
+    for reset, offsets, said in resets:
+        assert said in str(change("POST", "groups/-/offsets", reset, name=group))
+        assert api.committed(group, name, 2) == offsets, reset
+    change("DELETE", "groups/-", name=group)
+    assert api.ask("GET", "groups/-", name=group)[0] == 404
