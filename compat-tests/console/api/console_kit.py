@@ -22,6 +22,7 @@ SETTINGS = {
     "offsets.topic.num.partitions": 3,
     "transaction.state.log.num.partitions": 1,
     "share.coordinator.state.topic.num.partitions": 1,
+    "log.cleaner.backoff.ms": 100,
     "log.retention.ms": -1,
     "message.max.bytes": 12_000_000,
 }
@@ -114,8 +115,9 @@ class Api:
 
         try:
             wait(f"{path} is as expected", is_met)
-        finally:
-            print(path, str(last)[:3000])
+        except BaseException:
+            print("the last answer:", str(last)[:3000])
+            raise
         return last[1]
 
     def create(self, name: str, partitions: int = 1, **more: Any) -> None:

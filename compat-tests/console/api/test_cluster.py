@@ -1,6 +1,6 @@
 """Three nodes: each answers for all, also when one is dead."""
 
-from console_kit import SETTINGS, Api, names, values
+from console_kit import SETTINGS, Api, names, values, wait
 from nodes import Cluster, tool
 
 
@@ -57,3 +57,19 @@ def test_any_node_reads_and_changes_the_cluster_and_says_who_is_missing() -> Non
         cluster.restart(third.node)
         second.when("topics/spread/records", lambda answer: values(answer["records"]) == ["last"], after=end)
         assert second.get("topics/spread")["records"] == 6
+
+
+def test_dead_controllers_are_findings() -> None:
+    cluster = Cluster(voters=3, outside=1, settings=SETTINGS)
+    *controllers, broker = cluster.nodes.values()
+    for node in controllers:
+        node.settings |= {"process.roles": "controller", "listeners": node.settings["listeners"].split(",")[1]}
+    cluster.until_ready = lambda: wait("the broker is ready", broker.is_ready)
+    with cluster:
+        api = Api(broker)
+        nodes = api.when("brokers", lambda answer: [node["state"] for node in answer["brokers"]] == ["up"] * 4 and "'leads_quorum': True" in str(answer))
+        api.when("overview", lambda overview: overview["findings"] == [])
+        (leader,) = (node["node_id"] for node in nodes["brokers"] if node["leads_quorum"])
+        for node_id, finding in [(leader, ("node_down", str(leader))), (leader % 3 + 1, ("no_quorum", "4"))]:
+            cluster.nodes[node_id].kill()
+            api.when("overview", lambda overview: finding in [(one["what"], one["name"]) for one in overview["findings"]])

@@ -110,12 +110,35 @@ def test_slices_have_each_record_once_and_in_order(api: Api, name: str, compress
             assert is_shuffled or found == expected
 
 
+def test_a_long_search_finds_each_rare_hit(api: Api, name: str) -> None:
+    api.create(name, 3)
+    api.produce(name, ({"key": str(index), "value": "x" * 20_000, "partition": index % 3, "timestamp": NOON_MS + index} for index in range(1500)))
+    for order, step in [("oldest", 1), ("newest", -1)]:
+        found = [one["key"]["text"] for one in api.search(name, "key:99", order=order, max_bytes=8)]
+        assert found == [key for key in map(str, range(1500)) if "99" in key][::step]
+
+
 def test_a_search_goes_on_when_its_records_are_deleted(api: Api, name: str) -> None:
     api.create(name)
     api.produce(name, ({"value": str(index)} for index in range(10)))
     cursors = {order: api.get(f"topics/{name}/records", order=order, limit=2)["cursor"] for order in ("oldest", "newest")}
     api.ok("POST", f"topics/{name}/empty", {"before_offset": 6})
     assert ["".join(values(api.search(name, order=order, cursor=cursor))) for order, cursor in cursors.items()] == ["6789", "76"]
+
+
+def test_a_search_crosses_the_gaps_of_compaction(api: Api, name: str) -> None:
+    api.create(name, configs={"cleanup.policy": "compact", "segment.ms": "100", "min.cleanable.dirty.ratio": "0"})
+    kept = ["0", "1", "777", "2999"]
+    records = ({"key": str(index) if str(index) in kept else "same", "value": "x" * 1000} for index in range(3000))
+    producer = api.produce(name, records, {"batch.num.messages": 50})
+
+    def is_compacted() -> bool:
+        producer.produce(name, "x", "same")
+        return producer.flush(120) == 0 and api.ask("GET", f"topics/{name}/records/0/2998")[0] == 404
+
+    wait("the topic is compacted", is_compacted)
+    for order, step in [("oldest", 1), ("newest", -1)]:
+        assert [one["key"]["text"] for one in api.search(name, "offset:..2999", order=order, limit=1)] == kept[::step]
 
 
 def test_live_waits_for_new_records_and_counts_those_left_out(api: Api, name: str) -> None:

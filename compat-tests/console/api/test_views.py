@@ -122,6 +122,7 @@ def test_with_a_properties_file_the_console_only_reads(tmp_path: pathlib.Path) -
                 path = re.sub("{.*?}", "1", pattern.removeprefix("/api/"))
                 assert {api.ask(method.upper(), path, body)[0] for body in bodies} - {400} == {403}, pattern
         assert api.get("topics/1")["may"] == ["describe", "read", "describe_configs"]
+        api.when("overview", lambda overview: overview["findings"] == [])
         assert "read-only" in api.ok("DELETE", "topics/1", dry_run="true")["blocked"]
 
 

@@ -14,6 +14,7 @@ pub mod nodes;
 pub mod records;
 pub mod request;
 pub mod share_groups;
+pub mod subject_rights;
 pub mod table;
 pub mod telemetry;
 pub mod topics;

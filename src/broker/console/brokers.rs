@@ -1,15 +1,21 @@
 //! The cluster, its nodes and their disks. Without Describe on the cluster, only what Kafka's Metadata tells.
 
+use kafka_protocol::messages::DescribeQuorumRequest;
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
 
 use super::findings::{About, Finding};
 use super::history::{Rates, Series};
 use super::nodes::{MissingNodes, Task};
 use super::{Fault, Visit, access, address};
+use crate::api::nodes::describe_quorum::CLUSTER_METADATA_TOPIC;
 use crate::api::request::access::Resource;
 use crate::api::request::advertised;
+use crate::client::admin::topic_name;
 use crate::security::acl::Operation::{Alter, AlterConfigs, Create, Describe, DescribeConfigs};
 use crate::security::acl::ResourceType;
 use crate::store::Health;
@@ -17,6 +23,9 @@ use crate::types::BrokerId;
 use crate::types::blocking::may_block;
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// A controller is down if the quorum's leader has not heard it for so long.
+const SILENT_MS: i64 = 5000;
+const QUORUM_PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 pub struct Cluster {
@@ -138,8 +147,22 @@ pub struct Brokers {
     missing_nodes: MissingNodes,
 }
 
+/// For each voter that is no broker, whether it is up. `None` without the right, or if the quorum's leader is silent.
+pub(super) async fn controllers(visit: &Visit) -> Option<BTreeMap<BrokerId, bool>> {
+    visit.sees(Resource::Cluster).then_some(())?;
+    let log = TopicData::default().with_topic_name(topic_name(CLUSTER_METADATA_TOPIC));
+    let request =
+        DescribeQuorumRequest::default().with_topics(vec![log.with_partitions(vec![PartitionData::default()])]);
+    let mut response = timeout(QUORUM_PATIENCE, visit.client.call(1, &request)).await.ok()?.ok()?;
+    let (voters, image) = (response.topics.pop()?.partitions.pop()?.current_voters, visit.broker().cluster.image());
+    // By the leader's clock.
+    let lately_ms = voters.iter().map(|voter| voter.last_fetch_timestamp).max()?.saturating_sub(SILENT_MS);
+    let others = voters.iter().filter(|voter| image.broker(voter.replica_id.0).is_none());
+    Some(others.map(|voter| (voter.replica_id.0, voter.last_fetch_timestamp >= lately_ms)).collect())
+}
+
 pub async fn list(visit: &Visit) -> Result<Brokers, Fault> {
-    let (answers, missing_nodes) = visit.ask_all(DescribeNode {}).await;
+    let ((answers, missing_nodes), controllers) = tokio::join!(visit.ask_all(DescribeNode {}), controllers(visit));
     let mut answers: BTreeMap<_, _> = answers.into_iter().collect();
     let (broker, image) = (visit.broker(), visit.broker().cluster.image());
     let mut nodes = BTreeMap::new();
@@ -162,11 +185,13 @@ pub async fn list(visit: &Visit) -> Result<Brokers, Fault> {
         nodes.insert(known.id, node);
     }
     let quorum = broker.cluster.quorum_status();
-    for voter in quorum.voters.iter().filter(|_| visit.sees(Resource::Cluster)) {
-        let leads = voter.id == quorum.leader_id;
-        let (state, address) = (if leads { "up" } else { "unknown" }, broker.cluster.controller_address(voter.id));
-        let node = nodes.entry(voter.id).or_insert(Node { node_id: voter.id, state, address, ..Node::default() });
-        (node.is_voter, node.leads_quorum) = (true, leads);
+    for (node_id, is_up) in controllers.unwrap_or_default() {
+        let (state, address) = (if is_up { "up" } else { "down" }, broker.cluster.controller_address(node_id));
+        nodes.entry(node_id).or_insert(Node { node_id, state, address, is_voter: true, ..Node::default() });
+    }
+    for node in nodes.values_mut().filter(|_| visit.sees(Resource::Cluster)) {
+        node.is_voter |= quorum.voters.iter().any(|voter| voter.id == node.node_id);
+        node.leads_quorum = node.node_id == quorum.leader_id;
     }
     let moves = may_block(|| count_replicas(visit, &mut nodes));
     Ok(Brokers { brokers: nodes.into_values().collect(), moves, missing_nodes })

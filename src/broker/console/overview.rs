@@ -2,11 +2,11 @@
 
 use serde::Serialize;
 use std::cmp::Reverse;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::brokers::DescribeNode;
+use super::brokers::{self, DescribeNode};
 use super::clients::{self, Client};
 use super::findings::{About, Finding, Level};
 use super::groups::GroupRow;
@@ -18,6 +18,7 @@ use super::{Fault, Visit, counted};
 use crate::api::request::access::Resource;
 use crate::status::lag::Trend;
 use crate::status::why::readable;
+use crate::types::BrokerId;
 use crate::types::blocking::may_block;
 
 const MAX_FINDINGS: usize = 100;
@@ -45,12 +46,16 @@ pub struct Overview {
 }
 
 pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
-    let ((mut topics, mut groups, without_topics), clients, (nodes, mut missing_nodes)) =
-        tokio::join!(topics::with_groups(visit), clients::all(visit), visit.ask_all(DescribeNode {}));
+    let ((mut topics, mut groups, without_topics), clients, (nodes, mut missing_nodes), controllers) = tokio::join!(
+        topics::with_groups(visit),
+        clients::all(visit),
+        visit.ask_all(DescribeNode {}),
+        brokers::controllers(visit)
+    );
     may_block(|| {
         let (image, sees_cluster) = (visit.broker().cluster.image(), visit.sees(Resource::Cluster));
         let brokers_up = image.brokers().filter(|one| !one.fenced && !missing_nodes.is_silent(one.id)).count();
-        let (mut findings, mut series) = (of_cluster(visit, &missing_nodes), Vec::new());
+        let (mut findings, mut series) = (of_cluster(visit, &missing_nodes, controllers), Vec::new());
         missing_nodes.merge(without_topics);
         missing_nodes.merge(clients.missing_nodes);
         for (_, (mut details, history)) in nodes {
@@ -90,11 +95,19 @@ pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
     })
 }
 
-fn of_cluster(visit: &Visit, missing: &MissingNodes) -> Vec<Finding> {
+fn of_cluster(visit: &Visit, missing: &MissingNodes, controllers: Option<BTreeMap<BrokerId, bool>>) -> Vec<Finding> {
     let (broker, mut findings) = (visit.broker(), Vec::new());
-    if broker.cluster.quorum_status().leader_id < 0 {
-        let sentence = "this node knows no leader of the quorum, so the metadata cannot change".to_owned();
+    if controllers.is_none() && visit.sees(Resource::Cluster) {
+        let sentence = "no leader of the quorum answers, so the metadata cannot change".to_owned();
         findings.push(About::Node.says(broker.id, "no_quorum", sentence, "start more than half of the voters"));
+    }
+    for (id, _) in controllers.into_iter().flatten().filter(|(_, is_up)| !is_up) {
+        findings.push(About::Node.says(
+            id,
+            "node_down",
+            format!("controller {id} is down"),
+            "start it, or read its log",
+        ));
     }
     for node in &missing.0 {
         let (what, advice) = match missing.is_silent(node.node_id) {

@@ -14,7 +14,7 @@ use crate::api::request::context::RequestContext;
 use crate::cluster::ReplicaStatus;
 
 /// The topic name that stands for the quorum's log.
-const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
+pub const CLUSTER_METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// First version that contains the voters' endpoints.
 const NODES_VERSION: i16 = 2;

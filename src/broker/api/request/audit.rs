@@ -52,6 +52,14 @@ pub fn acls_changed<'a>(context: &RequestContext, acls: impl IntoIterator<Item =
     }
 }
 
+pub fn changed_in_console(context: &RequestContext, what: &str, error: Option<&str>) {
+    let (principal, host) = sender(context);
+    match error {
+        None => info!(target: TARGET, principal, %host, what, "changed in the console"),
+        Some(error) => info!(target: TARGET, principal, %host, what, error, "change in the console failed"),
+    }
+}
+
 pub fn credential_changed(context: &RequestContext, user: &str, mechanism: Mechanism, is_set: bool) {
     let (principal, host) = sender(context);
     let what = if is_set { "set" } else { "deleted" };

@@ -10,7 +10,6 @@ pub mod topics;
 
 use futures_util::future::BoxFuture;
 use serde::Serialize;
-use tracing::info;
 
 use super::search::Position;
 use super::{Fault, FaultKind, Visit};
@@ -80,17 +79,11 @@ pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dr
     if let Some(why) = change.blocked {
         return Err(FaultKind::Conflict.because(why));
     }
-    let connection = &visit.context.connection;
-    let (principal, host) = (connection.principal().to_string(), connection.client_address.ip().to_canonical());
+    let context = visit.context.clone();
     // In a task of its own: a user who leaves must not leave half a change, or one that the log lacks.
     let made = tokio::spawn(async move {
-        let (result, what) = (work.await, change.summary.as_str());
-        match &result {
-            Ok(_) => info!(target: audit::TARGET, principal, %host, what, "changed in the console"),
-            Err(Fault { message: why, .. }) => {
-                info!(target: audit::TARGET, principal, %host, what, why, "change in the console failed");
-            }
-        }
+        let result = work.await;
+        audit::changed_in_console(&context, &change.summary, result.as_ref().err().map(|fault| &*fault.message));
         result.map(|written| Change { done: true, positions: written.or(change.positions), ..change })
     });
     made.await?

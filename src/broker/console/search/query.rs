@@ -13,6 +13,8 @@ use crate::protocol::records::Record;
 const MAX_LINE_BYTES: usize = 4096;
 /// Also the most steps in a field's path.
 const MAX_TERMS: usize = 16;
+/// To find a field takes memory for each of its neighbours.
+const MAX_JSON_BYTES: usize = 16 * 1024 * 1024;
 /// The longer ones first.
 const OPERATORS: [&str; 7] = ["!=", "<=", ">=", "=", "<", ">", ":"];
 
@@ -148,7 +150,8 @@ impl Term {
                     && needle.as_ref().is_none_or(|one| value.is_some_and(|value| one.is_in(value)))
             }),
             Self::Field { path, operator, wanted } => decoder.json_value(record).is_some_and(|(json, is_avro)| {
-                field(&json, path, is_avro).is_some_and(|found| compare(found, operator, wanted))
+                json.len() <= MAX_JSON_BYTES
+                    && field(&json, path, is_avro).is_some_and(|found| compare(found, operator, wanted))
             }),
             Self::Is(wanted) => transaction == Some(*wanted),
             Self::Tombstone => record.value.is_none(),

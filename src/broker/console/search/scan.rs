@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::cursor::{Lane, Order, UNKNOWN, UNREAD};
 use super::decode::{Decoder, Shown, Style, size_bytes};
@@ -26,6 +26,8 @@ const SLICE_TIME: Duration = Duration::from_millis(800);
 /// Reads in a partition begin small, because most searches end after a few records.
 const FIRST_READ_BYTES: usize = 64 * 1024;
 const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
+/// Reads are smaller if it takes longer than this to decompress and decode one.
+const WALK_TIME: Duration = Duration::from_millis(50);
 /// A slice ends with the record that passes this.
 const MAX_SHOWN_BYTES: usize = 4 * 1024 * 1024;
 /// Hits that wait in all partitions together.
@@ -108,6 +110,8 @@ struct Reader {
     read_bytes: usize,
     /// A guess, to read backwards in steps of `read_bytes`.
     bytes_per_offset: f64,
+    /// The next read, if it has begun, and the guess after it.
+    ahead: Option<JoinHandle<(Result<Chunk, Fault>, f64)>>,
     fault: Option<Fault>,
 }
 
@@ -120,7 +124,15 @@ impl Reader {
             lane.total = lane.remaining();
         }
         let bytes_per_offset = partition.log().size_bytes().max(1) as f64 / (end - start).max(1) as f64;
-        Self { partition, lane, hits: VecDeque::new(), read_bytes: FIRST_READ_BYTES, bytes_per_offset, fault: None }
+        Self {
+            partition,
+            lane,
+            hits: VecDeque::new(),
+            read_bytes: FIRST_READ_BYTES,
+            bytes_per_offset,
+            ahead: None,
+            fault: None,
+        }
     }
 
     /// The rank of what comes next here, and whether that is a hit.
@@ -128,6 +140,27 @@ impl Reader {
         match self.hits.front() {
             Some(hit) => Some((order.rank(hit.timestamp_ms), true)),
             None => (self.lane.remaining() > 0 && self.fault.is_none()).then_some((self.lane.rank, false)),
+        }
+    }
+
+    /// In a long search, the disk reads the next partition while this thread searches another one.
+    fn read_ahead(&mut self, order: Order) {
+        if self.ahead.is_none() && self.hits.is_empty() && self.read_bytes >= RUN_TARGET_BYTES {
+            let (partition, hits) = (Arc::clone(&self.partition), VecDeque::new());
+            let mut copy = Self { partition, hits, ahead: None, fault: None, ..*self };
+            self.ahead = Some(spawn_blocking(move || (copy.read(order), copy.bytes_per_offset)));
+        }
+    }
+
+    fn read(&mut self, order: Order) -> Result<Chunk, Fault> {
+        match (self.ahead.take(), order) {
+            (Some(ahead), _) => {
+                let (chunk, bytes_per_offset) = Handle::current().block_on(ahead)?;
+                self.bytes_per_offset = bytes_per_offset;
+                chunk
+            }
+            (None, Order::Newest) => self.read_last(),
+            (None, Order::Oldest) => Chunk::read(&self.partition, self.lane.from..self.lane.to, self.read_bytes),
         }
     }
 
@@ -192,8 +225,11 @@ impl Slice {
         while hits.len() < self.scan.limit
             && shown_bytes < MAX_SHOWN_BYTES
             && let Some((_, place)) = turns.pop()
-            && let Some(reader) = readers.get_mut(place)
         {
+            if may_read && let Some(next) = turns.peek().and_then(|(_, next)| readers.get_mut(*next)) {
+                next.read_ahead(order);
+            }
+            let Some(reader) = readers.get_mut(place) else { break };
             if let Some(hit) = reader.hits.pop_front() {
                 shown_bytes += hit.size_bytes.min(self.scan.style.max_bytes);
                 hits.push((place, hit));
@@ -230,11 +266,9 @@ impl Slice {
             return Ok(());
         }
         let order = self.scan.order;
-        let chunk = match order {
-            Order::Newest => reader.read_last()?,
-            Order::Oldest => Chunk::read(&reader.partition, reader.lane.from..reader.lane.to, reader.read_bytes)?,
-        };
-        reader.read_bytes = (reader.read_bytes * 4).min(MAX_READ_BYTES);
+        let mut chunk = reader.read(order)?;
+        chunk.offsets.start = chunk.offsets.start.max(reader.lane.from);
+        let began = Instant::now();
         self.scanned.bytes += chunk.records.bytes as u64;
         // One hit more than is kept, to know where to go on.
         let (mut hits, mut reached_ms, most) = (VecDeque::new(), None, self.max_hits + 1);
@@ -254,6 +288,8 @@ impl Slice {
                 hits.truncate(most);
             }
         })?;
+        let factor = WALK_TIME.div_duration_f64(began.elapsed()).min(4.0);
+        reader.read_bytes = ((reader.read_bytes as f64 * factor) as usize).clamp(FIRST_READ_BYTES, MAX_READ_BYTES);
         let lane = &mut reader.lane;
         match order {
             Order::Newest => lane.to = chunk.offsets.start.min(lane.to),

@@ -8,9 +8,10 @@ use serde::de::DeserializeOwned;
 use std::sync::Arc;
 
 use super::paths::CONTEXT_PARAMETER;
-use super::{Answer, media, rights};
+use super::{Answer, media};
 use crate::api::Broker;
 use crate::api::local_client::LocalClient;
+use crate::api::subject_rights;
 use crate::registry::content::LATEST;
 use crate::registry::error::{RegistryError, Result, code};
 use crate::registry::rules::Rules;
@@ -94,11 +95,11 @@ impl Call {
     }
 
     pub fn check(&self, operation: Operation, scope: &str) -> Result<()> {
-        rights::check(&self.client, operation, scope)
+        subject_rights::check(&self.client, operation, scope)
     }
 
     pub fn may_read(&self, subject: &str) -> bool {
-        rights::may_read(&self.client, subject)
+        subject_rights::may_read(&self.client, subject)
     }
 
     pub fn segment(&self, name: &str) -> Option<&str> {

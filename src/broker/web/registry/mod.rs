@@ -3,7 +3,6 @@
 mod call;
 mod media;
 mod paths;
-pub mod rights;
 mod schemas;
 mod settings;
 mod shape;
@@ -36,7 +35,7 @@ macro_rules! routes {
     };
 }
 
-/// Each handler checks the caller's rights for its subjects (`rights.rs`).
+/// Each handler checks the caller's rights for its subjects (`api/subject_rights.rs`).
 static ROUTES: &[(Method, &str, Handler)] = routes! {
     GET "/schemas" schemas::list,
     GET "/schemas/types" schemas::types,

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::call::{Call, json, refusal};
-use super::rights::READ;
 use super::{Answer, shape};
+use crate::api::subject_rights::READ;
 use crate::registry::content::SchemaJson;
 use crate::registry::error::{RegistryError, Result, code};
 use crate::registry::rules::Rules;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Answer;
 use super::call::{Call, json};
-use super::rights::READ;
+use crate::api::subject_rights::READ;
 use crate::registry::error::{RegistryError, code};
 use crate::registry::rules::{Change, Rules};
 use crate::registry::settings::from_name;

@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::call::{Call, json};
-use super::rights::READ;
 use super::{Answer, shape};
+use crate::api::subject_rights::READ;
 use crate::registry::content::SchemaJson;
 use crate::registry::error::{RegistryError, Result, code};
 use crate::registry::rules::{Change, Offer, Rules};

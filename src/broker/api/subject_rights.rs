@@ -9,14 +9,14 @@ use crate::security::acl::Operation;
 use crate::types::topic_name::SCHEMAS_TOPIC;
 
 /// Read, Write and Delete include it. So producers and consumers need no further ACL to get their schemas.
-pub(super) const READ: Operation = Operation::Describe;
+pub const READ: Operation = Operation::Describe;
 
 /// For lists: it writes nothing to the audit log.
 pub fn may_read(client: &LocalClient, subject: &str) -> bool {
     client.shows(READ, resource(subject)) || has_store(client, READ)
 }
 
-pub(super) fn check(client: &LocalClient, operation: Operation, scope: &str) -> Result<()> {
+pub fn check(client: &LocalClient, operation: Operation, scope: &str) -> Result<()> {
     let resource = resource(scope);
     // Every client needs the settings that its subjects inherit.
     if operation == READ && resource == Resource::Cluster {
