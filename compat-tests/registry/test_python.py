@@ -83,5 +83,5 @@ def test_protobuf(broker: Broker, name: str) -> None:
 
 def test_the_guid_in_a_header(broker: Broker, name: str) -> None:
     context = SerializationContext(name, MessageField.VALUE, {})
-    value = AvroSerializer(client(broker), record(name, a="int"), conf={"schema.id.serializer": header_schema_id_serializer})({"a": 1}, context)
-    assert (value, AvroDeserializer(client(broker))(value, context)) == (b"\x02", {"a": 1})
+    value = AvroSerializer(client(broker), record(name, a="string"), conf={"schema.id.serializer": header_schema_id_serializer})({"a": "coffee"}, context)
+    assert (value, AvroDeserializer(client(broker))(value, context)) == (b"\x0ccoffee", {"a": "coffee"})
