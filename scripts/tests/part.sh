@@ -138,6 +138,11 @@ run() {
             check "oracle, old rights" compat-tests/oracle/compare --start --old --acls --newest
             ;;
         registry) count registry "$folder/run.sh" ;;
+        console)
+            check "console, lints" "$folder/lint.sh"
+            count "console, API" "$(compat-tests/python/venv.sh)" -m pytest "$folder/api"
+            count "console, page" "$folder/run.sh"
+            ;;
         tools) count tools "$folder/compare" ;;
         cluster) count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py" ;;
         adopt) count adopt "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;

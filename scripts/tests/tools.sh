@@ -34,6 +34,7 @@ tools_of() {
         adopt) echo venv jdk mvn ;;
         go) echo go ;;
         node) echo node ;;
+        console) echo venv node curl chromium ;;
         rust-client) echo zlib ;;
         cluster) echo venv ;;
         security) echo venv jdk mvn go node openssl curl krb5kdc kadmin.local kinit kcat sasl-gssapi ;;
@@ -120,7 +121,7 @@ install_tools() {
     done
     # Several parts share the Python clients, and must not install them at the same time.
     case " $* " in
-        *\ python\ * | *\ kafka-python\ * | *\ oracle\ * | *\ old-clients\ * | *\ cluster\ * | *\ security\ * | *\ compose\ *)
+        *\ python\ * | *\ kafka-python\ * | *\ oracle\ * | *\ old-clients\ * | *\ cluster\ * | *\ security\ * | *\ compose\ * | *\ console\ *)
             ! has_tool venv || "$ROOT/compat-tests/python/venv.sh" >/dev/null
             ;;
     esac

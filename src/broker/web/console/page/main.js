@@ -112,7 +112,8 @@ function Main({ view, name }) {
   const content = view
     ? html`<${(name && view.one) || view.all} name=${name} />`
     : [heading("Not found"), empty("The console has no view with this address.")];
-  return html`<main tabindex="-1">${error ? notice("bad", "This view failed. Reload the page.", reasonOf(error)) : content}</main>`;
+  const failed = error && notice("bad", "This view failed. Reload the page.", reasonOf(error));
+  return html`<main tabindex="-1">${failed || content}</main>`;
 }
 
 function App() {

@@ -47,7 +47,7 @@ export async function planned(call, values, body, { next, exactly } = {}) {
     /** @type {Api.Change} */
     const done = await request(method, urlOf(route, values), exactly?.(dryRun) ?? body);
     if (next) go(next);
-    return done.summary;
+    return `Done: ${done.summary}`;
   };
   return {
     preview: previewOf(dryRun),

@@ -4,7 +4,7 @@ import { pause, reasonOf, refresh } from "../lib/api.js";
 import { html, useEffect, useId, useState } from "../lib/html.js";
 import { command } from "./code.js";
 import { closeDialog, openDialog, toast } from "./dialog.js";
-import { button, notice } from "./parts.js";
+import { button, notice, quiet } from "./parts.js";
 
 /** @import { Content } from "../lib/html.js" */
 
@@ -57,14 +57,16 @@ export function Field({ label, value, set, help, options, autocomplete = "off", 
   const id = useId();
   if (rest.type === "checkbox") {
     const onChange = () => set(value ? "" : "on");
-    return html`<label class="check"><input type="checkbox" checked=${value !== ""} onChange=${onChange} />${label}</label>`;
+    return html`
+      <label class="check"><input type="checkbox" checked=${value !== ""} onChange=${onChange} />${label}</label>`;
   }
   /** @param {{currentTarget: HTMLInputElement}} event */
   const onInput = (event) => set(event.currentTarget.value);
   const common = { id, value, onInput, "aria-describedby": help ? `${id}-help` : null };
   const entries = Array.isArray(options) ? options.map((option) => [option, option]) : Object.entries(options ?? {});
+  const items = entries.map(([option, text]) => html`<option value=${option}>${text}</option>`);
   const control = options
-    ? html`<select ...${common}>${entries.map(([option, text]) => html`<option value=${option}>${text}</option>`)}</select>`
+    ? html`<select ...${common}>${items}</select>`
     : html`<${rest.rows ? "textarea" : "input"} ...${common} ...${rest} spellcheck=${false} autocapitalize="off"
         autocomplete=${autocomplete} />`;
   return html`
@@ -161,7 +163,7 @@ function ChangeForm({ verb, values: initial, fields, plan: make, danger, confirm
       ${fields?.(field, values)}
       <div class="stack" aria-live="polite">${plan?.preview}</div>
       ${confirm && html`<${Field} label="Type ${wanted} to confirm" value=${typed} set=${setTyped} />`}
-      ${plan?.command && html`<div class="field"><small>The same on the command line</small>${command(plan.command)}</div>`}
+      ${plan?.command && [quiet("The same on the command line:"), command(plan.command)]}
       ${failure && notice("bad", "That failed.", failure)}
       <div class="row buttons">
         ${button("Cancel", closeDialog)}

@@ -47,7 +47,8 @@ export async function copy(text) {
 
 /** @param {string} line */
 export const command = (line) =>
-  html`<div class="command"><pre tabindex="0">${line}</pre>${button("Copy", () => copy(line), { look: "plain" })}</div>`;
+  html`
+  <div class="command"><pre tabindex="0">${line}</pre>${button("Copy", () => copy(line), { look: "plain" })}</div>`;
 
 /** @param {string} href */
 export const save = (href) => Object.assign(document.createElement("a"), { href, download: "" }).click();

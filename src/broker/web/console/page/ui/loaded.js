@@ -3,7 +3,7 @@
 import { Refusal, reasonOf } from "../lib/api.js";
 import { html } from "../lib/html.js";
 import { link } from "../lib/route.js";
-import { notice } from "./parts.js";
+import { notice, sentence } from "./parts.js";
 
 /** @import { Content } from "../lib/html.js" */
 
@@ -15,7 +15,7 @@ const OPEN_FINDINGS = 4;
 /** @type {(error: unknown, more?: Content) => Content} */
 export function failure(error, more) {
   const title = error instanceof Refusal ? TITLES[error.status] : "No connection.";
-  return notice("bad", title ?? "That failed.", [reasonOf(error), " ", more]);
+  return notice("bad", title ?? "That failed.", [sentence(reasonOf(error)), " ", more]);
 }
 
 /** @type {<T extends object>(state: import("../lib/api.js").Loaded<T>, show: (data: T) => Content) => Content} */
@@ -23,7 +23,7 @@ export function loaded({ data, error }, show) {
   const { missing_nodes: missing = [] } = /** @type {{missing_nodes?: Api.MissingNode[]}} */ (data ?? {});
   return [
     error ? failure(error, data && "What you see may be old.") : null,
-    missing.length > 0 && notice("warning", "Incomplete.", missing.map((node) => node.sentence).join(" ")),
+    missing.length > 0 && notice("warning", "Incomplete.", missing.map((node) => node.sentence).join("; ")),
     data ? show(data) : !error && html`<p class="loading" aria-busy="true">Loading…</p>`,
   ];
 }
@@ -41,19 +41,22 @@ function subjectOf({ about, name }) {
 
 /** @type {(all: Api.Finding[], options?: {linked?: boolean}) => Content} */
 export function findings(all, { linked = true } = {}) {
-  const notices = all.map((finding) =>
+  const levels = Object.keys(TONES);
+  const worstFirst = all.toSorted((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level));
+  const notices = worstFirst.map((finding) =>
     notice(TONES[finding.level], linked && [subjectOf(finding), " · "], [
-      finding.sentence,
-      finding.advice && html`<p class="quiet">${finding.advice}</p>`,
+      sentence(finding.sentence),
+      finding.advice && html`<p class="quiet">${sentence(finding.advice)}</p>`,
     ]),
   );
   const rest = notices.splice(OPEN_FINDINGS);
+  const more = html`<details><summary>${rest.length} more</summary><div class="stack">${rest}</div></details>`;
   return (
     all.length > 0 &&
     html`
     <div class="stack">
       ${notices}
-      ${rest.length > 0 && html`<details><summary>${rest.length} more</summary><div class="stack">${rest}</div></details>`}
+      ${rest.length > 0 && more}
     </div>`
   );
 }

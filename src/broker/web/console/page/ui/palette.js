@@ -56,12 +56,15 @@ function Palette() {
   };
   const items = choices.map(
     ({ key, label }, at) => html`
-    <li id="choice-${at}" role="option" aria-selected=${at === cursor} onClick=${() => choose(at)}>${label}${quiet(key)}</li>`,
+    <li id="choice-${at}" role="option" aria-selected=${at === cursor} onClick=${() => choose(at)}>
+      ${label}${quiet(key)}
+    </li>`,
   );
   return html`
     <div class="stack" aria-busy=${isLoading}>
       <input role="combobox" aria-label="Name" aria-expanded="true" aria-controls="choices" value=${text}
-        aria-activedescendant=${choices[cursor] && `choice-${cursor}`} placeholder="A topic, a group, a view or an action"
+        aria-activedescendant=${choices[cursor] && `choice-${cursor}`}
+        placeholder="A topic, a group, a view or an action"
         spellcheck=${false} autocapitalize="off" onInput=${onInput} onKeyDown=${onKeyDown} />
       <ul id="choices" class="choices" role="listbox" aria-label="Results">${items}</ul>
       ${error ? failure(error) : items.length === 0 && !isLoading && quiet("Nothing has this name.")}

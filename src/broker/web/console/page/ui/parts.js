@@ -17,10 +17,19 @@ export const quiet = (text) => html`<span class="quiet">${text}</span>`;
 /** @type {(text: Content) => Content} */
 export const empty = (text) => html`<p class="empty">${text}</p>`;
 
+/**
+ * The broker words its messages for logs and terminals. This gives one a capital, a full stop, and code as code.
+ * @type {(text: string) => Content}
+ */
+export function sentence(text) {
+  const whole = text.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase()).replace(/[^.?!]$/, "$&.");
+  return whole.split(/`([^`]+)`/).map((part, at) => (at % 2 ? html`<code>${part}</code>` : part));
+}
+
 /** @type {(tone: Tone, title: Content, text?: Content) => Content} */
 export const notice = (tone, title, text) => html`
   <div class="notice ${tone}" role=${tone === "bad" ? "alert" : null}>
-    ${icon(tone)}<div class="grow"><strong>${title}</strong> ${text}</div>
+    ${icon(tone)}<div class="grow"><strong>${title}</strong> ${typeof text === "string" ? sentence(text) : text}</div>
   </div>`;
 
 /** @type {(title: string, ...content: Content[]) => Content} */
@@ -77,13 +86,16 @@ export function tabs(contents) {
     <a href=${link(path, { tab: at > 0 && name.toLowerCase() })} data-key=${at + 1}
       aria-current=${name === open ? "page" : null}>${name}</a>`,
   );
-  return html`<nav class="tabs" aria-label="Tabs">${links}</nav><div class="stack" key=${open}>${contents[open]()}</div>`;
+  return html`
+    <nav class="tabs" aria-label="Tabs">${links}</nav>
+    <div class="stack" key=${open}>${contents[open]()}</div>`;
 }
 
 /** @param {Record<string, Content>} values Those that are `false` are left out. */
 export function figures(values) {
   const shown = Object.entries(values).filter(([, value]) => value !== false);
-  return html`<dl class="figures">${shown.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+  return html`
+    <dl class="figures">${shown.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 }
 
 /** @param {[Content, Content][]} values Those that are `false` are left out. */
@@ -136,7 +148,7 @@ export function toggle(label, parameter, key) {
   return button(label, () => setQuery({ [parameter]: !pressed, page: null }), { key, pressed });
 }
 
-/** @type {(label: string, value: string, options: Record<string, string>, choose: (value: string) => void) => Content} */
+/** @type {(label: string, value: string, options: Record<string, string>, choose: (to: string) => void) => Content} */
 export function menu(label, value, options, choose) {
   /** @param {{currentTarget: HTMLSelectElement}} event */
   const onChange = (event) => choose(event.currentTarget.value);

@@ -35,7 +35,7 @@ function shapes(xs, values, top) {
     if (value == null) return;
     const point = `${xs[at]} ${100 - (100 * value) / top}`;
     const begins = values[at - 1] == null;
-    curve += begins ? `M${point}h0` : `L${point}`;
+    curve += begins ? `M${point}m-.5 0h.5` : `L${point}`;
     area += `${begins ? `M${xs[at]} 100` : ""}L${point}${values[at + 1] == null ? "V100z" : ""}`;
   });
   return { curve, area };
@@ -66,8 +66,7 @@ function Plot({ title, timesMs, series, format }) {
   return html`
     <div class="plot">
       <h2>${title}${pointed in xs && ` at ${localTime(timesMs[pointed]).slice(11, 19)}`}</h2>
-      <div class="row">${legend}</div>
-      <div class="axis">${timesMs.length > 0 ? format(top) : "No figures yet"}</div>
+      <div class="row">${legend}<span class="axis scale">${largest > 0 && format(top)}</span></div>
       <svg viewBox="0 0 100 100" preserveAspectRatio="none" role="img" onPointerMove=${point}
         onPointerLeave=${() => setPointed(-1)} aria-label="${title}: at most ${format(largest)} in ${duration(spanMs)}">
         <path class="grid" d="M0 0h100M0 50h100M0 100h100" />

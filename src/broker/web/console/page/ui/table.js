@@ -14,7 +14,8 @@ import { button, empty, quiet, row } from "./parts.js";
  * @property {(row: Row) => string | number | null | undefined} [value] What the browser sorts by.
  * @property {(row: Row) => Content} [cell] What is shown, if not the value.
  * @property {string} [sort] The name by which the broker sorts.
- * @property {string} [look] Classes: `number`, `mono`, `short`, `whole`, `prose`, or `fill` for the width that is left.
+ * @property {string} [look] Classes: `number`, `mono`, `short`, `whole`, `prose`, `fill` for the width that is left,
+ *   and `minor` for what phones leave out.
  */
 
 /**
@@ -90,12 +91,12 @@ function Table({ label, rows, columns: offered, none, id, total, main, pageRows 
   const shown = total === undefined ? rows.toSorted(order).slice(start, end) : rows;
 
   const heads = columns.map((column) => {
-    const [sort, isNumber] = [sortName(column), column.look === "number"];
+    const [sort, isNumber] = [sortName(column), column.look?.includes("number")];
     const direction = column === sorted ? (state.down ? "descending" : "ascending") : null;
     const title = column.title + (direction ? (state.down ? " ↓" : " ↑") : "");
     const choose = () => change({ sort, down: direction ? !state.down : isNumber, page: null });
     return html`
-      <th scope="col" class=${isNumber ? "number" : null} aria-sort=${direction}>
+      <th scope="col" class=${column.look?.replace("mono", "")} aria-sort=${direction}>
         ${sort ? button(title, choose, { look: "plain" }) : title || html`<span class="unseen">Actions</span>`}
       </th>`;
   });

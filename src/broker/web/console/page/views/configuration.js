@@ -7,7 +7,7 @@ import { html } from "../lib/html.js";
 import { route, setQuery } from "../lib/route.js";
 import { openChange } from "../ui/change.js";
 import { loaded } from "../ui/loaded.js";
-import { badge, button, filter, heading, matches, menu, quiet, row, tabs, toggle } from "../ui/parts.js";
+import { badge, button, filter, heading, joined, matches, menu, quiet, row, tabs, toggle } from "../ui/parts.js";
 import { numbers, table } from "../ui/table.js";
 
 /** @import { Query } from "../lib/route.js" */
@@ -34,6 +34,7 @@ const edit = (path, owner, { name, ...config }) =>
       !reset &&
         field("value", "Value", { help: inWords(name, value), type: config.sensitive ? "password" : undefined }),
       config.changed &&
+        config.source !== "file" &&
         field("reset", `Go back to the default${config.default ? `, ${config.default}` : ""}`, { type: "checkbox" }),
     ],
     plan: async ({ value, reset }) =>
@@ -43,9 +44,14 @@ const edit = (path, owner, { name, ...config }) =>
   });
 
 /** @param {Api.Config} config */
-function shownValue({ name, value, sensitive }) {
+function shownValue({ name, value, sensitive, changed, default: usual }) {
   if (sensitive) return badge("hidden");
-  return value === null ? quiet("not set") : html`<code>${value}</code> ${quiet(inWords(name, value))}`;
+  if (!value) return quiet(value === null ? "not set" : "empty");
+  const notes = [
+    inWords(name, value),
+    changed && usual && usual !== value && `default ${inWords(name, usual) || usual}`,
+  ];
+  return [html`<code>${value}</code>`, notes.some(Boolean) && quiet([" (", joined(notes), ")"])];
 }
 
 /** @param {{path: ConfigRoute, owner: Query, mayChange: boolean}} props */

@@ -50,8 +50,8 @@ function groupBox({ name, stuck, ...group }) {
     perSecond: one.read_per_second ?? 0,
     tone: one.lag ? tone : "",
   }));
-  const state = stuck ? words(group.trend) : plural(group.member_count, "member");
-  const note = `${rate(group.read_per_second)} · lag ${compact(group.lag)} · ${state}`;
+  const state = stuck ? words(group.trend) : rate(group.read_per_second);
+  const note = `${state} · lag ${compact(group.lag)} · ${plural(group.member_count, "member")}`;
   return { name, target: link(["groups", name]), note, tone, lines, place: 0 };
 }
 
@@ -119,11 +119,9 @@ function Picture({ flow }) {
   };
   const titles = [may("describe") ? "Producers" : "Producers (not allowed)", "Topics", "Groups"];
   return html`
-    <div class="flow-box">
-      <div class="flow" style=${{ height: `${heightPx}px` }}>
-        <svg viewBox="0 0 100 ${heightPx}" preserveAspectRatio="none" aria-hidden="true">${curves}</svg>
-        ${columns.map((boxes, at) => html`<section><h2>${titles[at]}</h2>${boxes.map(drawn)}</section>`)}
-      </div>
+    <div class="flow" style=${{ height: `${heightPx}px` }}>
+      <svg viewBox="0 0 100 ${heightPx}" preserveAspectRatio="none" aria-hidden="true">${curves}</svg>
+      ${columns.map((boxes, at) => html`<section><h2>${titles[at]}</h2>${boxes.map(drawn)}</section>`)}
     </div>`;
 }
 

@@ -1,6 +1,6 @@
 // The login of a closed broker, with the users and tokens that Kafka clients have.
 
-import { fetchAnswer, loadSession, reasonOf, session } from "../lib/api.js";
+import { fetchAnswer, loadSession, Refusal, reasonOf, session } from "../lib/api.js";
 import { html, useLayoutEffect, useState } from "../lib/html.js";
 import { Field } from "../ui/change.js";
 import { button, notice } from "../ui/parts.js";
@@ -23,7 +23,8 @@ export function Login() {
       await loadSession();
       if (!session.get()?.user) setFailure("The browser did not keep the cookie. Allow cookies for this address.");
     } catch (error) {
-      setFailure(reasonOf(error));
+      const wrong = withToken ? "The broker does not accept this token." : "The user or the password is wrong.";
+      setFailure(error instanceof Refusal && error.status === 401 ? wrong : reasonOf(error));
     }
   }
   return html`

@@ -11,7 +11,7 @@ import { closeDialog, openDialog } from "../ui/dialog.js";
 import { icon } from "../ui/icons.js";
 import { failure } from "../ui/loaded.js";
 import { badge, button, facts, joined, menu, notice, quiet, row, time } from "../ui/parts.js";
-import { numbers, table } from "../ui/table.js";
+import { table } from "../ui/table.js";
 import { chosenFormats, isJson, RecordPanel, transactionMark } from "./record.js";
 
 const TERMS = {
@@ -43,17 +43,17 @@ export function firstRecord(topic) {
   const server = cluster.get()?.bootstrap ?? location.host;
   const isClosed = session.get()?.login_required;
   const login = isClosed ? " --command-config client.properties" : "";
+  const tool = `ottla console-producer --bootstrap-server ${quoted(server)} --topic ${quoted(topic)}`;
+  const python = `KafkaProducer(bootstrap_servers="${server}").send("${topic}", b"Dearest").get()`;
   return html`
     <section class="stack welcome">
       <h2>Send the first record</h2>
       <p class="quiet">Point any Kafka client at ${server}, or run this. The page shows it by itself.</p>
-      ${command(`echo Dearest | ottla console-producer --bootstrap-server ${quoted(server)} --topic ${quoted(topic)}${login}`)}
+      ${command(`echo Dearest | ${tool}${login}`)}
       ${
         !isClosed && [
           quiet("In Python, after pip install kafka-python:"),
-          command(
-            `from kafka import KafkaProducer\nKafkaProducer(bootstrap_servers="${server}").send(${JSON.stringify(topic)}, b"Dearest").get()`,
-          ),
+          command(`from kafka import KafkaProducer\n${python}`),
         ]
       }
     </section>`;
@@ -77,7 +77,7 @@ function SearchLine({ line }) {
     <form class="filter wide" role="search" onSubmit=${onSubmit}>
       ${icon("search")}
       <input class="mono" data-key="/" data-label="Search" aria-label="Search" value=${text} onInput=${onInput}
-        placeholder="words  key:42  .customer.id>17  from:2h" spellcheck=${false} autocapitalize="off" />
+        placeholder="Search: words  key:42  .customer.id>17  from:2h" spellcheck=${false} autocapitalize="off" />
       <kbd aria-hidden="true">/</kbd>
     </form>`;
 }
@@ -142,9 +142,10 @@ function recordTable(records, open, none) {
     columns: [
       {
         title: `Time (${zone()})`,
+        look: "minor",
         cell: (record) => time(record.timestamp_ms, (ms) => localTime(ms).slice(isToday ? 11 : 0)),
       },
-      !open && { title: "Partition", cell: (record) => record.partition, look: "number" },
+      !open && { title: "Partition", cell: (record) => record.partition, look: "number minor" },
       { title: "Offset", cell: offset, look: "number" },
       records.some((record) => record.key) && {
         title: "Key",
@@ -156,7 +157,7 @@ function recordTable(records, open, none) {
         cell: (record) => joined([transactionMark(record), inOneLine(record.value)], " "),
         look: "mono fill",
       },
-      !open && numbers("Size", (record) => record.size_bytes, bytes),
+      !open && { title: "Size", cell: (record) => bytes(record.size_bytes), look: "number minor" },
     ],
   });
 }

@@ -8,7 +8,7 @@ import { link, route, setQuery } from "../lib/route.js";
 import { fromBase64, hexDump, indented } from "../lib/text.js";
 import { coloured, copy } from "../ui/code.js";
 import { loaded } from "../ui/loaded.js";
-import { badge, button, facts, joined, linkTo, menu, notice, quiet, row, time } from "../ui/parts.js";
+import { badge, button, facts, linkTo, menu, notice, quiet, row, time } from "../ui/parts.js";
 
 /** @import { Content } from "../lib/html.js" */
 
@@ -51,12 +51,12 @@ function keyOrValue(topic, { partition, offset, ...record }, part) {
   return [
     row(
       title,
-      html`<span class="quiet grow">${joined([bytes(data.size_bytes), data.schema_id && `id ${data.schema_id}`], " · ")}</span>`,
+      html`<span class="quiet grow">${bytes(data.size_bytes)}${data.schema_id && ` · id ${data.schema_id}`}</span>`,
       menu(`Format of the ${part}`, chosen, decoders, (format) => setQuery({ [`${part}_format`]: format })),
       !data.cut && button("Copy", () => copy(data.text), { look: "plain", name: `Copy the ${part}` }),
       html`<a class="quiet" href=${file} download aria-label="Save the ${part}">Save</a>`,
     ),
-    data.failures?.map(({ format, why }) => notice("warning", `Not decoded as ${format}.`, why)),
+    data.failures?.map(({ format, why }) => notice("warning", `Not decoded (${format}).`, why)),
     data.cut && notice("note", "This is only the beginning.", "Save it to get all of it."),
     html`<pre>${laidOut(data)}</pre>`,
   ];

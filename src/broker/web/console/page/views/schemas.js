@@ -78,7 +78,12 @@ export function Subject({ name }) {
       facts([[imported, html`<a href=${link(["schemas", subject], { version })}>${subject}, version ${version}</a>`]]),
     );
     return html`
-      ${figures({ Format: FORMATS[shown.schemaType ?? "AVRO"], Id: shown.id, Versions: versions.length, Compatibility: words(level) })}
+      ${figures({
+        Format: FORMATS[shown.schemaType ?? "AVRO"],
+        Id: shown.id,
+        Versions: versions.length,
+        Compatibility: words(level),
+      })}
       ${references.length > 0 && section("References", references)}
       <div class="columns">
         <div class="stack">
@@ -92,7 +97,11 @@ export function Subject({ name }) {
           other &&
           html`
           <div class="stack">
-            ${row(menu("Compare with", `${other.version}`, options("Changes since version"), (against) => setQuery({ against })))}
+            ${row(
+              menu("Compare with", `${other.version}`, options("Changes since version"), (against) =>
+                setQuery({ against }),
+              ),
+            )}
             ${changedLines(schemaText(other), text)}
           </div>`
         }

@@ -33,7 +33,7 @@ const marks = (topic) =>
     [
       topic.offline > 0 && badge(`${topic.offline} offline`, "bad"),
       topic.under_replicated > 0 && badge(`${topic.under_replicated} under-replicated`, "warning"),
-      topic.unknown > 0 && badge(`${topic.unknown} not counted`, "warning"),
+      topic.unknown > topic.offline && badge(`${topic.unknown} not counted`, "warning"),
       topic.compacted && badge("compacted"),
       topic.internal && badge("internal"),
     ],

@@ -1,0 +1,287 @@
+// Each change is made in the browser, and checked with a Kafka client. The daily ones use keys alone.
+
+import assert from "node:assert/strict";
+import { after, afterEach, test } from "node:test";
+import kafkajs from "kafkajs";
+import { cleanUp, eventually, framed, startBroker } from "./broker.js";
+import { visit } from "./browser.js";
+
+const { TOPIC, BROKER } = kafkajs.ConfigResourceTypes;
+const broker = await startBroker({ "node.id": 1 });
+const [admin, producer, visitor] = await Promise.all([broker.admin(), broker.producer(), visit(broker.url)]);
+const { page } = visitor;
+after(cleanUp);
+// A form that is half filled in may be refused.
+afterEach(() => visitor.assertNoFaults(/status of 4.*dry_run/));
+
+async function configOf(name = "", key = "", type = TOPIC) {
+  const { resources } = await admin.describeConfigs({
+    includeSynonyms: false,
+    resources: [{ type, name, configNames: [key] }],
+  });
+  return resources[0].configEntries[0].configValue;
+}
+const partitionsOf = async (topic = "") =>
+  (await admin.fetchTopicMetadata({ topics: [topic] })).topics[0].partitions.length;
+const offsetOf = async (groupId = "") => (await admin.fetchOffsets({ groupId }))[0].partitions[0].offset;
+const write = (topic = "", length = 1) =>
+  producer.send({ topic, messages: Array.from({ length }, (_, at) => ({ value: `record ${at}` })) });
+
+async function jumpTo(name = "") {
+  await visitor.open("transactions");
+  await visitor.press("Control+k");
+  await visitor.type(name);
+  await visitor.press("Enter");
+  await visitor.sees(name, "h1");
+  await visitor.settled();
+}
+
+async function editKey(key = "") {
+  await visitor.sees("Only changed");
+  await visitor.press("/");
+  await visitor.type(key);
+  await visitor.sees(key, "tbody tr:only-child");
+  await visitor.press("ArrowDown", "Enter");
+}
+
+test("by keys: create, configure, grow and copy a topic", async () => {
+  await visitor.open();
+  await visitor.press("n");
+  await visitor.type("no spaces");
+  await visitor.sees("Not possible", "dialog");
+  await visitor.press("Control+a");
+  await visitor.type("diary");
+  await visitor.press("Tab", "3");
+  await visitor.sees("--partitions 3", "dialog");
+  assert(!(await admin.listTopics()).includes("diary"));
+  await visitor.submit(/topics.*--create/);
+  assert.equal(await partitionsOf("diary"), 3);
+
+  await visitor.sees("Messages", ".tabs");
+  await visitor.press("4");
+  await editKey("max.message.bytes");
+  await visitor.type("5000");
+  await visitor.submit(/max.message.bytes=5000/);
+  assert.equal(await configOf("diary", "max.message.bytes"), "5000");
+
+  await visitor.press("3");
+  await visitor.sees("Add partitions");
+  await visitor.press("a");
+  await visitor.submit(/--partitions 4/);
+  await visitor.sees("3", "tbody tr:nth-child(4)");
+  await visitor.press("C");
+  await visitor.type("notebook");
+  // This does not wait for the preview.
+  await visitor.press("Enter");
+  await visitor.sees("notebook", "h1");
+  assert.deepEqual([await partitionsOf("notebook"), await configOf("notebook", "max.message.bytes")], [4, "5000"]);
+});
+
+test("configure a broker, and go back to the default", async () => {
+  const key = "log.cleaner.delete.retention.ms";
+  await visitor.open("configuration");
+  await editKey(key);
+  await visitor.type("7200000");
+  await visitor.submit(/--add-config/);
+  await eventually(async () => assert.equal(await configOf("1", key, BROKER), "7200000"));
+  await visitor.sees("7200000", "tbody");
+  await visitor.click(key);
+  await page.getByLabel("Go back to the default").check();
+  await visitor.submit(/--delete-config/);
+  await eventually(async () => assert.equal(await configOf("1", key, BROKER), "86400000"));
+});
+
+test("by keys: produce", async () => {
+  await admin.createTopics({ topics: [{ topic: "letters" }] });
+  await jumpTo("letters");
+  await visitor.press("p");
+  for (const text of ["Liebste 🪲", "felice", "city=Prague\nsum=1=1"]) {
+    await visitor.type(text);
+    await visitor.press("Tab");
+  }
+  await visitor.submit(/letters/);
+  await visitor.sees("Liebste", "tbody");
+  const [{ key, value, headers }] = await broker.read("letters", 1);
+  assert.deepEqual([key, value, headers?.city, headers?.sum].map(String), ["felice", "Liebste 🪲", "Prague", "1=1"]);
+});
+
+test("by keys: send again, and edit a copy without a change to the other bytes", async () => {
+  const kept = {
+    key: Buffer.from([255, 0, 200]),
+    headers: { raw: Buffer.from([254, 1]), lines: Buffer.from("a\r\nb") },
+  };
+  await producer.send({ topic: "copies", messages: [{ ...kept, value: '{ "a" : 1.0 }' }] });
+  await jumpTo("copies");
+  await visitor.press("j", "Enter");
+  await visitor.sees("Send again");
+  await visitor.press("s");
+  await visitor.submit(/copies/);
+  await visitor.press("e", "Control+a");
+  await visitor.type("edited");
+  await visitor.submit(/copies/);
+  const found = (await broker.read("copies", 3)).map(({ key, headers, value }) => ({
+    key,
+    headers,
+    value: `${value}`,
+  }));
+  assert.deepEqual(
+    found,
+    ['{ "a" : 1.0 }', '{ "a" : 1.0 }', "edited"].map((value) => ({ ...kept, value })),
+  );
+});
+
+test("by keys: dead letters go back in their order", async () => {
+  await admin.createTopics({ topics: [{ topic: "jobs" }] });
+  const headers = { "kafka_dlt-original-topic": "jobs" };
+  await producer.send({ topic: "jobs-dlt", messages: ["first", "second"].map((value) => ({ value, headers })) });
+  await jumpTo("jobs-dlt");
+  await visitor.press("B");
+  await visitor.submit(/jobs/);
+  assert.deepEqual(
+    (await broker.read("jobs", 2)).map(({ value }) => `${value}`),
+    ["first", "second"],
+  );
+});
+
+test("by keys: a reset waits for the members, and does what its preview showed; skip; delete", async () => {
+  await write("news", 10);
+  const consumer = await broker.consumer("readers", ["news"]);
+  await consumer.run({ eachMessage: async () => {} });
+  await eventually(async () => assert.equal(await offsetOf("readers"), "10"));
+  await jumpTo("readers");
+  await visitor.press("o");
+  await visitor.sees("Not possible now", "dialog:has(button:disabled)");
+  await consumer.disconnect();
+  await visitor.submit(/news,0,0 /);
+  assert.equal(await offsetOf("readers"), "0");
+
+  await visitor.sees("Next record");
+  await visitor.press("j", "Tab", "Enter");
+  await visitor.submit(/news,0,1 /);
+  assert.equal(await offsetOf("readers"), "1");
+
+  await visitor.press("o", "ArrowDown");
+  await visitor.sees("news,0,10", "dialog");
+  await write("news", 5);
+  await visitor.submit(/news,0,10 /);
+  assert.equal(await offsetOf("readers"), "10");
+
+  await visitor.press("D");
+  await visitor.type("readers");
+  await visitor.submit(/--delete/);
+  assert(!(await admin.listGroups()).groups.some(({ groupId }) => groupId === "readers"));
+  visitor.assertNoFaults(/404.*readers/);
+});
+
+test("a reset to a time means the browser's zone", async () => {
+  const messages = [10, 11, 12].map((hour) => ({ value: "", timestamp: `${Date.UTC(2024, 0, 1, hour)}` }));
+  await admin.createTopics({ topics: [{ topic: "hours", configEntries: [{ name: "retention.ms", value: "-1" }] }] });
+  await producer.send({ topic: "hours", messages });
+  await admin.setOffsets({ groupId: "..", topic: "hours", partitions: [{ partition: 0, offset: "3" }] });
+  await visitor.open("groups/..");
+  await visitor.click("Reset offsets");
+  await visitor.fill({ To: "time" });
+  await page.getByLabel("Time (").fill("2024-01-01T12:00");
+  await visitor.submit(/--reset-offsets/);
+  assert.equal(await offsetOf(".."), "1");
+});
+
+test("by keys: page through a topic, empty it and delete it, but only with its name", async () => {
+  // KafkaJS keeps asking for a topic that it has seen, so the other tests need another client.
+  const admin = await broker.admin();
+  await write("drafts", 70);
+  await jumpTo("drafts");
+  await visitor.press("m");
+  await visitor.sees("record 0", "tbody");
+  assert.deepEqual(
+    await page.locator("tbody a").allInnerTexts(),
+    Array.from({ length: 70 }, (_, at) => `${69 - at}`),
+  );
+  await visitor.press("E");
+  await visitor.sees("Preview", "dialog");
+  while (!(await page.getByLabel("to confirm").and(page.locator(":focus")).count())) await visitor.press("Tab");
+  await visitor.type("drafts");
+  await visitor.submit(/delete-records/);
+  assert.equal((await admin.fetchTopicOffsets("drafts"))[0].low, "70");
+  await visitor.press("D");
+  await visitor.type("draft");
+  await visitor.sees("Preview", "dialog:has(button:disabled)");
+  await visitor.press("Control+Enter");
+  assert((await admin.listTopics()).includes("drafts"));
+  await visitor.type("s");
+  await visitor.submit(/--delete/);
+  assert(!(await admin.listTopics()).includes("drafts"));
+  visitor.assertNoFaults(/404.*drafts/);
+});
+
+test("register a schema, produce with it, change the rules, and delete it", async () => {
+  const schema = (type = "") => JSON.stringify({ type: "record", name: "Count", fields: [{ name: "n", type }] });
+  await admin.createTopics({ topics: [{ topic: "counts" }] });
+  await visitor.open("schemas");
+  await visitor.click("New schema");
+  await visitor.fill({ Subject: "counts-value", Schema: schema("int") });
+  await visitor.submit(/curl -X POST/);
+  await visitor.open("topics/counts");
+  await visitor.click("Produce");
+  await visitor.type('{"n": 21}');
+  await visitor.submit(/counts/);
+  const { id } = await broker.http("subjects/counts-value/versions/1");
+  assert.deepEqual((await broker.read("counts", 1))[0].value, framed(id, [42]));
+
+  await visitor.open("schemas/counts-value");
+  await visitor.click("New version");
+  await visitor.fill({ Schema: schema("string") });
+  await visitor.sees("Not compatible", "dialog:has(button:disabled)");
+  await visitor.click("Cancel");
+  await visitor.click("Compatibility");
+  await visitor.fill({ Level: "NONE" });
+  await visitor.submit(/NONE/);
+  await visitor.click("New version");
+  await visitor.fill({ Schema: schema("string") });
+  await visitor.submit(/string/);
+  await visitor.sees("string", "ins");
+  await visitor.click("Delete");
+  await visitor.fill({ "Type counts-value to confirm": "counts-value" });
+  await visitor.submit(/DELETE.*versions\/2/);
+  assert.deepEqual(await broker.http("subjects/counts-value/versions"), [1]);
+});
+
+test("a search can be stopped, and goes on where it was", async () => {
+  await write("hay", 60);
+  await visitor.open("topics/hay?q=record");
+  // Holds the next slice back, as a slow disk would.
+  await page.route("**/search", () => {});
+  await visitor.click("Search on");
+  await Promise.all([
+    page.waitForEvent("requestfailed", (request) => request.url().endsWith("/search")),
+    visitor.click("Stop"),
+  ]);
+  await page.unrouteAll();
+  await visitor.click("Search on");
+  await visitor.sees("60 records · searched 60 of 60");
+});
+
+test("live records go on after a restart, and a read-only console offers no change", async () => {
+  await write("ticker");
+  await jumpTo("ticker");
+  await visitor.press("l");
+  await producer.send({ topic: "ticker", messages: [{ value: "before" }] });
+  await visitor.sees("before", "tbody");
+  await broker.kill();
+  await visitor.sees("No connection");
+  Object.assign(broker.settings, { "ottla.console": "read" });
+  await broker.start();
+  await (await broker.producer()).send({ topic: "ticker", messages: [{ value: "after" }] });
+  await visitor.sees("after", "tbody");
+  assert.deepEqual(await page.locator("td.fill").allInnerTexts(), ["after", "before", "record 0"]);
+  await page.reload();
+  await visitor.sees("Read-only");
+  for (const view of ["topics/ticker?record=0-0", "topics", "schemas", "access"]) {
+    await visitor.open(view);
+    assert.deepEqual(
+      await page.getByRole("button", { name: /Produce|Delete|Empty|New|Send|Edit/ }).allInnerTexts(),
+      [],
+    );
+  }
+  visitor.assertNoFaults(/net::ERR|status of 503/);
+});

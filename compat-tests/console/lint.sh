@@ -1,0 +1,12 @@
+#!/usr/bin/env bash
+# Checks the format, lints and types of the page and its tests. `lint.sh --write` repairs what it can.
+set -euo pipefail
+cd "$(dirname "$0")"
+../node/install.sh "$PWD"
+PATH="$PWD/node_modules/.bin:$PATH"
+
+node vendor.js --check
+node api-types.js
+tsc
+cd ../..
+biome check --error-on-warnings "$@" src/broker/web/console/page compat-tests/console
