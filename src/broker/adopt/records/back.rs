@@ -14,7 +14,7 @@ use super::dialect::{Dialect, Translator};
 use super::import::{ORIGINS, Origin};
 use super::install::{PLAN, Removal, STAGE};
 use super::listing::{file_name, names, split_name};
-use super::side_files::{EPOCHS, LOG_STARTS, checkpoint_text};
+use super::side_files::{CLEAN_STOP, EPOCHS, LOG_STARTS, Offsets, RECOVERY_POINTS, checkpoint_text};
 use super::survey::{KafkaLog, read_offsets, survey};
 use super::walk::Walk;
 use super::{Progress, RecordsError, at, damaged, if_there, parent, read_note, sync_names, write_note};
@@ -100,6 +100,7 @@ impl Back<'_> {
         let stage = Stage::new(store_dir.join(STAGE), log_dir.to_owned())?;
         let (dialect, mut log_starts) = (Dialect::of(log_dir)?, read_offsets(&log_dir.join(LOG_STARTS))?);
         let (mut plan, starts_before) = (Vec::new(), log_starts.clone());
+        let mut recovery_points = Offsets::new();
         for log in &survey(log_dir, &|_, _| (self.progress)(self.done_bytes, self.all_bytes))?.partitions {
             let Some(origin) = origins.get(&log.folder_name()) else { continue };
             let Some(replica) =
@@ -114,26 +115,33 @@ impl Back<'_> {
             let common_end = common_end(log, origin, &replica)?;
             if common_end < replica.row.log_end_offset.max(log.end_offset) {
                 let translator = Translator { dialect, log, leader_epoch: origin.leader_epoch, now_ms: self.now_ms };
-                plan.push(self.stage_partition(&stage, &replica, &translator, common_end)?);
+                let from_offset = self.stage_partition(&stage, &replica, &translator, common_end)?;
+                let removal = removal(&log_dir.join(&origin.folder), log, from_offset)?;
+                recovery_points
+                    .insert((log.topic.clone(), log.partition), from_offset - i64::from(removal.cut.is_some()));
+                plan.push(removal);
             }
             self.done_bytes += replica.row.size_bytes;
         }
         if log_starts != starts_before {
-            let lines = log_starts.iter().map(|((topic, partition), offset)| format!("{topic} {partition} {offset}"));
-            stage.write(LOG_STARTS, &checkpoint_text(lines))?;
+            stage.write_offsets(LOG_STARTS, &log_starts)?;
         }
         self.given.partitions += plan.len();
+        if dialect == Dialect::Before2_4 && !plan.is_empty() {
+            plan.push(force_recovery(&stage, recovery_points)?);
+        }
         write_note(&stage.path.join(PLAN), &plan)?;
         sync_names(store_dir)
     }
 
+    /// Returns the offset from which on the staged segments replace what Kafka has.
     fn stage_partition(
         &mut self,
         all: &Stage,
         replica: &Replica<'_>,
         translator: &Translator<'_>,
         mut from_offset: i64,
-    ) -> Result<Removal, RecordsError> {
+    ) -> Result<i64, RecordsError> {
         let log = translator.log;
         let begin = || Stage::new(all.path.join(log.folder_name()), all.target.join(log.folder_name()));
         let mut stage = begin()?;
@@ -148,7 +156,7 @@ impl Back<'_> {
                 .write(EPOCHS, &checkpoint_text(kept.map(|entry| format!("{} {}", entry.epoch, entry.start_offset))))?;
         }
         sync_names(&stage.path)?;
-        removal(&stage.target, log, from_offset)
+        Ok(from_offset)
     }
 
     /// Returns false if an offset has no record any more, unless it writes the whole log.
@@ -193,6 +201,17 @@ impl Back<'_> {
         self.given.bytes += bytes;
         segments.end_at(end_offset).map(|()| true)
     }
+}
+
+/// Kafka 1.1 takes missing indexes for empty ones, and would show aborted records. It reads a segment only after a crash.
+fn force_recovery(stage: &Stage, changed_from: Offsets) -> Result<Removal, RecordsError> {
+    // Without a recovery point, Kafka reads the whole partition.
+    let mut points = read_offsets(&stage.target.join(RECOVERY_POINTS)).unwrap_or_default();
+    for (partition, offset) in changed_from {
+        points.entry(partition).and_modify(|point| *point = offset.min(*point));
+    }
+    stage.write_offsets(RECOVERY_POINTS, &points)?;
+    Ok(Removal { folder: ".".into(), files: vec![CLEAN_STOP.into()], cut: None })
 }
 
 /// Up to where both logs are the same. As a follower, Ottla may have truncated what Kafka had.
@@ -253,6 +272,15 @@ impl Stage {
         let _ =
             fchown(&file, Some(folder.uid()), Some(folder.gid())).or_else(|_| fchown(&file, None, Some(folder.gid())));
         Ok(file)
+    }
+
+    fn write_offsets(&self, name: &str, offsets: &Offsets) -> Result<(), RecordsError> {
+        self.write(
+            name,
+            &checkpoint_text(
+                offsets.iter().map(|((topic, partition), offset)| format!("{topic} {partition} {offset}")),
+            ),
+        )
     }
 
     fn write(&self, name: &str, text: &str) -> Result<(), RecordsError> {

@@ -14,7 +14,7 @@ pub(super) const STAGE: &str = "back";
 /// A file in [`STAGE`], with all [`Removal`]s.
 pub(super) const PLAN: &str = "plan";
 
-/// What a partition's folder loses.
+/// What one of Kafka's folders loses.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Removal {
     pub folder: String,

@@ -258,6 +258,7 @@ fn kafka_gets_new_batches_in_the_place_of_a_torn_end_and_of_truncated_ones() {
         write(&*store, Write::Truncate { local_id: LocalId(0), end_offset: 17, state: Vec::new() });
         append(&*store, 17..35);
         assert!(volume.go_back(store) == [batches(0..17, "old"), batches(17..35, "new")].concat());
+        assert!(!volume.path(CLEAN_STOP).exists(), "an old Kafka would not read the new segment");
         assert!(!volume.path(&name(20, "snapshot")).exists() && !volume.path(&name(10, "index")).exists());
     }
 }
