@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 use super::raft::Raft;
-use super::raft::message::{Request, Response};
-use super::raft::network::Network;
+use super::raft::message::{Refusal, Request, Response};
+use super::raft::network::{Network, TransportError};
 use crate::cluster::ClusterError;
 use crate::cluster::metadata::record::Record;
 
@@ -23,25 +23,29 @@ pub struct Inheritance {
 /// The newest inheritance of all voters.
 ///
 /// # Errors
-/// When there is one, and a voter that may have a newer one does not answer.
+/// When there is one, and a voter that may have a newer one does not answer. Also when no majority answers: this node
+/// may only have lost its disk.
 pub(crate) async fn newest(
     own: Option<Arc<Inheritance>>,
     raft: &Raft,
     network: &Network,
 ) -> Result<Option<Arc<Inheritance>>, ClusterError> {
     let members = raft.server_metrics().borrow().membership_config.clone();
-    let others = members.nodes().filter(|(member, _)| member.node_id != network.member.node_id);
+    let others = members.nodes().filter(|(member, _)| {
+        member.node_id != network.member.node_id && members.voter_ids().any(|voter| voter == **member)
+    });
     let others: Vec<_> = others.map(|(member, node)| (member.node_id, node.addr.clone())).collect();
-    let (mut found, mut silent) = (Vec::from_iter(own), None);
+    let (mut found, mut silent, voters) = (Vec::from_iter(own), Vec::new(), others.len() + 1);
     for (node, address) in others {
         match network.ask(node, &address, None, Request::Inheritance).await {
             Ok(Response::Inheritance(other)) => found.extend(other),
-            _ => silent = Some(node),
+            Err(TransportError::Refused { refusal: Refusal::Unreadable { .. }, .. }) => {}
+            _ => silent.push(node),
         }
     }
-    match silent.filter(|_| !found.is_empty()) {
+    match silent.first().copied().filter(|_| !found.is_empty() || 2 * silent.len() >= voters) {
         Some(node) => {
-            tracing::warn!(node, "waiting for this voter, which may have newer metadata of Kafka: start it");
+            tracing::warn!(node, "the new cluster waits for this voter, which may have adopted metadata of Kafka");
             Err(ClusterError::TimedOut { what: format!("asking node {node} for its metadata of Kafka").into() })
         }
         None => Ok(found.into_iter().max_by_key(|inheritance| inheritance.position)),
