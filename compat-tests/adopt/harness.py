@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import pathlib
+import re
 import socket
 import subprocess
 import time
@@ -256,5 +257,5 @@ class Site:
     def files(self, with_ottlas: bool = False) -> dict[str, str]:
         """A checksum of each of Kafka's files."""
         paths = [path for node in self.nodes for folder in node.folders for path in folder.rglob("*")]
-        paths = [path for path in paths if with_ottlas or not {HOME, ".lock"} & set(path.parts)]
+        paths = [path for path in paths if with_ottlas or not re.search(r"/__cluster_metadata-[1-9]|/\.lock$", str(path))]
         return {str(path): hashlib.sha1(path.read_bytes()).hexdigest() if path.is_file() else "" for path in paths}

@@ -63,14 +63,16 @@ def test_there_and_back(name: str, tmp_path: pathlib.Path) -> None:
             content.send(producer, "again", ["given up"])
             assert content.values(site.bootstrap, "again") == [*history, "given up"]
 
-        # Without --back, Kafka goes on from the swap.
-        with site.kafka():
-            content.write(site.bootstrap, "again", ["chosen"])
-        assert "two histories" in site.node.refusal()
+        if IS_LONG:
+            # Without --back, Kafka goes on from the swap.
+            with site.kafka():
+                content.write(site.bootstrap, "again", ["chosen"])
+            history.append("chosen")
+            assert "two histories" in site.node.refusal()
         follow(site, "If both have run")
         with site.ottla():
             follow(site, "Finish")
-            assert content.values(site.bootstrap, "again") == [*history, "chosen"]
+            assert content.values(site.bootstrap, "again") == history
         assert not list(tmp_path.glob("data*/plain-0"))
         assert "ended the way back" in site.node.adopt("--back", code=2)
         if IS_LONG:

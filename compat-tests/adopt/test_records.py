@@ -160,7 +160,7 @@ def test_a_lost_index_and_a_backup_have_old_and_new_records(site):
         store(site, "backup", str(site.folder / "backup"))
         process.kill()
     for folder in site.node.folders:
-        shutil.rmtree(folder / HOME / "index")
+        shutil.rmtree(next(folder.glob("__cluster_metadata-*/index")))
     with site.ottla():
         assert observe(site.bootstrap) == expected
     for folder, copy in zip(site.node.folders, sorted((site.folder / "backup").iterdir()), strict=True):

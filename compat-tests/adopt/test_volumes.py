@@ -19,8 +19,8 @@ def check_metadata(site: Site) -> None:
     topics = tool(site, "topics", "--describe")
     assert f"retention.ms={CENTURY_MS}" in topics and "segment.bytes=1048576" in topics
     assert "max.message.bytes=5000" not in topics, "that was the deleted topic's"
-    for file in site.folder.glob("data*/plain-0/partition.metadata"):
-        assert file.read_text().split()[-1] in topics
+    for stored in site.folder.glob("data*/plain-0/partition.metadata"):
+        assert stored.read_text().split()[-1] in topics
     assert site.expected["cluster_id"] in ottla("cluster", "cluster-id", "--bootstrap-server", site.bootstrap)
     quotas = tool(site, "configs", "--describe", "--entity-type", "users", "--entity-type", "clients")
     assert "'CN=bob b'" in quotas and "default" in quotas and "producer_byte_rate=123456" in quotas
@@ -28,12 +28,14 @@ def check_metadata(site: Site) -> None:
         return
     users, alice = site.node.users_bootstrap, content.login("alice", content.PASSWORD)
     assert all(content.read(users, {"plain": 1, "again": 1}, alice).values())
-    for forbidden in ["txn", "empty"]:
-        with pytest.raises(KafkaException, match="AUTHORIZATION"):
-            content.read(users, {forbidden: 1}, alice)
+    with pytest.raises(KafkaException, match="AUTHORIZATION"):
+        content.read(users, {"empty": 1}, alice)
+    logins = [("alice", content.PASSWORD, "")]
     if site.expected["token"]:
         token, password = site.expected["token"]
-        file = content.login_file(site, token, password, 'tokenauth="true"')
+        logins.append((token, password, 'tokenauth="true"'))
+    for login in logins:
+        file = content.login_file(site, *login)
         assert ottla("topics", "--bootstrap-server", users, "--command-config", file, "--list").split() == ["again", "empty", "plain"]
 
 
@@ -62,6 +64,9 @@ def test_everything_is_there_and_kafkas_files_stay(name: str, tmp_path: pathlib.
         with site.ottla():
             assert content.values(site.bootstrap, "again") == ["second life", "new"]
         assert site.files() == kafkas
+        if site.kind.zookeeper:
+            homes = {path.name for path in tmp_path.glob("data*/__cluster_metadata-*")}
+            assert len(homes) == site.kind.folders, "Kafka 2 stops if two have the same name"
 
 
 @pytest.mark.parametrize("name", ["4.3", "1.1"])
@@ -161,7 +166,7 @@ def test_people_choose_between_two_histories(choice: str, last: str, tmp_path: p
         site.node.adopt("--keep", choice)
         with site.ottla():
             assert content.values(site.bootstrap, "again") == ["second life", last]
-        assert (tmp_path / "data1a/__cluster_metadata-2").exists() == (choice == "kafka")
+        assert (tmp_path / "data1a/__cluster_metadata-1000").exists() == (choice == "kafka")
         site.node.adopt("--back", code=0 if choice == "kafka" else 2)
 
 
@@ -170,10 +175,11 @@ def test_what_stays_behind_can_be_read(tmp_path: pathlib.Path) -> None:
         with site.ottla():
             content.create(site, {"young": (1, {})})
             content.write(site.bootstrap, "young", ["stays behind"])
+        assert "again, compacted, empty, plain, txn." in site.node.adopt("--check")
         assert "young-0" in site.node.adopt("--back")
         with site.ottla():
             assert "young" not in content.partitions(site.bootstrap)
-        site.node.changes["log.dirs"] = str(tmp_path / "data1a/__cluster_metadata-2")
+        site.node.changes["log.dirs"] = str(tmp_path / "data1a/__cluster_metadata-1000")
         with site.ottla():
             assert content.values(site.bootstrap, "young") == ["stays behind"]
 

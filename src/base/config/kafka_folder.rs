@@ -10,7 +10,40 @@ use super::{Origin, Settings, properties};
 use crate::types::BrokerId;
 
 /// Kafka refuses to start beside a folder that is no partition. But it skips the partitions of this topic.
+const PREFIX: &str = "__cluster_metadata-";
+
+/// The name of most homes.
 pub const HOME: &str = "__cluster_metadata-1";
+
+/// Homes have the numbers from 1 up to this one. Earlier homes that were set aside have this one or higher ones.
+pub const FIRST_SET_ASIDE: u32 = 1000;
+
+pub fn folder_name(number: u32) -> String {
+    format!("{PREFIX}{number}")
+}
+
+pub fn is_home(path: &Path) -> bool {
+    let number = path.file_name().and_then(|name| name.to_str()?.strip_prefix(PREFIX)?.parse::<u32>().ok());
+    number.is_some_and(|number| (1..FIRST_SET_ASIDE).contains(&number))
+}
+
+fn existing_home(log_dir: &Path) -> Option<PathBuf> {
+    std::fs::read_dir(log_dir).ok()?.flatten().map(|entry| entry.path()).filter(|path| is_home(path)).min()
+}
+
+/// Kafka 2 loads a home as an empty partition, and stops if two log directories have the same one. So after ZooKeeper,
+/// each gets a number of its own.
+fn homes(log_dirs: &[&PathBuf], uses_zookeeper: bool) -> Vec<PathBuf> {
+    let mut homes: Vec<PathBuf> = log_dirs.iter().filter_map(|dir| existing_home(dir)).collect();
+    for dir in log_dirs {
+        if !homes.iter().any(|home| configured(home) == dir.as_path()) {
+            let is_free = |name: &String| !uses_zookeeper || !homes.iter().any(|home| home.ends_with(name));
+            let name = (1..FIRST_SET_ASIDE).map(folder_name).find(is_free);
+            homes.extend(name.map(|name| dir.join(name)));
+        }
+    }
+    homes
+}
 
 /// What Kafka's `meta.properties` says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,17 +75,17 @@ impl KafkaIdentity {
 pub fn is_of_kafka(log_dir: &Path) -> bool {
     let has = |name: &&str| log_dir.join(name).exists();
     let is_of_zookeeper = || KafkaIdentity::read(log_dir).is_ok_and(|found| found.uses_zookeeper);
-    !has(&OWN) && (has(&HOME) || KAFKAS.iter().any(has) || is_of_zookeeper())
+    !has(&OWN) && (KAFKAS.iter().any(has) || existing_home(log_dir).is_some() || is_of_zookeeper())
 }
 
 /// Where Ottla's files of a log directory are.
 pub fn home_of(log_dir: &Path) -> PathBuf {
-    if is_of_kafka(log_dir) { log_dir.join(HOME) } else { log_dir.to_owned() }
+    if is_of_kafka(log_dir) { existing_home(log_dir).unwrap_or_else(|| log_dir.join(HOME)) } else { log_dir.to_owned() }
 }
 
 /// The reverse of [`home_of`]: the name that people and clients know.
 pub fn configured(home: &Path) -> &Path {
-    home.parent().filter(|_| home.ends_with(HOME)).unwrap_or(home)
+    home.parent().filter(|_| is_home(home)).unwrap_or(home)
 }
 
 impl Settings {
@@ -60,15 +93,21 @@ impl Settings {
     pub(super) fn find_kafka_folders(&mut self) {
         let mut named = split_list(self.get("log.dirs").or_else(|| self.get("log.dir")).unwrap_or_default());
         named.extend(self.get("metadata.log.dir").map(|dir| dir.trim().to_owned()));
-        self.kafka_folders = named.iter().map(|dir| absolute(dir)).filter(|dir| is_of_kafka(dir)).collect();
-        let Some(found) = self.kafka_folders.iter().find_map(|dir| KafkaIdentity::read(dir).ok()) else { return };
+        let named: Vec<PathBuf> = named.iter().map(|dir| absolute(dir)).collect();
+        let kafkas: Vec<&PathBuf> = named.iter().filter(|dir| is_of_kafka(dir)).collect();
+        let found = named.iter().find_map(|dir| KafkaIdentity::read(dir).ok());
+        let uses_zookeeper = found.as_ref().is_some_and(|found| found.uses_zookeeper);
+        self.homes = homes(&kafkas, uses_zookeeper);
         const IDS: [&str; 2] = ["node.id", "broker.id"];
-        if IDS.iter().all(|key| self.get(key).is_none_or(|id| id.trim() == "-1")) {
+        // The backup of an adopted folder is an ordinary one, and starts with the same configuration.
+        if let Some(found) = found.filter(|_| !kafkas.is_empty() || self.zookeeper_connect().is_some())
+            && IDS.iter().all(|key| self.get(key).is_none_or(|id| id.trim() == "-1"))
+        {
             for key in IDS {
                 self.set(key, found.node_id.to_string(), Origin::Ottla);
             }
         }
-        if found.uses_zookeeper {
+        if uses_zookeeper {
             // Kafka has ignored CLUSTER_ID, too.
             self.cluster_id = None;
         }
@@ -76,7 +115,7 @@ impl Settings {
 
     /// As [`home_of`], without a look at the disk.
     pub(super) fn home_of(&self, log_dir: PathBuf) -> PathBuf {
-        if self.kafka_folders.contains(&log_dir) { log_dir.join(HOME) } else { log_dir }
+        self.homes.iter().find(|home| configured(home) == log_dir).cloned().unwrap_or(log_dir)
     }
 
     /// The ZooKeeper that has the metadata of Kafka's log directories.

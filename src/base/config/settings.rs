@@ -37,8 +37,8 @@ impl fmt::Display for Origin {
 pub struct Settings {
     entries: BTreeMap<String, (String, Origin)>,
     pub(super) cluster_id: Option<String>,
-    /// The log directories that Apache Kafka has used.
-    pub(super) kafka_folders: Vec<PathBuf>,
+    /// Ottla's folders in the log directories that Apache Kafka has used.
+    pub(super) homes: Vec<PathBuf>,
     /// `zookeeper.connect` from the environment.
     pub(super) zookeeper_variable: Option<String>,
     /// The image that this container replaces.

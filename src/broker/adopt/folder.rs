@@ -15,7 +15,7 @@ use super::histories::Ends;
 use super::{AdoptError, at, failed, names, refuse, some_of};
 use crate::cluster::Inheritance;
 use crate::config::BrokerConfig;
-use crate::config::kafka_folder::{HOME, configured};
+use crate::config::kafka_folder::{FIRST_SET_ASIDE, configured, folder_name};
 use crate::config::meta_properties::{OWN, QUORUM};
 use crate::store::disk::{DiskStore, StoreOptions, has_records};
 use crate::store::{RecordStore, spare};
@@ -185,11 +185,10 @@ impl Folder {
         left.try_for_each(|name| remove(&self.home, &name))
     }
 
-    /// Gives the home another name that Kafka skips, and returns it.
-    pub(super) fn set_home_aside(&self) -> Result<PathBuf, AdoptError> {
-        let topic = HOME.trim_end_matches('1');
-        let mut places = (2..u32::MAX).map(|number| self.path.join(format!("{topic}{number}")));
-        let place = places.find(|place| !place.exists()).unwrap_or_default();
+    /// Gives the home another name that Kafka skips and that none of `all` has, and returns it.
+    pub(super) fn set_home_aside(&self, all: &[Self]) -> Result<PathBuf, AdoptError> {
+        let is_free = |name: &String| all.iter().all(|folder| !folder.path.join(name).exists());
+        let place = self.path.join((FIRST_SET_ASIDE..u32::MAX).map(folder_name).find(is_free).unwrap_or_default());
         fs::rename(&self.home, &place).map_err(at(&self.home))?;
         if place.join(SECURE).exists() {
             fs::create_dir(&self.home).map_err(at(&self.home))?;

@@ -31,6 +31,10 @@ impl Ends {
         Ok(Self(ends))
     }
 
+    pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
+        self.0.keys().filter(|name| name.as_str() != kraft::LOG).filter_map(|name| Some(name.rsplit_once('-')?.0))
+    }
+
     /// The partitions that Kafka has written to. Files that are only missing are damage, and no history.
     fn changed_since(self, before: &Self) -> Vec<String> {
         let is_changed =

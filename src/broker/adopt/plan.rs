@@ -13,7 +13,7 @@ use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::container::APACHE_CLUSTER_ID;
-use crate::config::kafka_folder::{HOME, KafkaIdentity};
+use crate::config::kafka_folder::{KafkaIdentity, is_home};
 use crate::config::key::split_list;
 use crate::config::meta_properties::{self, random_id_text};
 use crate::types::BrokerId;
@@ -179,7 +179,7 @@ impl Plan {
             ));
         }
         let mut directories = config.log_dirs().into_iter().chain([config.metadata_log_dir()]);
-        if let Some(own) = directories.find(|directory| !directory.ends_with(HOME) && is_used(directory)) {
+        if let Some(own) = directories.find(|directory| !is_home(directory) && is_used(directory)) {
             demands.push(format!(
                 "{} has data of Ottla. Name either Kafka's folders or Ottla's in log.dirs",
                 own.display()
@@ -300,7 +300,13 @@ pub fn check(config: &BrokerConfig, is_whole: bool, say: Say) -> Result<(Vec<Str
     }
     if !start::is_new(&folders)? {
         start::check_resumable(&folders)?;
-        return Ok((vec![format!("Ottla has adopted these folders. {}.", start::WAY_BACK)], true));
+        let states = states(&folders)?;
+        let topics: BTreeSet<&str> = states.iter().flat_map(|state| state.ends.topics()).collect();
+        let known = format!(
+            "Topics and partitions that were made since the swap cannot go back. Kafka has these topics: {}.",
+            Vec::from_iter(topics).join(", ")
+        );
+        return Ok((vec![format!("Ottla has adopted these folders. {}.", start::WAY_BACK), known], true));
     }
     let plan = Plan::new(config, &folders, say)?;
     let demands = plan.demands(config);

@@ -107,7 +107,7 @@ impl Adopted {
         for folder in &self.folders {
             // Only what has surely served nobody may be removed.
             if folder.state()?.map_or_else(|| is_used(&folder.home), |_| is_abandoned) {
-                let place = folder.set_home_aside()?;
+                let place = folder.set_home_aside(&self.folders)?;
                 warn!(path = %place.display(), "set aside the files of Ottla's earlier run; remove them if you do not need them");
             }
         }
