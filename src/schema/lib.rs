@@ -1,7 +1,7 @@
 //! Avro, JSON Schema and Protobuf: canonical text, compatibility, and values. This crate knows nothing of the broker.
 //!
 //! It never opens a file or an address. Every call is bounded by [`limits`], and fits on a stack of 2 MB. A call can
-//! still take a good part of a second, so make it on a thread that may block.
+//! still take seconds, so make it on a thread that may block.
 
 mod avro;
 mod finding;
@@ -173,8 +173,10 @@ impl Schema {
                 (schema.print(protobuf::Style::Canonical)?, Parsed::Protobuf(Box::new(schema)))
             }
         };
-        // The canonical text is the one that is parsed next time.
-        check_size(&canonical, references, Origin::Stored)?;
+        if origin == Origin::New && canonical != text {
+            // The canonical text is the one that is stored. It can be longer or deeper, and must be within the limits too.
+            Self::parse(format, &canonical, references, Origin::Stored)?;
+        }
         Ok(Self { canonical, origin, parsed })
     }
 

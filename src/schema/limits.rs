@@ -15,7 +15,7 @@ pub const MAX_NAME_BYTES: usize = 1024;
 /// Levels of a schema or a value. It bounds the stack.
 pub const MAX_DEPTH: usize = 200;
 /// Levels of messages or options in a `.proto` file, as in protoc.
-pub const MAX_PROTOBUF_DEPTH: usize = 32;
+pub const MAX_PROTOBUF_DEPTH: usize = 31;
 /// Levels of a Protobuf value.
 pub const MAX_PROTOBUF_VALUE_DEPTH: usize = 64;
 /// The subschemas that a JSON Schema uses.
@@ -51,6 +51,12 @@ impl From<Exceeded> for ValueError {
 pub(crate) struct Budget {
     used: usize,
     limit: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self::for_schema()
+    }
 }
 
 impl Budget {

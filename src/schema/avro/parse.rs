@@ -104,6 +104,7 @@ struct Parser {
     undefined: BTreeSet<String>,
     first_own: TypeId,
     checks_names: bool,
+    budget: Budget,
 }
 
 impl Parser {
@@ -154,7 +155,7 @@ impl Parser {
     }
 
     fn by_name(&mut self, name: &str, namespace: &str) -> Result<TypeId, SchemaError> {
-        let full_name = full_name(name, namespace)?;
+        let full_name = self.full_name(name, namespace)?;
         if let Some(id) = self.names.get(&full_name).or_else(|| self.names.get(name)) {
             return Ok(*id);
         }
@@ -193,16 +194,25 @@ impl Parser {
         Ok(id)
     }
 
-    fn named(&self, json: &Json, namespace: &str) -> Result<Box<Named>, SchemaError> {
-        let name = full_name(required_text(json, "name")?, json.text_of("namespace").unwrap_or(namespace))?;
+    fn named(&mut self, json: &Json, namespace: &str) -> Result<Box<Named>, SchemaError> {
+        let name = self.full_name(required_text(json, "name")?, json.text_of("namespace").unwrap_or(namespace))?;
         // Before Avro 1.12, any namespace was valid. Connectors make them from host names, with hyphens.
         self.check_name(split_name(&name).1)?;
         if Kind::primitive(&name).is_some() {
             return Err(invalid(format!("'{name}' is a primitive type, and cannot be the name of another type")));
         }
-        let aliases = texts(json, "aliases")?.into_iter().map(|alias| full_name(alias, split_name(&name).0));
+        let aliases = texts(json, "aliases")?.into_iter().map(|alias| self.full_name(alias, split_name(&name).0));
         let aliases = aliases.collect::<Result<_, _>>()?;
         Ok(Box::new(Named { full_name: name, doc: json.text_of("doc").map(str::to_owned), aliases }))
+    }
+
+    fn full_name(&mut self, name: &str, namespace: &str) -> Result<String, SchemaError> {
+        let full_name = match name.rsplit_once('.').unwrap_or((namespace, name)) {
+            ("", name) => name.to_owned(),
+            (namespace, name) => format!("{namespace}.{name}"),
+        };
+        self.budget.spend(full_name.len() / 16)?;
+        check_name_length(&full_name).map(|()| full_name)
     }
 
     fn check_name(&self, name: &str) -> Result<(), SchemaError> {
@@ -265,14 +275,6 @@ impl Parser {
             properties: properties(json, FIELD_KEYS),
         })
     }
-}
-
-fn full_name(name: &str, namespace: &str) -> Result<String, SchemaError> {
-    let full_name = match name.rsplit_once('.').unwrap_or((namespace, name)) {
-        ("", name) => name.to_owned(),
-        (namespace, name) => format!("{namespace}.{name}"),
-    };
-    check_name_length(&full_name).map(|()| full_name)
 }
 
 fn fault(json: &Json, key: &str, problem: &str) -> SchemaError {

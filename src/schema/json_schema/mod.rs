@@ -6,7 +6,7 @@ mod pattern;
 mod shape;
 mod validate;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::OnceLock;
 
 use indexmap::IndexMap;
@@ -32,6 +32,8 @@ struct Node {
     values: BTreeMap<&'static str, Json>,
     /// The others. The inner key is a name, an index, or empty for a single schema.
     children: IndexMap<&'static str, IndexMap<String, NodeId>>,
+    /// Branches with the same text as an earlier one. They do not count in a comparison.
+    repeated: BTreeSet<NodeId>,
     /// A `$ref` to an address that an earlier registry has fetched.
     unresolved: Option<String>,
     /// The steps that it takes to read its keywords once.

@@ -1,6 +1,6 @@
 //! Builds the graph of a JSON Schema. A `$ref` is looked up among the given references, and nowhere else.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use jsonschema::uri;
@@ -132,14 +132,13 @@ impl JsonSchema {
         let mut budget = Budget::for_schema();
         let mut schema = Self { nodes: Vec::new(), patterns: HashMap::new() };
         while let Some(source) = builder.sources.get(schema.nodes.len()).copied() {
-            if builder.sources.len() > MAX_SUBSCHEMAS {
-                return Err(SchemaError::TooLarge(format!("the schema has more than {MAX_SUBSCHEMAS} subschemas")));
-            }
+            check_count(builder.sources.len())?;
             let scope = builder.scopes.get(&std::ptr::from_ref(source)).unwrap_or(&scope).clone();
             let mut node = builder.node(source, &scope)?;
             let names = node.children.values().flat_map(|members| members.keys()).map(|name| 1 + name.len() / 32);
             node.size_steps = node.values.values().map(|value| value.to_string().len() / 16).chain(names).sum();
             budget.spend(node.size_steps)?;
+            builder.mark_repeated(&mut node, &mut budget)?;
             for text in node.members("patternProperties").map(|(text, _)| text).chain(node.text("pattern")) {
                 if scope.origin == Origin::New && !pattern::is_balanced(text) {
                     return Err(invalid(format!("the pattern '{}' is not a regular expression", shortened(text))));
@@ -150,6 +149,13 @@ impl JsonSchema {
         }
         Ok(schema)
     }
+}
+
+fn check_count(subschemas: usize) -> Result<(), SchemaError> {
+    if subschemas <= MAX_SUBSCHEMAS {
+        return Ok(());
+    }
+    Err(SchemaError::TooLarge(format!("the schema has more than {MAX_SUBSCHEMAS} subschemas")))
 }
 
 fn join(base: &str, relative: &str) -> Result<String, SchemaError> {
@@ -167,6 +173,7 @@ impl<'a> Builder<'a> {
             self.index(item, scope.clone())?;
         }
         let Some(object) = json.as_object() else { return Ok(scope) };
+        check_count(self.targets.len())?;
         match json.text_of("$schema") {
             Some(draft) if draft.contains("/draft/20") => scope.draft = 2019,
             Some(draft) if draft.contains("/draft-04") => scope.draft = 4,
@@ -256,6 +263,8 @@ impl<'a> Builder<'a> {
                     }
                 }
                 _ if is_only_reference && !["title", "default"].contains(&key) => {}
+                // Since 2019-09 it is only a note.
+                ("format", _) if is_modern => {}
                 ("items", Json::Array(_)) => self.keyword(&mut node, "prefixItems", value, scope)?,
                 ("items", _) if is_modern && object.contains_key("prefixItems") => {
                     self.keyword(&mut node, "additionalItems", value, scope)?;
@@ -271,6 +280,20 @@ impl<'a> Builder<'a> {
             }
         }
         Ok(node)
+    }
+
+    fn mark_repeated(&self, node: &mut Node, budget: &mut Budget) -> Result<(), SchemaError> {
+        for branches in ["allOf", "anyOf", "oneOf"].iter().filter_map(|keyword| node.children.get(keyword)) {
+            let mut texts = HashSet::new();
+            for id in branches.values() {
+                let text = self.sources[*id].to_string();
+                budget.spend(text.len() / 16)?;
+                if !texts.insert(text) {
+                    node.repeated.insert(*id);
+                }
+            }
+        }
+        Ok(())
     }
 
     fn dependencies(&mut self, node: &mut Node, dependencies: &'a Object) {

@@ -38,7 +38,9 @@ impl JsonSchema {
 /// The steps that one match counts for. Only a look around or a back reference needs backtracking.
 pub fn cost(pattern: &str, text: &str) -> usize {
     let backtracks = ["(?=", "(?!", "(?<", "(?>", "\\1", "\\2"].iter().any(|mark| pattern.contains(mark));
-    (pattern.len() + text.len()) / 32 + if backtracks { 100 } else { 1 }
+    // Without an anchor, that starts anew at each character.
+    let starts = if backtracks && !pattern.starts_with('^') { text.len() } else { 1 };
+    (pattern.len() + starts * text.len()) / 32 + if backtracks { 100 } else { 1 }
 }
 
 /// Whether all brackets are closed. The dialects of the clients agree on little more, so nothing else is refused.

@@ -122,7 +122,9 @@ impl<'a> Shape<'a> {
 
     /// None unless it is a combination.
     pub fn branches(self) -> Option<Vec<Self>> {
-        let below = |keyword| self.node.members(keyword).map(|(_, id)| self.at(id));
+        let below = |keyword| {
+            self.node.members(keyword).filter(|(_, id)| !self.node.repeated.contains(id)).map(|(_, id)| self.at(id))
+        };
         let beside = |part| Self { part, ..self };
         Some(match self.part {
             Part::Keyword(keyword @ ("allOf" | "anyOf" | "oneOf")) => below(keyword).collect(),

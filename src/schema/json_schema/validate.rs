@@ -70,7 +70,9 @@ impl JsonSchema {
     pub fn validate(&self, payload: &[u8]) -> Result<(), ValueError> {
         let value =
             serde_json::from_slice(payload).map_err(|error| ValueError::new(format!("it is not JSON: {error}")))?;
-        match (Walk { schema: self, budget: Budget::for_value(payload.len()) }).check(0, &value, 0) {
+        // Unlike in the binary formats, each value may be tried on many branches.
+        let budget = Budget::for_value(4 * payload.len() + self.nodes.len());
+        match (Walk { schema: self, budget }).check(0, &value, 0) {
             Ok(_) => Ok(()),
             Err(Fault::Mismatch(error) | Fault::NoVerdict(error)) => Err(error),
         }

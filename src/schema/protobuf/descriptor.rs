@@ -9,7 +9,7 @@ use prost_reflect::prost::Message;
 use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto};
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, Value};
 
-use super::tree::File;
+use super::tree::{Block, File, Range};
 use super::{OWN_FILE, Protobuf, Style, bundled, print};
 use crate::limits::{Budget, shortened};
 use crate::{SchemaError, invalid};
@@ -34,9 +34,9 @@ impl Protobuf {
         let decoded =
             bundled::file_descriptor_type().and_then(|kind| DynamicMessage::decode(kind, bytes.as_slice()).ok());
         let mut file = decoded.ok_or_else(|| not_compiled(OWN_FILE, "its descriptor does not decode"))?;
-        if !self.print(Style::Bare)?.contains("json_name = \"") {
-            drop_json_names(&mut file);
-        }
+        let text = self.print(Style::Bare)?;
+        let written = text.split("json_name = \"").skip(1).filter_map(|rest| rest.split('"').next());
+        drop_json_names(&mut file, &written.collect());
         Ok(BASE64_STANDARD.encode(file.encode_to_vec()))
     }
 
@@ -56,6 +56,7 @@ impl Protobuf {
         if importers.contains(&source.name.as_str()) {
             return Err(not_compiled(&source.name, "its imports form a circle"));
         }
+        check_ranges(&source.body, budget)?;
         let file = self.with_true_imports(source)?;
         importers.push(&source.name);
         for import in file.imports.iter().chain(&file.public_imports) {
@@ -94,6 +95,23 @@ fn not_compiled(name: &str, problem: impl ToString) -> SchemaError {
     if name == OWN_FILE { error } else { error.in_reference(name) }
 }
 
+/// The library tries each range with each number, and keeps an error for every pair that overlaps.
+fn check_ranges(block: &Block, budget: &mut Budget) -> Result<(), SchemaError> {
+    let items: Vec<_> = block.reserved.iter().chain(&block.extensions).flat_map(|ranges| &ranges.items).collect();
+    let numbers: BTreeSet<_> = block.fields_with_oneof().map(|(field, _)| field.number).collect();
+    budget.spend(items.len() * (items.len() + block.fields_with_oneof().count()) / 32)?;
+    let ranges = items.iter().filter_map(|item| match item {
+        Range::Numbers(first, last) => Some((*first, last.unwrap_or(*first))),
+        Range::Name(_) => None,
+    });
+    let mut ranges: Vec<_> = ranges.chain(numbers.into_iter().map(|number| (number, number))).collect();
+    ranges.sort_unstable();
+    if let Some([_, (number, _)]) = ranges.windows(2).find(|pair| pair[0].1 >= pair[1].0) {
+        return Err(not_compiled(OWN_FILE, format!("'{}' reserves or uses the number {number} twice", block.name)));
+    }
+    block.inner().try_for_each(|inner| check_ranges(inner, budget))
+}
+
 fn compile(pool: &mut DescriptorPool, file: &File, style: Style) -> Result<(), SchemaError> {
     let name = &file.name;
     let proto = if let Some(known) = DescriptorPool::global().get_file_by_name(name) {
@@ -124,9 +142,17 @@ fn reorder(messages: &mut [DescriptorProto], enums: &mut [EnumDescriptorProto], 
 }
 
 /// The pool gives every field a `json_name`. A client that sends the descriptor back must find the same schema.
-fn drop_json_names(part: &mut DynamicMessage) {
-    part.clear_field_by_name("json_name");
+fn drop_json_names(part: &mut DynamicMessage, written: &BTreeSet<&str>) {
+    let is_derived = |name: &str| !written.contains(name) && name.chars().all(|c| c.is_ascii_alphanumeric());
+    if part.get_field_by_name("json_name").is_some_and(|name| name.as_str().is_some_and(is_derived)) {
+        part.clear_field_by_name("json_name");
+    }
     for (_, value) in part.fields_mut() {
-        value.as_list_mut().into_iter().flatten().filter_map(Value::as_message_mut).for_each(drop_json_names);
+        value
+            .as_list_mut()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_message_mut)
+            .for_each(|inner| drop_json_names(inner, written));
     }
 }

@@ -156,8 +156,12 @@ impl Scope<'_> {
     fn value(&self, value: &mut Value) {
         match value {
             Value::Word(word) => {
-                let float =
-                    word.parse::<f64>().ok().filter(|number| number.abs() < 1e18).map(|number| number.to_string());
+                let float = word
+                    .trim_end_matches(['f', 'F'])
+                    .parse::<f64>()
+                    .ok()
+                    .filter(|number| number.abs() < 1e18)
+                    .map(|number| number.to_string());
                 if let Some(number) = integer(word).map(|number| number.to_string()).or(float) {
                     *word = number;
                 }

@@ -56,6 +56,7 @@ fn changes_get_confluents_verdicts() {
         {'items':[{}]} => {'items':[{},{'type':'null'}]} => ITEM_ADDED_TO_OPEN_CONTENT_MODEL
         {'anyOf':[{'maximum':1},{'maximum':9}]} => {'anyOf':[{'maximum':9},{'maximum':1}]} =>
         {'oneOf':[{'const':1},{'const':2}]} => {'oneOf':[{'const':2}]} => SUM_TYPE_NARROWED
+        {'allOf':[{'const':1}]} => {'allOf':[{'const':1},{'const':1}]} =>
         {'not':{'type':'integer'}} => {'not':{'type':'number'}} => NOT_TYPE_EXTENDED
         {'items':{'$ref':'#'}} => {'items':{'$ref':'#'},'uniqueItems':true} => UNIQUE_ITEMS_ADDED",
         |text| json(&text.replace("CLOSED", "'additionalProperties':false")),

@@ -18,7 +18,7 @@ fn the_deepest_schemas_work_and_deeper_ones_are_refused() {
     for (format, open, middle, close, levels) in [
         (Format::Avro, "{'type':'array','items':", "'int'", "}", MAX_DEPTH - 1),
         (Format::Json, "{'additionalProperties':", "{}", "}", MAX_DEPTH - 1),
-        (Format::Protobuf, "message M {", "", "}", MAX_PROTOBUF_DEPTH - 1),
+        (Format::Protobuf, "message M {", "", "}", MAX_PROTOBUF_DEPTH),
     ] {
         let schema = parse(format, &nested(open, middle, close, levels));
         assert!(messages(&schema, &parse(format, &schema.normalized().unwrap())).is_empty());
@@ -60,15 +60,26 @@ fn few_bytes_cannot_ask_for_much_work() {
     assert_says(doubling.validate(b"1"), "steps");
     assert!(messages(&doubling, &doubling).is_empty());
     assert_says(parse(Format::Avro, "{'type':'array','items':'null'}").decode(b"\xfe\xff\xff\xff\xff\x7f\0"), "steps");
+    let long = format!("\"{}\"", "a".repeat(30_000));
+    assert_says(parse(Format::Json, "{'pattern':'(?=.*c)b'}").validate(long.as_bytes()), "steps");
+    let overlapping = format!("message M {{ {} }}", numbered(1000, "optional M mNEXT = NEXT; reserved 1 to 9000;"));
+    assert_says(parse(Format::Protobuf, &overlapping).formatted("serialized"), "the number 1 twice");
     let backtracking = parse(Format::Json, r"{'not':{'pattern':'^(a|aa)+\\1b$'}}");
     assert_says(backtracking.validate(format!("\"{}cb\"", "a".repeat(60)).as_bytes()), "too complex");
 }
 
 #[test]
+fn a_long_namespace_cannot_multiply_a_schema() {
+    let (namespace, aliases) = ("n".repeat(1000), numbered(40_000, "'aTHIS',"));
+    let text = format!("{{'type':'fixed','size':1,'name':'{namespace}.F','aliases':[{aliases}'z']}}");
+    assert_says(try_parse(Format::Avro, &text, &[]), "steps");
+}
+
+#[test]
 fn a_comparison_stops_after_its_steps() {
     let wide = |kind: &str| {
-        let branch = format!("{{'type':'{kind}','title':'{}'}},", "x".repeat(2000));
-        parse(Format::Json, &format!("{{'oneOf':[{}false]}}", branch.repeat(200)))
+        let branch = format!("{{'type':'{kind}','title':'THIS{}'}},", "x".repeat(2000));
+        parse(Format::Json, &format!("{{'oneOf':[{}false]}}", numbered(200, &branch)))
     };
     assert_says(wide("null").incompatibilities(&wide("string"), Direction::Backward, Policy::Strict), "steps");
 }

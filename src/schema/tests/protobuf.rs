@@ -51,6 +51,7 @@ service Shop {
 #[test]
 fn text_and_descriptor_normalize_alike() {
     let old = "message M { optional bytes b = 1 [default = '\\377\\0']; repeated group G = 2 { required int32 n = 1; }
+        optional bool named = 3 [json_name = 'other'];
         extensions 10 to max; } extend M { optional float f = 10 [default = 1.50]; }";
     for schema in [proto3(SHOP), parse(Format::Protobuf, old)] {
         let normalized = schema.normalized().unwrap();
