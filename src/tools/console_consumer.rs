@@ -12,6 +12,7 @@ use super::interrupt::Interrupt;
 use super::message_formatter::{DefaultFormatter, FormatError, Origin, write_coordinator_record};
 use super::options::{Grammar, Kind, Opt, Parsed};
 use super::progress::Progress;
+use super::schema_console::{self, Decoder};
 use super::{Fault, Terminal, Tool};
 use crate::client::consumer::{ConsumeError, Consumer, Polled, Position, StartAt, Subscription};
 use crate::client::{ClientProperties, producer};
@@ -90,32 +91,34 @@ const GROUP: Opt = Opt::value("group", "consumer group id", Kind::Text, "The con
 pub(super) static TOOL: Tool = Tool {
     name: "kafka-console-consumer",
     about: "This tool helps to read data from Kafka topics and outputs it to standard output.",
-    grammar: Grammar::Jopt(&[
-        TOPIC,
-        INCLUDE,
-        PARTITION,
-        OFFSET,
-        CONSUMER_PROPERTY,
-        COMMAND_PROPERTY,
-        CONSUMER_CONFIG,
-        COMMAND_CONFIG,
-        FORMATTER,
-        PROPERTY,
-        FORMATTER_PROPERTY,
-        FORMATTER_CONFIG,
-        FROM_BEGINNING,
-        MAX_MESSAGES,
-        TIMEOUT_MS,
-        SKIP,
-        BOOTSTRAP_SERVER,
-        KEY_DESERIALIZER,
-        VALUE_DESERIALIZER,
-        SYSTEST,
-        ISOLATION,
-        GROUP,
-    ]),
+    grammar: GRAMMAR,
     run,
 };
+
+pub(super) const GRAMMAR: Grammar = Grammar::Jopt(&[
+    TOPIC,
+    INCLUDE,
+    PARTITION,
+    OFFSET,
+    CONSUMER_PROPERTY,
+    COMMAND_PROPERTY,
+    CONSUMER_CONFIG,
+    COMMAND_CONFIG,
+    FORMATTER,
+    PROPERTY,
+    FORMATTER_PROPERTY,
+    FORMATTER_CONFIG,
+    FROM_BEGINNING,
+    MAX_MESSAGES,
+    TIMEOUT_MS,
+    SKIP,
+    BOOTSTRAP_SERVER,
+    KEY_DESERIALIZER,
+    VALUE_DESERIALIZER,
+    SYSTEST,
+    ISOLATION,
+    GROUP,
+]);
 
 /// The checked arguments.
 struct Asked {
@@ -131,6 +134,7 @@ enum Formatter {
     /// Prints records of a coordinator's topic of these types.
     Records(Kinds, &'static [i16]),
     Default(Box<DefaultFormatter>),
+    Schema(Box<Decoder>),
     Nothing,
 }
 
@@ -165,7 +169,7 @@ fn asked(parsed: &Parsed, terminal: &mut Terminal) -> Result<Asked, Fault> {
     let start = start(parsed)?;
     let timeout: Option<i64> = number(parsed, TIMEOUT_MS)?;
     let timeout = timeout.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
-    let formatter = formatter(parsed, terminal)?;
+    let formatter = formatter(parsed, &properties, terminal)?;
     let topic = parsed.value(TOPIC)?.map(str::to_owned);
     let subscription = match (topic, partition) {
         (Some(topic), Some(partition)) => Subscription::Partitions(vec![((topic, partition), start)]),
@@ -210,6 +214,8 @@ fn properties(parsed: &Parsed, terminal: &mut Terminal, has_partition: bool) -> 
         return Err(Fault::usage("Options --consumer.config and --command-config cannot be specified together."));
     }
     let mut deprecated = |old: Opt, new: Opt| match parsed.has(old) {
+        // Confluent's manuals use the old names, and the output must be JSON alone.
+        true if parsed.tool.name != TOOL.name => old,
         true => {
             terminal.line(format_args!(
                 "Option --{} is deprecated and will be removed in a future version. Use --{} instead.",
@@ -268,16 +274,15 @@ fn properties(parsed: &Parsed, terminal: &mut Terminal, has_partition: bool) -> 
     Ok(properties)
 }
 
-fn formatter(parsed: &Parsed, terminal: &mut Terminal) -> Result<Formatter, Fault> {
+fn formatter(parsed: &Parsed, client: &ClientProperties, terminal: &mut Terminal) -> Result<Formatter, Fault> {
     let class = parsed.value(FORMATTER)?.unwrap_or_default();
     let name = class.strip_prefix("org.apache.kafka.tools.consumer.").unwrap_or(class);
     if parsed.has(FORMATTER_PROPERTY) && parsed.has(PROPERTY) {
         return Err(Fault::usage("Options --property and --formatter-property cannot be specified together."));
     }
-    let mut given = FORMATTER_PROPERTY;
-    if parsed.has(PROPERTY) {
+    let given = if parsed.has(PROPERTY) { PROPERTY } else { FORMATTER_PROPERTY };
+    if parsed.has(PROPERTY) && parsed.tool.name == TOOL.name {
         terminal.line("Option --property is deprecated and will be removed in a future version. Use --formatter-property instead.");
-        given = PROPERTY;
     }
     let mut properties = match parsed.value(FORMATTER_CONFIG)? {
         Some(path) => ClientProperties::load(Path::new(path)).map_err(|error| Fault::usage(error.to_string()))?,
@@ -292,6 +297,9 @@ fn formatter(parsed: &Parsed, terminal: &mut Terminal) -> Result<Formatter, Faul
         properties.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
     all.extend(key_values(&parsed.all(given)));
     match name {
+        _ if schema_console::format_of(parsed.tool, class).is_some() => {
+            Ok(Formatter::Schema(Box::new(Decoder::new(&all, client).map_err(Fault::thrown)?)))
+        }
         // The logging formatter writes the same, and also to a log level that Kafka's tools do not show.
         "DefaultMessageFormatter" | "LoggingMessageFormatter" => {
             let (formatter, unknown) = DefaultFormatter::new(&all);
@@ -310,7 +318,7 @@ fn formatter(parsed: &Parsed, terminal: &mut Terminal) -> Result<Formatter, Faul
     }
 }
 
-fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
+pub(super) fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
     let asked = asked(parsed, terminal)?;
     terminal.flush();
     let consumer = Consumer::start(&asked.properties, asked.subscription.clone(), Some(connect::notice()))?;
@@ -407,6 +415,7 @@ impl Showing<'_> {
             let outcome = match &self.asked.formatter {
                 Formatter::Default(formatter) => formatter.write(&origin, record, &mut Sink(out)),
                 Formatter::Records(kinds, types) => write_coordinator_record(kinds, types, record, &mut Sink(out)),
+                Formatter::Schema(decoder) => decoder.write(&origin, record, &mut Sink(out)),
                 Formatter::Nothing => Ok(()),
             };
             match outcome {

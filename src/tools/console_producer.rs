@@ -12,6 +12,7 @@ use super::interrupt::Interrupt;
 use super::line_reader::{LineReader, LineRecord};
 use super::options::{Grammar, Kind, Opt, Parsed};
 use super::progress::Progress;
+use super::schema_console::{self, Encoder};
 use super::{Fault, Terminal, Tool};
 use crate::client::ClientProperties;
 use crate::client::producer::{NewRecord, OnDone, Producer, SendError};
@@ -123,34 +124,36 @@ const PRODUCER_CONFIG: Opt =
 pub(super) static TOOL: Tool = Tool {
     name: "kafka-console-producer",
     about: "This tool helps to read data from standard input and publish it to Kafka.",
-    grammar: Grammar::Jopt(&[
-        TOPIC,
-        BOOTSTRAP_SERVER,
-        BROKER_LIST,
-        SYNC,
-        COMPRESSION,
-        BATCH_SIZE,
-        RETRIES,
-        RETRY_BACKOFF,
-        TIMEOUT,
-        ACKS,
-        REQUEST_TIMEOUT,
-        METADATA_EXPIRY,
-        MAX_BLOCK,
-        MAX_MEMORY,
-        MAX_PARTITION_MEMORY,
-        LINE_READER,
-        SOCKET_BUFFER,
-        PROPERTY,
-        READER_PROPERTY,
-        READER_CONFIG,
-        PRODUCER_PROPERTY,
-        COMMAND_PROPERTY,
-        PRODUCER_CONFIG,
-        COMMAND_CONFIG,
-    ]),
+    grammar: GRAMMAR,
     run,
 };
+
+pub(super) const GRAMMAR: Grammar = Grammar::Jopt(&[
+    TOPIC,
+    BOOTSTRAP_SERVER,
+    BROKER_LIST,
+    SYNC,
+    COMPRESSION,
+    BATCH_SIZE,
+    RETRIES,
+    RETRY_BACKOFF,
+    TIMEOUT,
+    ACKS,
+    REQUEST_TIMEOUT,
+    METADATA_EXPIRY,
+    MAX_BLOCK,
+    MAX_MEMORY,
+    MAX_PARTITION_MEMORY,
+    LINE_READER,
+    SOCKET_BUFFER,
+    PROPERTY,
+    READER_PROPERTY,
+    READER_CONFIG,
+    PRODUCER_PROPERTY,
+    COMMAND_PROPERTY,
+    PRODUCER_CONFIG,
+    COMMAND_CONFIG,
+]);
 
 /// Options for properties. An option that is given overrides the property; the default of an option applies only if
 /// nothing sets the property.
@@ -188,6 +191,8 @@ fn check(parsed: &Parsed, terminal: &mut Terminal) -> Result<Names, Fault> {
         }
     }
     let mut chosen = |old: Opt, new: Opt| match parsed.has(old) {
+        // Confluent's manuals use the old names.
+        true if parsed.tool.name != TOOL.name => old,
         true => {
             terminal.line(format_args!(
                 "Warning: --{} is deprecated and will be removed in a future version. Use --{} instead.",
@@ -245,9 +250,9 @@ fn properties(parsed: &Parsed, names: &Names) -> Result<ClientProperties, Fault>
     Ok(properties)
 }
 
-fn reader(parsed: &Parsed, names: &Names) -> Result<LineReader, Fault> {
+fn reader_properties(parsed: &Parsed, names: &Names) -> Result<BTreeMap<String, String>, Fault> {
     let class = parsed.value(LINE_READER)?.unwrap_or_default();
-    if class != "org.apache.kafka.tools.LineMessageReader" {
+    if class != "org.apache.kafka.tools.LineMessageReader" && schema_console::format_of(parsed.tool, class).is_none() {
         return Err(Fault::thrown(format!("java.lang.ClassNotFoundException: {class}")));
     }
     let mut properties: BTreeMap<String, String> = match parsed.value(READER_CONFIG)? {
@@ -258,7 +263,7 @@ fn reader(parsed: &Parsed, names: &Names) -> Result<LineReader, Fault> {
         None => BTreeMap::new(),
     };
     properties.extend(key_values(&parsed.all(names.reader_property)));
-    LineReader::new(&properties).map_err(|why| Fault::thrown(format!("org.apache.kafka.common.KafkaException: {why}")))
+    Ok(properties)
 }
 
 /// The sizes of key and value, for error messages.
@@ -273,11 +278,16 @@ fn not_sent(topic: &str, sizes: Sizes, error: &SendError) -> String {
     )
 }
 
-fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
+pub(super) fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
     let names = check(parsed, terminal)?;
     let topic = parsed.value(TOPIC)?.unwrap_or_default().to_owned();
-    let reader = reader(parsed, &names)?;
+    let of_reader = reader_properties(parsed, &names)?;
+    let reader = LineReader::new(&of_reader)
+        .map_err(|why| Fault::thrown(format!("org.apache.kafka.common.KafkaException: {why}")))?;
     let properties = properties(parsed, &names)?;
+    let format = schema_console::format_of(parsed.tool, parsed.value(LINE_READER)?.unwrap_or_default());
+    let encoder = format.map(|format| Encoder::new(format, &topic, &of_reader, &properties));
+    let encoder = encoder.transpose().map_err(Fault::thrown)?;
     let sync = parsed.has(SYNC);
     let of_topic = topic.clone();
     // With --sync, an error stops the tool.
@@ -294,7 +304,7 @@ fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
     let producer = Arc::new(Producer::start(&properties, on_done, Some(connect::notice()))?);
     let of_signals = producer.clone();
     let _interrupt = Interrupt::listen_and_end(move || of_signals.flush())?;
-    let mut lines = Lines { topic: &topic, reader: &reader, producer: &producer, sync, number: 0 };
+    let mut lines = Lines { topic: &topic, reader: &reader, encoder, producer: &producer, sync, number: 0 };
     let outcome = lines.run(terminal, &failed);
     producer.flush();
     outcome?;
@@ -304,6 +314,7 @@ fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
 struct Lines<'a> {
     topic: &'a str,
     reader: &'a LineReader,
+    encoder: Option<Encoder>,
     producer: &'a Producer<Sizes>,
     sync: bool,
     number: u64,
@@ -329,10 +340,14 @@ impl Lines<'_> {
                 return Ok(());
             }
             let text = String::from_utf8_lossy(&line);
-            let record = self
+            let mut record = self
                 .reader
                 .read(&text, self.number)
                 .map_err(|why| Fault::thrown(format!("org.apache.kafka.common.KafkaException: {why}")))?;
+            if let Some(encoder) = &self.encoder {
+                let class = "org.apache.kafka.common.errors.SerializationException";
+                encoder.encode(&mut record, self.number).map_err(|why| Fault::thrown(format!("{class}: {why}")))?;
+            }
             self.send(&record, terminal)?;
             if self.sync {
                 self.producer.flush();

@@ -45,6 +45,7 @@ pub mod options;
 mod producer_perf;
 pub mod progress;
 mod reassign_partitions;
+mod schema_console;
 mod share_groups;
 mod storage;
 mod streams_groups;
@@ -108,6 +109,12 @@ pub static TOOLS: &[&Tool] = &[
     &transactions::TOOL,
     &console_producer::TOOL,
     &console_consumer::TOOL,
+    &schema_console::AVRO_PRODUCER,
+    &schema_console::AVRO_CONSUMER,
+    &schema_console::JSON_PRODUCER,
+    &schema_console::JSON_CONSUMER,
+    &schema_console::PROTOBUF_PRODUCER,
+    &schema_console::PROTOBUF_CONSUMER,
     &verifiable_producer::TOOL,
     &verifiable_consumer::TOOL,
     &producer_perf::TOOL,

@@ -88,7 +88,7 @@ impl Share {
             tasks.spawn(async move {
                 let mut taken = Vec::new();
                 while Instant::now() < until && accepted.load(Ordering::Relaxed) < total {
-                    let count: i64 = taken.iter().map(|(first, last)| last - first + 1).sum();
+                    let count: i64 = taken.iter().map(|(first, last): &(i64, i64)| last - first + 1).sum();
                     taken = member.fetch(&taken, records).await?;
                     accepted.fetch_add(u64::try_from(count).unwrap_or(0), Ordering::Relaxed);
                 }
