@@ -110,6 +110,7 @@ def test_references(registry: Registry, name: str) -> None:
     part, whole = record("Part", a="int"), record(name, part="Part")
     assert registry.refuses(name, whole, references=reference("Part", f"{name}-part")) == 42201
     registry.register(f"{name}-part", part)
+    assert registry.refuses(name, '{"$ref": "Part"}', schemaType="JSON", references=reference("Part", f"{name}-part")) == 42201
     one = registry.register(name, whole, references=reference("Part", f"{name}-part", -1))
     assert registry.get(f"/schemas/ids/{one}") == {"schema": whole, "references": reference("Part", f"{name}-part")}
     inlined = record(name, part=json.loads(part))

@@ -64,7 +64,13 @@ impl Candidate {
         }
         let filter = if origin == Origin::New { Filter::Live } else { Filter::All };
         for reference in &mut content.references {
-            reference.version = target(state, subject, reference, filter)?.number;
+            let version = target(state, subject, reference, filter)?;
+            let (own, other) = (content.format.name(), version.schema.content.format.name());
+            if origin == Origin::New && own != other {
+                let why = format!("it is {own}, but its reference '{}' is {other}", reference.name);
+                return Err(RegistryError::invalid_schema(why));
+            }
+            reference.version = version.number;
         }
         let (parsed, _) = parse(state, subject, &content, origin)?;
         if normalize {
