@@ -135,6 +135,28 @@ def test_a_volume_that_is_not_mounted_comes_back(tmp_path: pathlib.Path) -> None
             assert content.observe(site.bootstrap) == site.expected["content"]
 
 
+def test_the_way_back_notices_what_has_changed(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        node = site.node
+        node.changes["log.dirs"] = f"{node.folders[0]},{tmp_path / 'added'}"
+        with site.ottla():
+            tool(site, "features", "upgrade", "--release-version", "4.4")
+        assert str(tmp_path / "added") in ottla("adopt", "--back", str(node.folders[0]), code=2)
+        assert "group.version" in node.adopt("--back", code=2)
+        node.adopt("--back", "--force")
+
+
+def test_a_finished_folder_is_never_taken_for_a_new_one(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        with site.ottla():
+            pass
+        shutil.rmtree(site.node.folders.pop())
+        assert "--force" in site.node.adopt("--finish", code=2)
+        site.node.adopt("--finish", "--force")
+        shutil.rmtree(site.node.folders[0] / HOME)
+        assert "Ottla's files are missing" in refusal(site)
+
+
 def test_without_zookeeper_nothing_is_deleted(tmp_path: pathlib.Path) -> None:
     with Site.stored("2.8", tmp_path) as site:
         node = site.node

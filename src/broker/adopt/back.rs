@@ -1,23 +1,28 @@
 //! `ottla adopt --back`: gives Kafka the records and the committed offsets that were written since the swap.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use super::folder::{Folder, Phase, has_store, lock_all, phase_of_all, states, with_stores};
 use super::histories::{self, NO_WAY_BACK};
 use super::records::{self, GivenBack};
 use super::{AdoptError, Say, now_ms, progress, refuse, some_of};
-use crate::cluster::Backup;
 use crate::cluster::quorum::storage::DiskQuorumStore;
+use crate::cluster::{Backup, MetadataImage};
 use crate::config::BrokerConfig;
-use crate::config::meta_properties::QUORUM;
+use crate::config::kafka_folder::configured;
+use crate::config::meta_properties::{QUORUM, siblings};
 use crate::types::TopicIdPartition;
 
+pub(super) const IN_A_CLUSTER: &str = "WARNING: run `ottla adopt --back` on every node before you start any Kafka. All replicas must have been in sync when Ottla stopped: \
+    Kafka does not know which ones were behind, and loses records if it elects one. If a node was behind, start it after the others lead.";
+
 /// Returns what to tell people. After a crash, the same call goes on.
-pub fn run(config: &BrokerConfig, say: Say) -> Result<Vec<String>, AdoptError> {
+pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<String>, AdoptError> {
     let folders = Folder::all(config);
     let mut locks = lock_all(&folders)?;
     let mut lines = Vec::new();
-    match phase_of_all(&folders)? {
+    match phase_of_all(&folders, is_forced)? {
         Phase::Finishing | Phase::Finished => return refuse(NO_WAY_BACK),
         Phase::Importing | Phase::Imported | Phase::Abandoned => {}
         Phase::GoingBack => install(&folders)?,
@@ -25,9 +30,13 @@ pub fn run(config: &BrokerConfig, say: Say) -> Result<Vec<String>, AdoptError> {
             for folder in &folders {
                 locks.extend(folder.keep_kafka_out()?);
             }
-            lines = describe(&stage(config, &folders, say)?, &folders);
+            let image = image(&folders);
+            if !is_forced {
+                check_changes(config, &folders, image.as_deref())?;
+            }
+            lines = describe(&stage(config, &folders, say)?, image.as_deref());
             if states(&folders)?.iter().any(|state| !state.is_alone) {
-                lines.push("Run this on every node before you start any Kafka.".to_owned());
+                lines.push(IN_A_CLUSTER.to_owned());
             }
             install(&folders)?;
         }
@@ -38,6 +47,33 @@ pub fn run(config: &BrokerConfig, say: Say) -> Result<Vec<String>, AdoptError> {
         "Start Kafka now, and restart its clients. When you do not need Ottla's files any more, remove {homes}."
     ));
     Ok(lines)
+}
+
+/// Only a controller has the metadata on its disk.
+fn image(folders: &[Folder]) -> Option<Arc<MetadataImage>> {
+    let quorum = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.exists())?;
+    let store = DiskQuorumStore::open(&quorum).ok()?;
+    Backup::read(&store).ok().map(|backup| backup.image)
+}
+
+/// Refuses if Kafka would miss records, or get some that it cannot read.
+fn check_changes(config: &BrokerConfig, folders: &[Folder], image: Option<&MetadataImage>) -> Result<(), AdoptError> {
+    let named: BTreeSet<_> = config.log_dirs().into_iter().chain([config.metadata_log_dir()]).collect();
+    if let Some(used) = folders.iter().map(|folder| siblings(&folder.home)).find(|used| used.len() > named.len()) {
+        let used = some_of(used.iter().map(|(_, path)| configured(path).display()));
+        return refuse(format!(
+            "Ottla has used these folders: {used}. Name all of them. If one is lost for good, add --force"
+        ));
+    }
+    let levels = states(folders)?.pop().map(|state| state.levels).unwrap_or_default();
+    let raised = levels.iter().filter(|(name, level)| image.and_then(|image| image.feature_level(name)) > Some(*level));
+    let raised = some_of(raised.map(|(name, _)| name));
+    if raised.is_empty() {
+        return Ok(());
+    }
+    refuse(format!(
+        "these features were raised since the swap: {raised}. Kafka may fail to load the groups and transactions that have used them. To go back all the same, add --force"
+    ))
 }
 
 /// Writes the new segments into the homes. If that fails, both brokers can still start.
@@ -64,14 +100,11 @@ fn install(folders: &[Folder]) -> Result<(), AdoptError> {
     Ok(())
 }
 
-fn describe(given: &GivenBack, folders: &[Folder]) -> Vec<String> {
+fn describe(given: &GivenBack, image: Option<&MetadataImage>) -> Vec<String> {
     let mut lines =
         vec![format!("Kafka has got {} bytes of new records in {} partitions.", given.bytes, given.partitions)];
     if !given.left_behind.is_empty() {
-        // Only a controller knows the names.
-        let quorum = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.exists());
-        let image = quorum.and_then(|path| Some(Backup::read(&DiskQuorumStore::open(&path).ok()?).ok()?.image));
-        let name = |id: &TopicIdPartition| match image.as_ref().and_then(|image| image.topic_name(&id.topic_id)) {
+        let name = |id: &TopicIdPartition| match image.and_then(|image| image.topic_name(&id.topic_id)) {
             Some(topic) => format!("{topic}-{}", id.partition),
             None => id.to_string(),
         };

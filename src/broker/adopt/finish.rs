@@ -5,22 +5,22 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::folder::{Folder, Phase, has_store, phase, phase_of_all, remove, states, with_stores};
+use super::folder::{Folder, NOTE_BYTES, Phase, has_store, phase, phase_of_all, remove, states, with_stores};
 use super::histories::{self, HALF_BACK};
-use super::{AdoptError, failed, kraft, records, refuse};
+use super::{AdoptError, at, failed, kraft, names, records, refuse};
 use crate::config::BrokerConfig;
-use crate::store::RecordStore;
+use crate::store::{RecordStore, spare};
 
 /// How long the command waits for a running broker.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Returns what to tell people.
-pub fn run(config: &BrokerConfig) -> Result<Vec<String>, AdoptError> {
+pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptError> {
     let folders = Folder::all(config);
     let _kafka = folders.iter().map(Folder::lock_kafka_out).collect::<Result<Vec<_>, _>>()?;
     let locks = folders.iter().map(Folder::try_lock).collect::<Result<Option<Vec<_>>, _>>()?;
-    match phase_of_all(&folders)? {
+    match phase_of_all(&folders, is_forced)? {
         Phase::GoingBack => return refuse(HALF_BACK),
         Phase::Importing | Phase::Imported | Phase::Abandoned => {
             return refuse("Ottla does not serve this data yet: start it first, and see that all is there");
@@ -64,10 +64,13 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
             continue;
         }
         folder.enter(Phase::Finishing)?;
+        // This folder stays, empty. Without it, an older Ottla would take the log directory for a new one.
+        let log = folder.path.join(kraft::LOG);
+        spare::lend(&folder.home, NOTE_BYTES, || std::fs::create_dir_all(&log)).map_err(at(&log))?;
+        names(&log)?.iter().try_for_each(|name| remove(&log, name))?;
         if let Some(store) = stores.iter().find(|store| store.path() == folder.home) {
             records::finish(&**store)?;
         }
-        remove(&folder.path, kraft::LOG)?;
         remove(&folder.path, "bootstrap.checkpoint")?;
         folder.enter(Phase::Finished)?;
         tracing::info!(log_dir = %folder.path.display(), "the adoption is finished: Kafka cannot come back");

@@ -32,7 +32,7 @@ const SECURE: &str = "secure";
 const BARRIER: &str = "in_use_by_ottla";
 
 /// Space for a change of phase. `--finish` is a way out of a full disk, so it must work on one.
-const NOTE_BYTES: u64 = 256 * 1024;
+pub(super) const NOTE_BYTES: u64 = 256 * 1024;
 
 const KAFKAS_LOCK: &str = ".lock";
 
@@ -59,6 +59,8 @@ pub(super) struct State {
     /// Whether Kafka has run since the swap, and people have chosen Ottla's history.
     pub has_diverged: bool,
     pub guards: Guards,
+    /// The levels of the features that decide what is in the internal topics.
+    pub levels: Vec<(String, i16)>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -234,11 +236,13 @@ pub(super) fn phase(states: &[State]) -> Option<Phase> {
 }
 
 /// For a command, which must never change only some folders of a node.
-pub(super) fn phase_of_all(folders: &[Folder]) -> Result<Phase, AdoptError> {
+pub(super) fn phase_of_all(folders: &[Folder], is_forced: bool) -> Result<Phase, AdoptError> {
     let states = states(folders)?;
-    if let Some(state) = states.iter().find(|state| state.folders.len() > folders.len()) {
+    if let Some(state) = states.iter().find(|state| !is_forced && state.folders.len() > folders.len()) {
         let all = some_of(state.folders.iter().map(|path| path.display()));
-        return refuse(format!("these folders were adopted together: {all}. Mount and name all of them"));
+        return refuse(format!(
+            "these folders were adopted together: {all}. Mount and name all of them. If one is lost for good, add --force"
+        ));
     }
     phase(&states).map_or_else(|| refuse("Ottla has not adopted these folders. Name the broker's log.dirs"), Ok)
 }

@@ -74,10 +74,10 @@ pub(super) const NO_WAY_BACK: &str =
 pub(super) const HALF_BACK: &str = "`ottla adopt --back` did not get to its end: run it again";
 
 /// `ottla adopt --keep kafka`
-pub fn keep_kafka(config: &BrokerConfig) -> Result<Vec<String>, AdoptError> {
+pub fn keep_kafka(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptError> {
     let folders = Folder::all(config);
     let _locks = lock_all(&folders)?;
-    match phase_of_all(&folders)? {
+    match phase_of_all(&folders, is_forced)? {
         Phase::Finishing | Phase::Finished => return refuse(NO_WAY_BACK),
         Phase::GoingBack => return refuse(HALF_BACK),
         Phase::Importing | Phase::Imported | Phase::Serving | Phase::Abandoned => abandon(&folders)?,
@@ -94,10 +94,11 @@ pub(super) fn abandon(folders: &[Folder]) -> Result<(), AdoptError> {
 }
 
 /// `ottla adopt --keep ottla`
-pub fn keep_ottla(config: &BrokerConfig) -> Result<Vec<String>, AdoptError> {
+pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptError> {
     let folders = Folder::all(config);
     let _locks = lock_all(&folders)?;
-    if !matches!(phase_of_all(&folders)?, Phase::Imported | Phase::Serving) || changed(&folders)?.is_empty() {
+    if !matches!(phase_of_all(&folders, is_forced)?, Phase::Imported | Phase::Serving) || changed(&folders)?.is_empty()
+    {
         return refuse(
             "there is only one history, so there is nothing to choose. `ottla adopt --check` says whose it is",
         );

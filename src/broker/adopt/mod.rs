@@ -28,7 +28,7 @@ use plan::Plan;
 pub use plan::check;
 pub use start::Adopted;
 
-use crate::config::meta_properties::hint;
+use crate::config::meta_properties;
 
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
@@ -47,6 +47,13 @@ impl AdoptError {
     /// Whether people have to change or decide something.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(_))
+    }
+}
+
+fn hint(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::StorageFull => "; free some MiB on this volume, and try again".to_owned(),
+        _ => meta_properties::hint(error),
     }
 }
 

@@ -9,6 +9,7 @@ use super::guards::Guards;
 use super::metadata::{Metadata, derived_id};
 use super::records::{self, KafkaLog, Survey, Target};
 use super::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, settings, some_of, start, zookeeper};
+use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
@@ -110,7 +111,7 @@ impl Plan {
         let off = some_of(self.metadata.levels().filter(|(_, level)| *level == 0).map(|(name, _)| name));
         if !off.is_empty() {
             self.notes.push(format!(
-                "these features stay at level 0, as in this Kafka: {off}. `ottla features upgrade` raises them"
+                "these features stay at level 0, as in this Kafka: {off}. Raise them with `ottla features upgrade` after `ottla adopt --finish`"
             ));
         }
     }
@@ -155,6 +156,11 @@ impl Plan {
 
     pub(super) fn is_alone(&self, config: &BrokerConfig) -> bool {
         config.is_controller() && named_voters(config) <= 1 && self.other_brokers().is_empty()
+    }
+
+    pub(super) fn levels(&self) -> Vec<(String, i16)> {
+        let levels = self.metadata.levels().filter(|(name, _)| *name != METADATA_VERSION);
+        levels.map(|(name, level)| (name.to_owned(), level)).collect()
     }
 
     pub(super) fn guards(&self) -> Guards {
@@ -306,7 +312,9 @@ pub fn check(config: &BrokerConfig, is_whole: bool, say: Say) -> Result<(Vec<Str
             "Topics and partitions that were made since the swap cannot go back. Kafka has these topics: {}.",
             Vec::from_iter(topics).join(", ")
         );
-        return Ok((vec![format!("Ottla has adopted these folders. {}.", start::WAY_BACK), known], true));
+        let mut lines = vec![format!("Ottla has adopted these folders. {}.", start::WAY_BACK), known];
+        lines.extend(states.iter().any(|state| !state.is_alone).then(|| super::back::IN_A_CLUSTER.to_owned()));
+        return Ok((lines, true));
     }
     let plan = Plan::new(config, &folders, say)?;
     let demands = plan.demands(config);

@@ -69,6 +69,7 @@ impl Adopted {
                 is_alone,
                 ends,
                 has_diverged: false,
+                levels: plan.levels(),
                 guards,
             })?;
         }
@@ -187,6 +188,12 @@ impl Adopted {
 pub(super) fn is_new(folders: &[Folder]) -> Result<bool, AdoptError> {
     let states = states(folders)?;
     Ok(match phase(&states) {
+        None if folders.iter().any(|folder| folder.has_barrier() && !is_used(&folder.home)) => {
+            let homes = super::some_of(folders.iter().map(|folder| folder.home.display()));
+            return refuse(format!(
+                "Ottla's files are missing: {homes}. Put them back, restore a backup, or set log.dirs to an empty folder"
+            ));
+        }
         // Somebody may have put a backup in the place of the home.
         None => !folders.iter().any(|folder| is_used(&folder.home)),
         Some(Phase::Importing | Phase::Abandoned) => true,

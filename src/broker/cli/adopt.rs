@@ -23,6 +23,9 @@ pub(super) struct Adopt {
     /// Choose whose history counts, after both brokers have run.
     #[arg(long, group = "step", value_name = "BROKER")]
     keep: Option<History>,
+    /// Go on without a log directory that is lost for good, or go back although features were raised.
+    #[arg(long, conflicts_with = "check")]
+    force: bool,
     /// All log directories of the broker. Default: those in the configuration.
     #[arg(value_name = "FOLDER")]
     folders: Vec<String>,
@@ -65,10 +68,10 @@ impl Adopt {
 
     fn step(&self, config: &BrokerConfig) -> Result<(Vec<String>, bool), AdoptError> {
         let lines = match self.keep {
-            Some(History::Kafka) => histories::keep_kafka(config),
-            Some(History::Ottla) => histories::keep_ottla(config),
-            None if self.back => back::run(config, say),
-            None if self.finish => finish::run(config),
+            Some(History::Kafka) => histories::keep_kafka(config, self.force),
+            Some(History::Ottla) => histories::keep_ottla(config, self.force),
+            None if self.back => back::run(config, self.force, say),
+            None if self.finish => finish::run(config, self.force),
             None => return adopt::check(config, self.config.is_some() || self.folders.is_empty(), say),
         };
         Ok((lines?, true))
