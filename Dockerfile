@@ -27,12 +27,15 @@ FROM ${BINARY} AS binary
 FROM ${RUNTIME_IMAGE}
 # nc and netstat are for users' health checks. bash, sed, awk and hostname are in the base image.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends netcat-openbsd net-tools \
+    && apt-get install -y --no-install-recommends libcap2-bin netcat-openbsd net-tools \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/*
 
 COPY deploy/image/rootfs /
 COPY deploy/image/setup /tmp/setup
-COPY --from=binary /ottla /usr/bin/ottla
+# The capability lets the program become the owner of a volume that Kafka has left: see src/broker/cli/volume_owner.rs.
+# It is only permitted, so the program also starts in a container without capabilities. COPY would store the file twice.
+RUN --mount=from=binary,source=/ottla,target=/tmp/ottla install /tmp/ottla /usr/bin/ottla \
+    && { setcap cap_setuid=p /usr/bin/ottla || echo "This image needs 'user:' for a volume of another user."; }
 # This script makes a link for each tool that the binary contains.
 RUN /tmp/setup && rm /tmp/setup
 
@@ -40,7 +43,8 @@ ENV OTTLA_IMAGE=auto \
     KAFKA_HOME=/opt/kafka \
     PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin
 EXPOSE 9092
-VOLUME /var/lib/kafka/data
+# Compose hands a volume without a name to the next container only if its image declares it. /kafka is wurstmeister's.
+VOLUME /var/lib/kafka/data /kafka
 WORKDIR /home/appuser
 # The user of apache/kafka and Confluent. Its group owns every folder of the image, so a process with another user id (user: "1001") can write too.
 USER 1000:0

@@ -5,6 +5,7 @@ is stopped, killed, frozen and recreated under load.
 
 run.py                    everything, with the image that scripts/image.sh builds from OTTLA_BIN
 run.py cp-kafka-kraft     only this file
+OTTLA_TEST_LONG=1         swaps the volumes of all four images (swapping.py), not only that of wurstmeister
 OTTLA_IMAGE_NAME=NAME     with an existing image
 
 It needs a container engine and the ports 9092, 9094, 9404, 29092, 39092 and 49092.
@@ -29,10 +30,10 @@ sys.path[:0] = [str(HERE / "application"), str(HERE.parent)]
 import certificates  # noqa: E402
 import exchange  # noqa: E402
 import kafka  # noqa: E402
+import swapping  # noqa: E402
 from kafka.admin import ConfigResource, ConfigResourceType, KafkaAdminClient, NewTopic  # noqa: E402
 
-# The name that the command in docs/containers.md uses. It also replaces ZooKeeper's images, which cannot be pulled
-# everywhere.
+# The name that the command in docs/containers.md uses.
 IMAGE = "ottla"
 APPLICATION = "ottla-compose-application:test"
 PAGE = (ROOT / "docs" / "containers.md").read_text()
@@ -109,8 +110,8 @@ def wait_healthy(container):
 class Project:
     """A compose file with replaced images. It is up inside the `with` block."""
 
-    def __init__(self, command, name):
-        self.command, self.name = command, f"ottla-{name}"
+    def __init__(self, command, name, replaces=True):
+        self.command, self.name, self.replaces = command, f"ottla-{name.replace('/', '-')}", replaces
         # Compose takes about a second to start, so questions go to the engine, with this filter.
         self.filter = f"--filter=label=com.docker.compose.project={self.name}"
         self.broker_service = CLUSTERS.get(name) or (FILES[name][0] if name in FILES else "kafka")
@@ -127,7 +128,10 @@ class Project:
         self.folder = tempfile.TemporaryDirectory()
         self.changed = pathlib.Path(self.folder.name) / "docker-compose.yml"
         self.changed.write_text(self.file.read_text().replace("image: example/application", f"image: {APPLICATION}"))
-        subprocess.run(documented_command("sed "), shell=True, check=True, cwd=self.folder.name)
+        if self.replaces:
+            subprocess.run(documented_command("sed "), shell=True, check=True, cwd=self.folder.name)
+            # ZooKeeper's images cannot be pulled everywhere, and a new broker needs none.
+            self.changed.write_text(re.sub(r"image: \S*zookeeper\S*", f"image: {IMAGE}", self.changed.read_text()))
         if docker("ps", "--all", "--quiet", self.filter) or docker("volume", "ls", "--quiet", self.filter):
             self.run("down", "--volumes", "--remove-orphans", check=False)
         wait_for_ports(port for port in PORTS if re.search(rf"\b{port}:\d", self.changed.read_text()))
@@ -465,6 +469,38 @@ def check_little_memory(_):
         docker("rm", "--force", "--volumes", broker)
 
 
+def check_swap(command, name):
+    swapping.build(name)
+    with Project(command, f"swap/{name}", replaces=False) as project:
+        swapping.check(project, name, documented_command)
+
+
+def check_users(_):
+    """The program takes another user only for a folder in which a broker has run as that user. It keeps no capability."""
+    of_broker = "printf 'version=0\\nbroker.id=1\\n' > meta.properties"
+    for made, options, wanted in [
+        ("true", [], 1000),
+        (of_broker, [], 0),
+        (f"{of_broker}; chown 1001 meta.properties", [], 1001),
+        (of_broker, ["--user=1234"], 1234),
+        (of_broker, ["--cap-drop=ALL"], 1000),
+        (of_broker, ["--security-opt=no-new-privileges"], 1000),
+        (f"{of_broker}; chmod g+w meta.properties", [], 1000),
+        (f"{of_broker}; mv meta.properties other; ln -s other meta.properties", [], 1000),
+        ("echo other > meta.properties", [], 1000),
+    ]:
+        with contextlib.ExitStack() as end:
+            volume = docker("volume", "create")
+            end.callback(docker, "volume", "rm", "--force", volume)
+            docker("run", "--rm", "--user=0", f"--volume={volume}:/data", "--workdir=/data", IMAGE, "sh", "-c", made)
+            # This tool prints a line and waits.
+            ask = "coproc ottla zookeeper-server-start; read -ru ${COPROC[0]}; cat /proc/$COPROC_PID/task/*/status"
+            status = docker("run", "--rm", f"--volume={volume}:/data", "--env=KAFKA_LOG_DIRS=/data", *options, IMAGE, "bash", "-c", ask)
+            users, capabilities = ({*" ".join(re.findall(rf"{key}:(.*)", status)).split()} for key in ("Uid", "CapPrm"))
+            if users != {str(wanted)} or (wanted != 0 and capabilities != {"0" * 16}):
+                raise Broken(f"after `{made}` with {options}: user {users}, capabilities {capabilities}; wanted {wanted} and none")
+
+
 def wait_started(broker, times):
     end = time.monotonic() + HEALTHY_SECONDS
     while docker("logs", broker).count("Kafka Server started") < times:
@@ -536,7 +572,7 @@ def check_ports():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, swap-IMAGE")
     wanted = parser.parse_args().names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
@@ -546,8 +582,10 @@ def main():
     checks = {name: lambda name=name: check_file(command, name) for name in FILES}
     checks |= {name: lambda name=name: check_secure(command, name) for name in SECURE}
     checks |= {name: lambda name=name: check_cluster(command, name) for name in CLUSTERS}
-    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals}.items():
+    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users}.items():
         checks[name] = lambda check=check: check(command)
+    swapped = swapping.IMAGES if wanted or os.environ.get("OTTLA_TEST_LONG") else ["wurstmeister"]
+    checks |= {f"swap-{name}": lambda name=name: check_swap(command, name) for name in swapped}
     passed = failed = 0
     for name in wanted or checks:
         began = time.monotonic()

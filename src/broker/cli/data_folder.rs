@@ -1,17 +1,46 @@
 //! The default data folder: for users by the XDG base directory specification, for containers the volume of the image.
 
-use crate::config::{ContainerImage, Origin, Settings};
+use crate::config::kafka_folder::HOME;
+use crate::config::{ContainerImage, Origin, Settings, meta_properties};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// The volume of Ottla's image, apache/kafka and cp-kafka.
 const VOLUME: &str = "/var/lib/kafka/data";
+/// Where Kafka's images keep their data. That of wurstmeister has a folder for each host name in /kafka.
+const KAFKAS_PLACES: [&str; 4] = [VOLUME, "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs"];
 
 /// Sets `log.dirs` in a container that replaces `image`.
 pub(super) fn set_for(image: ContainerImage, settings: &mut Settings) {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let folder = of_image(image, &mount_points(&mounts), &host_name);
+    let mut folder = of_image(image, &mount_points(&mounts), &host_name);
+    // The variables do not always tell whose image it was, and a new container has a new host name.
+    if !folder.join(meta_properties::FILE).exists()
+        && last_use(&folder).is_none()
+        && let Some(found) = left_by_kafka()
+    {
+        let path = found.display();
+        eprintln!(
+            "ottla: using {path}, the folder that Kafka used last. Set log.dirs to it before you go back to Kafka"
+        );
+        folder = found;
+    }
     settings.set("log.dirs", folder.to_string_lossy(), Origin::ContainerImage(image));
+}
+
+/// The folder that one of Kafka's images has used last.
+pub(super) fn left_by_kafka() -> Option<PathBuf> {
+    let by_host = std::fs::read_dir("/kafka").into_iter().flatten().flatten();
+    let by_host = by_host.filter(|entry| entry.file_name().to_string_lossy().starts_with("kafka-logs"));
+    let folders = by_host.map(|entry| entry.path()).chain(KAFKAS_PLACES.map(PathBuf::from));
+    folders.filter_map(|folder| Some((last_use(&folder)?, folder))).max().map(|(_, folder)| folder)
+}
+
+/// `None` if Kafka has never run in the folder.
+fn last_use(folder: &Path) -> Option<SystemTime> {
+    let traces = ["recovery-point-offset-checkpoint", "replication-offset-checkpoint", HOME];
+    traces.iter().filter_map(|name| folder.join(name).metadata().ok()?.modified().ok()).max()
 }
 
 /// The data folder in a container that replaces `image`. `mounts` are the container's mount points.

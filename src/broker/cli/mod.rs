@@ -11,6 +11,7 @@ pub mod registry_proxy;
 mod secure;
 mod server_start;
 mod store;
+mod volume_owner;
 mod why;
 
 use crate::config::broker::broker_key;
@@ -151,6 +152,9 @@ pub fn run<E: Display>(
     serve: impl FnOnce(Arc<BrokerConfig>) -> Result<(), E>,
     is_refusal: fn(&E) -> bool,
 ) -> ExitCode {
+    if let Err(error) = volume_owner::follow() {
+        return refused(format!("cannot run as the owner of the data folder: {error}. Set the container's user"));
+    }
     let environment = environment();
     let words: Vec<OsString> = std::env::args_os().collect();
     if called_as("kafka-server-start") {
