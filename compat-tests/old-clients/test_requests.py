@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 
 import brokers
+import clusters
 import pytest
 from scenarios import fetch, produce
 from scenarios.fetch import part
@@ -113,3 +114,10 @@ def test_the_log_names_a_client_once() -> None:
         own.stop()
         [line] = [line for line in own.log_file.read_text().splitlines() if "Kafka 4 has dropped" in line]
     assert all(word in line for word in ("billing", "127.0.0.1", "Fetch"))
+
+
+def test_a_broker_passes_old_requests_on_to_the_quorums_leader() -> None:
+    with clusters.running(clusters.Ottla) as cluster, contextlib.closing(Session(cluster.bootstrap, "leader", 0, "")) as s:
+        created = s.quiet("CreateTopics", {"Topics": [{"Name": "a", "NumPartitions": 1, "ReplicationFactor": 3}], "timeoutMs": 30000}, 0)
+        deleted = s.quiet("DeleteTopics", {"TopicNames": ["a"], "TimeoutMs": 30000}, 0)
+    assert created["Topics"] == deleted["Responses"] == [{"Name": "a", "ErrorCode": 0}]
