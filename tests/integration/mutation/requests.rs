@@ -131,7 +131,11 @@ impl Corpus {
             .unwrap();
         let mut draw = Draw { random, ids: &self.ids, producer: self.producer, version: known };
         let mut encoded = BytesMut::new();
-        let request = body(&mut draw, key);
+        let mut request = body(&mut draw, key);
+        if let (RequestKind::CreateTopics(creation), 0) = (&mut request, version) {
+            // This version has no `validate_only`. No damage makes a valid name of this one.
+            creation.topics.iter_mut().for_each(|topic| topic.name = topic_name("this is not the name of a topic"));
+        }
         request.encode(&mut encoded, known).unwrap_or_else(|error| panic!("{key:?} version {known}: {error}"));
         let mut encoded = encoded.freeze();
         if known < version {
