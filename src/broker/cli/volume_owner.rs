@@ -16,7 +16,7 @@ use std::process::Command;
 use std::{env, fs};
 
 use super::data_folder;
-use crate::config::kafka_folder::HOME;
+use crate::config::kafka_folder::home_of;
 use crate::config::{Settings, meta_properties};
 
 /// `USER` in the Dockerfile. Any other user was chosen on purpose, and stays.
@@ -93,7 +93,7 @@ fn folders() -> Vec<PathBuf> {
 
 /// The user as whom a broker has run in the folder, if this process cannot write that user's files.
 fn other_owner(folder: &Path) -> Option<u32> {
-    let paths = [folder.join(meta_properties::FILE), folder.join(HOME).join(meta_properties::FILE)];
+    let paths = [folder.join(meta_properties::FILE), home_of(folder).join(meta_properties::FILE)];
     let path = paths.into_iter().find(|path| path.exists())?;
     if access(&path, Access::WRITE_OK) != Err(rustix::io::Errno::ACCESS) {
         return None;
