@@ -21,7 +21,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 sys.path.append(str(HERE.parent / "adopt"))
 import jars  # noqa: E402
 
-CLIENT = {"bootstrap.servers": "localhost:9092", "broker.address.family": "v4"}
+CLIENT = {"bootstrap.servers": "localhost:9092", "broker.address.family": "v4", "log_level": 2}
 LIMIT_S = 180
 RETENTION_MS = "123456789"
 

@@ -15,3 +15,6 @@ services:
       KAFKA_LISTENERS: PLAINTEXT://:9092
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://localhost:9092
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: 1
+    # docker-compose 1 does not see the volumes that an image of BuildKit declares.
+    volumes:
+      - /kafka
