@@ -133,6 +133,7 @@ impl Task for ListGroups {
 /// By name.
 pub(super) async fn all(visit: &Visit) -> (Vec<GroupRow>, MissingNodes) {
     let (answers, mut missing) = visit.ask_all(ListGroups {}).await;
+    missing.add_leaderless(visit, GROUP_METADATA_TOPIC, "groups");
     // Two brokers report a group that has just moved.
     let mut groups = BTreeMap::new();
     for (node_id, answer) in answers {
@@ -263,7 +264,7 @@ pub async fn describe(visit: &Visit, name: String) -> Result<GroupPage, Fault> {
     visit.require(Describe, Resource::Group(&name))?;
     let offsets = visit.broker().cluster.image().topic(GROUP_METADATA_TOPIC).cloned().ok_or_else(|| unknown(&name))?;
     let state = offsets.partition(visit.broker().groups.partition_for(&name)).filter(|state| state.has_leader());
-    let none = || FaultKind::Unavailable.because("the group has no coordinator: start the brokers that are down");
+    let none = || FaultKind::Unavailable.because("the group has no coordinator: check the brokers and their disks");
     let coordinator = state.ok_or_else(none)?.leader;
     let may = visit.may(Resource::Group(&name), &[Describe, DescribeConfigs], &[Read, Delete, AlterConfigs]);
     let (group, lag) = visit.ask(coordinator, DescribeGroup { name }).await?;

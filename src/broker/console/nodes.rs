@@ -102,6 +102,16 @@ impl MissingNodes {
         self.merge(Self(vec![MissingNode { node_id, what, sentence: fault.message }]));
     }
 
+    /// No broker reports the `things` whose partition of a coordinators' topic has no leader.
+    pub fn add_leaderless(&mut self, visit: &Visit, topic: &str, things: &str) {
+        let image = visit.broker().cluster.image();
+        let partitions = image.topic(topic).into_iter().flat_map(|topic| &topic.partitions);
+        for id in partitions.filter(|state| !state.has_leader()).filter_map(|state| state.replicas.first()) {
+            let why = format!("some {things} have no coordinator: check broker {id} and its disks");
+            self.add(*id, FaultKind::Unavailable.because(why));
+        }
+    }
+
     pub fn is_silent(&self, node_id: BrokerId) -> bool {
         self.0.iter().any(|node| node.node_id == node_id && node.what == Missing::NoAnswer)
     }

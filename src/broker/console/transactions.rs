@@ -9,6 +9,7 @@ use super::nodes::{MissingNodes, Task};
 use super::{Fault, Visit};
 use crate::client::admin::text;
 use crate::types::BrokerId;
+use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 
 const OPEN_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
 
@@ -61,7 +62,8 @@ pub struct Transactions {
 }
 
 pub async fn list(visit: &Visit) -> Result<Transactions, Fault> {
-    let (answers, missing_nodes) = visit.ask_all(ListTransactions {}).await;
+    let (answers, mut missing_nodes) = visit.ask_all(ListTransactions {}).await;
+    missing_nodes.add_leaderless(visit, TRANSACTION_STATE_TOPIC, "transactions");
     let mut transactions: Vec<_> = answers.into_iter().flat_map(|(_, some)| some).collect();
     transactions.sort_by_key(|one| one.started_ms);
     Ok(Transactions { transactions, missing_nodes })

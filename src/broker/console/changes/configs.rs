@@ -11,7 +11,7 @@ use crate::client::admin::text;
 use crate::console::configs::{self, Configured};
 use crate::console::fault::{check, only};
 use crate::console::nodes::Task;
-use crate::console::{Fault, FaultKind, Visit};
+use crate::console::{Fault, FaultKind, Visit, topics};
 
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -70,6 +70,9 @@ pub async fn alter(visit: &Visit, of: Configured, wanted: ConfigChange) -> Resul
             change.warnings.push(format!("With the new {key}, the broker may delete records at once."));
         }
         change.effect(key, before, after, note);
+    }
+    if kind == "topic" && topics::is_internal(&name) && !change.warnings.is_empty() {
+        change.blocked = Some("the broker keeps its own state there: use the command line".to_owned());
     }
     let all: Vec<String> = added.iter().cloned().chain(deleted.iter().map(|key| format!("default {key}"))).collect();
     change.summary = format!("Configure {kind} {name}: {}", all.join(", "));

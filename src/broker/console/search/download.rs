@@ -55,7 +55,9 @@ pub async fn records(visit: &Visit, topic: String, mut search: Search) -> Result
         let slice = super::slice(visit, &topic, &search, style).await?;
         // A file cannot say what it lacks.
         if let Some(super::Unavailable { partition, why }) = slice.unavailable.first() {
-            return Err(failed(format!("cannot read partition {partition} ({why}): name the others with partition:")));
+            return Err(failed(format!(
+                "cannot read partition {partition} ({why}): narrow the search with partition: or offset:"
+            )));
         }
         may_block(|| slice.records.iter().try_for_each(|record| write(&mut bytes, record, search.format)))
             .map_err(failed)?;

@@ -133,7 +133,7 @@ async fn slice(visit: &Visit, name: &str, search: &Search, style: Style) -> Resu
 
     let records = merge(&mut parts, order, limit);
     let mut lanes: BTreeMap<i32, Lane> = lanes.into_iter().map(|lane| (lane.partition, lane)).collect();
-    let (mut failed, mut scanned_bytes) = (BTreeMap::new(), 0);
+    let (mut failed, mut skipped, mut scanned_bytes) = (BTreeMap::new(), Vec::<(i32, String)>::new(), 0);
     for part in parts {
         lanes.extend(part.lanes.into_iter().map(|lane| (lane.partition, lane)));
         // The next slice finds these again.
@@ -141,6 +141,7 @@ async fn slice(visit: &Visit, name: &str, search: &Search, style: Style) -> Resu
             lanes.entry(record.partition).and_modify(|lane| lane.go_to(order, record.offset, record.timestamp_ms));
         }
         failed.extend(part.failed);
+        skipped.extend(part.skipped);
         scanned_bytes += part.bytes;
     }
     let next_rank = next_rank(lanes.values().filter(|lane| !failed.contains_key(&lane.partition)));
@@ -157,7 +158,7 @@ async fn slice(visit: &Visit, name: &str, search: &Search, style: Style) -> Resu
         remaining: lanes.values().map(Lane::remaining).fold(0, i64::saturating_add),
         scanned_bytes,
         reached_ms: next_rank.filter(|rank| *rank < UNREAD - 1).map(|rank| order.timestamp_ms(rank)),
-        unavailable: failed.into_iter().map(|(partition, why)| Unavailable { partition, why }).collect(),
+        unavailable: failed.into_iter().chain(skipped).map(|(partition, why)| Unavailable { partition, why }).collect(),
     })
 }
 

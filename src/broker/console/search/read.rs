@@ -53,6 +53,8 @@ pub struct Chunk {
     pub records: Records,
     /// The wanted offsets, as far as they were read.
     pub offsets: Range<i64>,
+    /// Why these offsets cannot be read. A search takes it, and goes on behind them.
+    pub damage: Option<String>,
     partition: Arc<Partition>,
 }
 
@@ -62,24 +64,39 @@ impl Chunk {
         if wanted.end > partition.checked_end(partition.high_watermark()) {
             return Err(failed(format!("its leader cannot serve the offsets up to {} now", wanted.end)));
         }
-        let log = partition.log();
+        let (log, mut end_offset) = (partition.log(), wanted.end);
         loop {
-            let (from_offset, end_offset) = (wanted.start.max(log.start_offset()), wanted.end);
+            let from_offset = wanted.start.max(log.start_offset());
             let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: usize::MAX };
             match Handle::current().block_on(log.read(&range)) {
                 Ok(records) => {
                     let end = if records.more { records.end_offset.max(from_offset + 1) } else { end_offset };
                     let offsets = from_offset..end.min(end_offset);
-                    return Ok(Self { records, offsets, partition: Arc::clone(partition) });
+                    return Ok(Self { records, offsets, damage: None, partition: Arc::clone(partition) });
                 }
                 Err(_) if log.start_offset() > from_offset => {}
-                Err(error) => return Err(failed(error)),
+                Err(error) if partition.read_failed(&error) => return Err(failed("its records are being repaired")),
+                Err(error) => {
+                    let run =
+                        error.failed_run().filter(|run| run.base_offset < end_offset && run.last_offset >= from_offset);
+                    let (first, last) =
+                        run.map(|run| (run.base_offset, run.last_offset)).ok_or_else(|| failed(&error))?;
+                    if first <= from_offset {
+                        let damage = Some(format!("offsets {first} to {last} are damaged: run `ottla store check`"));
+                        let (records, offsets) = (Records::default(), from_offset..end_offset.min(last + 1));
+                        return Ok(Self { records, offsets, damage, partition: Arc::clone(partition) });
+                    }
+                    end_offset = first;
+                }
             }
         }
     }
 
     /// Visits the records in the order of their offsets, without the markers of transactions. Blocks.
     pub fn walk(&self, mut visit: impl FnMut(&BatchHeader, &Record<'_>, Option<Transaction>)) -> Result<(), Fault> {
+        if let Some(why) = &self.damage {
+            return Err(failed(why));
+        }
         // In this order: all transactions below the stable offset have ended.
         let stable_offset = self.partition.last_stable_offset();
         let aborted = self.partition.log().aborted_between(self.offsets.start, self.offsets.end).map_err(failed)?;

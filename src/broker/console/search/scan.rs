@@ -4,7 +4,7 @@
 //! again to show them. So its memory does not grow with the number of partitions times the size of their records.
 
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
@@ -54,6 +54,8 @@ pub struct Scanned {
     /// After these records. Without the partitions that have failed.
     pub(super) lanes: Vec<Lane>,
     pub(super) failed: Vec<(i32, String)>,
+    /// Damage that the search has passed.
+    pub(super) skipped: BTreeSet<(i32, String)>,
     pub(super) bytes: u64,
 }
 
@@ -268,6 +270,7 @@ impl Slice {
         let order = self.scan.order;
         let mut chunk = reader.read(order)?;
         chunk.offsets.start = chunk.offsets.start.max(reader.lane.from);
+        self.scanned.skipped.extend(chunk.damage.take().map(|why| (reader.lane.partition, why)));
         let began = Instant::now();
         self.scanned.bytes += chunk.records.bytes as u64;
         // One hit more than is kept, to know where to go on.
