@@ -9,7 +9,7 @@ use std::path::Path;
 
 use super::listing::{Listing, SegmentFiles};
 use super::producers::ProducerState;
-use super::side_files::last_entry;
+use super::side_files::{CLEAN_STOP, last_entry};
 use super::walk::{Batch, Walk};
 use super::{RecordsError, damaged};
 use crate::log::epochs::Epochs;
@@ -94,7 +94,22 @@ impl Recovery<'_> {
             let older = ProducerState::load(self.folder, self.listing, log.end_offset())?;
             log = self.read_segments(&glances, older, epochs)?;
         }
+        self.check_synced_end(&mut log)?;
         Ok(log)
+    }
+
+    /// Notices if the last segments are gone. New records would get their offsets.
+    fn check_synced_end(&self, log: &mut Recovered) -> Result<(), RecordsError> {
+        let end_offset = log.end_offset();
+        let Some(synced_end) = self.recovery_point.filter(|point| *point > end_offset) else { return Ok(()) };
+        let what = format!("ends at offset {end_offset}, but Kafka had stored records up to offset {synced_end}");
+        // The recovery point may be outdated after a crash, and after the way back, which writes no index.
+        if self.stopped_cleanly && self.listing.segments.last().is_none_or(|last| last.offset_index.is_some()) {
+            let advice = format!("Put its files back. To go on without them, remove {CLEAN_STOP} in the log directory");
+            return Err(damaged(self.folder, format!("{what}. {advice}")));
+        }
+        log.notes.push(format!("{} {what}. Files may be missing.", self.folder.display()));
+        Ok(())
     }
 
     /// Each segment, with the base offset of the next one.
@@ -216,7 +231,7 @@ impl Recovery<'_> {
         let expected_end = next.or(self.recovery_point.filter(|_| self.stopped_cleanly));
         let lacks_offsets = expected_end.is_some_and(|expected| end_offset < expected);
         // Compaction leaves gaps between segments.
-        if (is_whole && !lacks_offsets) || (next.is_some() && (is_whole || !lacks_offsets)) {
+        if is_whole || (next.is_some() && !lacks_offsets) {
             return Ok(true);
         }
         let is_torn = if is_unsynced { Some(end_offset) >= self.recovery_point } else { !lacks_offsets };

@@ -204,6 +204,9 @@ fn a_spoiled_segment_gives_errors_or_fewer_records_but_no_wrong_one() {
         let spoiled = seed as i64 % 3 * 10;
         spoil(&mut random, files.get_mut(&name(spoiled, "log")).unwrap());
         let volume = Volume::with(&files);
+        if volume.log().is_err() {
+            continue;
+        }
         let store = volume.adopt();
         for base in [0, 10, 20] {
             let found = read(&*store, base).unwrap_or_default();
