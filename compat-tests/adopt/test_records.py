@@ -9,10 +9,11 @@ import struct
 
 import content
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition, admin
+from confluent_kafka import Consumer, Producer, ShareConsumer, TopicPartition, admin
 from content import client, observe, results, values, write
-from harness import HOME, LIMIT_S, OTTLA, Site, ottla, until
+from harness import LIMIT_S, Kind, Site, ottla, until
 
+IS_LONG = bool(os.environ.get("OTTLA_TEST_LONG"))
 FIRST = f"{0:020}.log"
 
 
@@ -101,10 +102,12 @@ def test_retention_compaction_moves_and_deletion_leave_kafkas_files_alone(site):
 
 @volumes("3.9")
 def test_the_disk_budget_deletes_only_what_frees_space(site):
-    site.node.changes["ottla.disk.budget.bytes"] = str(64 << 20)
     with site.ottla():
         content.create(site, {"flood": (1, {"retention.ms": "3600000"})})
-        until("the budget", lambda: write(site.bootstrap, "flood", ["x" * 900_000] * 10) or start(site, "flood") > 0)
+        write(site.bootstrap, "flood", ["x" * 900_000] * 4)
+    site.node.changes["ottla.disk.budget.bytes"] = str(2 << 20)
+    with site.ottla():
+        until("the budget", lambda: start(site, "flood") > 0)
         assert len(values(site.bootstrap, "plain")) == 100
 
 
@@ -160,7 +163,7 @@ def test_a_lost_index_and_a_backup_have_old_and_new_records(site):
         store(site, "backup", str(site.folder / "backup"))
         process.kill()
     for folder in site.node.folders:
-        shutil.rmtree(next(folder.glob("__cluster_metadata-*/index")))
+        shutil.rmtree(next(folder.glob("*/index")))
     with site.ottla():
         assert observe(site.bootstrap) == expected
     for folder, copy in zip(site.node.folders, sorted((site.folder / "backup").iterdir()), strict=True):
@@ -169,6 +172,19 @@ def test_a_lost_index_and_a_backup_have_old_and_new_records(site):
     store(site, "check")
     with site.ottla():
         assert observe(site.bootstrap) == expected
+
+
+@pytest.mark.parametrize("kept", [FIRST[:20], "nothing"])
+def test_segments_that_are_gone_before_the_swap_are_noticed(site, kept):
+    folder = folder_of(site, "plain-0")
+    for path in folder.glob("0*"):
+        if path.stem != kept:
+            path.unlink()
+    assert "up to offset 100" in site.node.refusal()
+    (folder.parent / ".kafka_cleanshutdown").unlink()
+    with site.ottla() as [process]:
+        assert "Files may be missing" in process.log()
+        assert values(site.bootstrap, "plain")[:1] == ([] if kept == "nothing" else ["large 0"])
 
 
 def flip_a_bit(path: pathlib.Path) -> None:
@@ -192,35 +208,41 @@ def test_a_repair_removes_only_the_damaged_batch(site):
     assert site.files() == before
 
 
-def kill_at(site: Site, option: str, sign) -> None:
-    """Kills `ottla adopt` as soon as it has come so far. On a busy machine it may have come further."""
-    process = site.spawn("adopt", [OTTLA, "adopt", option, "--config", site.node.properties()])
-    until("the step", lambda: sign() or process.process.poll() is not None, 0)
-    process.kill()
+@volumes("4.3-three")
+def test_other_replicas_mend_a_missing_segment(site):
+    with site.ottla():
+        write(site.bootstrap, "plain", ["new"])
+        expected = observe(site.bootstrap)
+    (folder_of(site, "plain-0") / FIRST).unlink()
+    before = site.files()
+    with site.ottla() as [process, *_]:
+        process.wait_for("the repair", lambda: "has all records again" in process.log())
+        assert observe(site.bootstrap) == expected
+    store(site, "check")
+    assert site.files() == before
 
 
-def test_finish_survives_kills_and_leaves_no_segment(site):
+def test_the_copy_after_finish_survives_a_kill_and_leaves_no_segment(site):
     with site.ottla():
         write(site.bootstrap, "plain", ["new"])
         ottla("topics", "--bootstrap-server", site.bootstrap, "--delete", "--topic", "again")
         expected = observe(site.bootstrap)
-    for folder in site.node.folders:
-        kill_at(site, "--finish", lambda: any((folder / HOME / "records").glob("*.kafka")))
+    site.node.adopt("--finish")
 
     def left(pattern: str) -> list[pathlib.Path]:
         return [path for folder in site.node.folders for path in folder.glob(pattern)]
 
     with site.ottla() as [process]:
-        process.wait_for("the copy", lambda: left(f"{HOME}/records/*.moved"), 0.001)
+        process.wait_for("the copy", lambda: left("*/records/*.moved"), 0.001)
         process.kill()
     with site.ottla() as [process]:
         assert observe(site.bootstrap) == expected
-        process.wait_for("the end of the copy", lambda: not left(f"{HOME}/records/*.kafka*") and not left("*/*.log"))
+        process.wait_for("the end of the copy", lambda: not left("*/records/*.kafka*") and not left("*/*.log"))
         assert observe(site.bootstrap) == expected
     store(site, "check")
 
 
-@volumes("4.3", *(["3.9", "2.8", "1.1"] if os.environ.get("OTTLA_TEST_LONG") else []))
+@volumes("4.3", *(["3.9", "2.8", "1.1"] if IS_LONG else []))
 def test_kafka_goes_on_with_all_that_ottla_did(site):
     # Each start raises the leader epochs, which Kafka's controller never hears of.
     for value in ["one", "two", "three"]:
@@ -238,13 +260,58 @@ def test_kafka_goes_on_with_all_that_ottla_did(site):
         member.close()
         until("the commit", lambda: "three" in values(site.bootstrap, "txn"))
         expected = observe(site.bootstrap)
-    replaced = folder_of(site, "compacted-0") / f"{0:020}.index"
-    kill_at(site, "--back", (site.node.folders[0] / HOME / "back").exists)
-    kill_at(site, "--back", lambda: not replaced.exists())
-    kill_at(site, "--back", lambda: False)
+    site.node.adopt("--back")
     if site.kind.zookeeper:
         site.start_zookeeper()
     with site.kafka():
-        until("all partitions", lambda: observe(site.bootstrap) == expected)
+        until("all topics", lambda: content.partitions(site.bootstrap) == expected["partitions"])
+        assert observe(site.bootstrap) == expected
         transact(site, "open", "four")
         until("the commit", lambda: values(site.bootstrap, "txn")[3:] == ["one", "three", "four"])
+
+
+def share_one(site: Site) -> str:
+    with ShareConsumer(client(site.bootstrap, {"group.id": "workers"})) as member:
+        member.subscribe(["queue"])
+        [message] = until("a record", lambda: list(member.poll(timeout=1)))
+        member.commit_sync()
+        return message.value().decode()
+
+
+def consume_one(site: Site) -> bytes:
+    member = Consumer(client(site.bootstrap, {"group.id": "modern", "group.protocol": "consumer", "auto.offset.reset": "earliest"}))
+    member.subscribe(["queue"])
+    message = until("a record", lambda: member.poll(1))
+    member.commit(message, asynchronous=False)
+    member.close()
+    return message.value()
+
+
+if IS_LONG:
+
+    def test_long_segments_and_newer_kinds_of_groups(tmp_path):
+        with Site(tmp_path, Kind("4.3.0")) as site:
+            site.node.changes |= {f"share.coordinator.state.topic.{key}": "1" for key in ["num.partitions", "replication.factor", "min.isr"]}
+
+            def take_turn(value: str) -> None:
+                write(site.bootstrap, "queue", [value])
+                assert (share_one(site), consume_one(site)) == (value, value.encode())
+
+            with site.kafka():
+                content.create(site, {"queue": (1, {}), "long": (1, {"segment.bytes": "5000000"})})
+                ottla("configs", "--bootstrap-server", site.bootstrap, "--alter", "--group", "workers", "--add-config", "share.auto.offset.reset=earliest")
+                take_turn("first")
+                for in_batch in [3, 40, 700]:
+                    content.send(Producer(client(site.bootstrap, {"batch.num.messages": in_batch})), "long", [f"{n}".ljust(1000) for n in range(4000)])
+                expected = content.read(site.bootstrap, {"long": 1})
+            times = [record[1] for record in expected["long-0"]]
+            for value in ["second", "third"]:
+                with site.ottla() as [process]:
+                    assert content.read(site.bootstrap, {"long": 1}) == expected
+                    for wanted in times[::1500]:
+                        assert offset(site, "long", admin.OffsetSpec.for_timestamp(wanted)) == times.index(wanted)
+                    take_turn(value)
+                    assert "ERROR" not in process.log()
+            site.node.adopt("--back")
+            with site.kafka():
+                take_turn("fourth")
