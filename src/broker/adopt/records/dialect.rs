@@ -12,6 +12,7 @@ use super::survey::KafkaLog;
 use super::{RecordsError, if_there};
 use crate::config::meta_properties;
 use crate::coordinator::records::{FormatError, Writer};
+use crate::group::consumer::records::value_for_kafka;
 use crate::group::records::{CommittedOffset, Key, StoredGroup, parse_group, parse_key, parse_offset};
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::batch_error::BatchError;
@@ -114,7 +115,8 @@ impl Translator<'_> {
             GROUP_METADATA_TOPIC => match parse_key(key)? {
                 Key::Offset { .. } => Some(self.offset_value(&parse_offset(value)?)),
                 Key::Group { .. } if self.dialect == Dialect::Before2_4 => Some(old_group_value(&parse_group(value)?)),
-                Key::Group { .. } | Key::Other(_) => None,
+                Key::Group { .. } => None,
+                Key::Other(_) => value_for_kafka(key, value),
             },
             TRANSACTION_STATE_TOPIC if self.dialect != Dialect::Current => {
                 match transaction::records::read(key, Some(value))? {

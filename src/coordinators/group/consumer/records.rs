@@ -97,6 +97,16 @@ fn member_value(data: &MemberData) -> Bytes {
     writer.tagged_fields(&[(FIRST_TAG, &own.tagged_fields(&[]).done())]).done()
 }
 
+/// A value as Kafka needs it, if that differs. Kafka takes a member without the tagged field for a classic one, but
+/// older versions of Ottla cannot read the null in it.
+pub fn value_for_kafka(key: &[u8], value: &[u8]) -> Option<Bytes> {
+    let Ok(Some((_, Loaded::Change(Change::Member(_, Some(data)))))) = parse(key, Some(value)) else { return None };
+    let own = member_value(&data);
+    let (_no_tags, fields) = own.split_last().filter(|_| data.classic.is_none())?;
+    let null = Writer::default().tagged_fields(&[(FIRST_TAG, &[0_u8][..])]).done();
+    Some(Bytes::from([fields, &null[..]].concat()))
+}
+
 pub fn target_value(target: &Partitions) -> Bytes {
     let mut writer = Writer::new(VALUE_VERSION).compact_count(target.topics().len());
     for (topic_id, partitions) in target.topics() {
@@ -240,7 +250,8 @@ fn parse_member(reader: &mut Reader<'_>) -> Result<MemberData, FormatError> {
 }
 
 fn parse_classic(reader: &mut Reader<'_>) -> Result<Option<ClassicMember>, FormatError> {
-    if reader.i8("whether there is a classic member")? < 0 {
+    // In a tagged field, Kafka writes 0 for null.
+    if reader.i8("whether there is a classic member")? <= 0 {
         return Ok(None);
     }
     let session_timeout_ms = reader.i32("the session timeout")?;
@@ -393,6 +404,14 @@ mod tests {
         let gone = Change::Member("m".into(), None);
         let tombstone = record("g", &gone);
         assert_eq!(parse(&tombstone.key, tombstone.value.as_deref()), Ok(Some(("g".into(), Loaded::Change(gone)))));
+    }
+
+    #[test]
+    fn kafka_says_that_a_member_is_not_classic() {
+        let kafkas = hex("00000269000263032f6803026103626301000000050672616e676501000100");
+        let own = record("g", &member(false));
+        assert_eq!(parse(&own.key, Some(&kafkas)), Ok(Some(("g".into(), Loaded::Change(member(false))))));
+        assert_eq!(value_for_kafka(&own.key, &own.value.unwrap()).as_deref(), Some(&kafkas[..]));
     }
 
     #[test]
