@@ -181,9 +181,8 @@ def test_segments_that_are_gone_before_the_swap_are_noticed(site, kept):
         if path.stem != kept:
             path.unlink()
     assert "up to offset 100" in site.node.refusal()
-    (folder.parent / ".kafka_cleanshutdown").unlink()
-    with site.ottla() as [process]:
-        assert "Files may be missing" in process.log()
+    (folder.parent / "recovery-point-offset-checkpoint").unlink()
+    with site.ottla():
         assert values(site.bootstrap, "plain")[:1] == ([] if kept == "nothing" else ["large 0"])
 
 
@@ -261,6 +260,7 @@ def test_kafka_goes_on_with_all_that_ottla_did(site):
         until("the commit", lambda: "three" in values(site.bootstrap, "txn"))
         expected = observe(site.bootstrap)
     site.node.adopt("--back")
+    assert any(site.folder.glob(f"*/*/replaced/compacted-0/{FIRST}"))
     if site.kind.zookeeper:
         site.start_zookeeper()
     with site.kafka():

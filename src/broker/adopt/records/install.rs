@@ -13,6 +13,8 @@ use super::{RecordsError, at, if_there, parent, read_note, sync_names};
 pub(super) const STAGE: &str = "back";
 /// A file in [`STAGE`], with all [`Removal`]s.
 pub(super) const PLAN: &str = "plan";
+/// A folder beside [`STAGE`]. It keeps the files that Kafka loses, until people remove the store's folder.
+const REPLACED: &str = "replaced";
 
 /// What one of Kafka's folders loses.
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,15 +32,17 @@ pub fn install(store_dir: &Path) -> Result<(), RecordsError> {
         return Ok(());
     }
     for Removal { folder, files, cut } in read_note::<Vec<Removal>>(&stage.join(PLAN))?.unwrap_or_default() {
-        let folder = log_dir.join(folder);
+        let (kept, folder) = (store_dir.join(REPLACED).join(&folder), log_dir.join(&folder));
+        fs::create_dir_all(store_dir.join(REPLACED)).and_then(|()| fs::create_dir_all(&kept)).map_err(at(&kept))?;
         for name in files {
-            if_there(&folder.join(name), fs::remove_file)?;
+            if_there(&folder.join(&name), |path| fs::rename(path, kept.join(&name)))?;
         }
         if let Some((name, length_bytes)) = cut {
             let path = folder.join(name);
             let file = File::options().write(true).open(&path).map_err(at(&path))?;
             file.set_len(length_bytes).and_then(|()| file.sync_all()).map_err(at(&path))?;
         }
+        sync_names(&kept)?;
         sync_names(&folder)?;
     }
     if_there(&stage.join(PLAN), fs::remove_file)?;

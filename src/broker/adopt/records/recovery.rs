@@ -9,7 +9,7 @@ use std::path::Path;
 
 use super::listing::{Listing, SegmentFiles};
 use super::producers::ProducerState;
-use super::side_files::{CLEAN_STOP, last_entry};
+use super::side_files::{RECOVERY_POINTS, last_entry};
 use super::walk::{Batch, Walk};
 use super::{RecordsError, damaged};
 use crate::log::epochs::Epochs;
@@ -98,14 +98,16 @@ impl Recovery<'_> {
         Ok(log)
     }
 
-    /// Notices if the last segments are gone. New records would get their offsets.
+    /// Notices if the last segments are gone. New records would get their offsets, and followers would truncate.
     fn check_synced_end(&self, log: &mut Recovered) -> Result<(), RecordsError> {
         let end_offset = log.end_offset();
         let Some(synced_end) = self.recovery_point.filter(|point| *point > end_offset) else { return Ok(()) };
         let what = format!("ends at offset {end_offset}, but Kafka had stored records up to offset {synced_end}");
-        // The recovery point may be outdated after a crash, and after the way back, which writes no index.
-        if self.stopped_cleanly && self.listing.segments.last().is_none_or(|last| last.offset_index.is_some()) {
-            let advice = format!("Put its files back. To go on without them, remove {CLEAN_STOP} in the log directory");
+        // The recovery point may be outdated after the way back, which writes no index.
+        if self.listing.segments.last().is_none_or(|last| last.offset_index.is_some()) {
+            let advice = format!(
+                "Put its files back. If other nodes have replicas of everything here, start this node with empty log directories. To give these records up on all nodes, remove {RECOVERY_POINTS} in the log directory"
+            );
             return Err(damaged(self.folder, format!("{what}. {advice}")));
         }
         log.notes.push(format!("{} {what}. Files may be missing.", self.folder.display()));
