@@ -6,6 +6,7 @@ import os
 import pathlib
 import random
 import subprocess
+from collections.abc import Iterator
 from typing import Any
 
 import brokers
@@ -80,6 +81,13 @@ class Generator:
 
 
 @pytest.fixture(scope="module")
+def broker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Broker]:
+    """Not the shared one, since the tests change the global level."""
+    with Broker(tmp_path_factory.mktemp("oracle")) as started:
+        yield started
+
+
+@pytest.fixture(scope="module")
 def cases(broker: Broker) -> Cases:
     """Java's answers. The old schema of each pair is registered."""
     pairs = [[json.dumps(Generator(seed, rate).of_kind("record", "r", ""), indent=seed % 2) for rate in (0, 0.12)] for seed in range(PAIRS)]
@@ -101,8 +109,8 @@ def test_the_canonical_text_is_javas(broker: Broker, cases: Cases) -> None:
 def test_the_verdicts_are_javas(broker: Broker, cases: Cases, level: str) -> None:
     assert PAIRS / 5 < sum(not case[level] for case in cases) < PAIRS * 4 / 5
     assert len({kind for case in cases for kind in case[level]}) == 6
+    broker.registry.ok("PUT", "/config", {"compatibility": level})
     for case in cases:
-        broker.registry.ok("PUT", f"/config/{case['subject']}", {"compatibility": level})
         answer = broker.registry.ok("POST", f"/compatibility/subjects/{case['subject']}/versions/1?verbose=true", {"schema": case["new"]})
         assert answer["is_compatible"] == (not case[level]), case
         # Java also says TYPE_MISMATCH for a missing field whose type is an enum with a default.
@@ -118,8 +126,10 @@ def test_the_consumer_prints_javas_json(broker: Broker, cases: Cases, name: str)
         """The last digit of a float depends on the version of Java."""
         return json.loads(text, parse_float=lambda digits: pytest.approx(float(digits)))
 
-    for line, case in zip(printed.strip().split("\n"), cases, strict=True):
-        assert json.loads(line) == rounded(case["json"])
+    # What the tool says on standard error comes last.
+    for line, case in zip(printed.split("\n")[:PAIRS], cases, strict=True):
+        # Java prints nothing for a record without fields.
+        assert json.loads(line) == rounded(case["json"] or "{}")
 
 
 def test_the_producer_writes_javas_bytes(broker: Broker, cases: Cases, name: str) -> None:
