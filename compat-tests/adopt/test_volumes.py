@@ -99,6 +99,9 @@ def test_refusals_name_their_cause_and_change_nothing(tmp_path: pathlib.Path) ->
             log.seek(2000)
             log.write(b"damage" * 10)
         assert "is damaged" in refusal(site)
+        with open(log.name, "r+b") as log:
+            log.truncate(12 + int.from_bytes(log.read(12)[8:], "big"))
+        assert "but it had reached" in refusal(site)
 
 
 def test_only_one_broker_has_the_folders(tmp_path: pathlib.Path) -> None:
@@ -222,6 +225,8 @@ def test_three_nodes(name: str, fate: str, tmp_path: pathlib.Path) -> None:
             log = next(first.folders[0].glob("__cluster_metadata-0/*.log"))
             log.write_bytes(log.read_bytes().split(b"plain")[0])
             (first.folders[0] / ".kafka_cleanshutdown").unlink(missing_ok=True)
+            for snapshot in log.parent.glob("*.snapshot"):
+                snapshot.unlink()
             assert "ACLs: 0" in first.adopt("--check")
         else:
             shutil.rmtree(first.folders[0])

@@ -35,7 +35,13 @@ pub(super) fn find(folders: &[Folder]) -> Result<Metadata, AdoptError> {
         ));
     };
     let path = folder.path.join(LOG);
+    // Kafka names such a file after the log's end, when it stops or begins a segment.
+    let reached = names(&path)?.iter().filter_map(|name| name.strip_suffix(".snapshot")?.parse::<i64>().ok()).max();
     let metadata = read(&path, !folder.path.join(".kafka_cleanshutdown").exists())?;
+    if let Some(reached) = reached.filter(|reached| *reached > metadata.position.1) {
+        let what = format!("the log ends at offset {}, but it had reached {reached}", metadata.position.1);
+        return Err(unreadable(&path, what.into()));
+    }
     if !metadata.features.contains_key(METADATA_VERSION) {
         return refuse(format!("{} has no {METADATA_VERSION}: {TOO_OLD}", path.display()));
     }
