@@ -57,8 +57,9 @@ pub async fn alter(visit: &Visit, of: Configured, wanted: ConfigChange) -> Resul
     let (mut change, mut added, mut deleted) = (Change::default(), Vec::new(), Vec::new());
     for (key, value) in &task.configs {
         let known = known.iter().find(|config| config.name == *key);
-        let value =
-            value.clone().map(|value| if known.is_none_or(|one| one.sensitive) { "SECRET".into() } else { value });
+        let value = value
+            .clone()
+            .map(|value| if known.map_or(kind == "broker", |one| one.sensitive) { "SECRET".into() } else { value });
         match &value {
             Some(value) if value.contains([',', '=']) => added.push(format!("{key}=[{value}]")),
             Some(value) => added.push(format!("{key}={value}")),
