@@ -25,9 +25,9 @@ COPY ottla /ottla
 FROM ${BINARY} AS binary
 
 FROM ${RUNTIME_IMAGE}
-# nc and netstat are for users' health checks. bash, sed, awk and hostname are in the base image.
+# curl, nc and netstat are for users' health checks. bash, sed, awk and hostname are in the base image.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends libcap2-bin netcat-openbsd net-tools \
+    && apt-get install -y --no-install-recommends curl libcap2-bin netcat-openbsd net-tools \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/*
 
 COPY deploy/image/rootfs /

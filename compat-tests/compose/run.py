@@ -469,6 +469,19 @@ def check_little_memory(_):
         docker("rm", "--force", "--volumes", broker)
 
 
+def check_registry(command):
+    """The registry's service answers at its name and port, with the broker's schemas."""
+    with Project(command, "cp-schema-registry") as project:
+        wait_healthy(project.container("schema-registry"))
+        inside = ("exec", project.container("kafka"))
+        docker(*inside, "cub", "sr-ready", "schema-registry", "8085", "60")
+        curl = (*inside, "curl", "--silent", "--show-error", "--fail", "--noproxy", "*")
+        docker(*curl, "--json", r'{"schema": "\"string\""}', "http://schema-registry:8085/subjects/orders-value/versions")
+        for address in ("kafka:29092", "kafka:8081"):
+            if (found := docker(*curl, f"http://{address}/subjects")) != '["orders-value"]':
+                raise Broken(f"{address} has the subjects {found}")
+
+
 def check_swap(command, name):
     swapping.build(name)
     with Project(command, f"swap/{name}", replaces=False) as project:
@@ -572,7 +585,7 @@ def check_ports():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, swap-IMAGE")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, swap-IMAGE")
     wanted = parser.parse_args().names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
@@ -582,7 +595,7 @@ def main():
     checks = {name: lambda name=name: check_file(command, name) for name in FILES}
     checks |= {name: lambda name=name: check_secure(command, name) for name in SECURE}
     checks |= {name: lambda name=name: check_cluster(command, name) for name in CLUSTERS}
-    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users}.items():
+    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users, "registry": check_registry}.items():
         checks[name] = lambda check=check: check(command)
     swapped = swapping.IMAGES if wanted or os.environ.get("OTTLA_TEST_LONG") else ["wurstmeister"]
     checks |= {f"swap-{name}": lambda name=name: check_swap(command, name) for name in swapped}
