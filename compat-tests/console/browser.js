@@ -70,7 +70,7 @@ export class Visitor {
       await this.sees("no view with this address");
     }
     await this.page.goto(`${this.url}#/${view}`);
-    await this.page.locator("h1", { hasNotText: "Not found" }).waitFor();
+    await this.sees(/^(?!Not found)./, "h1");
     await this.settled();
   }
 
