@@ -46,7 +46,7 @@ pub enum AdoptError {
 impl AdoptError {
     /// Whether people have to change or decide something.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::Refused(_))
+        matches!(self, Self::Refused(_) | Self::Records(records::RecordsError::Damaged { .. }))
     }
 }
 

@@ -113,6 +113,12 @@ impl Back<'_> {
                 log_starts.insert((log.topic.clone(), log.partition), replica.row.log_start_offset);
             }
             let common_end = common_end(log, origin, &replica)?;
+            if Some(common_end.max(log.start_offset)) < log.high_watermark {
+                let what = format!(
+                    "has committed records from offset {common_end} on that Ottla has truncated, so Ottla's do not fit behind them. Nothing is changed. Use MirrorMaker to copy the new records, or start Kafka without them"
+                );
+                return Err(damaged(&log_dir.join(&origin.folder), what));
+            }
             if common_end < replica.row.log_end_offset.max(log.end_offset) {
                 let translator = Translator { dialect, log, leader_epoch: origin.leader_epoch, now_ms: self.now_ms };
                 let from_offset = self.stage_partition(&stage, &replica, &translator, common_end)?;

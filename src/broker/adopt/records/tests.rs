@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::listing::{file_name, names};
-use super::side_files::{CLEAN_STOP, EPOCHS, LOG_STARTS, RECOVERY_POINTS};
+use super::side_files::{CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use super::*;
 use crate::log::epochs::EpochEntry;
 use crate::log::transactions::AbortedTransaction;
@@ -264,6 +264,17 @@ fn kafka_gets_new_batches_in_the_place_of_a_torn_end_and_of_truncated_ones() {
         assert!(!volume.path(CLEAN_STOP).exists(), "an old Kafka would not read the new segment");
         assert!(!volume.path(&name(20, "snapshot")).exists() && !volume.path(&name(10, "index")).exists());
     }
+}
+
+#[test]
+fn kafka_never_loses_committed_records_to_a_truncation() {
+    let mut files = files(true);
+    files.insert(HIGH_WATERMARKS.into(), b"0\n1\nt 0 18\n".to_vec());
+    let volume = Volume::with(&files);
+    let store = volume.adopt();
+    write(&*store, Write::Truncate { local_id: LocalId(0), end_offset: 17, state: Vec::new() });
+    let error = give_back(&[store], 0, &|_, _| ()).unwrap_err();
+    assert!(error.to_string().contains("committed records from offset 17"), "{error}");
 }
 
 #[test]
