@@ -180,7 +180,7 @@ def fill_acls(site: Site) -> None:
 
 def fill_users(site: Site) -> list[str]:
     """Returns the id and the password of a delegation token, if this Kafka is new enough."""
-    at = ["--zookeeper", site.zookeeper_connect] if site.kind.zookeeper else ["--bootstrap-server", site.bootstrap]
+    at = ["--zookeeper", site.zookeeper_connect] if not site.kind.since(3) else ["--bootstrap-server", site.bootstrap]
     alter = ["kafka.admin.ConfigCommand", *at, "--alter", "--entity-type", "users", "--entity-name"]
     site.tool(*alter, "CN=bob b", "--entity-type", "clients", "--entity-default", "--add-config", "producer_byte_rate=123456")
     if not site.kind.has_users:

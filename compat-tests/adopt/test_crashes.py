@@ -12,7 +12,7 @@ import pytest
 from harness import HERE, OTTLA, Site, until
 from jars import brokers
 
-POINTS = [("", 1)] if os.environ.get("OTTLA_TEST_LONG") else [("state.json", 1), ("", 37)]
+POINTS = [("", 1)] if os.environ.get("OTTLA_TEST_LONG") else [("state.json", 1), ("", 71)]
 
 
 @pytest.fixture(scope="module")
