@@ -536,7 +536,7 @@ metrics! {
     STORE_USED_BYTES, "ottla_store_used_bytes", Gauge, ["log_dir"], CLOSED,
         "Disk space of all records, including deleted ones that are still on the disk.";
     REGISTRY_SUBJECTS, "ottla_registry_subjects", Gauge, [], 1,
-        "Subjects of the schema registry that are not deleted. Shown after the registry's first use on this node.";
+        "Subjects of the schema registry that are not deleted. Shown if the topic _schemas exists.";
     REGISTRY_SCHEMAS, "ottla_registry_schemas", Gauge, ["type"], CLOSED,
         "Schema ids in the registry, by format.";
     REGISTRY_REQUESTS, "ottla_registry_requests_total", Counter, ["method", "status"], CLOSED,
