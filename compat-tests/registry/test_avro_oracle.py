@@ -38,7 +38,8 @@ class Generator:
 
     def dressed(self, place: str, keys: dict[str, Any], **optional: list[Any]) -> dict[str, Any]:
         """With some optional keys, in any order."""
-        for key, options in {"doc": ["", "A note."], "z": PROPERTIES, "connect.a": PROPERTIES, **optional}.items():
+        common: dict[str, list[Any]] = {"doc": ["", "A note."], "z": PROPERTIES, "connect.a": PROPERTIES}
+        for key, options in (common | optional).items():
             if self.pick(f"{place} has {key}", [True, False]):
                 keys[key] = self.pick(f"{place} {key}", options)
         return dict(random.Random(f"{self.seed} {place}").sample(list(keys.items()), len(keys)))
