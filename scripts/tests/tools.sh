@@ -121,7 +121,7 @@ install_tools() {
     done
     # Several parts share the Python clients, and must not install them at the same time.
     case " $* " in
-        *\ python\ * | *\ kafka-python\ * | *\ oracle\ * | *\ old-clients\ * | *\ cluster\ * | *\ security\ * | *\ compose\ * | *\ console\ *)
+        *\ python\ * | *\ kafka-python\ * | *\ oracle\ * | *\ old-clients\ * | *\ cluster\ * | *\ security\ * | *\ compose\ * | *\ console\ * | *\ adopt\ *)
             ! has_tool venv || "$ROOT/compat-tests/python/venv.sh" >/dev/null
             ;;
     esac
