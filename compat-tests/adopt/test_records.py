@@ -6,6 +6,7 @@ import pathlib
 import shutil
 import socket
 import struct
+from collections.abc import Iterator
 
 import content
 import pytest
@@ -18,13 +19,13 @@ FIRST = f"{0:020}.log"
 
 
 @pytest.fixture
-def site(request, tmp_path):
+def site(request: pytest.FixtureRequest, tmp_path: pathlib.Path) -> Iterator[Site]:
     with Site.stored(getattr(request, "param", "4.3"), tmp_path) as stored:
         stored.node.changes |= {"log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0"}
         yield stored
 
 
-def volumes(*names):
+def volumes(*names: str) -> pytest.MarkDecorator:
     return pytest.mark.parametrize("site", names, indirect=True)
 
 
@@ -40,7 +41,7 @@ def configure(site: Site, topic: str, settings: str) -> None:
     ottla("configs", "--bootstrap-server", site.bootstrap, "--alter", "--topic", topic, "--add-config", settings)
 
 
-def offset(site: Site, topic: str, spec) -> int:
+def offset(site: Site, topic: str, spec: admin.OffsetSpec) -> int:
     manager = admin.AdminClient(client(site.bootstrap))
     return results(manager.list_offsets({TopicPartition(topic, 0): spec}, request_timeout=LIMIT_S))[0].offset
 
@@ -85,7 +86,7 @@ def move(site: Site, topic: str) -> None:
     until("the move", lambda: "completed successfully" in ottla(*tool, "--verify"))
 
 
-def test_retention_compaction_moves_and_deletion_leave_kafkas_files_alone(site):
+def test_retention_compaction_moves_and_deletion_leave_kafkas_files_alone(site: Site) -> None:
     before = site.files()
     with site.ottla():
         move(site, "txn")
@@ -101,7 +102,7 @@ def test_retention_compaction_moves_and_deletion_leave_kafkas_files_alone(site):
 
 
 @volumes("3.9")
-def test_the_disk_budget_deletes_only_what_frees_space(site):
+def test_the_disk_budget_deletes_only_what_frees_space(site: Site) -> None:
     with site.ottla():
         content.create(site, {"flood": (1, {"retention.ms": "3600000"})})
         write(site.bootstrap, "flood", ["x" * 900_000] * 4)
@@ -112,7 +113,7 @@ def test_the_disk_budget_deletes_only_what_frees_space(site):
 
 
 @volumes("4.3", "1.1")
-def test_records_are_found_by_their_time(site):
+def test_records_are_found_by_their_time(site: Site) -> None:
     times = [record[1] for record in site.expected["content"]["records"]["plain-0"]]
     with site.ottla():
         for wanted in {times[0], times[50], times[-1]}:
@@ -121,7 +122,7 @@ def test_records_are_found_by_their_time(site):
 
 
 @volumes("4.3", "3.9", "2.8", "1.1")
-def test_an_open_transaction_ends_and_hides_its_records(site):
+def test_an_open_transaction_ends_and_hides_its_records(site: Site) -> None:
     with site.ottla() as [process]:
         # Kafka's coordinator knew it. Ottla's aborts it when its time is over, or when its producer starts again.
         transact(site, "open", "later")
@@ -131,7 +132,7 @@ def test_an_open_transaction_ends_and_hides_its_records(site):
 
 
 @volumes("4.3", "3.9", "1.1")
-def test_a_batch_that_kafka_has_stored_is_a_duplicate(site):
+def test_a_batch_that_kafka_has_stored_is_a_duplicate(site: Site) -> None:
     batch = (folder_of(site, "again-0") / FIRST).read_bytes()
     request = struct.pack(">hhihhhiih5siii", 0, 3, 1, -1, -1, -1, 60_000, 1, 5, b"again", 1, 0, len(batch)) + bytes(8) + batch[8:]
     with site.ottla(), socket.create_connection(("127.0.0.1", site.node.port), LIMIT_S) as connection:
@@ -142,7 +143,7 @@ def test_a_batch_that_kafka_has_stored_is_a_duplicate(site):
         assert values(site.bootstrap, "again") == ["second life"]
 
 
-def test_the_retention_of_offsets_begins_at_the_adoption(site):
+def test_the_retention_of_offsets_begins_at_the_adoption(site: Site) -> None:
     """The offset was committed when the volume was made. A group without offsets shows that the check has run."""
     site.node.changes |= {"offsets.retention.minutes": "5", "offsets.retention.check.interval.ms": "50"}
     with site.ottla():
@@ -156,7 +157,7 @@ def test_the_retention_of_offsets_begins_at_the_adoption(site):
 
 
 @volumes("4.3", "2.8")
-def test_a_lost_index_and_a_backup_have_old_and_new_records(site):
+def test_a_lost_index_and_a_backup_have_old_and_new_records(site: Site) -> None:
     with site.ottla() as [process]:
         write(site.bootstrap, "plain", ["new"])
         expected = observe(site.bootstrap)
@@ -175,7 +176,7 @@ def test_a_lost_index_and_a_backup_have_old_and_new_records(site):
 
 
 @pytest.mark.parametrize("kept", [FIRST[:20], "nothing"])
-def test_segments_that_are_gone_before_the_swap_are_noticed(site, kept):
+def test_segments_that_are_gone_before_the_swap_are_noticed(site: Site, kept: str) -> None:
     folder = folder_of(site, "plain-0")
     for path in folder.glob("0*"):
         if path.stem != kept:
@@ -192,7 +193,7 @@ def flip_a_bit(path: pathlib.Path) -> None:
     path.write_bytes(changed)
 
 
-def test_a_repair_removes_only_the_damaged_batch(site):
+def test_a_repair_removes_only_the_damaged_batch(site: Site) -> None:
     flip_a_bit(folder_of(site, "plain-0") / FIRST)
     before = site.files()
     with site.ottla():
@@ -208,7 +209,7 @@ def test_a_repair_removes_only_the_damaged_batch(site):
 
 
 @volumes("4.3-three")
-def test_other_replicas_mend_a_missing_segment(site):
+def test_other_replicas_mend_a_missing_segment(site: Site) -> None:
     with site.ottla():
         write(site.bootstrap, "plain", ["new"])
         expected = observe(site.bootstrap)
@@ -221,7 +222,7 @@ def test_other_replicas_mend_a_missing_segment(site):
     assert site.files() == before
 
 
-def test_the_copy_after_finish_survives_a_kill_and_leaves_no_segment(site):
+def test_the_copy_after_finish_survives_a_kill_and_leaves_no_segment(site: Site) -> None:
     with site.ottla():
         write(site.bootstrap, "plain", ["new"])
         ottla("topics", "--bootstrap-server", site.bootstrap, "--delete", "--topic", "again")
@@ -242,7 +243,7 @@ def test_the_copy_after_finish_survives_a_kill_and_leaves_no_segment(site):
 
 
 @volumes("4.3", *(["3.9", "2.8", "1.1"] if IS_LONG else []))
-def test_kafka_goes_on_with_all_that_ottla_did(site):
+def test_kafka_goes_on_with_all_that_ottla_did(site: Site) -> None:
     # Each start raises the leader epochs, which Kafka's controller never hears of.
     for value in ["one", "two", "three"]:
         with site.ottla():
@@ -289,7 +290,7 @@ def consume_one(site: Site) -> bytes:
 
 if IS_LONG:
 
-    def test_long_segments_and_newer_kinds_of_groups(tmp_path):
+    def test_long_segments_and_newer_kinds_of_groups(tmp_path: pathlib.Path) -> None:
         with Site(tmp_path, Kind("4.3.0")) as site:
             site.node.changes |= {f"share.coordinator.state.topic.{key}": "1" for key in ["num.partitions", "replication.factor", "min.isr"]}
 
