@@ -40,6 +40,8 @@ async function consume (topics, { groupId = unique('group'), ...settings } = {})
   member.leave = async () => {
     if (!member.left) {
       member.left = true
+      // If another member leaves at the same time, this one may begin to join again, which fails once it is closed.
+      consumer.on('error', () => {})
       await stream.close()
       await consumer.close(true)
     }
