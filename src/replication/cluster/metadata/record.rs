@@ -397,7 +397,7 @@ mod tests {
     #[test]
     fn unknown_versions_kinds_and_fields_are_errors() {
         for text in [
-            r#"{"version":6,"base_offset":0,"records":[]}"#,
+            r#"{"version":255,"base_offset":0,"records":[]}"#,
             r#"{"version":0,"base_offset":0,"records":[]}"#,
             r#"{"version":1,"base_offset":0,"records":[{"TopicRenamed":{"id":"x"}}]}"#,
             r#"{"version":1,"base_offset":0,"records":[{"TopicDeleted":{"id":"00000000-0000-0000-0000-000000000005","why":1}}]}"#,
