@@ -55,6 +55,7 @@ def build(name: str) -> None:
     facts = [f"--build-arg={key}={value}" for key, value in {"OWNER": image.owner, "VOLUME": image.volume, "DATA": image.data}.items()]
     with tempfile.TemporaryDirectory() as folder:
         context = shutil.copytree(HERE / "swap", pathlib.Path(folder, "context"))
+        shutil.copy(HERE.parents[1] / "scripts" / "report-errors.sh", context)
         (context / "jars").mkdir()
         for jar in jars.class_path(image.kafka).split(":"):
             shutil.copy(jar, context / "jars")

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Checks the format, lints and types of the page and its tests. `lint.sh --write` repairs what it can.
 set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/report-errors.sh"
 cd "$(dirname "$0")"
 ../node/install.sh "$PWD"
 PATH="$PWD/node_modules/.bin:$PATH"
