@@ -1,0 +1,3 @@
+//! Objects in a bucket.
+
+pub mod objects;
