@@ -39,6 +39,7 @@ use crate::adopt::{AdoptError, Adopted};
 use crate::api::dispatch::Dispatcher;
 use crate::api::local_client::LocalClients;
 use crate::api::{Broker, BrokerParts};
+use crate::archive::Archiver;
 use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
 use crate::config::listener::{Listener, Listeners};
@@ -396,6 +397,15 @@ impl Node {
             socket_timeout: milliseconds(config.replica_socket_timeout_ms.into()),
             fetch_wait_max: options.fetch_wait_max,
         });
+        tasks.spawn(
+            Archiver {
+                replicas: Arc::clone(&replicas),
+                cluster: Arc::clone(&cluster),
+                config: broker.shared_config(),
+                clock: Arc::clone(&broker.clock),
+            }
+            .run(),
+        );
         tasks.spawn(Replicator { replicas, cluster, leaders, options }.run());
         tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
         if config.is_broker() {

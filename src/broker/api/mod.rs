@@ -199,6 +199,11 @@ impl Broker {
         self.config.load_full()
     }
 
+    /// For tasks that read the current values without the broker.
+    pub fn shared_config(&self) -> Arc<ArcSwap<BrokerConfig>> {
+        Arc::clone(&self.config)
+    }
+
     pub fn set_config(&self, config: Arc<BrokerConfig>) {
         self.config.store(config);
     }

@@ -270,6 +270,7 @@ fn validate(
     check_min_in_sync(image, resource, values, removed)?;
     let exists = resource.kind != ResourceKind::Topic || image.topic(&resource.name).is_some();
     rules.validate(resource, &after, exists.then_some(existing))?;
+    super::archives::check_policy(image, resource, &after)?;
     Ok(after)
 }
 

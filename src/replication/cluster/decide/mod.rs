@@ -4,6 +4,7 @@
 //! placement) come from [`Randomness`] and are stored in the records.
 
 pub mod acls;
+pub mod archives;
 pub mod brokers;
 pub mod configs;
 pub mod elections;

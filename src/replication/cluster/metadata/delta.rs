@@ -18,6 +18,8 @@ pub struct Delta {
     pub topics_deleted: BTreeMap<Uuid, Arc<Topic>>,
     /// Partitions that were added to an existing topic, or whose replicas, ISR, leader or epochs changed.
     pub partitions: BTreeSet<TopicIdPartition>,
+    /// Partitions whose archive changed. Their topic may be new, or deleted since.
+    pub archives: BTreeSet<TopicIdPartition>,
     pub configs: BTreeSet<ConfigResource>,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<BrokerId>,
@@ -33,6 +35,7 @@ impl Delta {
         self.topics_created.is_empty()
             && self.topics_deleted.is_empty()
             && self.partitions.is_empty()
+            && self.archives.is_empty()
             && self.configs.is_empty()
             && self.brokers.is_empty()
             && !self.features_changed
@@ -75,6 +78,7 @@ impl Delta {
         for partition in later.partitions {
             self.partition_changed(partition);
         }
+        self.archives.extend(later.archives);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
         self.features_changed |= later.features_changed;
@@ -116,6 +120,8 @@ impl Delta {
                 delta.brokers.insert(broker.id);
             }
         }
+        let changed = new.archives().filter(|(id, archive)| old.archive(id) != Some(archive));
+        delta.archives = changed.map(|(id, _)| *id).collect();
         delta.features_changed = !old.features().eq(new.features());
         delta.producer_ids_changed = old.next_producer_id() != new.next_producer_id();
         delta.quotas_changed = !old.quotas().eq(new.quotas());

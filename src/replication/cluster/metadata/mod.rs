@@ -1,6 +1,7 @@
 //! What the metadata is: its records, the image that they build, and how readers get each new image. Knows no Raft.
 
 pub mod apply;
+pub mod archive;
 pub mod change;
 pub mod delta;
 pub(super) mod departed;

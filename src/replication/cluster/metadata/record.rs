@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
+use super::archive::{ARCHIVES_SINCE, Archive};
 use super::format::{FIRST_VERSION, NEWEST_VERSION};
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::security::acl::Acl;
 use crate::security::delegation_token::DelegationToken;
 use crate::security::sasl::{ScramCredential, ScramHash};
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// Says that a partition has no leader.
 pub const NO_LEADER: BrokerId = -1;
@@ -274,6 +275,11 @@ pub enum Record {
     BrokersFenced {
         brokers: Vec<(BrokerId, i64)>,
     },
+    /// The partition's new archive, whole.
+    ArchiveChanged {
+        id: TopicIdPartition,
+        archive: Arc<Archive>,
+    },
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -312,6 +318,7 @@ impl Record {
             | Self::DelegationTokenChanged(_)
             | Self::DelegationTokenRemoved { .. }
             | Self::BrokersFenced { .. } => 5,
+            Self::ArchiveChanged { .. } => ARCHIVES_SINCE,
             #[cfg(test)]
             Self::MadeUp => NEWEST_VERSION,
         }

@@ -134,6 +134,7 @@ impl Partition {
                 damage.check_from(offset);
                 (damage.has_holes, damage.was_repaired) = (true, true);
             });
+            self.evict_damaged(offset);
             self.pending_changes.mend.add(self.id());
         }
         Ok(self.gap())
@@ -151,6 +152,11 @@ impl Partition {
             LogError::DamagedRecords { offset, .. } => Some(*offset),
             _ => error.failed_run().map(|run| run.base_offset),
         };
+        let last_offset = error.failed_run().map(|run| run.last_offset).or(offset);
+        if last_offset.is_some_and(|offset| self.evict_damaged(offset)) {
+            warn!(topic = %self.topic, partition = self.id().partition, %error, "records are damaged on the disk; this broker reads them from the bucket");
+            return true;
+        }
         let Some(offset) = offset.filter(|_| self.leadership().replicas > 1) else { return false };
         let offset = offset.max(self.log.start_offset());
         if self.is_lost(offset) {
