@@ -3,6 +3,7 @@
 //! This room knows no leaders, and batches and producers are only bytes to it.
 
 pub mod cache;
+pub mod cloud;
 mod footers;
 pub mod objects;
 pub mod segment;

@@ -1,6 +1,8 @@
 //! What Ottla needs of an object store. No name is written twice, so it needs no conditional writes.
 
 use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryFutureExt};
 use std::ops::Range;
 use thiserror::Error;
 
@@ -17,6 +19,11 @@ pub trait Objects: Send + Sync + 'static {
 
     /// All objects in a folder and below it, in any order. `folder` ends with a slash.
     fn list(&self, folder: &str) -> BoxFuture<Result<Vec<Listed>, BucketError>>;
+
+    /// As [`Self::list`], but the caller need not hold all names at once.
+    fn scan(&self, folder: &str) -> BoxStream<'static, Result<Listed, BucketError>> {
+        self.list(folder).map_ok(|all| stream::iter(all).map(Ok)).try_flatten_stream().boxed()
+    }
 
     /// A missing object is no error.
     fn delete(&self, keys: Vec<String>) -> BoxFuture<Result<(), BucketError>>;
