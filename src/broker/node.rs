@@ -8,6 +8,7 @@
 mod adoption;
 mod backups;
 mod bootstrap;
+mod bucket;
 mod channel_security;
 mod coordinators;
 mod disk_budget;
@@ -40,6 +41,7 @@ use crate::api::dispatch::Dispatcher;
 use crate::api::local_client::LocalClients;
 use crate::api::{Broker, BrokerParts};
 use crate::archive::Archiver;
+use crate::bucket::Bucket;
 use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
 use crate::config::listener::{Listener, Listeners};
@@ -119,6 +121,8 @@ pub enum NodeError {
     NoClusterId,
     #[error(transparent)]
     Declaration(#[from] bootstrap::DeclarationError),
+    #[error("{0}")]
+    Bucket(String),
     #[error("cannot register this broker: {0}")]
     Registration(String),
     #[error(
@@ -140,7 +144,7 @@ impl NodeError {
     /// another node or cluster.
     pub fn is_refusal(&self) -> bool {
         match self {
-            Self::Config(_) | Self::LogLevels(_) | Self::NoClusterId => true,
+            Self::Config(_) | Self::LogLevels(_) | Self::NoClusterId | Self::Bucket(_) => true,
             Self::Adopt(error) => error.is_refusal(),
             Self::Meta(error) => !matches!(error, MetaError::Io { .. }),
             _ => false,
@@ -257,6 +261,7 @@ impl Node {
         let channels = Arc::new(ChannelSecurity::new(&config)?);
         let server = Server::bind(&endpoints(&config.listeners, &channels), NetSettings::of(&config))?;
         let status = Status::new(Arc::clone(&config), server.limits(), server.memory(), channels.clone());
+        bucket::open(&status)?;
         let http = http::start(&status, channels.web_tls(&config)).await?;
         let beginning = Beginning { config, loggers, declared, identity, unusable, channels, server, status };
         match Self::open(beginning).await {
@@ -304,6 +309,9 @@ impl Node {
                 return Err(error.into());
             }
         };
+        if let Some(cloud) = status.cloud.get() {
+            replicas.set_bucket(Bucket::new(cloud.clone(), Arc::clone(&identity.cluster_id), Arc::clone(&current)));
+        }
         let log = ReplicaLog {
             topic: GROUP_METADATA_TOPIC,
             config: Arc::clone(&current),
@@ -382,6 +390,7 @@ impl Node {
         meta_properties::has_metadata_again(&config.metadata_log_dir());
         progress.takes(Step::FollowingMetadata);
         let mut tasks = Tasks::default();
+        let trial = bucket::Trial::run(&status, &broker, &mut tasks).await?;
         let (image, subscription) = broker.cluster.subscribe();
         if config.is_broker() {
             broker.replicas.wait_for_registration();
@@ -416,6 +425,7 @@ impl Node {
                 why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
             }
             // The registration is committed, so the image contains everything from before it.
+            trial.judge(&broker)?;
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
             progress.takes(Step::MakingDeclaredTopics);
             bootstrap::apply(&broker, declared).await?;

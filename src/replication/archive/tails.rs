@@ -108,13 +108,15 @@ impl Tails {
         self.copied.follow(replicas, |partition| partition.config().remote == RemoteStorage::Copy);
         let mut before = std::mem::take(&mut self.known);
         let (mut by_topic, mut waiting, mut due) = (BTreeMap::<Arc<str>, u64>::new(), Vec::new(), Vec::new());
-        let mut backlog_bytes = 0;
+        let (mut backlog_bytes, mut full_segments) = (0, BTreeMap::<Arc<str>, u64>::new());
         for partition in self.copied.partitions() {
             let Ok(leadership) = partition.check_leader(-1) else { continue };
             let known = before.remove(&partition.id()).filter(|tail| tail.leader_epoch == leadership.leader_epoch);
             let mut tail = known.unwrap_or_else(|| Tail::new(partition, leadership.leader_epoch));
             let (reason, bytes) = (tail.due(partition, now_ms), tail.bytes(partition));
             *by_topic.entry(Arc::clone(partition.topic())).or_default() += bytes;
+            *full_segments.entry(Arc::clone(partition.topic())).or_default() +=
+                bytes / segment_bytes(&partition.config()).max(1);
             backlog_bytes += bytes.saturating_sub(SEGMENT_BYTES);
             match reason {
                 _ if tail.is_busy || tail.rests_until > Instant::now() => {}
@@ -130,7 +132,7 @@ impl Tails {
         let early = self.longest(waiting);
         self.due.extend(early.into_iter().map(|partition| (partition, Due::Everything)));
         let mut report = replicas.archiving().report.lock();
-        report.tails = by_topic;
+        (report.tails, report.full_segments, report.backlog_bytes) = (by_topic, full_segments, backlog_bytes);
         let has_tail = |id| self.known.get(&id).is_some_and(|tail| tail.since_ms.is_some());
         report.problems.retain(|(id, work), _| *work != Work::Upload || has_tail(*id));
         drop(report);

@@ -32,6 +32,9 @@ const KEPT: Duration = Duration::from_secs(30);
 const BRIEFLY: Duration = Duration::from_secs(2);
 const SWEEP: Duration = Duration::from_millis(500);
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
+/// Reports name so many lost objects, and for so long after a reader has last asked.
+const MOST_LOST: usize = 100;
+const LOST_LATELY: Duration = Duration::from_secs(600);
 
 /// The segments that a reader reads.
 #[derive(Clone, Copy, Debug)]
@@ -104,6 +107,8 @@ struct State {
     searches: BTreeMap<Key, Cold<(BucketError, Instant)>>,
     has_sweeper: bool,
     logged_at: Option<Instant>,
+    /// By key.
+    lost: BTreeMap<String, (BucketError, Instant)>,
 }
 
 struct Slot {
@@ -122,6 +127,12 @@ impl State {
     }
 
     fn log(&mut self, id: TopicIdPartition, error: &BucketError) {
+        if let BucketError::Missing { key } | BucketError::Damaged { key, .. } = error {
+            if self.lost.len() >= MOST_LOST {
+                self.lost.pop_first();
+            }
+            self.lost.insert(key.clone(), (error.clone(), Instant::now()));
+        }
         if self.logged_at.is_none_or(|at| at.elapsed() >= LOGGED_EVERY) {
             self.logged_at = Some(Instant::now());
             error!(partition = %id, %error, "cannot read records from the bucket; `ottla bucket check` says more");
@@ -161,6 +172,13 @@ impl Bucket {
                 Cold::Pending(download)
             }
         }
+    }
+
+    /// The keys of the objects that readers have lately found missing or damaged.
+    pub fn lately_lost(&self) -> Vec<(String, BucketError)> {
+        let lost = &mut self.cache.state.lock().lost;
+        lost.retain(|_, (_, at)| at.elapsed() < LOST_LATELY);
+        lost.iter().map(|(key, (error, _))| (key.clone(), error.clone())).collect()
     }
 
     /// A reader has taken the batches before `end_offset`, and will probably want those up to `wanted_end`.
@@ -269,6 +287,10 @@ impl Bucket {
             let _turn = cache.downloads.acquire().await;
             let batches = bucket.block(id, &segment, &block).await;
             let mut state = cache.state.lock();
+            // Somebody has put it back. Of a damaged object, one good block says nothing.
+            if batches.is_ok() {
+                state.lost.retain(|_, (error, _)| *error != BucketError::Missing { key: segment.key(id) });
+            }
             let batches = batches.inspect_err(|error| state.log(id, error));
             if let Some(slot) = state.blocks.get_mut(&key) {
                 let loaded = batches.map(|batches| (Arc::new(Loaded { batches, end_offset, aborted }), memory));

@@ -96,6 +96,10 @@ impl LogError {
         }
     }
 
+    pub fn is_low_space(&self) -> bool {
+        matches!(self, Self::Store(StoreError::LowSpace { .. }))
+    }
+
     /// Whether the log directory takes no records now, because it is full or broken.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Store(StoreError::LowSpace { .. } | StoreError::ReadOnly { .. }))

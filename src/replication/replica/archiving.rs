@@ -30,6 +30,10 @@ pub struct Archiving {
 pub struct Report {
     /// By topic: about how many bytes of the partitions that this broker leads are not in the bucket yet.
     pub tails: BTreeMap<Arc<str>, u64>,
+    /// By topic: how many segments these tails would fill.
+    pub full_segments: BTreeMap<Arc<str>, u64>,
+    /// What the tails have beyond one segment each.
+    pub backlog_bytes: u64,
     pub problems: BTreeMap<(TopicIdPartition, Work), Problem>,
 }
 

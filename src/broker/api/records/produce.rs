@@ -20,6 +20,7 @@ use crate::api::request::context::{CloseReason, Outcome, Reply, RequestContext};
 use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::quotas::Used;
 use crate::config::RecordValidation;
+use crate::config::topic::RemoteStorage;
 use crate::log::Appended;
 use crate::log::append::BatchInfo;
 use crate::log::producers::AppendOrigin;
@@ -533,9 +534,15 @@ fn replica_failure(error: &ReplicaError, partition: &Partition) -> Failure {
         ResponseError::UnknownTopicOrPartition | ResponseError::NotLeaderOrFollower | ResponseError::KafkaStorageError
     );
     let leader = leader_elsewhere(code, partition);
-    let message = (code == ResponseError::KafkaStorageError).then(|| error.to_string());
+    let mut detail = error.to_string();
+    if matches!(error, ReplicaError::Log(error) if error.is_low_space())
+        && partition.config().remote == RemoteStorage::Copy
+    {
+        detail.push_str("; records leave the disk only when they are in the bucket, and /why says whether that works");
+    }
+    let message = (code == ResponseError::KafkaStorageError).then(|| detail.clone());
     let log_start_offset = if silent { -1 } else { partition.start_offset() };
-    Failure { error: code, detail: error.to_string(), message, record_errors: Vec::new(), log_start_offset, leader }
+    Failure { error: code, detail, message, record_errors: Vec::new(), log_start_offset, leader }
 }
 
 fn leader_elsewhere(error: ResponseError, partition: &Partition) -> Option<(i32, i32)> {
