@@ -40,7 +40,7 @@ use crate::adopt::{AdoptError, Adopted};
 use crate::api::dispatch::Dispatcher;
 use crate::api::local_client::LocalClients;
 use crate::api::{Broker, BrokerParts};
-use crate::archive::Archiver;
+use crate::archive::{Archiver, Keeper};
 use crate::bucket::Bucket;
 use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
@@ -345,6 +345,10 @@ impl Node {
             logins: channels.logins.clone(),
             key_stores: channels.clone(),
         }));
+        if let Some(bucket) = broker.replicas.bucket() {
+            let (cluster, bucket) = (Arc::clone(&broker.cluster), Arc::clone(bucket));
+            let _ = broker.keeper.set(Keeper::new(cluster, bucket, broker.shared_config(), &metrics));
+        }
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
@@ -430,6 +434,9 @@ impl Node {
             progress.takes(Step::MakingDeclaredTopics);
             bootstrap::apply(&broker, declared).await?;
         }
+        if let Some(keeper) = broker.keeper.get() {
+            tasks.spawn(Arc::clone(keeper).run());
+        }
         let workers = Arc::new(Workers::new());
         gauges::register(&broker, &workers, &status.lags);
         // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
@@ -472,6 +479,9 @@ impl Node {
         broker.share_groups.states.coordinator.shutdown();
         broker.transactions.shutdown();
         drop(tasks);
+        if let Some(keeper) = broker.keeper.get() {
+            keeper.leave().await;
+        }
         // The compactor must end before the stores close.
         let _ = tokio::task::spawn_blocking(move || drop(compactor)).await;
         broker.replicas.stop_moves().await;

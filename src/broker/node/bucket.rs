@@ -61,7 +61,7 @@ impl Trial {
 
 fn is_new(broker: &Broker) -> bool {
     let image = broker.cluster.image();
-    image.archives().next().is_none()
+    image.archives().next().is_none() && image.owner().confirmed.is_none()
 }
 
 /// Repeats the trial, so that `/why` is right also while nothing is due. `tell` gets the failure of the first one.

@@ -11,7 +11,8 @@ use crate::store::Retention;
 
 pub(super) async fn keep(archiver: &Archiver) {
     let (replicas, changed) = (&archiver.replicas, &archiver.replicas.archiving().to_evict);
-    let (mut checked_at, mut checked_changes) = (Instant::now(), replicas.changes());
+    let changes = || (replicas.changes(), replicas.archiving().may_evict());
+    let (mut checked_at, mut checked_changes) = (Instant::now(), changes());
     // A follower may learn of a segment before it knows that its records are committed.
     let mut again = Vec::new();
     loop {
@@ -19,9 +20,9 @@ pub(super) async fn keep(archiver: &Archiver) {
         let ids = changed.take().into_iter().chain(std::mem::take(&mut again));
         let mut partitions: Vec<_> = ids.filter_map(|id| replicas.partition(id.topic_id, id.partition)).collect();
         let check = millis(archiver.config.load().log_retention_check_interval_ms);
-        let is_reconfigured = checked_changes != replicas.changes() && checked_at.elapsed() >= archiver.interval();
+        let is_reconfigured = checked_changes != changes() && checked_at.elapsed() >= archiver.interval();
         if checked_at.elapsed() >= check || is_reconfigured {
-            (checked_at, checked_changes) = (Instant::now(), replicas.changes());
+            (checked_at, checked_changes) = (Instant::now(), changes());
             partitions = replicas.partitions();
         }
         partitions.sort_by_key(|partition| partition.id());

@@ -2,6 +2,7 @@
 
 mod builder;
 mod eviction;
+pub mod keeper;
 mod recovery;
 mod retention;
 mod tails;
@@ -14,6 +15,7 @@ use thiserror::Error;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+pub use keeper::Keeper;
 pub use retention::delete_records;
 
 use crate::bucket::BucketError;
@@ -81,6 +83,11 @@ impl Archiver {
             eviction::keep(&archiver),
             recovery::keep(&archiver)
         );
+    }
+
+    fn may_upload(&self) -> bool {
+        let (image, id) = (self.cluster.image(), self.replicas.broker_id());
+        self.replicas.bucket().is_some_and(|bucket| keeper::may_upload(bucket, &image, id))
     }
 
     /// `ottla.bucket.interval.ms`

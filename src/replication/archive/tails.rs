@@ -175,7 +175,7 @@ impl Tails {
         while self.running.len() < PARTITIONS_AT_ONCE
             && let Some((partition, due)) = self.due.pop_front()
         {
-            let may_upload = self.archiver.cluster.image().may_use_bucket(self.archiver.replicas.broker_id());
+            let may_upload = self.archiver.may_upload();
             let Some(known) = self.known.get_mut(&partition.id()) else { continue };
             if known.is_busy || (due != Due::Measure && !may_upload) {
                 continue;

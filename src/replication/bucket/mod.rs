@@ -10,6 +10,7 @@ pub mod segment;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use std::sync::Arc;
 
 pub use objects::{BucketError, Objects};
@@ -22,6 +23,26 @@ use cache::Cache;
 use footers::Footers;
 use segment::{Block, Earlier, Footer, Link, Segment};
 
+/// Whether this node has found the cluster's newest base with its own URL.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Sight {
+    #[default]
+    NotLooked,
+    NoAnswer,
+    Has {
+        round: i64,
+    },
+    Lacks,
+}
+
+impl Sight {
+    /// Eviction needs no answer, so that a restart during an outage does not fill the disk. But it waits for the first
+    /// look: if the bucket is empty, the disks have the last copy.
+    pub fn allows_eviction(self) -> bool {
+        matches!(self, Self::Has { .. } | Self::NoAnswer)
+    }
+}
+
 pub struct Bucket {
     objects: Arc<dyn Objects>,
     cluster_id: Arc<str>,
@@ -30,13 +51,23 @@ pub struct Bucket {
     cache: Cache,
     /// For segments between their first batch and the end of their upload.
     pub upload_memory: Budget,
+    /// The keeper sets it.
+    pub sight: Mutex<Sight>,
 }
 
 impl Bucket {
     pub fn new(objects: Arc<dyn Objects>, cluster_id: Arc<str>, config: Arc<ArcSwap<BrokerConfig>>) -> Arc<Self> {
         let eighth_bytes = usize::try_from(config.load().bucket_memory_bytes / 8).unwrap_or(0);
         let (footers, cache) = (Footers::new(eighth_bytes), Cache::new(4 * eighth_bytes));
-        Arc::new(Self { objects, cluster_id, config, footers, cache, upload_memory: Budget::new(3 * eighth_bytes) })
+        Arc::new(Self {
+            objects,
+            cluster_id,
+            config,
+            footers,
+            cache,
+            sight: Mutex::default(),
+            upload_memory: Budget::new(3 * eighth_bytes),
+        })
     }
 
     pub fn objects(&self) -> &Arc<dyn Objects> {

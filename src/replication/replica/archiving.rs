@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use tokio::time::Instant;
 
 use super::gathered::Gathered;
-use crate::bucket::{Bucket, BucketError};
+use crate::bucket::{Bucket, BucketError, Sight};
 use crate::types::TopicIdPartition;
 
 #[derive(Default)]
@@ -15,6 +15,8 @@ pub struct Archiving {
     pub(super) bucket: OnceLock<Arc<Bucket>>,
     /// Whether the metadata lets this broker rely on the bucket.
     pub(super) may_evict: AtomicBool,
+    /// Whether the metadata lets it upload.
+    pub(super) may_upload: AtomicBool,
     /// Partitions that may have records to drop from the disk.
     pub(crate) to_evict: Gathered<TopicIdPartition>,
     /// Partitions whose log may lack what their archive has.
@@ -70,9 +72,16 @@ impl Archiving {
         self.is_full.store(is_full, Ordering::Relaxed);
     }
 
+    /// Whether archived records may leave the disks.
+    pub fn may_evict(&self) -> bool {
+        let is_in_sight = self.bucket.get().is_some_and(|bucket| bucket.sight.lock().allows_eviction());
+        self.may_evict.load(Ordering::Acquire) && is_in_sight
+    }
+
     /// Whether tails go to the bucket now, so that a full disk will soon have space.
     pub fn makes_space(&self) -> bool {
         let fails = || self.report.lock().problems.keys().any(|(_, work)| *work == Work::Upload);
-        self.may_evict.load(Ordering::Acquire) && !fails()
+        let has_base = self.bucket.get().is_some_and(|bucket| matches!(*bucket.sight.lock(), Sight::Has { .. }));
+        self.may_upload.load(Ordering::Acquire) && has_base && !fails()
     }
 }

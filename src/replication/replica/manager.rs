@@ -243,10 +243,8 @@ impl ReplicaManager {
     }
 
     fn follow_archives(&self, image: &MetadataImage, delta: &Delta) {
-        let may_evict = self.bucket().is_some() && image.may_use_bucket(self.options.broker_id);
-        if self.archiving.may_evict.swap(may_evict, Ordering::AcqRel) != may_evict {
-            self.changes.fetch_add(1, Ordering::Release);
-        }
+        self.archiving.may_evict.store(image.owner().standing.keeps_segments(), Ordering::Release);
+        self.archiving.may_upload.store(image.may_use_bucket(self.options.broker_id), Ordering::Release);
         for id in &delta.archives {
             let Some(archive) = image.archive(id) else { continue };
             if let Some(creating) = self.creating.lock().get_mut(id) {

@@ -118,6 +118,10 @@ fn apply_one(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -> R
             image.archives.insert(*id, Arc::clone(archive));
             delta.archives.insert(*id);
         }
+        Record::OwnerChanged(change) => {
+            Arc::make_mut(&mut image.owner).apply(change);
+            delta.owner_changed = true;
+        }
         #[cfg(test)]
         Record::MadeUp => {}
     }

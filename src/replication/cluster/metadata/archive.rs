@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::image::MetadataImage;
 use crate::bucket::segment::{Link, Segment};
-use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// The format version that first had archives.
 pub const ARCHIVES_SINCE: u8 = 6;
@@ -75,10 +75,5 @@ impl MetadataImage {
 
     pub fn archives(&self) -> impl Iterator<Item = (&TopicIdPartition, &Arc<Archive>)> {
         self.archives.iter()
-    }
-
-    /// Whether this broker may upload segments, and drop their records from its disks.
-    pub fn may_use_bucket(&self, _broker_id: BrokerId) -> bool {
-        self.format_version() >= ARCHIVES_SINCE
     }
 }

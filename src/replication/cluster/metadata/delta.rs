@@ -28,6 +28,8 @@ pub struct Delta {
     pub quotas_changed: bool,
     /// ACLs, SCRAM credentials or delegation tokens.
     pub access_changed: bool,
+    /// Whose the bucket is.
+    pub owner_changed: bool,
 }
 
 impl Delta {
@@ -42,6 +44,7 @@ impl Delta {
             && !self.producer_ids_changed
             && !self.quotas_changed
             && !self.access_changed
+            && !self.owner_changed
     }
 
     pub(crate) fn topic_created(&mut self, id: Uuid) {
@@ -85,6 +88,7 @@ impl Delta {
         self.producer_ids_changed |= later.producer_ids_changed;
         self.quotas_changed |= later.quotas_changed;
         self.access_changed |= later.access_changed;
+        self.owner_changed |= later.owner_changed;
     }
 
     /// Compares two images. Needed when the records between them are not available, because a snapshot was installed.
@@ -122,6 +126,7 @@ impl Delta {
         }
         let changed = new.archives().filter(|(id, archive)| old.archive(id) != Some(archive));
         delta.archives = changed.map(|(id, _)| *id).collect();
+        delta.owner_changed = old.owner() != new.owner();
         delta.features_changed = !old.features().eq(new.features());
         delta.producer_ids_changed = old.next_producer_id() != new.next_producer_id();
         delta.quotas_changed = !old.quotas().eq(new.quotas());

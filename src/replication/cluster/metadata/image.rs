@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::archive::Archive;
 use super::format::{self, FormatError, decode_first, encode_as};
+use super::owner::Owner;
 use super::quota::{QuotaEntity, Quotas};
 use super::record::{BrokerState, ConfigResource, PartitionState};
 use crate::security::acl::Acl;
@@ -67,6 +68,7 @@ pub struct MetadataImage {
     pub(crate) scram_credentials: OrdMap<(Arc<str>, ScramHash), Arc<ScramCredential>>,
     pub(crate) delegation_tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
     pub(crate) archives: OrdMap<TopicIdPartition, Arc<Archive>>,
+    pub(crate) owner: Arc<Owner>,
 }
 
 impl Default for MetadataImage {
@@ -87,6 +89,7 @@ impl Default for MetadataImage {
             scram_credentials: OrdMap::new(),
             delegation_tokens: OrdMap::new(),
             archives: OrdMap::new(),
+            owner: Arc::default(),
         }
     }
 }
@@ -292,7 +295,7 @@ impl MetadataImage {
             self.scram_credentials.iter().map(|(key, credential)| (key.clone(), credential.clone())).collect();
         let tokens: StoredTokens = self.delegation_tokens().cloned().collect();
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
-        encode_as(self.format_version(), &(image, quotas, acls, credentials, tokens, archives))
+        encode_as(self.format_version(), &(image, quotas, acls, credentials, tokens, archives, &self.owner))
     }
 
     /// # Errors
@@ -310,6 +313,7 @@ impl MetadataImage {
         let credentials: StoredCredentials = next_part(what, &mut rest)?;
         let tokens: StoredTokens = next_part(what, &mut rest)?;
         let archives: StoredArchives = next_part(what, &mut rest)?;
+        let owner: Arc<Owner> = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -322,6 +326,7 @@ impl MetadataImage {
             scram_credentials: credentials.into_iter().collect(),
             delegation_tokens: tokens.into_iter().map(|token| (Arc::clone(&token.id), token)).collect(),
             archives: archives.into_iter().collect(),
+            owner,
             ..Self::default()
         };
         for topic in stored.topics {
@@ -379,6 +384,7 @@ impl PartialEq for MetadataImage {
             && self.scram_credentials == other.scram_credentials
             && self.delegation_tokens == other.delegation_tokens
             && self.archives == other.archives
+            && self.owner == other.owner
     }
 }
 

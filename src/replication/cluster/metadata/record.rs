@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use super::archive::{ARCHIVES_SINCE, Archive};
 use super::format::{FIRST_VERSION, NEWEST_VERSION};
+use super::owner::OwnerChange;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::security::acl::Acl;
 use crate::security::delegation_token::DelegationToken;
@@ -280,6 +281,8 @@ pub enum Record {
         id: TopicIdPartition,
         archive: Arc<Archive>,
     },
+    /// What the keeper of the bucket has done or found.
+    OwnerChanged(OwnerChange),
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -318,7 +321,7 @@ impl Record {
             | Self::DelegationTokenChanged(_)
             | Self::DelegationTokenRemoved { .. }
             | Self::BrokersFenced { .. } => 5,
-            Self::ArchiveChanged { .. } => ARCHIVES_SINCE,
+            Self::ArchiveChanged { .. } | Self::OwnerChanged(_) => ARCHIVES_SINCE,
             #[cfg(test)]
             Self::MadeUp => NEWEST_VERSION,
         }

@@ -161,7 +161,7 @@ impl Partition {
     pub fn evictable_end(&self) -> i64 {
         let is_on = matches!(self.config.load().remote, RemoteStorage::Copy | RemoteStorage::ReadOnly);
         let Some(known) = self.known_archive().filter(|_| is_on) else { return 0 };
-        let Some(chain) = known.archive.tiered().filter(|_| known.archiving.may_evict.load(Ordering::Acquire)) else {
+        let Some(chain) = known.archive.tiered().filter(|_| known.archiving.may_evict()) else {
             return 0;
         };
         // A log that may differ from the archive keeps the record that shows it.
