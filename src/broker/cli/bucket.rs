@@ -186,7 +186,7 @@ fn claim_text(report: &ClaimReport) -> String {
         }
     }
     if !report.claimed {
-        out.push_str("Nothing has changed. To claim the bucket, add --yes.\n");
+        out.push_str("Nothing has changed. `ottla bucket check` shows what this cluster lacks. To claim the bucket, add --yes.\n");
     }
     out
 }

@@ -70,6 +70,8 @@ pub struct Keeper {
     turn: tokio::sync::Mutex<()>,
     term: Mutex<Term>,
     failures: Failures,
+    /// Since when this node's broker has waited for a base.
+    waits_since: Mutex<Option<Instant>>,
     jobs: Jobs,
 }
 
@@ -93,6 +95,7 @@ impl Keeper {
             turn: tokio::sync::Mutex::default(),
             term: Mutex::default(),
             failures: Failures::default(),
+            waits_since: Mutex::default(),
             jobs: Jobs::default(),
         })
     }
@@ -154,8 +157,8 @@ impl Keeper {
                 self.failures.note(Duty::Bases, looked.as_ref().err());
                 match looked {
                     Ok(()) => last = Some((began, changes)),
-                    Err(KeeperError::Bucket(_)) => sleep(self.retry_pause()).await,
-                    Err(_) => {}
+                    Err(KeeperError::Quorum(ClusterError::Superseded)) => {}
+                    Err(_) => sleep(self.retry_pause()).await,
                 }
             }
             sleep(TICK).await;
@@ -191,11 +194,12 @@ impl Keeper {
             (term.deletes_from, term.swept_at) = (None, None);
         }
         let outdated = bases.outdated();
-        if self.may_delete() && !outdated.is_empty() {
-            // A refusal must not cause further bases.
-            let deleted = self.bucket.objects().delete(outdated).await.map_err(KeeperError::from);
-            self.failures.note(Duty::OldBases, deleted.as_ref().err());
-        }
+        let failure = match self.may_delete() && !outdated.is_empty() {
+            true => self.bucket.objects().delete(outdated).await.err().map(KeeperError::from),
+            false => None,
+        };
+        // It is not returned, or each retry would write another base.
+        self.failures.note(Duty::OldBases, failure.as_ref());
         Ok(())
     }
 

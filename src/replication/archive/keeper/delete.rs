@@ -42,6 +42,7 @@ impl Keeper {
             if !self.may_delete() {
                 // Deleting begins with a sweep.
                 self.term.lock().freed.places = Places::default();
+                self.failures.note(Duty::Segments, None);
             } else if last.is_none_or(|at| at.elapsed() >= self.delete_interval()) {
                 last = Some(Instant::now());
                 self.failures.note(Duty::Segments, self.delete_round().await.as_ref().err());

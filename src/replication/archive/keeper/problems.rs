@@ -15,6 +15,9 @@ use crate::metrics::{Registry, table};
 
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
+/// A broker that waits longer than this for a base says so.
+const BASE_TIME: Duration = Duration::from_secs(5);
+
 #[derive(Clone, Debug)]
 pub struct Problem {
     /// The kind, for programs.
@@ -45,7 +48,7 @@ impl Problem {
             Standing::Missing => (
                 "bucket_missing",
                 "this cluster has records in a bucket, but its mark in bases/ is missing at ottla.bucket.url: nothing is uploaded or deleted there, and all records stay on the disks",
-                "set the former URL again, or copy all objects to this one; if they are lost, `ottla bucket claim` goes on with what is left",
+                "set the former URL again, or copy all objects to this one, bases/ last; if they are lost, `ottla bucket claim` goes on with what is left",
             ),
         };
         Some(Self { what, sentence: sentence.to_owned(), advice })
@@ -110,7 +113,12 @@ impl Keeper {
             sentence: "this node does not find what the quorum's leader has written to the bucket: it uploads nothing, and keeps all records on its disks".to_owned(),
             advice: "give all nodes the same ottla.bucket.url and endpoint; with file://, they must all see the same folder",
         });
-        [Problem::of_standing(standing), differs, self.failures.first()].into_iter().flatten().collect()
+        let waits = self.waits_since.lock().filter(|since| since.elapsed() >= BASE_TIME).map(|_| Problem {
+            what: "bucket_unconfirmed",
+            sentence: "the quorum's leader has not written to the bucket since this broker started, so this broker uploads nothing".to_owned(),
+            advice: "give the controllers the same ottla.bucket.url and keys as the brokers; `ottla why --cluster` shows their errors",
+        });
+        [Problem::of_standing(standing), differs, self.failures.first().or(waits)].into_iter().flatten().collect()
     }
 
     /// Logs each kind of problem when it begins and when it ends.

@@ -2,9 +2,10 @@
 
 use tokio::time::{Instant, sleep};
 
-use super::{Keeper, TICK, bases};
+use super::{Duty, Keeper, TICK, bases};
 use crate::bucket::{Bucket, BucketError, Sight};
 use crate::cluster::MetadataImage;
+use crate::cluster::metadata::archive::ARCHIVES_SINCE;
 use crate::cluster::metadata::owner::BaseName;
 use crate::types::BrokerId;
 
@@ -22,8 +23,10 @@ impl Keeper {
         let mut last: Option<(BaseName, Instant)> = None;
         loop {
             let image = self.cluster.image();
-            if let Some(base) = image.owner().confirmed
-                && image.owner().standing.keeps_segments()
+            self.note_wait(&image);
+            if !image.owner().standing.keeps_segments() {
+                self.failures.note(Duty::Sight, None);
+            } else if let Some(base) = image.owner().confirmed
                 && !has_recent_base(&self.bucket, &image, self.cluster.node_id())
                 && last.is_none_or(|(tried, at)| tried != base || at.elapsed() >= self.retry_pause())
             {
@@ -32,6 +35,14 @@ impl Keeper {
             }
             sleep(TICK).await;
         }
+    }
+
+    fn note_wait(&self, image: &MetadataImage) {
+        let id = self.cluster.node_id();
+        let is_due = image.format_version() >= ARCHIVES_SINCE && image.owner().standing.keeps_segments();
+        let waits = is_due && image.broker(id).is_some() && !image.may_use_bucket(id);
+        let mut since = self.waits_since.lock();
+        *since = waits.then(|| since.unwrap_or_else(Instant::now));
     }
 
     async fn look_for(&self, base: BaseName) {
@@ -50,6 +61,6 @@ impl Keeper {
                 failure = Some(error.into());
             }
         }
-        self.failures.note(super::Duty::Sight, failure.as_ref());
+        self.failures.note(Duty::Sight, failure.as_ref());
     }
 }

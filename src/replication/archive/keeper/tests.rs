@@ -46,9 +46,11 @@ impl Node {
         let cluster = Cluster::open(options).await.unwrap();
         let records = records_of(backup);
         cluster.propose(|_| Decision { records, reply: () }).await.unwrap();
-        let mut config = BrokerConfig::new(Settings::default()).unwrap();
-        config.bucket_delete_interval_ms = INTERVAL.as_millis() as i64;
-        config.bucket_sweep_interval_ms = SWEEP_INTERVAL.as_millis() as i64;
+        let mut settings = Settings::default();
+        for (name, interval) in [("delete", INTERVAL), ("sweep", SWEEP_INTERVAL)] {
+            settings.apply_override(&format!("ottla.bucket.{name}.interval.ms={}", interval.as_millis())).unwrap();
+        }
+        let config = BrokerConfig::new(settings).unwrap();
         let (config, objects) = (Arc::new(ArcSwap::from_pointee(config)), Arc::new(bucket.another_client(1)));
         objects.set_faults(faults);
         let bucket = Bucket::new(objects.clone(), "test-cluster".into(), Arc::clone(&config));
