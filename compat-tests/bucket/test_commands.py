@@ -2,9 +2,10 @@
 
 import contextlib
 import json
+import re
 
-from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, Site, Topic, ottla, page, same, says, why
-from nodes import Node, eventually
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST_TIERED, Site, Topic, first_offset, ottla, page, same, says, why
+from nodes import Node, eventually, pause, resume
 from runner import Schedule
 from stores import FolderStore
 
@@ -110,7 +111,7 @@ def test_an_empty_bucket_is_not_used_until_it_is_claimed(folder):
         site.start_again(empty.settings)
         site.alter(warm, "local.retention.ms=1")
         cold.write(range(200, 300), cold.producer())
-        says(site.bucket("check", code=1), "cold-0, offsets 0 to", "is missing")
+        says(site.bucket("check", code=1), "mount its drive", "ottla bucket claim")
         says(site.bucket("claim", code=1), "cold-0, offsets 0 to 199", "warm-0, offsets 0 to 99")
         same((empty.sizes("segments/"), warm.offset(EARLIEST_LOCAL), cold.offset(LATEST_TIERED)), ({}, 0, 199))
 
@@ -122,3 +123,26 @@ def test_an_empty_bucket_is_not_used_until_it_is_claimed(folder):
         same(cold.offset(EARLIEST), 200)
         cold.check(range(200, 300), 200)
         site.bucket("check", "--read-all")
+
+
+@Schedule(seconds=20)
+def test_the_next_leader_of_the_quorum_takes_over_from_a_paused_keeper(folder):
+    with Site(folder, voters=3) as site:
+        status = site.tool("metadata-quorum", "describe", "--status")
+        keeper = site.nodes.pop(int(re.search(r"LeaderId:\s+(\d+)", status)[1]))
+        # The tools ask the first node, so the keeper comes last.
+        site.nodes[keeper.node_id] = keeper
+        other = site.running()[0]
+        site.create("letters", COLD, replicas=str(other.node_id))
+        topic = Topic(other.bootstrap, "letters")
+        topic.fill_cold(2)
+        site.delete_records(topic, 100)
+        pause(keeper)
+        topic.write(range(200, 300))
+        topic.until_evicted(300)
+        eventually("the next keeper deletes", lambda: first_offset(topic.segments(folder)[0]) == 100 and len(folder.sizes("bases/")) == 1)
+        resume(keeper)
+        check = ("bucket", "check", "--read-all", "--bootstrap-server", keeper.bootstrap)
+        eventually("the former keeper passes the command on", lambda: ottla(*check, code=None).startswith("checked segments"))
+        topic.check(range(100, 300), 100)
+        assert not any("ottla bucket claim" in node.log for node in site.nodes.values())
