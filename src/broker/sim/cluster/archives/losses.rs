@@ -1,0 +1,94 @@
+//! Disks are lost: first those of one machine, then so many that only an unclean election helps.
+
+use super::clients::batch_of;
+use super::*;
+use crate::cluster::ConfigResource;
+use crate::cluster::metadata::record::Record;
+use crate::protocol::batch_builder::BatchBuilder;
+
+impl History {
+    fn empty(&mut self, id: BrokerId) {
+        self.world.note(format!("{id} gets new disks"));
+        self.world.machines.lock().get_mut(&id).expect("a machine").empty(&mut self.world.random);
+    }
+
+    /// Its replicas copy only the tails, and still know all producers.
+    pub(super) async fn empty_one_machine(&mut self) {
+        let id = self.world.in_any_order()[0];
+        self.world.stop(id).await;
+        self.empty(id);
+        let ends: Vec<i64> = (0..PARTITIONS).map(|number| self.archive(number).end_offset()).collect();
+        self.world.processes.lock().values().for_each(|process| process.sent_from.lock().clear());
+        self.world.heal().await;
+        for process in self.world.processes.lock().values().filter(|_| self.remote.policy != Policy::Compacted) {
+            for (number, offset) in process.sent_from.lock().iter() {
+                assert!(*offset >= ends[*number as usize], "{id} has copied {number}/{offset}, below {ends:?}");
+            }
+        }
+        self.check_replicas().await;
+        let mut known = BTreeMap::new();
+        for (id, number, replica) in self.world.hosted().into_iter().filter(|_| self.remote.policy == Policy::Kept) {
+            let producers = replica.log().producers().expect("producers").into_iter();
+            let own: BTreeMap<_, _> =
+                producers.map(|(id, one)| (id, (one.producer_epoch, one.last_sequence()))).collect();
+            assert_eq!(known.entry(number).or_insert_with(|| own.clone()), &own, "producers of {number} on {id}");
+        }
+    }
+
+    /// One machine falls behind, and all others lose their disks. The tails are lost, but the archive wins.
+    pub(super) async fn lose_tails(&mut self) {
+        self.decide(|_| {
+            let (key, value) = ("unclean.leader.election.enable".into(), Some("true".into()));
+            Some(Record::ConfigChanged { resource: ConfigResource::topic(TOPIC), key, value })
+        })
+        .await;
+        self.world.heal().await;
+        let survivor = self.image().partition(&self.id(0)).expect("a partition").leader;
+        self.world.note(format!("{survivor} is cut off"));
+        self.world.quorum.isolate(survivor);
+        let own_batches = [0, 3, 100][self.world.random.below(3) as usize];
+        self.diverge(survivor, own_batches);
+        // A process that lives on may never hear that another one has led.
+        match self.world.random.once_in(3) {
+            true => self.world.quorum.wires.process(survivor).stand_still(),
+            false => self.world.kill(survivor).await,
+        }
+        self.clients.start(&mut self.world.random);
+        self.grow(20).await;
+        self.clients.kill();
+        let mut lost = self.world.in_any_order();
+        if !self.world.random.once_in(4) {
+            lost.retain(|id| *id != survivor);
+        }
+        for id in lost {
+            self.world.kill(id).await;
+            self.empty(id);
+        }
+        self.audit();
+        for number in 0..PARTITIONS {
+            self.clients.ledger(number).forget_from(self.archive(number).end_offset());
+        }
+        self.world.seen.lock().is_unclean = true;
+        self.world.heal().await;
+        self.clients.start(&mut self.world.random);
+        self.grow(20).await;
+        self.calm_down().await;
+        self.check_rest().await;
+    }
+
+    /// A leader takes batches that no other replica gets.
+    fn diverge(&self, id: BrokerId, batches: usize) {
+        self.world.note(format!("{id} takes {batches} batches alone"));
+        for (_, number, replica) in self.world.hosted().into_iter().filter(|(host, ..)| *host == id) {
+            for _ in 0..batches {
+                let (records, info) = batch_of(BatchBuilder::default(), self.clients.value(false));
+                let bytes = records.len();
+                if let Ok((appended, _)) =
+                    replica.append(records, &[info], AppendOrigin::Client, Acks::Leader, -1, None)
+                {
+                    self.clients.ledger(number).appended(appended.base_offset, bytes);
+                }
+            }
+        }
+    }
+}
