@@ -384,12 +384,13 @@ impl World {
     /// The rest of a process whose part in the quorum has begun.
     fn open(&self, cluster: Arc<Cluster>, life: task::Process, machines: &Machines) -> Arc<Process> {
         let (id, incarnation_id) = (cluster.node_id(), cluster.incarnation_id());
-        let mut config = BrokerConfig::new(Settings::default()).expect("defaults");
+        let settings = if self.remote.is_some() { archives::Remote::settings() } else { Settings::default() };
+        let config = BrokerConfig::new(settings).expect("valid settings");
         let flush_messages = if self.is_synced { 1 } else { i64::MAX };
         let mut defaults = (*config.topic_defaults).clone();
         (defaults.flush_messages, defaults.min_insync_replicas) = (flush_messages, MIN_IN_SYNC);
         if let Some(remote) = &self.remote {
-            remote.configure(&mut config, &mut defaults);
+            remote.configure(&mut defaults);
         }
         let (config, defaults) = (Arc::new(ArcSwap::from_pointee(config)), Arc::new(defaults));
         let (found, stores) = {

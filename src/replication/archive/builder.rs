@@ -167,6 +167,9 @@ impl<'a> Builder<'a> {
             let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } = one;
             Aborted { producer_id, first_offset, last_offset, last_stable_offset }
         });
+        #[cfg(any(test, feature = "testing"))]
+        let aborted = aborted
+            .filter(|one| one.last_offset < end_offset || !crate::sim::old_bugs::OldBug::AbortedAtTheSeam.is_back());
         let epochs = log.epochs()?.into_iter().filter(|entry| entry.start_offset < end_offset);
         Ok(Footer {
             cluster_id: Arc::clone(self.bucket.cluster_id()),

@@ -117,5 +117,9 @@ async fn needed_bytes(partition: &Partition, chain: &Chain, keep_bytes: u64) -> 
     if later_bytes + log.size_bytes() < keep_bytes {
         return Ok(keep_bytes);
     }
+    #[cfg(any(test, feature = "testing"))]
+    if crate::sim::old_bugs::OldBug::SizeCountedTwice.is_back() {
+        return Ok(keep_bytes.saturating_sub(log.size_bytes()));
+    }
     Ok(keep_bytes - measure(log, chain.end_offset()..partition.high_watermark(), keep_bytes).await?)
 }

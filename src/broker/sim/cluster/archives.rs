@@ -58,11 +58,20 @@ impl Remote {
         Self { policy: Policy::of(seed), objects, ways }
     }
 
-    pub fn configure(&self, config: &mut BrokerConfig, topic: &mut TopicConfig) {
-        config.bucket_interval_ms = 200;
-        config.bucket_delete_interval_ms = 300;
-        config.bucket_sweep_interval_ms = 1000;
-        config.follower_fetch_last_tiered_offset_enable = true;
+    pub fn settings() -> Settings {
+        let mut settings = Settings::default();
+        for setting in [
+            "ottla.bucket.url=file:///never/opened",
+            "ottla.bucket.interval.ms=200",
+            "ottla.bucket.delete.interval.ms=1000",
+            "ottla.bucket.sweep.interval.ms=1000",
+        ] {
+            settings.apply_override(setting).expect("a setting");
+        }
+        settings
+    }
+
+    pub fn configure(&self, topic: &mut TopicConfig) {
         (topic.remote, topic.retention_ms) = (RemoteStorage::Copy, -1);
         (topic.segment_bytes, topic.local_retention_bytes) = (SEGMENT_BYTES as i32, Some(LOCAL_BYTES));
         match self.policy {
@@ -110,6 +119,17 @@ struct History {
 impl Drop for History {
     fn drop(&mut self) {
         if std::thread::panicking() {
+            for (id, number, replica) in self.world.hosted() {
+                let log = replica.log();
+                let offsets = [
+                    replica.start_offset(),
+                    log.start_offset(),
+                    replica.last_stable_offset(),
+                    replica.high_watermark(),
+                    log.end_offset(),
+                ];
+                eprintln!("{id} has partition {number}: {offsets:?} {:?} {:?}", log.epochs(), replica.damage());
+            }
             eprintln!("{:#?}", self.world.seen.lock().events);
         }
     }

@@ -60,6 +60,8 @@ fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName) -> Fate {
             // What is ahead of the metadata was left by the former owner.
             _ => (name.number, name.leader_epoch) == (number, partition.leader_epoch),
         };
+        #[cfg(any(test, feature = "testing"))]
+        let may_be_committed = may_be_committed && !crate::sim::old_bugs::OldBug::DeletedBeforeCommit.is_back();
         return if may_be_committed { Fate::Uncommitted } else { Fate::Unneeded };
     }
     let Some(chain) = archive.and_then(|archive| archive.chain.as_ref()) else { return Fate::Unneeded };
