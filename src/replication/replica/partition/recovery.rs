@@ -29,7 +29,10 @@ impl Partition {
     pub fn set_leadership(&self, state: &PartitionState) {
         let Some(known) = self.known_archive() else { return self.apply_leadership(state, false) };
         let mut elected = self.recovery.elected.lock();
-        let begins = state.leader == self.broker_id && self.leadership().leader != self.broker_id;
+        // Another broker may have led in between, in epochs that this one never saw.
+        let before = self.leadership();
+        let begins = state.leader == self.broker_id
+            && (before.leader, before.leader_epoch) != (state.leader, state.leader_epoch);
         let may_lack = || {
             self.log.end_offset().min(self.log.next_offset()) < known.archive.end_offset()
                 || known.archive.chain.as_ref().is_some_and(|chain| self.may_diverge_from(chain))
