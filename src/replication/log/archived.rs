@@ -40,6 +40,9 @@ impl ArchivedLog {
                 Cold::Ready(Err(error)) => return Cold::Ready(Err(error.into())),
                 Cold::Pending(download) => return Cold::Pending(download),
             };
+            if !read.agrees_with(&block, offset) {
+                break;
+            }
             if let Err(error) = read.add(&block, range) {
                 return Cold::Ready(Err(error));
             }
@@ -124,6 +127,18 @@ impl ArchivedLog {
 }
 
 impl Archived {
+    /// Whether the block at `offset` knows the aborted transactions that reach into it. If not, their markers may have
+    /// been lost with the tail. In one answer, a consumer would then also leave out the next records of their producers.
+    fn agrees_with(&self, block: &Loaded, offset: i64) -> bool {
+        let mut unended = self.aborted.iter().filter(|one| one.last_offset >= offset);
+        unended.all(|one| {
+            block
+                .aborted
+                .iter()
+                .any(|other| (other.first_offset, other.last_offset) == (one.first_offset, one.last_offset))
+        })
+    }
+
     fn add(&mut self, block: &Loaded, range: &ReadRange) -> Result<(), LogError> {
         let (cut, _, end_offset) = cut_piece(&block.batches, i64::MAX, range, self.records.bytes)?;
         let Some(wanted) = cut.range else { return Ok(()) };
