@@ -187,7 +187,14 @@ impl Partition {
 
     /// The record at this offset is damaged on the disk. Returns whether readers will soon get it from the bucket.
     pub(super) fn evict_damaged(&self, offset: i64) -> bool {
-        let Some(known) = self.known_archive().filter(|_| offset < self.evictable_end()) else { return false };
+        offset < self.evictable_end() && self.leave_to_bucket(offset)
+    }
+
+    /// The disk lacks the record at this offset. Returns whether the bucket has it. Then it is not lost, and is evicted as
+    /// soon as that is allowed.
+    pub(in crate::replica) fn leave_to_bucket(&self, offset: i64) -> bool {
+        let has_it = |known: &Arc<Known>| known.archive.tiered().is_some_and(|chain| offset < chain.end_offset());
+        let Some(known) = self.known_archive().filter(has_it) else { return false };
         self.archive.has_damage.store(true, Ordering::Release);
         known.archiving.to_evict.add(self.id());
         true

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tracing::{error, warn};
 
 use super::{Partition, ReplicaError, rows};
+use crate::bucket::BucketError;
 use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
@@ -267,6 +268,11 @@ impl Partition {
         self.check_replica(leader_epoch)?;
         if last_epoch >= 0 {
             return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
+        }
+        if self.is_evicted(from_offset) {
+            // Not "out of range": the other replica may not know of the segment yet, and would give the records up.
+            let why = format!("offset {from_offset} is only in the bucket");
+            return Err(LogError::from(BucketError::Unavailable(why)).into());
         }
         let (start, end) = (self.log.start_offset(), self.log.end_offset());
         if from_offset.max(start) >= end {
