@@ -146,6 +146,11 @@ run() {
             ;;
         tools) count tools "$folder/compare" ;;
         cluster) count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py" ;;
+        bucket)
+            has_tool minio && { count bucket "$folder/run.sh"; return; }
+            missing minio "$(why_missing minio)"
+            count bucket "$folder/run.sh" --only folder
+            ;;
         adopt) count adopt "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         python) count --repeat pytest python "$("$folder/venv.sh")" "$folder/run.py" --with ottla ;;
