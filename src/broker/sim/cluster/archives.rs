@@ -55,7 +55,9 @@ impl Remote {
         let objects = Arc::new(MemoryBucket::default());
         let way = |id: BrokerId| (id, Arc::new(objects.another_client(seed * 10 + id as u64)));
         let ways = BROKERS.into_iter().chain([LATECOMER]).map(way).collect();
-        Self { policy: Policy::of(seed), objects, ways }
+        let remote = Self { policy: Policy::of(seed), objects, ways };
+        remote.set_faults(delays(40));
+        remote
     }
 
     pub fn settings() -> Settings {
@@ -138,8 +140,11 @@ impl Drop for History {
 impl History {
     async fn new(seed: u64) -> Self {
         let remote = Remote::new(seed);
-        remote.set_faults(delays(40));
-        let world = World { remote: Some(remote.clone()), ..World::switched_off(seed) }.switch_on().await;
+        Self::of(World { remote: Some(remote), ..World::switched_off(seed) }.switch_on().await)
+    }
+
+    fn of(world: World) -> Self {
+        let remote = world.remote.clone().expect("a bucket");
         let clients = Arc::new(Clients::new(&world, remote.policy));
         let config = Arc::new(ArcSwap::from_pointee(BrokerConfig::new(Settings::default()).expect("defaults")));
         Self { world, remote, clients, config, audited: BTreeSet::new(), archives: BTreeMap::new() }
@@ -207,8 +212,13 @@ impl History {
         self.remote.set_faults(delays(10));
         self.clients.finish();
         self.world.heal().await;
-        self.wait(async |history| history.clients.are_running().then(|| "a client cannot finish".to_owned())).await;
+        self.finish_clients().await;
         self.world.heal().await;
+    }
+
+    async fn finish_clients(&mut self) {
+        self.clients.finish();
+        self.wait(async |history| history.clients.are_running().then(|| "a client cannot finish".to_owned())).await;
     }
 }
 
@@ -234,6 +244,9 @@ async fn run(seed: u64) {
     history.grow(60).await;
     history.calm_down().await;
     history.check_rest().await;
+    if history.remote.policy != Policy::Compacted {
+        history.repair_archived().await;
+    }
     history.empty_one_machine().await;
     history.lose_tails().await;
     history.check_use();
@@ -256,7 +269,7 @@ fn finding(seed: u64) -> Option<String> {
 fn archives_survive_anything() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let first = number("CLUSTER_FIRST_SEED").unwrap_or(0);
-    let all = first..first + number("CLUSTER_BUCKET_SEEDS").unwrap_or(18);
+    let all = first..first + number("CLUSTER_BUCKET_SEEDS").unwrap_or(15);
     let seeds = number("CLUSTER_SEED").map_or(all, |seed| seed..seed + 1);
     let found: Vec<String> = seeds.filter_map(finding).collect();
     assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N cargo test --lib archives_survive: {found:#?}");
@@ -269,7 +282,7 @@ fn old_bugs_of_archives_are_found() {
         (OldBug::AbortedAtTheSeam, Policy::Kept, "an aborted record is visible"),
         (OldBug::DeletedBeforeCommit, Policy::Kept, "is missing in the bucket"),
     ] {
-        let seeds = (0..300).filter(|seed| Policy::of(*seed) == policy);
+        let seeds = (0..450).filter(|seed| Policy::of(*seed) == policy);
         let found = seeds.filter_map(|seed| bug.put_back(|| finding(seed))).find(|what| what.contains(symptom));
         eprintln!("{bug:?} is found with the seed {found:?}");
         assert!(found.is_some(), "no history shows {bug:?}");

@@ -1,15 +1,40 @@
-//! Disks are lost: first those of one machine, then so many that only an unclean election helps.
+//! Disks lose records: archived ones, all of one machine, and so many that the archive has more than any replica.
 
 use super::clients::batch_of;
 use super::*;
 use crate::cluster::ConfigResource;
 use crate::cluster::metadata::record::Record;
 use crate::protocol::batch_builder::BatchBuilder;
+use crate::sim::memory_store::Fault;
+use crate::store::LogStore;
 
 impl History {
     fn empty(&mut self, id: BrokerId) {
         self.world.note(format!("{id} gets new disks"));
         self.world.machines.lock().get_mut(&id).expect("a machine").empty(&mut self.world.random);
+    }
+
+    /// A repair cuts archived records out of one machine's logs, and no other disk has them.
+    pub(super) async fn repair_archived(&mut self) {
+        let id = self.world.in_any_order()[0];
+        self.world.stop(id).await;
+        for (.., replica) in self.world.hosted() {
+            replica.log().evict(replica.evictable_end()).await.expect("a healthy disk");
+        }
+        let disks = self.world.machines.lock()[&id].disks();
+        for disk in disks {
+            for row in disk.partitions().expect("rows") {
+                let (runs, archive) =
+                    (now(disk.list_runs(row.local_id, 0, usize::MAX)).expect("runs"), self.archive(row.id.partition));
+                if let Some(run) = runs.iter().rfind(|run| run.base_offset < archive.end_offset()) {
+                    self.world.note(format!("{id} lacks a file of partition {}: {run:?}", row.id.partition));
+                    disk.spoil(row.local_id, run.base_offset, Fault::MissingFile);
+                }
+            }
+        }
+        self.world.repair(id).await;
+        self.world.heal().await;
+        self.check_replicas().await;
     }
 
     /// Its replicas copy only the tails, and still know all producers.
@@ -35,7 +60,8 @@ impl History {
         }
     }
 
-    /// One machine falls behind, and all others lose their disks. The tails are lost, but the archive wins.
+    /// One machine falls behind, and all others lose their disks, or their newest records in a power failure. The tails
+    /// are lost, but the archive wins.
     pub(super) async fn lose_tails(&mut self) {
         self.decide(|_| {
             let (key, value) = ("unclean.leader.election.enable".into(), Some("true".into()));
@@ -43,6 +69,8 @@ impl History {
         })
         .await;
         self.world.heal().await;
+        let mut synced: BTreeMap<_, _> =
+            self.world.machines.lock().iter().map(|(id, one)| (*id, one.copy_of_running())).collect();
         let survivor = self.image().partition(&self.id(0)).expect("a partition").leader;
         self.world.note(format!("{survivor} is cut off"));
         self.world.quorum.isolate(survivor);
@@ -62,18 +90,27 @@ impl History {
         }
         for id in lost {
             self.world.kill(id).await;
-            self.empty(id);
+            if self.world.random.once_in(2) {
+                self.empty(id);
+            } else {
+                self.world.note(format!("{id} loses its newest records"));
+                self.world.machines.lock().extend(synced.remove_entry(&id));
+            }
         }
-        self.audit();
-        for number in 0..PARTITIONS {
-            self.clients.ledger(number).forget_from(self.archive(number).end_offset());
-        }
-        self.world.seen.lock().is_unclean = true;
+        self.forget_tails();
         self.world.heal().await;
         self.clients.start(&mut self.world.random);
         self.grow(20).await;
         self.calm_down().await;
         self.check_rest().await;
+    }
+
+    fn forget_tails(&mut self) {
+        self.audit();
+        for number in 0..PARTITIONS {
+            self.clients.ledger(number).forget_from(self.archive(number).end_offset());
+        }
+        self.world.seen.lock().is_unclean = true;
     }
 
     /// A leader takes batches that no other replica gets.
@@ -90,5 +127,36 @@ impl History {
                 }
             }
         }
+    }
+}
+
+/// Nobody else can lead, or has a copy. A power failure takes records that were archived before they were synced.
+#[tokio::test(start_paused = true)]
+async fn a_single_broker_goes_on_after_its_archives() {
+    for seed in 0..3 {
+        let mut history = History::of(World::with_one_broker(seed, Some(Remote::new(seed))).await);
+        history.clients.start(&mut history.world.random);
+        for _ in 0..4 {
+            history.grow(20).await;
+            history.world.kill(1).await;
+            history.world.start(1).await;
+        }
+        history.finish_clients().await;
+        history.check_rest().await;
+
+        let synced = history.world.machines.lock()[&1].copy_of_running();
+        history.clients.start(&mut history.world.random);
+        history.grow(60).await;
+        history.clients.kill();
+        history.world.kill(1).await;
+        history.world.machines.lock().insert(1, synced);
+        history.forget_tails();
+        history.world.start(1).await;
+        history.clients.start(&mut history.world.random);
+        history.grow(60).await;
+        history.finish_clients().await;
+        history.check_rest().await;
+        history.check_use();
+        history.world.kill(1).await;
     }
 }
