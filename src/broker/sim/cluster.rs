@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -79,6 +79,8 @@ struct Process {
     replicas: Arc<ReplicaManager>,
     life: task::Process,
     tasks: Mutex<JoinSet<()>>,
+    /// A node opens its listeners when its broker is registered.
+    serves_clients: AtomicBool,
     /// By partition: the lowest offset that it has sent to a follower.
     sent_from: Mutex<BTreeMap<i32, i64>>,
 }
@@ -218,6 +220,7 @@ async fn serve(
             sleep(Duration::from_millis(500)).await;
         }
         stock.create_missing(cluster.image().offset());
+        process.serves_clients.store(true, Ordering::Relaxed);
         let has_gaps = stock.partitions().iter().any(|partition| partition.was_repaired());
         if let Some(machine) = machines.lock().get_mut(&state.id) {
             machine.registered(state.incarnation_id, has_gaps);
@@ -424,6 +427,7 @@ impl World {
             replicas,
             life: life.clone(),
             tasks: Mutex::default(),
+            serves_clients: AtomicBool::new(false),
             sent_from: Mutex::default(),
         });
         if let Some(remote) = &self.remote {

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use parking_lot::MutexGuard;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 
 use super::ledger::{Fetched, Ledger, Value};
 use super::*;
@@ -154,7 +154,7 @@ impl Client {
         let processes = self.all.processes.lock();
         let awake = processes.values().filter(|process| !process.life.stands_still());
         let mut found: Vec<_> = awake
-            .filter(|process| process.replicas.may_lead(&process.cluster.image()))
+            .filter(|process| process.serves_clients.load(Ordering::Relaxed))
             .filter_map(|one| Some((Arc::clone(one), one.replicas.partition(self.all.topic_id, self.partition)?)))
             .filter(|(_, replica)| !must_lead || replica.check_leader(-1).is_ok())
             .collect();
