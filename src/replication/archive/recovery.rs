@@ -1,6 +1,7 @@
 //! Brings a replica's log into agreement with its archive. A tiered log starts over at the archive's end. A whole log
 //! is downloaded, but only by a leader: followers copy it from there.
 
+use bytes::Bytes;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,18 +13,16 @@ use super::builder::producers_of;
 use super::{ArchiveError, Archiver, retention};
 use crate::bucket::Bucket;
 use crate::bucket::segment::Footer;
-use crate::cluster::metadata::archive::Chain;
+use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
-use crate::log::append::TransactionEnd;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::History;
 use crate::log::read::ReadRange;
 use crate::protocol::end_marker::EndMarker;
-use crate::protocol::record_batch::BatchView;
+use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
-use crate::replica::partition::Acks;
 use crate::types::LeaderEpoch;
 use crate::types::task::JoinSet;
 
@@ -96,14 +95,14 @@ async fn prepare_leader(
     if partition.config().remote == RemoteStorage::Delete {
         retention::clear(&archiver.cluster, partition, leader_epoch).await?;
     }
-    let (archive, mut markers) = (partition.archive().unwrap_or_default(), Vec::new());
+    let archive = partition.archive().unwrap_or_default();
     let (log_end, archive_end) = (log.end_offset(), archive.end_offset());
     match &archive.chain {
         None if log_end < archive_end => partition.start_over(leader_epoch, archive_end, History::default()).await?,
         Some(chain) if log_end < archive_end || diverges(partition, chain).await? => {
             let bucket = archiver.replicas.archiving().bucket()?;
             if chain.whole.is_some() {
-                markers = download(bucket, partition, leader_epoch, chain, archive.start_offset).await?;
+                download(bucket, partition, leader_epoch, chain, archive.start_offset).await?;
             } else {
                 partition
                     .start_over(leader_epoch, archive_end, history_at_end(bucket, partition, chain).await?)
@@ -113,10 +112,8 @@ async fn prepare_leader(
         }
         _ => {}
     }
+    end_decided(archiver, partition, leader_epoch, &archive).await?;
     partition.begin_to_lead(leader_epoch);
-    for marker in markers {
-        partition.append_marker(TransactionEnd { marker, version_2: false, repeated_by: None }, Acks::Leader)?;
-    }
     Ok(())
 }
 
@@ -159,15 +156,14 @@ fn epochs_of(footer: &Footer) -> Epochs {
     epochs
 }
 
-/// Appends what the log lacks of the chain. Returns the markers that followed the chain: their coordinators have
-/// finished, so nobody else writes them again.
+/// Appends what the log lacks of the chain.
 async fn download(
     bucket: &Bucket,
     partition: &Partition,
     leader_epoch: LeaderEpoch,
     chain: &Chain,
     start_offset: i64,
-) -> Result<Vec<EndMarker>, ArchiveError> {
+) -> Result<(), ArchiveError> {
     let (id, log) = (partition.id(), partition.log());
     let newest = bucket.footer(id, &chain.newest.segment).await?;
     let segments = bucket.segments(id, &chain.newest, start_offset).await?;
@@ -186,22 +182,49 @@ async fn download(
         }
         for block in &bucket.footer(id, &segment).await?.blocks {
             if block.end_offset > log.end_offset() {
-                let batches = bucket.block(id, &segment, block).await?;
-                let written = partition.queue_replicated(&batches, leader_epoch, || 0)?;
-                log.write_queued();
-                written.done().await?;
+                append(partition, &bucket.block(id, &segment, block).await?, leader_epoch).await?;
             }
         }
     }
     partition.commit_archived(chain.end_offset());
-    let open = log.producers()?.into_iter().filter(|(_, entry)| entry.current_txn_first_offset.is_some());
-    let is_aborted =
-        |id| newest.aborted.iter().any(|one| one.producer_id == id && one.last_offset >= chain.end_offset());
-    let markers = open.map(|(producer_id, entry)| EndMarker {
-        producer_id,
-        producer_epoch: entry.producer_epoch,
-        coordinator_epoch: entry.coordinator_epoch,
-        committed: !is_aborted(producer_id),
-    });
-    Ok(markers.collect())
+    Ok(())
+}
+
+/// Writes the markers again that followed the chain: their coordinators have finished, so nobody else does. They come
+/// before any client's batch, which would join the old transaction.
+async fn end_decided(
+    archiver: &Archiver,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+    archive: &Archive,
+) -> Result<(), ArchiveError> {
+    let (log, Some(chain)) = (partition.log(), &archive.chain) else { return Ok(()) };
+    for (first_offset, marker) in partition.lost_markers(archive)? {
+        let bucket = archiver.replicas.archiving().bucket()?;
+        let footer = async {
+            let segment = bucket.find(log.id(), &chain.newest, first_offset, |_| true).await?;
+            bucket.footer(log.id(), &segment.unwrap_or(chain.newest.segment)).await
+        };
+        let footer = match footer.await {
+            Err(error) if error.is_loss() => {
+                warn!(%error, first_offset, "a transaction stays open, because nothing says how it has ended");
+                continue;
+            }
+            footer => footer?,
+        };
+        let mut own = footer.aborted.iter().filter(|one| one.producer_id == marker.producer_id);
+        let committed = !own.any(|one| (one.first_offset..one.last_offset).contains(&first_offset));
+        let now_ms = archiver.clock.wall_ms();
+        let mut batch = EndMarker { committed, ..marker }.encode(now_ms).map_err(LogError::from)?;
+        stamp(&mut batch, log.next_offset(), leader_epoch, TimestampType::CreateTime, now_ms)
+            .map_err(LogError::from)?;
+        append(partition, &batch.freeze(), leader_epoch).await?;
+    }
+    Ok(())
+}
+
+async fn append(partition: &Partition, batches: &Bytes, leader_epoch: LeaderEpoch) -> Result<(), ArchiveError> {
+    let written = partition.queue_replicated(batches, leader_epoch, || 0)?;
+    partition.log().write_queued();
+    Ok(written.done().await?)
 }

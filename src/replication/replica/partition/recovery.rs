@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::{Partition, ReplicaError};
-use crate::cluster::metadata::archive::Chain;
+use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::cluster::{NO_LEADER, PartitionState};
+use crate::log::LogError;
 use crate::log::partition_log::History;
+use crate::protocol::end_marker::EndMarker;
 use crate::types::LeaderEpoch;
 
 /// How often a follower or a coordinator looks whether the recovery has ended.
@@ -36,6 +38,7 @@ impl Partition {
         let may_lack = || {
             self.log.end_offset().min(self.log.next_offset()) < known.archive.end_offset()
                 || known.archive.chain.as_ref().is_some_and(|chain| self.may_diverge_from(chain))
+                || self.lost_markers(&known.archive).is_ok_and(|markers| !markers.is_empty())
         };
         let was_waiting = elected.take().is_some();
         if begins && (was_waiting || may_lack()) {
@@ -51,6 +54,18 @@ impl Partition {
     /// compacted log does not know where each epoch began.
     pub(crate) fn may_diverge_from(&self, chain: &Chain) -> bool {
         chain.end_epoch.is_some() && self.log.epoch_at(chain.end_offset() - 1) != Ok(chain.end_epoch)
+    }
+
+    /// Every transaction that begins in the archive had a committed marker. Returns those that are open in this log: the
+    /// first offset, and a marker that would abort it.
+    pub(crate) fn lost_markers(&self, archive: &Archive) -> Result<Vec<(i64, EndMarker)>, LogError> {
+        let archived = archive.start_offset..archive.end_offset();
+        let open = self.log.producers()?.into_iter().filter_map(|(producer_id, entry)| {
+            let first_offset = entry.current_txn_first_offset.filter(|offset| archived.contains(offset))?;
+            let (producer_epoch, coordinator_epoch) = (entry.producer_epoch.max(0), entry.coordinator_epoch);
+            Some((first_offset, EndMarker { producer_id, producer_epoch, coordinator_epoch, committed: false }))
+        });
+        Ok(open.collect())
     }
 
     /// The epoch in which this broker will lead when its log agrees with the archive.

@@ -73,6 +73,12 @@ impl Clients {
         }
     }
 
+    pub async fn send_to_each(self: &Arc<Self>, (records, info): (BytesMut, BatchInfo)) {
+        for partition in 0..PARTITIONS {
+            Client { all: Arc::clone(self), partition, random: Random::new(0) }.send(&records, &info).await;
+        }
+    }
+
     /// Nobody begins anything new.
     pub fn finish(&self) {
         self.are_finishing.store(true, Ordering::Relaxed);
@@ -133,6 +139,14 @@ pub fn batch_of(mut builder: BatchBuilder, value: Value) -> (BytesMut, BatchInfo
     (records, info)
 }
 
+pub fn marker_of(producer_id: i64, producer_epoch: i16, value: Value) -> (BytesMut, BatchInfo) {
+    let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch: 0, committed: !value.is_aborted() };
+    let records = marker.encode(value.0).expect("a marker");
+    let header = BatchView::parse(&records).expect("a marker").header;
+    let ends = Some(TransactionEnd { marker, version_2: false, repeated_by: None });
+    (records, BatchInfo { ends, ..BatchInfo::new(0, &header, None) })
+}
+
 struct Client {
     all: Arc<Clients>,
     partition: i32,
@@ -183,11 +197,8 @@ impl Client {
                 self.pause(300).await;
             }
             if is_transactional {
-                let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch: 0, committed: !is_aborted };
-                let records = marker.encode(self.all.value(is_aborted).0).expect("a marker");
-                let header = BatchView::parse(&records).expect("a marker").header;
-                let ends = Some(TransactionEnd { marker, version_2: false, repeated_by: None });
-                self.send(&records, &BatchInfo { ends, ..BatchInfo::new(0, &header, None) }).await;
+                let (records, info) = marker_of(producer_id, producer_epoch, self.all.value(is_aborted));
+                self.send(&records, &info).await;
             }
         }
     }

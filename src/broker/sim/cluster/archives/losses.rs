@@ -1,6 +1,6 @@
 //! Disks lose records: archived ones, all of one machine, and so many that the archive has more than any replica.
 
-use super::clients::batch_of;
+use super::clients::{batch_of, marker_of};
 use super::*;
 use crate::cluster::ConfigResource;
 use crate::cluster::metadata::record::Record;
@@ -105,6 +105,23 @@ impl History {
         self.check_rest().await;
     }
 
+    /// The only broker starts again, on these disks.
+    async fn restart_alone(&mut self, machine: Machine) {
+        self.world.kill(1).await;
+        self.world.machines.lock().insert(1, machine);
+        self.forget_tails();
+        self.start_alone().await;
+    }
+
+    async fn start_alone(&mut self) {
+        self.world.start(1).await;
+        self.wait(async |history| {
+            let serves = history.world.processes.lock()[&1].serves_clients.load(Ordering::Relaxed);
+            (!serves).then(|| "the broker does not register".to_owned())
+        })
+        .await;
+    }
+
     fn forget_tails(&mut self) {
         self.audit();
         for number in 0..PARTITIONS {
@@ -148,15 +165,40 @@ async fn a_single_broker_goes_on_after_its_archives() {
         history.clients.start(&mut history.world.random);
         history.grow(60).await;
         history.clients.kill();
-        history.world.kill(1).await;
-        history.world.machines.lock().insert(1, synced);
-        history.forget_tails();
-        history.world.start(1).await;
+        history.restart_alone(synced).await;
         history.clients.start(&mut history.world.random);
         history.grow(60).await;
         history.finish_clients().await;
         history.check_rest().await;
         history.check_use();
+        history.world.kill(1).await;
+    }
+}
+
+/// The log has all archived records, but lacks the markers behind them.
+#[tokio::test(start_paused = true)]
+async fn lost_markers_are_written_as_the_archive_says() {
+    for seed in 0..3 {
+        let mut history = History::of(World::with_one_broker(seed, Some(Remote::new(seed))).await);
+        let clients = Arc::clone(&history.clients);
+        let value = |producer_id: i64| clients.value(producer_id == 1);
+        let batch =
+            |id, sequence| batch_of(BatchBuilder::default().producer(id, 0, sequence).transactional(true), value(id));
+        for number in 0..16 {
+            clients.send_to_each(batch(i64::from(number % 2), number / 2 * 2)).await;
+        }
+        let without_markers = history.world.machines.lock()[&1].copy_of_running();
+        // A third transaction stays open, and keeps the markers out of the archive.
+        for next in [batch(2, 0), marker_of(0, 0, value(0)), marker_of(1, 0, value(1))] {
+            clients.send_to_each(next).await;
+        }
+        history
+            .wait(async |history| {
+                (0..PARTITIONS).any(|number| history.archive(number).chain.is_none()).then(|| "no archive".to_owned())
+            })
+            .await;
+        history.restart_alone(without_markers).await;
+        history.check_replicas().await;
         history.world.kill(1).await;
     }
 }
