@@ -6,7 +6,7 @@ use crate::cluster::ConfigResource;
 use crate::cluster::metadata::record::Record;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::sim::memory_store::Fault;
-use crate::store::LogStore;
+use crate::store::{LogStore, RunInfo};
 
 impl History {
     fn empty(&mut self, id: BrokerId) {
@@ -21,20 +21,25 @@ impl History {
         for (.., replica) in self.world.hosted() {
             replica.log().evict(replica.evictable_end()).await.expect("a healthy disk");
         }
+        self.cut_out(id, |run, archive_end| run.base_offset < archive_end).await;
+        self.world.heal().await;
+        self.check_replicas().await;
+    }
+
+    /// A repair removes the last run of each log that is chosen. The second argument is the archive's end.
+    async fn cut_out(&mut self, id: BrokerId, is_chosen: fn(&RunInfo, i64) -> bool) {
         let disks = self.world.machines.lock()[&id].disks();
         for disk in disks {
             for row in disk.partitions().expect("rows") {
                 let (runs, archive) =
                     (now(disk.list_runs(row.local_id, 0, usize::MAX)).expect("runs"), self.archive(row.id.partition));
-                if let Some(run) = runs.iter().rfind(|run| run.base_offset < archive.end_offset()) {
+                if let Some(run) = runs.iter().rfind(|run| is_chosen(run, archive.end_offset())) {
                     self.world.note(format!("{id} lacks a file of partition {}: {run:?}", row.id.partition));
                     disk.spoil(row.local_id, run.base_offset, Fault::MissingFile);
                 }
             }
         }
         self.world.repair(id).await;
-        self.world.heal().await;
-        self.check_replicas().await;
     }
 
     /// Its replicas copy only the tails, and still know all producers.
@@ -160,6 +165,12 @@ async fn a_single_broker_goes_on_after_its_archives() {
         }
         history.finish_clients().await;
         history.check_rest().await;
+        if history.remote.policy != Policy::Compacted {
+            history.world.kill(1).await;
+            history.cut_out(1, |run, archive_end| run.last_offset < archive_end).await;
+            history.start_alone().await;
+            history.check_replicas().await;
+        }
 
         let synced = history.world.machines.lock()[&1].copy_of_running();
         history.clients.start(&mut history.world.random);
