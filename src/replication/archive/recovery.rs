@@ -186,8 +186,7 @@ async fn download(
             }
         }
     }
-    partition.commit_archived(chain.end_offset());
-    Ok(())
+    Ok(partition.end_download(leader_epoch, chain.end_offset(), epochs_of(&newest))?)
 }
 
 /// Writes the markers again that followed the chain: their coordinators have finished, so nobody else does. They come

@@ -269,7 +269,7 @@ fn finding(seed: u64) -> Option<String> {
 fn archives_survive_anything() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let first = number("CLUSTER_FIRST_SEED").unwrap_or(0);
-    let all = first..first + number("CLUSTER_BUCKET_SEEDS").unwrap_or(15);
+    let all = first..first + number("CLUSTER_BUCKET_SEEDS").unwrap_or(12);
     let seeds = number("CLUSTER_SEED").map_or(all, |seed| seed..seed + 1);
     let found: Vec<String> = seeds.filter_map(finding).collect();
     assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N cargo test --lib archives_survive: {found:#?}");

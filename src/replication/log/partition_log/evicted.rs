@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{LogError, PartitionLog, StartMove};
+use super::{LogError, PartitionLog, StartMove, state_rows};
 use crate::log::epochs::{EpochEntry, Epochs};
 use crate::log::producers::ProducerEntry;
+use crate::store::{Durability, Write};
 
 /// In `tiered_from`: the log starts where its records on the disk do.
 pub(super) const NOT_TIERED: i64 = i64::MAX;
@@ -41,6 +42,21 @@ impl PartitionLog {
         if offset < start && self.tiered_from.load(Ordering::Acquire) != NOT_TIERED {
             return Err(LogError::OffsetOutOfRange { offset, start, end: self.end_offset() });
         }
+        Ok(())
+    }
+
+    /// For a log that has got all its records from the bucket. Compacted batches do not show where each epoch began,
+    /// and followers would keep records there that were never committed.
+    pub fn replace_epochs(&self, epochs: Epochs) -> Result<(), LogError> {
+        let mut state = self.state.lock();
+        let loaded = self.loaded(&mut state)?;
+        let mut rows = loaded.unsaved_epochs.clone();
+        rows.extend(loaded.epochs.clone().trim_end(0));
+        rows.extend(epochs.entries().iter().map(EpochEntry::row).map(|(key, value)| (key, Some(value))));
+        let write = Write::State { local_id: self.place.load().local_id, state: state_rows(rows) };
+        self.write(&mut state, write, Durability::Written, Box::new(|_| {}))?;
+        let loaded = self.loaded(&mut state)?;
+        (loaded.epochs, loaded.unsaved_epochs) = (epochs, Vec::new());
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use super::{Partition, ReplicaError};
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::cluster::{NO_LEADER, PartitionState};
 use crate::log::LogError;
+use crate::log::epochs::Epochs;
 use crate::log::partition_log::History;
 use crate::protocol::end_marker::EndMarker;
 use crate::types::LeaderEpoch;
@@ -124,8 +125,21 @@ impl Partition {
         Ok(())
     }
 
+    /// The log is downloaded. Fails as [`Self::start_over`] does.
+    pub(crate) fn end_download(
+        &self,
+        leader_epoch: LeaderEpoch,
+        end_offset: i64,
+        epochs: Epochs,
+    ) -> Result<(), ReplicaError> {
+        let _unchanged = self.check_follower(leader_epoch)?;
+        self.log.replace_epochs(epochs)?;
+        self.commit_archived(end_offset);
+        Ok(())
+    }
+
     /// What is in the archive is committed.
-    pub(crate) fn commit_archived(&self, end_offset: i64) {
+    fn commit_archived(&self, end_offset: i64) {
         self.progress.written.with_reached(|written| self.progress.commit(end_offset.min(written), 0));
     }
 }

@@ -68,7 +68,7 @@ impl Clients {
             match self.policy {
                 Policy::Kept => {}
                 Policy::Deleted => drop(tasks.spawn(client().delete())),
-                Policy::Compacted => drop(tasks.spawn(client().compact())),
+                Policy::Compacted => drop(tasks.spawn(client().compact(epoch == 0))),
             }
         }
     }
@@ -261,10 +261,16 @@ impl Client {
     }
 
     /// In place of the compactors, which have threads of their own.
-    async fn compact(mut self) {
+    ///
+    /// A replica that copies a compacted log does not learn where each leader epoch began, with or without a bucket. If
+    /// it leads, one that has diverged there cuts off too little. So among random faults, all must be in sync.
+    async fn compact(mut self, has_faults: bool) {
         let memory = Budget::new(1 << 30);
         while self.goes_on(1000).await {
             let Some((_, replica)) = self.replica(false).filter(|(_, one)| one.gap().is_none()) else { continue };
+            if has_faults && replica.leadership().in_sync < replica.leadership().replicas {
+                continue;
+            }
             let (log, cleanable_end) = (replica.log(), replica.last_stable_offset());
             let Some(clean_end) = log.clean_end().ok().filter(|end| *end < cleanable_end) else { continue };
             let order = Order {

@@ -81,10 +81,11 @@ impl History {
         self.world.quorum.isolate(survivor);
         let own_batches = [0, 3, 100][self.world.random.below(3) as usize];
         self.diverge(survivor, own_batches);
-        // A process that lives on may never hear that another one has led.
-        match self.world.random.once_in(3) {
-            true => self.world.quorum.wires.process(survivor).stand_still(),
-            false => self.world.kill(survivor).await,
+        // A process that lives on loses its lease, and may take the producers' batches until then.
+        match self.world.random.below(4) {
+            0 => {}
+            1 => self.world.quorum.wires.process(survivor).stand_still(),
+            _ => self.world.kill(survivor).await,
         }
         self.clients.start(&mut self.world.random);
         self.grow(20).await;
