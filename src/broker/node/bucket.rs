@@ -37,7 +37,7 @@ impl Trial {
         let Some(cloud) = status.cloud.get() else { return Ok(Self::default()) };
         crate::status::bucket::register(broker, Arc::clone(cloud));
         let (is_new, (tell, told)) = (is_new(broker), oneshot::channel());
-        tasks.spawn(try_until_it_works(Arc::clone(cloud), broker.id, is_new, tell));
+        tasks.spawn(watch(Arc::clone(cloud), broker.id, is_new, tell));
         if !is_new {
             return Ok(Self::default());
         }
@@ -64,8 +64,20 @@ fn is_new(broker: &Broker) -> bool {
     image.archives().next().is_none() && image.owner().confirmed.is_none()
 }
 
-/// Repeats the trial, so that `/why` is right also while nothing is due. `tell` gets the failure of the first one.
-async fn try_until_it_works(cloud: Arc<Cloud>, node: BrokerId, is_new: bool, tell: oneshot::Sender<Failure>) {
+/// Repeats the trial after a failed request that nobody repeats. Otherwise `/why` and the alert would tell of an outage
+/// that is over, or forget one that is not.
+async fn watch(cloud: Arc<Cloud>, node: BrokerId, is_new: bool, tell: oneshot::Sender<Failure>) {
+    try_until_it_works(&cloud, node, is_new, tell).await;
+    loop {
+        tokio::time::sleep(LONGEST_PAUSE).await;
+        if cloud.traffic().outages().values().any(|outage| outage.last.elapsed() >= LONGEST_PAUSE) {
+            let _ = cloud.try_out(node, false).await;
+        }
+    }
+}
+
+/// `tell` gets the failure of the first trial.
+async fn try_until_it_works(cloud: &Cloud, node: BrokerId, is_new: bool, tell: oneshot::Sender<Failure>) {
     let (mut tell, mut pause, mut logged) = (Some(tell), FIRST_PAUSE, None);
     while let Err(failure) = cloud.try_out(node, is_new && tell.is_some()).await {
         let is_first = tell.take().map(|tell| tell.send(failure.clone())).is_some();

@@ -56,7 +56,7 @@ pub struct SegmentTraffic {
 pub struct Outage {
     pub since: Instant,
     pub sentence: String,
-    last: Instant,
+    pub last: Instant,
     is_refusal: bool,
 }
 
