@@ -1,6 +1,6 @@
 """Measures the console: its first page, a search on the disk, and what it costs while nobody looks.
 
-Run it with scripts/measure.sh --console. The data goes to TMPDIR.
+Run it with scripts/measure.sh --console. It needs Node.js and Chromium. The data goes to TMPDIR.
 """
 
 import argparse
@@ -9,6 +9,7 @@ import json
 import os
 import pathlib
 import statistics
+import subprocess
 import sys
 import tempfile
 import time
@@ -24,6 +25,8 @@ from nodes import tool  # noqa: E402
 PAGE = ROOT / "src/broker/web/console/page"
 BROWSER = {"Accept": "text/html", "Accept-Encoding": "gzip"}
 BROWSER_CONNECTIONS = 6
+# The disk has settled if no sync has stalled for some seconds.
+STALL_S, SETTLED_S, MAX_SETTLING_S = 0.08, 5, 120
 
 
 def show(what: str, value: float, unit: str, aim: str = "") -> None:
@@ -49,7 +52,11 @@ def first_page(api: Api, topics: int) -> None:
         for path in ("session", "cluster", "overview"):
             size(f"/api/{path}")
         times_ms.append(1000 * (time.monotonic() - began))
-    show(f"requests of the first page, {topics:,} topics, without a browser", statistics.median(times_ms), "ms", "200, with the browser")
+    show(f"requests of the first page, {topics:,} topics, without a browser", statistics.median(times_ms), "ms")
+    tests = ROOT / "compat-tests/console"
+    subprocess.run([ROOT / "compat-tests/node/install.sh", tests], check=True, stdout=sys.stderr)
+    times_ms = json.loads(subprocess.check_output(["node", tests / "first-page.js", f"http://127.0.0.1:{api.node.port}/"]))
+    show("the first page in Chromium, with an empty cache", statistics.median(times_ms), "ms", "200")
     show("all files of the page, compressed", page_bytes / 1000, "KB", "150")
 
 
@@ -62,6 +69,15 @@ def make_cold(files: list[pathlib.Path]) -> None:
     for path in files:
         with path.open("rb") as file:
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    # A virtual machine may now return that memory to its host. Meanwhile syncs stall for 300 ms, without any reader.
+    began = stalled = time.monotonic()
+    with tempfile.TemporaryFile() as probe:
+        while (now := time.monotonic()) < min(stalled + SETTLED_S, began + MAX_SETTLING_S):
+            os.pwrite(probe.fileno(), b"x", 0)
+            os.fdatasync(probe.fileno())
+            time.sleep(0.01)
+            if time.monotonic() - now > STALL_S:
+                stalled = time.monotonic()
 
 
 def disk_mb_per_second(files: list[pathlib.Path]) -> float:
@@ -88,17 +104,24 @@ def search(api: Api, gb: float, seconds: int) -> None:
         assert api.search("large", "value:not-in-any-record", order=order) == []
         show(f"search in {size_bytes / 1e9:.1f} GB, cold, {order} first", size_bytes / 1e6 / (time.monotonic() - began), "MB/s", f"{disk / 2:,.0f}")
 
+    # The search must last as long as the producer, even at the disk's full speed.
+    seconds = max(1, min(seconds, int(size_bytes / 1e6 / disk)))
+
     def p99_ms() -> float:
         return load(api, "other", seconds, "--rate", 1000)["latency_us"]["p99"] / 1000
 
+    make_cold(files)
     alone_ms = p99_ms()
     show("p99 of a producer with acks=all, alone", alone_ms, "ms")
     with concurrent.futures.ThreadPoolExecutor() as threads:
-        beside = threads.submit(p99_ms)
-        while not beside.done():
-            make_cold(files)
-            any(beside.done() for _ in api.slices("large", q="value:not-in-any-record"))
-    show("the same beside a search", beside.result(), "ms", f"{2 * alone_ms:.1f}")
+        beside, began, scanned_bytes = threads.submit(p99_ms), time.monotonic(), 0
+        for one in api.slices("large", q="value:not-in-any-record"):
+            scanned_bytes += one["scanned_bytes"]
+            if beside.done():
+                break
+        speed = scanned_bytes / 1e6 / (time.monotonic() - began)
+    show("the same beside a cold search", beside.result(), "ms", f"{2 * alone_ms:.1f}")
+    show("that search", speed, "MB/s", f"{disk / 2:,.0f}")
 
 
 def idle(folder: pathlib.Path, seconds: int) -> None:

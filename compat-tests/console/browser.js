@@ -16,16 +16,20 @@ const LOOKS = /** @type {const} */ ([
 /** @type {import("playwright-core").Browser | undefined} */
 let browser;
 
-/** @type {(url: string, options?: import("playwright-core").BrowserContextOptions) => Promise<Visitor>} */
-export async function visit(url, options = {}) {
+export async function launch() {
   if (!browser) {
     const executablePath = process.env.CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium"]).toString().trim();
     browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
     cleanups.push(() => browser?.close());
   }
+  return browser;
+}
+
+/** @type {(url: string, options?: import("playwright-core").BrowserContextOptions) => Promise<Visitor>} */
+export async function visit(url, options = {}) {
   const proxy =
     process.env.OTTLA_PAGE_FROM_DISK && url.split("/").length === 4 ? await startProxy(url, { fromDisk: true }) : null;
-  const page = await browser.newPage({
+  const page = await (await launch()).newPage({
     viewport: { width: 1280, height: 800 },
     timezoneId: "Europe/Prague",
     ...options,

@@ -342,10 +342,7 @@ fn a_consumer_without_partitions_is_reported() {
         if joined.leader.as_str() == busy_id { (&mut busy, &busy_id) } else { (&mut idle, &idle_id) };
     assert_eq!(leader.call(SYNC, &sync(leader_id).with_assignments(shares.to_vec())).error_code, 0);
     let sentence = broker.sentence("idle", "no_partitions");
-    assert_eq!(
-        sentence,
-        "as a member of group readers, it has no partitions: 1 of the 2 members have all 1 partitions"
-    );
+    assert_eq!(sentence, "as a member of group readers, it has no partitions: 1 of the 2 members has all 1 partition");
     let page = broker.get("/why?client=busy");
     assert!(page["clients"][0]["findings"].as_array().unwrap().is_empty(), "{page}");
 }

@@ -73,7 +73,8 @@ def wait(what: str, condition: Callable[[], Any]) -> Any:
 class Api:
     """A user's password is the name with "-secret"."""
 
-    def __init__(self, node: Node, user: str | None = None) -> None:
+    def __init__(self, node: Node, user: str | None = None, own_host: str = "127.0.0.1") -> None:
+        self.own_host = own_host
         self.node, self.headers = node, {"Content-Type": "application/json"}
         self.kafka = {"bootstrap.servers": node.bootstrap}
         if user:
@@ -81,7 +82,7 @@ class Api:
             self.kafka |= {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN", "sasl.username": user, "sasl.password": f"{user}-secret"}
 
     def send(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> tuple[http.client.HTTPResponse, bytes]:
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=120)) as connection:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.node.port, timeout=120, source_address=(self.own_host, 0))) as connection:
             connection.request(method, path, None if body is None else json.dumps(body), self.headers | (headers or {}))
             response = connection.getresponse()
             return response, response.read()

@@ -5,6 +5,7 @@ import gzip
 import json
 import pathlib
 import re
+import socket
 from typing import Any
 
 import pytest
@@ -96,6 +97,30 @@ def test_the_flow_the_findings_and_the_history_show_a_stuck_group(api: Api, name
     api.when(f"groups/{name}", lambda group: group["history"] and group["history"]["series"]["lag"][-1] >= 7)
     assert any(api.get(f"topics/{name}")["history"]["series"]["records_in_per_second"])
     api.when("overview", lambda overview: all(map(any, overview["history"]["series"].values())))
+
+
+def test_a_stranger_sees_the_flow_but_not_who_is_on_other_hosts(api: Api, name: str) -> None:
+    api.create(name)
+    _connected = api.produce(name, [{"value": "x"}], {"client.id": name})
+    for host in ("127.0.0.2", "127.0.0.3"):
+        with socket.create_connection(("127.0.0.1", api.node.port), 120, (host, 0)) as wrong:
+            wrong.sendall(b"\x7f" * 16)
+            api.when("clients", lambda found, host=host: host in str(found["closed"]))
+    (known,) = api.get("flow", filter=name)["producers"]
+    assert (known["host"], known["user"]) == ("127.0.0.1", "User:ANONYMOUS") and known["software"]
+
+    stranger = Api(api.node, own_host="127.0.0.2")
+    (seen,) = stranger.get("flow", filter=name)["producers"]
+    assert (seen["client_id"], seen["writes"][0]["topic"]) == (name, name)
+    assert (seen["host"], seen["user"], seen["software"]) == ("", "", None)
+    found = stranger.get("clients", filter="127.0.0.1")
+    assert found["total"] == 0 and [one.split(":")[0] for one in names(found["closed"])] == ["127.0.0.2"]
+
+
+def test_the_first_file_names_all_modules() -> None:
+    page = ROOT / "src/broker/web/console/page"
+    named = re.findall(r'"console/(.*\.js)"', (page / "index.html").read_text())
+    assert sorted(named) == sorted(str(file.relative_to(page)) for file in page.rglob("*.js"))
 
 
 def test_the_files_of_the_page(api: Api) -> None:

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use super::findings::{About, Finding, Level};
@@ -13,6 +13,8 @@ use super::{Fault, Visit};
 use crate::api::request::access::Resource;
 use crate::api::request::context::{Connection, Scope, api_name};
 use crate::security::acl::Operation;
+use crate::security::principal::Principal;
+use crate::status::cluster::is_this_machine;
 use crate::status::why::WhyAsked;
 use crate::types::BrokerId;
 use crate::types::blocking::may_block;
@@ -31,7 +33,8 @@ pub struct Write {
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Client {
     pub client_id: Arc<str>,
-    host: IpAddr,
+    /// Empty if it is hidden, as is `user`.
+    host: String,
     user: String,
     software: Option<String>,
     nodes: BTreeSet<BrokerId>,
@@ -63,7 +66,7 @@ impl Client {
         let group = activity.membership().map(|member| member.group_id);
         Some(Self {
             client_id: activity.client_id(),
-            host: connection.client_address.ip().to_canonical(),
+            host: connection.client_address.ip().to_canonical().to_string(),
             user: connection.principal().to_string(),
             software: connection.software().map(|software| format!("{} {}", software.name, software.version)),
             nodes: BTreeSet::from([visit.broker().id]),
@@ -101,6 +104,14 @@ impl Client {
         self.stuck |= other.stuck;
     }
 
+    /// Leaves what the picture of the flow needs.
+    fn hide_identity(&mut self) {
+        (self.host, self.user, self.software) = (String::new(), String::new(), None);
+        // These name the addresses of other listeners, or can name users.
+        self.findings.retain(|one| !matches!(&*one.said.what, "advertised_address_unreachable" | "refused"));
+        self.stuck &= self.findings.iter().any(|one| one.level != Level::Info);
+    }
+
     /// Brokers talk to each other under these names.
     fn is_node(&self) -> bool {
         let rest = ["broker-", "node-"].iter().find_map(|start| self.client_id.strip_prefix(start));
@@ -109,10 +120,18 @@ impl Client {
     }
 }
 
+/// The caller's host, if it is another machine and the caller has not logged in. Kafka's APIs would not tell such a
+/// caller who the clients on other hosts are, or who has failed to log in.
+fn stranger(visit: &Visit) -> Option<IpAddr> {
+    let connection = &visit.context.connection;
+    let host = connection.client_address.ip().to_canonical();
+    (connection.principal() == Principal::anonymous() && !is_this_machine(host)).then_some(host)
+}
+
 fn merge(parts: impl IntoIterator<Item = Client>) -> Vec<Client> {
     let mut clients: BTreeMap<_, Client> = BTreeMap::new();
     for part in parts {
-        match clients.entry((Arc::clone(&part.client_id), part.host, part.user.clone())) {
+        match clients.entry((Arc::clone(&part.client_id), part.host.clone(), part.user.clone())) {
             Entry::Occupied(known) => known.into_mut().add(part),
             Entry::Vacant(place) => _ = place.insert(part),
         }
@@ -135,16 +154,20 @@ impl Task for ListClients {
 
     async fn run(self, visit: Visit) -> Result<Connected, Fault> {
         visit.require(Operation::Describe, Resource::Cluster)?;
-        let (broker, why) = (visit.broker(), visit.console.status.why(WhyAsked::default()).await?);
+        let (broker, mut why) = (visit.broker(), visit.console.status.why(WhyAsked::default()).await?);
+        if let Some(host) = stranger(&visit) {
+            why.closed.retain(|one| one.address.parse().is_ok_and(|from: SocketAddr| from.ip().to_canonical() == host));
+        }
         may_block(|| {
             let open = broker.connections.open().into_iter().map(|one| (one, true));
             let all = open.chain(broker.connections.closed_lately().into_iter().map(|one| (one.connection, false)));
             let all = all.filter(|(one, _)| broker.scope(one) == Scope::Broker);
             let mut clients = merge(all.filter_map(|(one, is_open)| Client::of(&visit, &one, is_open)));
-            let said = why.clients.into_iter().map(|one| ((one.client_id, one.host.to_canonical()), one.findings));
+            let said =
+                why.clients.into_iter().map(|one| ((one.client_id, one.host.to_canonical().to_string()), one.findings));
             let said: HashMap<_, _> = said.collect();
             for client in &mut clients {
-                let findings = said.get(&(Arc::clone(&client.client_id), client.host)).into_iter().flatten();
+                let findings = said.get(&(Arc::clone(&client.client_id), client.host.clone())).into_iter().flatten();
                 client.findings = findings.map(|one| About::Client.found(&client.client_id, one.clone())).collect();
                 client.stuck = client.connections > 0 && client.findings.iter().any(|one| one.level != Level::Info);
             }
@@ -173,7 +196,13 @@ pub(super) async fn all(visit: &Visit) -> Clients {
     }
     let (answers, missing_nodes) = visit.ask_all(ListClients {}).await;
     let (parts, closed): (Vec<_>, Vec<_>) = answers.into_iter().map(|(_, one)| (one.clients, one.closed)).unzip();
-    let mut clients = may_block(|| merge(parts.into_iter().flatten()));
+    let mut clients = may_block(|| {
+        let mut parts: Vec<Client> = parts.into_iter().flatten().collect();
+        if let Some(host) = stranger(visit).map(|host| host.to_string()) {
+            parts.iter_mut().filter(|one| one.host != host).for_each(Client::hide_identity);
+        }
+        merge(parts)
+    });
     clients.sort_by_key(|client| !client.stuck);
     Clients { total: clients.len(), clients, closed: closed.concat(), missing_nodes }
 }

@@ -42,6 +42,7 @@ use crate::config::ConsoleMode;
 use crate::peers::brokers::Brokers;
 use crate::security::acl::Operation;
 use crate::status::Status;
+use crate::status::why::counted;
 use crate::types::budget::Budget;
 use history::Recorder;
 
@@ -61,6 +62,7 @@ pub struct Console {
     brokers: Brokers,
     recorder: Recorder,
     readers: Arc<Semaphore>,
+    pace: search::Pace,
     downloads: Semaphore,
     started: Instant,
 }
@@ -79,6 +81,7 @@ impl Console {
             brokers: Brokers::new(&broker.quorum_leader, broker.id, &status.config.listeners.inter_broker),
             recorder: Recorder::new(),
             readers: Arc::new(Semaphore::new(MAX_READERS)),
+            pace: search::Pace::default(),
             downloads: Semaphore::new(MAX_READERS),
             started: Instant::now(),
         });
@@ -156,10 +159,4 @@ impl Visit {
 
 fn address(host: &str, port: i32) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
-}
-
-/// As in "1 record" and "2 records".
-fn counted(count: impl ToString, thing: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {thing}{}", if count == "1" { "" } else { "s" })
 }

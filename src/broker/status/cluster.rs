@@ -9,7 +9,7 @@ use kafka_protocol::messages::DescribeClusterRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -45,6 +45,11 @@ pub trait Dialers: Send + Sync {
 /// Whether only known callers may see the names in this node's reports.
 pub fn is_closed(config: &BrokerConfig) -> bool {
     config.http_login_required || config.has_authorizer()
+}
+
+/// Not every loopback address: a service mesh passes strangers on from 127.0.0.6.
+pub fn is_this_machine(host: IpAddr) -> bool {
+    host == Ipv4Addr::LOCALHOST || host == Ipv6Addr::LOCALHOST
 }
 
 /// For whom a node asks. Nodes can differ in their configuration, so each decides by itself what it shows.

@@ -425,6 +425,12 @@ fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// As in "1 record" and "2 records".
+pub fn counted(count: impl ToString, thing: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {thing}{}", if count == "1" { "" } else { "s" })
+}
+
 /// A duration for people, with a fitting unit.
 pub fn readable(duration: Duration) -> String {
     match duration.as_millis() {

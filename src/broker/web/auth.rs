@@ -12,7 +12,7 @@ use axum::response::Response;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use std::borrow::Cow;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::guard::Guard;
@@ -24,7 +24,7 @@ use crate::api::request::context::Connection;
 use crate::api::users::page_login::{Credentials, PageLogin};
 use crate::security::principal::Principal;
 use crate::security::sasl::Mechanism;
-use crate::status::cluster::Asker;
+use crate::status::cluster::{Asker, is_this_machine};
 
 pub const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 /// Memory for the bodies of all requests in progress.
@@ -237,11 +237,6 @@ async fn log_in(
 
 fn clients(web: &Web) -> Result<&LocalClients, Refusal> {
     web.status.clients().ok_or(Refusal::STARTING)
-}
-
-/// Not every loopback address: a service mesh passes strangers on from 127.0.0.6.
-fn is_this_machine(host: IpAddr) -> bool {
-    host == Ipv4Addr::LOCALHOST || host == Ipv6Addr::LOCALHOST
 }
 
 /// Reads `Bearer TOKEN` (RFC 6750).

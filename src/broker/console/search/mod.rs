@@ -6,12 +6,14 @@
 mod cursor;
 mod decode;
 pub mod download;
+mod pace;
 mod query;
 mod read;
 mod scan;
 
 pub use decode::Part;
 pub(super) use decode::Transaction;
+pub(super) use pace::Pace;
 pub(super) use read::{Blob, RawRecord, ReadRecord, offset_at};
 pub(super) use scan::Scan;
 

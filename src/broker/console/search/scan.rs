@@ -12,6 +12,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::cursor::{Lane, Order, UNKNOWN, UNREAD};
 use super::decode::{Decoder, Shown, Style, size_bytes};
+use super::pace::{SMALL_READ_BYTES, Turn};
 use super::query::Query;
 use super::read::{Chunk, charge, led, offset_at};
 use crate::console::nodes::Task;
@@ -224,11 +225,15 @@ impl Slice {
         let turns = readers.iter().enumerate().filter_map(|(place, reader)| Some((reader.turn(order)?, place)));
         let mut turns: BinaryHeap<_> = turns.collect();
         let (mut hits, mut shown_bytes, mut may_read) = (Vec::new(), 0, true);
+        let (console, mut is_alone) = (Arc::clone(&self.visit.console), false);
         while hits.len() < self.scan.limit
             && shown_bytes < MAX_SHOWN_BYTES
             && let Some((_, place)) = turns.pop()
         {
-            if may_read && let Some(next) = turns.peek().and_then(|(_, next)| readers.get_mut(*next)) {
+            if may_read
+                && is_alone
+                && let Some(next) = turns.peek().and_then(|(_, next)| readers.get_mut(*next))
+            {
                 next.read_ahead(order);
             }
             let Some(reader) = readers.get_mut(place) else { break };
@@ -236,9 +241,13 @@ impl Slice {
                 shown_bytes += hit.size_bytes.min(self.scan.style.max_bytes);
                 hits.push((place, hit));
             } else if may_read {
-                let (step_began, bytes_before) = (Instant::now(), self.scanned.bytes);
+                let (turn, bytes_before) = (console.pace.turn(&console.broker), self.scanned.bytes);
+                is_alone = turn.is_none();
+                if !is_alone {
+                    reader.read_bytes = reader.read_bytes.min(SMALL_READ_BYTES);
+                }
                 reader.fault = self.step(reader).err();
-                self.let_clients_go_first(step_began.elapsed());
+                turn.map_or_else(std::thread::yield_now, Turn::rest);
                 let wait = charge(&self.visit, (self.scanned.bytes - bytes_before) as usize);
                 may_read = reader.fault.is_some() || (wait.is_zero() && began.elapsed() < SLICE_TIME);
             } else {
@@ -247,15 +256,6 @@ impl Slice {
             turns.extend(reader.turn(order).map(|turn| (turn, place)));
         }
         hits
-    }
-
-    fn let_clients_go_first(&self, worked: Duration) {
-        let broker = self.visit.broker();
-        if broker.read_memory.waiting() > 0 || broker.replicas.stores().iter().any(|store| store.queued_writes() > 0) {
-            std::thread::sleep((worked / 2).min(SLICE_TIME));
-        } else {
-            std::thread::yield_now();
-        }
     }
 
     /// Reads once, and notes the hits.

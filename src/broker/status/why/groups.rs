@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-use super::{Finding, readable};
+use super::{Finding, counted, readable};
 use crate::api::Broker;
 use crate::group::classic::State;
 use crate::group::classic::status::{GroupStatus, MemberStatus};
@@ -137,8 +137,9 @@ fn settled(status: &GroupStatus) -> Finding {
         (_, members) => Finding::new(
             "stable_group",
             format!(
-                "it is stable in generation {} with {members} members: nobody waits for a rebalance{}",
+                "it is stable in generation {} with {}: nobody waits for a rebalance{}",
                 status.generation,
+                counted(members, "member"),
                 silent(status, |_| true)
             ),
             "",
@@ -260,8 +261,10 @@ pub fn idle(status: &GroupStatus, member_id: &str) -> Option<Finding> {
     Some(Finding::new(
         "no_partitions",
         format!(
-            "it has no partitions: {with_some} of the {} members have all {partitions} partitions{}",
-            status.members.len(),
+            "it has no partitions: {with_some} of the {} {} all {}{}",
+            counted(status.members.len(), "member"),
+            if with_some == 1 { "has" } else { "have" },
+            counted(partitions, "partition"),
             silent(status, |member| member.assigned.is_some_and(|count| count > 0))
         ),
         "only one member of a group reads each partition: add partitions (kafka-topics --alter --partitions), or keep this member as a standby; \

@@ -45,6 +45,7 @@ page_files![
     "lib/shared.js",
     "lib/text.js",
     "main.js",
+    "start.js",
     "style/base.css",
     "style/data.css",
     "style/shell.css",

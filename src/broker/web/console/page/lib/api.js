@@ -84,8 +84,28 @@ export function urlOf(route, values = {}) {
   return address(["api", ...path], query);
 }
 
+/** @type {Map<string, Promise<any>>} */
+const askedAhead = new Map();
+addEventListener("hashchange", () => askedAhead.clear());
+
 /** @type {<R extends keyof Api.Answers>(route: R, values?: Query, signal?: AbortSignal) => Promise<Api.Answers[R]>} */
-export const get = (route, values, signal) => request("GET", urlOf(route, values), undefined, signal);
+export function get(route, values, signal) {
+  const url = urlOf(route, values);
+  const answer = askedAhead.get(url) ?? request("GET", url, undefined, signal);
+  askedAhead.delete(url);
+  return answer;
+}
+
+/**
+ * Sends the request of the next `get`, which also reports a failure.
+ * @type {<R extends keyof Api.Answers>(route: R) => Promise<Api.Answers[R]>}
+ */
+export function askAhead(route) {
+  const answer = get(route);
+  askedAhead.set(urlOf(route), answer);
+  answer.catch(() => {});
+  return answer;
+}
 
 export async function loadSession() {
   const found = await get("session");

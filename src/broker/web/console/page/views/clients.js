@@ -22,6 +22,8 @@ import {
 import { numbers, pageQuery, table } from "../ui/table.js";
 import { assignment } from "./groups.js";
 
+const HIDDEN = "Shown after a login, or on the broker's machine";
+
 /** @param {Api.Client} client */
 const nameOf = (client) => client.client_id || "(no client id)";
 
@@ -37,8 +39,8 @@ function showClient(client) {
     <div class="stack">
       ${findings(client.findings, { linked: false })}
       ${facts([
-        ["User", client.user],
-        ["Host", client.host],
+        ["User", client.user || HIDDEN],
+        ["Host", client.host || HIDDEN],
         ["Library", client.software ?? UNKNOWN],
         ["Connections", count(client.connections)],
         ["Nodes", client.nodes.join(", ")],
@@ -80,8 +82,8 @@ export function Clients() {
             title: "Client",
             cell: (client) => button(nameOf(client), () => showClient(client), { look: "plain", row: true }),
           },
-          { title: "Host", value: (client) => client.host },
-          clients.some((client) => !client.user.endsWith("ANONYMOUS")) && {
+          { title: "Host", value: (client) => client.host || "hidden" },
+          clients.some((client) => client.user && !client.user.endsWith("ANONYMOUS")) && {
             title: "User",
             value: (client) => client.user,
           },

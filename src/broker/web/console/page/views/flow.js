@@ -26,7 +26,7 @@ const MAX_BOXES = 40;
 function producerBox({ client_id: id, host, writes, stuck }) {
   const tone = stuck ? "bad" : "";
   const lines = writes.map((write) => ({ topic: write.topic, perSecond: write.records_per_second, tone }));
-  const note = `${stuck ? "stuck · " : ""}${rate(lines.reduce((sum, line) => sum + line.perSecond, 0))} · ${host}`;
+  const note = `${stuck ? "stuck · " : ""}${rate(lines.reduce((sum, line) => sum + line.perSecond, 0))}${host && ` · ${host}`}`;
   return { name: id || "(no client id)", target: link(["clients"], { q: id }), note, tone, lines, place: 0 };
 }
 
