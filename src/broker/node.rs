@@ -471,6 +471,7 @@ impl Node {
     pub async fn stop(self) {
         let Self { broker, server, controllers, tasks, compactor, http, adopted, status } = self;
         status.progress.stops();
+        let serving = broker.cluster.image();
         if broker.config().controlled_shutdown_enable {
             broker.cluster.leave().await;
         }
@@ -490,7 +491,7 @@ impl Node {
         if close(broker.replicas.stores(), Some(&broker.cluster)).await {
             last_run::directories(&broker.config()).iter().for_each(|directory| last_run::end(directory));
         }
-        drop(adopted);
+        adoption::stopped(adopted, &broker, serving).await;
         if let Some(http) = http {
             http.stop().await;
         }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::Partition;
 use crate::bucket::BucketError;
 use crate::bucket::cache::{Cold, Source};
+use crate::bucket::segment::Block;
 use crate::cluster::metadata::archive::Archive;
 use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
@@ -116,6 +117,31 @@ impl Partition {
                 Cold::Pending(download) => download.ended().await,
             }
         }
+    }
+
+    /// Reads wherever the records are. Waits for the disk, but not for the bucket. Without `wants_aborted`, the aborted
+    /// transactions may be missing.
+    pub async fn read_anywhere(&self, range: &ReadRange, wants_aborted: bool) -> Cold<Result<Archived, LogError>> {
+        if let Some(cold) = self.try_read_archived(range) {
+            return cold;
+        }
+        let local = self.log.read(range).await.and_then(|records| {
+            let aborted = wants_aborted.then(|| self.log.aborted_in_read(range.from_offset, records.end_offset));
+            Ok(Archived { aborted: aborted.transpose()?.unwrap_or_default(), records })
+        });
+        // They may have been evicted meanwhile.
+        self.try_read_archived(range).unwrap_or(Cold::Ready(local))
+    }
+
+    /// The block with an evicted offset, and those before it in its segment, the last one first. Reads only footers.
+    pub async fn blocks_back_from(&self, offset: i64) -> Result<Vec<Block>, LogError> {
+        let archived = self.archived_log(i64::MIN)?.filter(|archived| archived.offsets.contains(&offset));
+        let Some(ArchivedLog { bucket, source, .. }) = archived else { return Ok(Vec::new()) };
+        let Some(segment) = bucket.find(source.id, &source.newest, offset, |_| true).await? else {
+            return Ok(Vec::new());
+        };
+        let footer = bucket.footer(source.id, &segment).await?;
+        Ok(footer.blocks.iter().rev().filter(|block| block.base_offset <= offset).copied().collect())
     }
 
     /// What is only in the bucket. `None` if there is nothing, or if all of it is older than `from_ms`.
