@@ -92,7 +92,7 @@ def test_deleting_records_is_the_way_out_when_the_newest_object_is_lost(store):
 
 def write_until_refused(topic, first, most):
     """Returns the number of the first record that was refused."""
-    with kafka.KafkaProducer(bootstrap_servers=topic.servers, enable_idempotence=False, retries=0, batch_size=MIB, linger_ms=60_000) as producer:
+    with kafka.KafkaProducer(bootstrap_servers=topic.servers, acks="all", enable_idempotence=False, retries=0, batch_size=MIB, linger_ms=60_000) as producer:
         for start in range(first, most, 50):
             # One batch is taken or refused as a whole.
             sent = [producer.send(topic.name, value_of(number), partition=0) for number in range(start, start + 50)]
@@ -114,7 +114,7 @@ def test_writing_goes_on_while_the_bucket_is_away_until_the_disk_is_full(store):
             topic.write(range(1000, 2000))
             eventually("a metric says so early", lambda: metric(site.node, "ottla_bucket_upload_failing_seconds") > 0)
             eventually("/why says so early", lambda: "bucket_unavailable" in why(site.node))
-            assert any("WARN" in line and "bucket" in line for line in site.node.log.splitlines())
+            eventually("the log says so early", lambda: "cannot copy records to the bucket" in site.node.log)
             assert metric(site.node, f"{REMOTE}copyerrors_total") > 0 and metric(site.node, "ottla_bucket_errors_total", "put") > 0
             end = write_until_refused(topic, 2000, 2 * BUDGET_BYTES // RECORD_BYTES)
             assert end * RECORD_BYTES > BUDGET_BYTES / 2, f"only {end} records fit"
@@ -139,7 +139,12 @@ def test_failing_requests_lose_nothing_and_leave_nothing_behind(minio):
                 topic.check(range(end - 50, end), end - 50)
             site.delete_records(topic, 200)
             topic.check(range(200, end), 200)
-        eventually("each record is in the bucket once", lambda: topic.bytes_in(minio) < (end - 200) * 10_200)
+
+        def has_each_segment_once():
+            offsets = [first_offset(key) for key in topic.segments(minio)]
+            return offsets[0] == 200 and len(offsets) == len(set(offsets))
+
+        eventually("the bucket has each segment once", has_each_segment_once)
         eventually("no object is unneeded", lambda: json.loads(site.bucket("check", "--read-all", "--json"))["unneeded_objects"] == 0)
 
 

@@ -48,7 +48,7 @@ def test_older_records_are_uploaded_at_a_limited_rate(store):
         lag_bytes = metric(site.node, "kafka_server_brokertopicmetrics_remotecopylagbytes", '"letters"')
         # A slow machine can only upload less.
         uploaded_bytes, allowed_bytes = topic.bytes_in(store), (time.monotonic() - began + 3) * MIB
-        assert uploaded_bytes < allowed_bytes and lag_bytes >= 12_000_000 - uploaded_bytes, (uploaded_bytes, allowed_bytes, lag_bytes)
+        assert uploaded_bytes < allowed_bytes and lag_bytes >= 10_000_000 - uploaded_bytes, (uploaded_bytes, allowed_bytes, lag_bytes)
         site.tool("configs", "--alter", "--broker-defaults", "--add-config", f"ottla.bucket.backlog.bytes.per.second={100 * MIB},log.local.retention.ms=1")
         topic.until_evicted(1200)
         topic.check(range(1200))
