@@ -182,6 +182,12 @@ impl History {
         }
     }
 
+    /// Only the keeper gets quick answers. So its sweeps meet objects that wait for their commit.
+    async fn slow_down_uploads(&self) {
+        let keeper = self.world.quorum.leader().await.node_id();
+        self.remote.ways.iter().filter(|(id, _)| **id != keeper).for_each(|(_, way)| way.set_faults(delays(900)));
+    }
+
     /// Audits until `missing` finds nothing to say.
     async fn wait(&mut self, missing: impl AsyncFn(&mut Self) -> Option<String>) {
         let deadline = Instant::now() + 4 * HEALS_WITHIN;
@@ -239,8 +245,9 @@ async fn run(seed: u64) {
         history.fail_bucket();
     }
     history.calm_down().await;
-    history.check_replicas().await;
+    history.check_rest().await;
     history.clients.start(&mut history.world.random);
+    history.slow_down_uploads().await;
     history.grow(60).await;
     history.calm_down().await;
     history.check_rest().await;
