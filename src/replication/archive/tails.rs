@@ -11,6 +11,7 @@ use tracing::info;
 
 use super::upload::{Extent, Paces, Upload};
 use super::{ArchiveError, Archiver};
+use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::Archive;
 use crate::config::TopicConfig;
 use crate::config::topic::RemoteStorage;
@@ -61,6 +62,8 @@ struct Tail {
     since_ms: Option<i64>,
     rests_until: Instant,
     is_busy: bool,
+    /// Whether the last commit has failed.
+    lacks_quorum: bool,
 }
 
 struct Tails {
@@ -183,15 +186,19 @@ impl Tails {
             let (archiver, paces, mut tail) = (Arc::clone(&self.archiver), Arc::clone(&self.paces), *known);
             known.is_busy = true;
             self.running.spawn(async move {
+                let began = Instant::now();
                 let result = tail.work(&archiver, &paces, &partition, due).await;
                 if let Err(ArchiveError::Log(error)) = &result {
                     partition.read_failed(error);
                 }
                 archiver.note(&partition, Work::Upload, &result);
+                tail.lacks_quorum = matches!(result, Err(ArchiveError::Cluster(_)));
                 tail.rests_until = Instant::now()
                     + match result {
                         Ok(0) if due != Due::Measure => QUICK_CHECK,
                         Ok(_) => Duration::ZERO,
+                        // An upload holds compaction back, which must go on while the bucket hangs.
+                        Err(_) if partition.stays_whole() => archiver.interval() + 3 * began.elapsed(),
                         Err(_) => archiver.interval(),
                     };
                 (partition, tail)
@@ -213,7 +220,15 @@ impl Tails {
 impl Tail {
     fn new(partition: &Partition, leader_epoch: LeaderEpoch) -> Self {
         let (backlog_end, rests_until) = (partition.log().end_offset(), Instant::now());
-        Self { leader_epoch, backlog_end, measured: None, since_ms: None, rests_until, is_busy: false }
+        Self {
+            leader_epoch,
+            backlog_end,
+            measured: None,
+            since_ms: None,
+            rests_until,
+            is_busy: false,
+            lacks_quorum: false,
+        }
     }
 
     fn bytes(&self, partition: &Partition) -> u64 {
@@ -257,6 +272,11 @@ impl Tail {
         partition: &Partition,
         due: Due,
     ) -> Result<u64, ArchiveError> {
+        if self.lacks_quorum {
+            // This changes nothing. Without it, each try would leave segments that nobody commits.
+            let (id, leader_epoch, change) = (partition.id(), self.leader_epoch, ArchiveChange::Trim(None));
+            archiver.cluster.change_archive(ArchiveRequest { id, leader_epoch, start_offset: 0, change }).await?;
+        }
         let (log, archive) = (partition.log(), partition.archive().unwrap_or_default());
         let mut bytes = 0;
         // A replica with a gap would upload it. One that has just begun to lead does not know yet what is stable.
