@@ -7,6 +7,8 @@ pub mod cloud;
 mod footers;
 pub mod objects;
 pub mod segment;
+#[cfg(test)]
+mod tests;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;

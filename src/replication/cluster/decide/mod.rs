@@ -4,6 +4,8 @@
 //! placement) come from [`Randomness`] and are stored in the records.
 
 pub mod acls;
+#[cfg(test)]
+mod archive_tests;
 pub mod archives;
 pub mod brokers;
 pub mod configs;
