@@ -102,10 +102,11 @@ def test_the_flow_the_findings_and_the_history_show_a_stuck_group(api: Api, name
 def test_a_stranger_sees_the_flow_but_not_who_is_on_other_hosts(api: Api, name: str) -> None:
     api.create(name)
     _connected = api.produce(name, [{"value": "x"}], {"client.id": name})
-    for host in ("127.0.0.2", "127.0.0.3"):
+    hosts = ("127.0.0.2", "127.0.0.3")
+    for host in hosts:
         with socket.create_connection(("127.0.0.1", api.node.port), 120, (host, 0)) as wrong:
             wrong.sendall(b"\x7f" * 16)
-            api.when("clients", lambda found, host=host: host in str(found["closed"]))
+    api.when("clients", lambda found: all(host in str(found["closed"]) for host in hosts))
     (known,) = api.get("flow", filter=name)["producers"]
     assert (known["host"], known["user"]) == ("127.0.0.1", "User:ANONYMOUS") and known["software"]
 
