@@ -36,6 +36,9 @@ const PROBE_BYTES: usize = 4 * 1024;
 /// The capacity of a frame's buffer is at most this many times the bytes that have arrived. So an announced length alone
 /// allocates nothing, and growing the buffer copies only a sixteenth of the frame.
 const GROWTH_FACTOR: usize = 16;
+/// The same while many frames need memory. Nobody reserves spare capacity, but it takes real memory whenever the
+/// allocator hands out pages that were used before.
+const BUSY_GROWTH_FACTOR: usize = 2;
 const MIN_CAPACITY: usize = 4 * 1024;
 
 thread_local! {
@@ -171,8 +174,10 @@ impl Body {
     }
 
     /// Grows the buffer if necessary. `arrived` includes bytes that are not in the buffer yet.
-    fn grow_buffer(&mut self, arrived: usize) {
-        let wanted = self.length.min(arrived.saturating_mul(GROWTH_FACTOR).max(MIN_CAPACITY));
+    fn grow_buffer(&mut self, lane: &Lane, arrived: usize) {
+        let is_sparing = arrived < self.length && !self.has_whole && lane.is_busy();
+        let factor = if is_sparing { BUSY_GROWTH_FACTOR } else { GROWTH_FACTOR };
+        let wanted = self.length.min(arrived.saturating_mul(factor).max(MIN_CAPACITY));
         let capacity = self.bytes.capacity();
         if capacity < wanted && (capacity <= arrived || wanted == self.length) {
             let mut larger = BytesMut::with_capacity(wanted);
@@ -194,7 +199,7 @@ impl Body {
         if limit == 0 {
             return None;
         }
-        self.grow_buffer(self.bytes.len());
+        self.grow_buffer(lane, self.bytes.len());
         let read = poll_read_into(stream, cx, &mut (&mut self.bytes).limit(limit));
         if read.is_pending() {
             self.release_ahead();
@@ -367,10 +372,11 @@ impl Frames {
         if more == 0 && body.missing_bytes() > 0 {
             return Ok(Cut::NeedsBytes);
         }
-        if !body.try_reserve(body.lane(&self.memory), more) {
+        let lane = body.lane(&self.memory);
+        if !body.try_reserve(lane, more) {
             return Ok(Cut::NeedsMemory);
         }
-        body.grow_buffer(body.bytes.len() + more);
+        body.grow_buffer(lane, body.bytes.len() + more);
         body.bytes.put(input.take(more));
         if body.missing_bytes() > 0 {
             return Ok(Cut::NeedsBytes);
@@ -448,6 +454,21 @@ fn poll_read_into<S: AsyncRead + Unpin>(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn many_unfinished_frames_have_little_spare_capacity() {
+        let memory = RequestMemory::new(64 << 20);
+        let beginning = [&1_000_000_i32.to_be_bytes()[..], &vec![0; SCRATCH_BYTES]].concat();
+        let mut connections: Vec<_> = (0..200).map(|_| Frames::new(1 << 20, BODY_TIME, memory.clone())).collect();
+        let mut capacity_bytes = 0;
+        for frames in &mut connections {
+            frames.note_answered();
+            assert!(matches!(frames.cut(&mut &beginning[..]), Ok(Cut::NeedsBytes)));
+            let State::Body(body) = &frames.state else { panic!("the frame has begun") };
+            capacity_bytes += body.bytes.capacity();
+        }
+        assert!(capacity_bytes < 64 << 20, "{capacity_bytes} bytes");
+    }
 
     #[test]
     fn other_protocols_are_called_by_their_name() {

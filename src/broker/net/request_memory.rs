@@ -102,6 +102,11 @@ impl Lane {
         self.parts.available_bytes()
     }
 
+    /// Whether more than an eighth of `parts` is reserved.
+    pub fn is_busy(&self) -> bool {
+        self.available_bytes() < self.parts.total_bytes() / 8 * 7
+    }
+
     /// Reserves the first piece if there is free memory.
     pub fn try_reserve(&self, bytes: usize) -> Option<Reservation> {
         self.parts.try_reserve(bytes)
