@@ -26,8 +26,9 @@ FROM ${BINARY} AS binary
 
 FROM ${RUNTIME_IMAGE}
 # curl, nc and netstat are for users' health checks. bash, sed, awk and hostname are in the base image.
+# ca-certificates is for a bucket in a cloud.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends curl libcap2-bin netcat-openbsd net-tools \
+    && apt-get install -y --no-install-recommends ca-certificates curl libcap2-bin netcat-openbsd net-tools \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/*
 
 COPY deploy/image/rootfs /

@@ -84,6 +84,7 @@ Architecture: $(dpkg --print-architecture)
 Maintainer: The Ottla project <ottla@localhost>
 Installed-Size: $(du -sk "$root/usr" | cut -f1)
 Depends: $libraries
+Recommends: ca-certificates
 Section: net
 Priority: optional
 Description: message broker for Apache Kafka's clients

@@ -209,6 +209,44 @@ def test_what_stays_behind_can_be_read(tmp_path: pathlib.Path) -> None:
             assert content.values(site.bootstrap, "young") == ["stays behind"]
 
 
+def test_no_way_back_from_a_node_that_lacks_records(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        with site.ottla() as processes:
+            until("all replicas in sync", lambda: content.is_in_sync(site))
+            plan = tmp_path / "plan.json"
+            plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "again", "partition": 0, "replicas": [1, 2]}]}))
+            tool(site, "reassign-partitions", "--execute", "--reassignment-json-file", str(plan))
+            until("node 3 has dropped it", lambda: "again-0" not in tool(site, "log-dirs", "--describe", "--broker-list", "3"))
+            # A clean stop takes a node out of the in-sync replicas, but it lacks nothing.
+            processes[0].stop()
+        files = site.files()
+        assert "no in-sync replica of again-0." in site.nodes[2].adopt("--back", code=2)
+        assert site.files() == files
+        site.nodes[0].adopt("--back")
+        site.nodes[1].adopt("--back")
+        site.nodes[2].adopt("--back", "--force")
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_no_way_back_without_the_records_in_the_bucket(end: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        (tmp_path / "bucket").mkdir()
+        site.node.changes = {"ottla.bucket.url": f"file://{tmp_path}/bucket", "ottla.bucket.interval.ms": "100", "log.local.retention.ms": "100", "log.retention.check.interval.ms": "100"}
+        with site.ottla() as (broker,):
+            content.create(site, {"young": (1, {})})
+            for topic in ["again", "empty", "young"]:
+                content.write(site.bootstrap, topic, ["a", "b"])
+            until("the eviction", lambda: {"empty:0:2", "young:0:2"} <= set(tool(site, "get-offsets", "--time", "-4").split()))
+            # This sync also covers the eviction.
+            content.write(site.bootstrap, "again", ["c"])
+            getattr(broker, end)()
+        site.node.changes = {}
+        assert "there: empty-0 (offsets 0 to 1)." in site.node.adopt("--back", code=2)
+        assert "young-0" in site.node.adopt("--back", "--force")
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["second life", "a", "b", "c"]
+
+
 @pytest.mark.parametrize(("name", "fate"), [("4.3-three", "outdated"), ("4.3-three", "lost"), ("2.8-three", "whole")])
 def test_three_nodes(name: str, fate: str, tmp_path: pathlib.Path) -> None:
     """Node 1 begins the quorum, whatever it has."""

@@ -382,6 +382,43 @@ def check_deploy(command):
         raise Broken(f"{whole}: {done.stderr.strip()}")
 
 
+def check_bucket(command):
+    """Runs the first commands of docs/bucket.md. MinIO's image cannot be pulled everywhere, so it is built from the program."""
+    up, write, look, *_ = re.findall("```sh\n(.*?)```", (ROOT / "docs" / "bucket.md").read_text(), re.DOTALL)
+    os.environ["MINIO_IMAGE"] = "ottla-compose-minio:test"
+    with tempfile.TemporaryDirectory() as folder:
+        shutil.copy(shutil.which("minio"), folder)
+        pathlib.Path(folder, "Dockerfile").write_text("FROM debian:bookworm-slim\nCOPY minio /usr/bin/\n")
+        docker("build", "--quiet", "--tag", os.environ["MINIO_IMAGE"], folder)
+    project = [*command, "--project-name", "ottla-bucket"]
+    compose = [*project, "--file", str(ROOT / "deploy" / "compose" / "bucket.yaml")]
+
+    def start():
+        wait_for_ports([9092, 9404])
+        done = subprocess.run(up.replace("docker compose", " ".join(project)), shell=True, cwd=ROOT, capture_output=True, text=True, timeout=240)
+        if done.returncode != 0:
+            raise Broken(f"{up}: exit code {done.returncode}: {done.stderr.strip()}")
+        broker = subprocess.run([*compose, "ps", "--quiet", "ottla"], check=True, capture_output=True, text=True).stdout.strip()
+        wait_healthy(broker)
+        return broker
+
+    def wait_for_cold_read(broker):
+        end = time.monotonic() + HEALTHY_SECONDS
+        while (said := docker("exec", broker, "timeout", "120", "bash", "-ec", look).split()) != ["diary:0:3", "1", "2", "3"]:
+            if time.monotonic() > end:
+                raise Broken(f"the records do not come from the bucket: {said}\n{docker('logs', broker)[-2000:]}")
+            time.sleep(PAUSE_SECONDS)
+
+    try:
+        broker = start()
+        docker("exec", broker, "bash", "-ec", write)
+        wait_for_cold_read(broker)
+        subprocess.run([*compose, "down"], check=True, capture_output=True)
+        wait_for_cold_read(start())
+    finally:
+        subprocess.run([*compose, "down", "--volumes", "--timeout", "5"], capture_output=True)
+
+
 def exchange_alone(address):
     """A client on the host writes to the declared topic and reads it."""
     producer = kafka.KafkaProducer(bootstrap_servers=address, acks="all")
@@ -585,7 +622,7 @@ def check_ports():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, swap-IMAGE")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, bucket, swap-IMAGE")
     wanted = parser.parse_args().names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
@@ -597,6 +634,10 @@ def main():
     checks |= {name: lambda name=name: check_cluster(command, name) for name in CLUSTERS}
     for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users, "registry": check_registry}.items():
         checks[name] = lambda check=check: check(command)
+    if shutil.which("minio"):
+        checks["bucket"] = lambda: check_bucket(command)
+    else:
+        print("NOT RUN bucket: it needs minio in the path, as under `scripts/test.sh compose`")
     swapped = swapping.IMAGES if wanted or os.environ.get("OTTLA_TEST_LONG") else ["wurstmeister"]
     checks |= {f"swap-{name}": lambda name=name: check_swap(command, name) for name in swapped}
     passed = failed = 0

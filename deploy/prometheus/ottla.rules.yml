@@ -115,6 +115,37 @@ groups:
           summary: "Group {{ $labels.consumergroup }} has no members, but new records arrive"
           description: "The group has committed offsets but no members. Start its consumers, or delete it if it is no longer needed (kafka-consumer-groups --delete)."
 
+      - alert: OttlaBucketUploadsFail
+        expr: ottla_bucket_upload_failing_seconds > 120
+        labels: {severity: critical}
+        annotations:
+          summary: "Records of {{ $labels.instance }} do not reach the bucket"
+          description: "They stay on the disk. When that is full, producers are refused. /why has the cause."
+
+      - alert: OttlaBucketRequestsFail
+        expr: rate(ottla_bucket_errors_total[10m]) / rate(ottla_bucket_requests_total[10m]) > 0.5
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Most requests of one kind from {{ $labels.instance }} to the bucket fail"
+          description: "Consumers of old records may wait, or deleted records may stay in the bucket. /why has the cause."
+
+      - alert: OttlaBucketLostObjects
+        expr: ottla_bucket_lost_objects > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} needs objects that are missing or damaged"
+          description: "Consumers cannot get past them. `ottla bucket check` names them. Look for a rule that lets the bucket's objects expire."
+
+      - alert: OttlaBucketOtherOwner
+        expr: ottla_bucket_other_owner > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Another cluster has written to the bucket of {{ $labels.instance }}"
+          description: "It may be a copied machine or an old backup. Nothing is deleted in the bucket until `ottla bucket claim`. /why says more."
+
       - alert: OttlaSlowProduce
         expr: 1000 * histogram_quantile(0.99, rate(ottla_request_duration_seconds_bucket{request="Produce"}[5m])) > 500
         for: 10m

@@ -207,3 +207,56 @@ tests:
             exp_annotations:
               summary: "c does not answer"
               description: "Prometheus has received no metrics from c for a minute. The broker is probably down."
+
+  - name: a bucket that fails for long, has lost objects, or has another owner
+    interval: 1m
+    input_series:
+      - series: ottla_bucket_upload_failing_seconds{instance="a"}
+        values: 0+60x20
+      - series: ottla_bucket_upload_failing_seconds{instance="b"}
+        values: 0x19 60
+      - series: ottla_bucket_requests_total{instance="a"}
+        values: 0+10x20
+      - series: ottla_bucket_requests_total{instance="b"}
+        values: 0+10x20
+      - series: ottla_bucket_errors_total{instance="a"}
+        values: 0+10x20
+      - series: ottla_bucket_errors_total{instance="b"}
+        values: 0+1x20
+      - series: ottla_bucket_lost_objects{instance="a"}
+        values: 0 1x20
+      - series: ottla_bucket_lost_objects{instance="b"}
+        values: 0x20
+      - series: ottla_bucket_other_owner{instance="a"}
+        values: 0 1x20
+      - series: ottla_bucket_other_owner{instance="b"}
+        values: 0x20
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: OttlaBucketUploadsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "Records of a do not reach the bucket"
+              description: "They stay on the disk. When that is full, producers are refused. /why has the cause."
+      - eval_time: 20m
+        alertname: OttlaBucketRequestsFail
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: "Most requests of one kind from a to the bucket fail"
+              description: "Consumers of old records may wait, or deleted records may stay in the bucket. /why has the cause."
+      - eval_time: 20m
+        alertname: OttlaBucketLostObjects
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "a needs objects that are missing or damaged"
+              description: "Consumers cannot get past them. `ottla bucket check` names them. Look for a rule that lets the bucket's objects expire."
+      - eval_time: 20m
+        alertname: OttlaBucketOtherOwner
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: "Another cluster has written to the bucket of a"
+              description: "It may be a copied machine or an old backup. Nothing is deleted in the bucket until `ottla bucket claim`. /why says more."

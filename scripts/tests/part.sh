@@ -77,6 +77,7 @@ test_rust() {
     if [ -n "${OTTLA_TEST_LONG:-}" ]; then
         export STORE_SEEDS="${STORE_SEEDS:-1000}" CLUSTER_SEEDS="${CLUSTER_SEEDS:-10000}" OTTLA_FUZZ="${OTTLA_FUZZ:-10}"
         export CLUSTER_TRANSACTION_SEEDS="${CLUSTER_TRANSACTION_SEEDS:-1000}" PROPTEST_CASES="${PROPTEST_CASES:-5000}"
+        export CLUSTER_BUCKET_SEEDS="${CLUSTER_BUCKET_SEEDS:-600}"
     fi
     count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast
     # A test that cannot mount says so and succeeds, because cargo has no other way.
@@ -145,6 +146,11 @@ run() {
             ;;
         tools) count tools "$folder/compare" ;;
         cluster) count cluster "$(compat-tests/python/venv.sh)" "$folder/run.py" ;;
+        bucket)
+            has_tool minio && { count bucket "$folder/run.sh"; return; }
+            missing minio "$(why_missing minio)"
+            count bucket "$folder/run.sh" --only folder
+            ;;
         adopt) count adopt "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         python) count --repeat pytest python "$("$folder/venv.sh")" "$folder/run.py" --with ottla ;;

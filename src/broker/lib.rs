@@ -11,7 +11,7 @@
 // Every file names a room as `crate::ROOM`, whichever crate has it.
 use ottla_base::{client, config, metrics, protocol, security, types};
 use ottla_coordinators::{coordinator, group, share, transaction};
-use ottla_replication::{cluster, log, peers, replica};
+use ottla_replication::{archive, bucket, cluster, log, peers, replica};
 use ottla_schema as schema;
 use ottla_store as store;
 use ottla_tools as tools;

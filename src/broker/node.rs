@@ -8,6 +8,7 @@
 mod adoption;
 mod backups;
 mod bootstrap;
+mod bucket;
 mod channel_security;
 mod coordinators;
 mod disk_budget;
@@ -39,6 +40,8 @@ use crate::adopt::{AdoptError, Adopted};
 use crate::api::dispatch::Dispatcher;
 use crate::api::local_client::LocalClients;
 use crate::api::{Broker, BrokerParts};
+use crate::archive::{Archiver, Keeper};
+use crate::bucket::Bucket;
 use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
 use crate::config::listener::{Listener, Listeners};
@@ -118,6 +121,8 @@ pub enum NodeError {
     NoClusterId,
     #[error(transparent)]
     Declaration(#[from] bootstrap::DeclarationError),
+    #[error("{0}")]
+    Bucket(String),
     #[error("cannot register this broker: {0}")]
     Registration(String),
     #[error(
@@ -139,7 +144,7 @@ impl NodeError {
     /// another node or cluster.
     pub fn is_refusal(&self) -> bool {
         match self {
-            Self::Config(_) | Self::LogLevels(_) | Self::NoClusterId => true,
+            Self::Config(_) | Self::LogLevels(_) | Self::NoClusterId | Self::Bucket(_) => true,
             Self::Adopt(error) => error.is_refusal(),
             Self::Meta(error) => !matches!(error, MetaError::Io { .. }),
             _ => false,
@@ -256,6 +261,7 @@ impl Node {
         let channels = Arc::new(ChannelSecurity::new(&config)?);
         let server = Server::bind(&endpoints(&config.listeners, &channels), NetSettings::of(&config))?;
         let status = Status::new(Arc::clone(&config), server.limits(), server.memory(), channels.clone());
+        bucket::open(&status)?;
         let http = http::start(&status, channels.web_tls(&config)).await?;
         let beginning = Beginning { config, loggers, declared, identity, unusable, channels, server, status };
         match Self::open(beginning).await {
@@ -303,6 +309,9 @@ impl Node {
                 return Err(error.into());
             }
         };
+        if let Some(cloud) = status.cloud.get() {
+            replicas.set_bucket(Bucket::new(cloud.clone(), Arc::clone(&identity.cluster_id), Arc::clone(&current)));
+        }
         let log = ReplicaLog {
             topic: GROUP_METADATA_TOPIC,
             config: Arc::clone(&current),
@@ -336,6 +345,10 @@ impl Node {
             logins: channels.logins.clone(),
             key_stores: channels.clone(),
         }));
+        if let Some(bucket) = broker.replicas.bucket() {
+            let (cluster, bucket) = (Arc::clone(&broker.cluster), Arc::clone(bucket));
+            let _ = broker.keeper.set(Keeper::new(cluster, bucket, broker.shared_config(), &metrics));
+        }
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
@@ -381,6 +394,7 @@ impl Node {
         meta_properties::has_metadata_again(&config.metadata_log_dir());
         progress.takes(Step::FollowingMetadata);
         let mut tasks = Tasks::default();
+        let trial = bucket::Trial::run(&status, &broker, &mut tasks).await?;
         let (image, subscription) = broker.cluster.subscribe();
         if config.is_broker() {
             broker.replicas.wait_for_registration();
@@ -396,6 +410,15 @@ impl Node {
             socket_timeout: milliseconds(config.replica_socket_timeout_ms.into()),
             fetch_wait_max: options.fetch_wait_max,
         });
+        tasks.spawn(
+            Archiver {
+                replicas: Arc::clone(&replicas),
+                cluster: Arc::clone(&cluster),
+                config: broker.shared_config(),
+                clock: Arc::clone(&broker.clock),
+            }
+            .run(),
+        );
         tasks.spawn(Replicator { replicas, cluster, leaders, options }.run());
         tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
         if config.is_broker() {
@@ -406,9 +429,13 @@ impl Node {
                 why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
             }
             // The registration is committed, so the image contains everything from before it.
+            trial.judge(&broker)?;
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
             progress.takes(Step::MakingDeclaredTopics);
             bootstrap::apply(&broker, declared).await?;
+        }
+        if let Some(keeper) = broker.keeper.get() {
+            tasks.spawn(Arc::clone(keeper).run());
         }
         let workers = Arc::new(Workers::new());
         gauges::register(&broker, &workers, &status.lags);
@@ -444,6 +471,7 @@ impl Node {
     pub async fn stop(self) {
         let Self { broker, server, controllers, tasks, compactor, http, adopted, status } = self;
         status.progress.stops();
+        let serving = broker.cluster.image();
         if broker.config().controlled_shutdown_enable {
             broker.cluster.leave().await;
         }
@@ -452,6 +480,9 @@ impl Node {
         broker.share_groups.states.coordinator.shutdown();
         broker.transactions.shutdown();
         drop(tasks);
+        if let Some(keeper) = broker.keeper.get() {
+            keeper.leave().await;
+        }
         // The compactor must end before the stores close.
         let _ = tokio::task::spawn_blocking(move || drop(compactor)).await;
         broker.replicas.stop_moves().await;
@@ -460,7 +491,7 @@ impl Node {
         if close(broker.replicas.stores(), Some(&broker.cluster)).await {
             last_run::directories(&broker.config()).iter().for_each(|directory| last_run::end(directory));
         }
-        drop(adopted);
+        adoption::stopped(adopted, &broker, serving).await;
         if let Some(http) = http {
             http.stop().await;
         }

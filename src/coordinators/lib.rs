@@ -1,7 +1,7 @@
 //! The coordinators of groups, share groups and transactions. See `ARCHITECTURE.md`.
 
 use ottla_base::{config, metrics, protocol, types};
-use ottla_replication::{cluster, log, peers, replica};
+use ottla_replication::{bucket, cluster, log, peers, replica};
 use ottla_store as store;
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 use ottla_base::{client, config, metrics, protocol, security, types};
 use ottla_store as store;
 
+pub mod archive;
+pub mod bucket;
 pub mod cluster;
 pub mod log;
 pub mod peers;

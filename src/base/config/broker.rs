@@ -223,6 +223,19 @@ broker_fields! {
     /// The codec's number in a record batch's attributes.
     offsets_topic_compression_codec: i32 = "offsets.topic.compression.codec";
     bootstrap_file: Option<String> = "ottla.bootstrap.file";
+    bucket_url: Option<String> = "ottla.bucket.url";
+    bucket_endpoint: Option<String> = "ottla.bucket.endpoint";
+    bucket_region: Option<String> = "ottla.bucket.region";
+    bucket_interval_ms: i64 = "ottla.bucket.interval.ms";
+    bucket_memory_bytes: i64 = "ottla.bucket.memory.bytes";
+    bucket_delete_interval_ms: i64 = "ottla.bucket.delete.interval.ms";
+    bucket_sweep_interval_ms: i64 = "ottla.bucket.sweep.interval.ms";
+    bucket_backlog_bytes_per_second: i64 = "ottla.bucket.backlog.bytes.per.second";
+    remote_fetch_max_wait_ms: i32 = "remote.fetch.max.wait.ms";
+    remote_list_offsets_request_timeout_ms: i64 = "remote.list.offsets.request.timeout.ms";
+    remote_copy_max_bytes_per_second: i64 = "remote.log.manager.copy.max.bytes.per.second";
+    remote_fetch_max_bytes_per_second: i64 = "remote.log.manager.fetch.max.bytes.per.second";
+    follower_fetch_last_tiered_offset_enable: bool = "follower.fetch.last.tiered.offset.enable";
     /// Negative: what the disk has.
     disk_budget_bytes: i64 = "ottla.disk.budget.bytes";
     metrics_partition_series: bool = "ottla.metrics.partition.series";
@@ -337,11 +350,14 @@ impl BrokerConfig {
                 given.insert(name, value);
             }
         }
+        // A template writes an empty value for what is not set.
+        given.retain(|name, text| !(name.starts_with("ottla.bucket.") && text.trim().is_empty()));
+        let has_bucket = given.contains_key("ottla.bucket.url");
         let mut values = BTreeMap::new();
         for key in broker_keys() {
             let value = match given.get(key.name) {
                 Some(text) => key.parse(text)?,
-                None => key.default_value()?,
+                None => default_in_force(key, has_bucket)?,
             };
             values.insert(key.name, value);
         }
@@ -351,7 +367,7 @@ impl BrokerConfig {
         let is_set = |name: &str| given.contains_key(name);
         let listeners =
             Listeners::parse(&listener::ListenerText::take(&values, is_set)?, typed.node_id, &roles, &voters)?;
-        let topic_defaults = Arc::new(TopicConfig::broker_defaults(&values)?);
+        let topic_defaults = Arc::new(TopicConfig::broker_defaults(&values, has_bucket)?);
         let record_validation = match taken::<String>(&values, "ottla.record.validation")?.as_str() {
             "full" => RecordValidation::Full,
             _ => RecordValidation::Headers,
@@ -380,6 +396,11 @@ impl BrokerConfig {
     /// `None` if there is no such key.
     pub fn value(&self, name: &str) -> Option<&Value> {
         self.values.get(name)
+    }
+
+    /// The default of a broker key or topic key on this node, as text.
+    pub fn default_text(&self, key: &ConfigKey) -> Option<String> {
+        default_in_force(key, self.bucket_url.is_some()).ok()?.to_text()
     }
 
     /// The settings from before the start.
@@ -566,6 +587,7 @@ impl BrokerConfig {
             }
         }
         notices.extend(self.heartbeat_notice());
+        notices.extend(self.bucket_notice());
         notices.extend(self.access_notice());
         notices
     }
@@ -573,6 +595,21 @@ impl BrokerConfig {
     pub fn origin(&self, name: &str) -> Option<Origin> {
         self.settings.origin(name)
     }
+}
+
+/// The default of a broker key or topic key. A bucket changes a few.
+pub(super) fn default_in_force(key: &ConfigKey, has_bucket: bool) -> Result<Value, ConfigError> {
+    Ok(match (key.name, key.default_value()?) {
+        (_, default) if !has_bucket => default,
+        (
+            "remote.storage.enable" | "remote.log.storage.system.enable" | "follower.fetch.last.tiered.offset.enable",
+            _,
+        ) => Value::Boolean(true),
+        ("ottla.bucket.memory.bytes", Value::Long(bytes)) => {
+            Value::Long(bytes.min((machine::memory_bytes() / 8).cast_signed()))
+        }
+        (_, default) => default,
+    })
 }
 
 fn differs_from_default(key: &ConfigKey, text: &str) -> bool {

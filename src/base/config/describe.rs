@@ -190,7 +190,7 @@ fn broker_layers(config: &BrokerConfig, name: &str, sensitive: bool) -> Vec<Syno
     add(Source::DynamicDefaultBroker, &|name| config.dynamic_default().get(name).cloned());
     add(Source::StaticBroker, &|name| static_text(config, name));
     add(Source::Default, &|name| {
-        broker_key(name).filter(|_| !broker::DYNAMIC_ONLY.contains(&name)).and_then(default_text)
+        broker_key(name).filter(|_| !broker::DYNAMIC_ONLY.contains(&name)).and_then(|key| config.default_text(key))
     });
     // Kafka has no defaults for these keys. Show Ottla's default only if it is in force.
     let is_demanded = ["process.roles", "node.id", "controller.listener.names"].contains(&name);

@@ -28,6 +28,7 @@ mod machine;
 pub mod meta_properties;
 pub mod properties;
 pub mod providers;
+pub mod remote_storage;
 pub mod schema_validation;
 pub mod settings;
 pub mod text;

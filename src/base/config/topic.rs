@@ -4,9 +4,11 @@
 //! Topics without overrides share one `TopicConfig`.
 
 use super::ConfigError;
-use super::broker::BrokerConfig;
+use super::broker::{BrokerConfig, default_in_force};
 use super::key::row::*;
 use super::key::{ConfigKey, FromValue, Value, keys};
+use super::remote_storage;
+pub use super::remote_storage::RemoteStorage;
 use super::schema_validation::{STRATEGIES, SchemaValidation};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,9 +51,9 @@ static TABLE: &[ConfigKey] = keys! {
         "A segment size for tests, below what segment.bytes allows.";
     "leader.replication.throttled.replicas", List, Is(""), Valid::ThrottledReplicas, Medium, ClusterWide, Works:
         "Leaders whose sending is throttled, as partition:broker pairs, or * for all.";
-    "local.retention.bytes", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Missing:
+    "local.retention.bytes", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Works:
         "Bytes of a tiered partition that stay on the broker's own disks; -2 for retention.bytes.";
-    "local.retention.ms", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Missing:
+    "local.retention.ms", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Works:
         "How long records of a tiered topic stay on the broker's own disks; -2 for retention.ms.";
     "max.compaction.lag.ms", Long, Is("9223372036854775807"), AtLeast(1.0), Medium, ClusterWide, Works:
         "The longest time until a record is compacted.";
@@ -75,28 +77,28 @@ static TABLE: &[ConfigKey] = keys! {
         "What confluent.key.schema.validation and confluent.value.schema.validation check. id: the schema is known. data: the bytes also fit it.";
     "preallocate", Boolean, Is("false"), Any, Medium, ClusterWide, Moot:
         "Whether Kafka allocates a segment's space in advance. Ottla always does this for its record files.";
-    "remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1.0), Medium, ClusterWide, Missing:
+    "remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1.0), Medium, ClusterWide, Moot:
         "How many newer bytes there are before a segment is copied to tiered storage.";
-    "remote.copy.lag.ms", Long, Is("0"), AtLeast(-1.0), Medium, ClusterWide, Missing:
+    "remote.copy.lag.ms", Long, Is("0"), AtLeast(-1.0), Medium, ClusterWide, Moot:
         "How old a segment's last record is before the segment is copied to tiered storage.";
-    "remote.log.copy.disable", Boolean, Is("false"), Any, Medium, ClusterWide, Missing:
+    "remote.log.copy.disable", Boolean, Is("false"), Any, Medium, ClusterWide, Works:
         "Whether no more records are copied to tiered storage.";
-    "remote.log.delete.on.disable", Boolean, Is("false"), Any, Medium, ClusterWide, Missing:
+    "remote.log.delete.on.disable", Boolean, Is("false"), Any, Medium, ClusterWide, Works:
         "Whether the copies in tiered storage are deleted when it is turned off for the topic.";
-    "remote.storage.enable", Boolean, Is("false"), Any, Medium, ClusterWide, Missing:
-        "Whether the topic uses tiered storage.";
+    "remote.storage.enable", Boolean, Is("false"), Any, Medium, ClusterWide, Works:
+        "Whether the topic keeps its records in the bucket. With ottla.bucket.url, the default is true.";
     "retention.bytes", Long, Is("-1"), Any, Medium, ClusterWide, Works:
         "Bytes of a partition above which its oldest records are deleted; -1 for no limit. Ottla deletes runs of up to about 1 MiB where Kafka deletes segments.";
     "retention.ms", Long, Is("604800000"), AtLeast(-1.0), Medium, ClusterWide, Works:
         "How long records are kept before they may be deleted; -1 for ever.";
     "segment.bytes", Int, Is("1073741824"), AtLeast(1_048_576.0), Medium, ClusterWide, Works:
-        "Size at which Kafka starts a new segment. Ottla has no segments; in a compacted topic the newest records, up to this size, stay uncompacted.";
+        "Size at which Kafka starts a new segment. Ottla has segments only in a bucket; in a compacted topic the newest records, up to this size, stay uncompacted.";
     "segment.index.bytes", Int, Is("10485760"), AtLeast(4.0), Medium, ClusterWide, Moot:
         "Size of a segment's index file. Ottla's index is RocksDB.";
     "segment.jitter.ms", Long, Is("0"), AtLeast(0.0), Medium, ClusterWide, Moot:
         "The maximum random time that is subtracted from segment.ms, so that segments do not all roll at once.";
     "segment.ms", Long, Is("604800000"), AtLeast(1.0), Medium, ClusterWide, Works:
-        "Age at which Kafka starts a new segment. Ottla has no segments; in a compacted topic the newest records stay uncompacted until they are this old.";
+        "Age at which Kafka starts a new segment. Ottla has segments only in a bucket; in a compacted topic the newest records stay uncompacted until they are this old.";
     "unclean.leader.election.enable", Boolean, Is("false"), Any, Medium, ClusterWide, Works:
         "Whether a replica that is not in sync may become leader if no other is available. This can lose records.";
 };
@@ -180,6 +182,9 @@ pub struct TopicConfig {
     pub delete_retention_ms: i64,
     pub flush_messages: i64,
     pub flush_ms: i64,
+    /// `None`: the disk has no limit of its own.
+    pub local_retention_bytes: Option<u64>,
+    pub local_retention_ms: Option<i64>,
     /// Includes the batch's header.
     pub max_message_bytes: i32,
     pub message_timestamp_type: TimestampType,
@@ -189,6 +194,7 @@ pub struct TopicConfig {
     pub min_compaction_lag_ms: i64,
     pub max_compaction_lag_ms: i64,
     pub min_insync_replicas: i32,
+    pub remote: RemoteStorage,
     /// Negative: no limit.
     pub retention_bytes: i64,
     /// -1: for ever.
@@ -206,18 +212,21 @@ pub struct TopicConfig {
 
 impl TopicConfig {
     /// For a topic without overrides.
-    pub(super) fn broker_defaults(broker: &BTreeMap<&'static str, Value>) -> Result<Self, ConfigError> {
+    pub(super) fn broker_defaults(
+        broker: &BTreeMap<&'static str, Value>,
+        has_bucket: bool,
+    ) -> Result<Self, ConfigError> {
         let mut values = BTreeMap::new();
         for key in TABLE {
             let set = broker_synonyms(key.name).iter().filter_map(|(name, factor)| Some((broker.get(name)?, *factor)));
             let strongest = set.into_iter().find(|(value, _)| **value != Value::Null);
             let value = match strongest {
                 Some((value, factor)) => converted(key, value, factor),
-                None => key.default_value()?,
+                None => default_in_force(key, has_bucket)?,
             };
             values.insert(key.name, value);
         }
-        Self::of(values)
+        Self::of(values, false)
     }
 
     /// For a topic with these overrides. Without overrides, all topics share one.
@@ -237,10 +246,10 @@ impl TopicConfig {
             let key = topic_key(name.as_ref()).ok_or_else(|| unknown(name.as_ref()))?;
             values.insert(key.name, key.parse(text.as_ref())?);
         }
-        Self::of(values).map(Arc::new)
+        Self::of(values, overrides.keys().any(|name| name.as_ref() == remote_storage::ENABLE)).map(Arc::new)
     }
 
-    fn of(values: BTreeMap<&'static str, Value>) -> Result<Self, ConfigError> {
+    fn of(values: BTreeMap<&'static str, Value>, sets_remote_storage: bool) -> Result<Self, ConfigError> {
         fn take<T: FromValue>(values: &BTreeMap<&'static str, Value>, name: &'static str) -> Result<T, ConfigError> {
             values.get(name).and_then(T::from_value).ok_or(ConfigError::Missing { name: name.to_owned() })
         }
@@ -266,6 +275,8 @@ impl TopicConfig {
             delete_retention_ms: take(&values, "delete.retention.ms")?,
             flush_messages: take(&values, "flush.messages")?,
             flush_ms: take(&values, "flush.ms")?,
+            local_retention_bytes: u64::try_from(take::<i64>(&values, "local.retention.bytes")?).ok(),
+            local_retention_ms: Some(take::<i64>(&values, "local.retention.ms")?).filter(|ms| *ms >= 0),
             max_message_bytes: take(&values, "max.message.bytes")?,
             message_timestamp_type,
             message_timestamp_before_max_ms: take(&values, "message.timestamp.before.max.ms")?,
@@ -274,6 +285,7 @@ impl TopicConfig {
             min_compaction_lag_ms: take(&values, "min.compaction.lag.ms")?,
             max_compaction_lag_ms: take(&values, "max.compaction.lag.ms")?,
             min_insync_replicas: take(&values, "min.insync.replicas")?,
+            remote: RemoteStorage::of(&values, sets_remote_storage),
             retention_bytes: take(&values, "retention.bytes")?,
             retention_ms: take(&values, "retention.ms")?,
             schema_validation: SchemaValidation::of(&values),
@@ -341,7 +353,7 @@ pub fn validate_overrides<K: AsRef<str>, V: AsRef<str>>(
         let message = "Schema validation needs the broker's schema registry, but ottla.registry.enable is false.";
         return Err(ConfigError::Relation(message.into()));
     }
-    if config.value("remote.storage.enable") == Some(&Value::Boolean(true)) {
+    if config.remote.is_enabled() && broker.bucket_url.is_none() {
         let message = "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log storage.";
         return Err(ConfigError::Relation(message.into()));
     }

@@ -236,7 +236,8 @@ mod tests {
         let from_elsewhere = ["brokertopicmetrics", "process_", "series_left_out"];
         for metric in table::ALL {
             let is_rate = table::RATES.iter().any(|(_, rate)| rate == metric);
-            if is_rate || from_elsewhere.iter().any(|part| metric.name.contains(part)) {
+            let is_of_bucket = metric.name.contains("brokertopicmetrics_remote");
+            if is_rate || (!is_of_bucket && from_elsewhere.iter().any(|part| metric.name.contains(part))) {
                 continue;
             }
             let labels: Vec<(&'static str, &str)> = metric.labels.iter().map(|name| (*name, "x")).collect();

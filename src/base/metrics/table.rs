@@ -116,6 +116,40 @@ metrics! {
     FETCH_CONVERSIONS, "kafka_server_brokertopicmetrics_fetchmessageconversions_total"
         | "kafka_server_brokertopicmetrics_fetchmessageconversionspersec", Counter, ["topic"], NAMES,
         "Fetched records converted to message format 0 or 1.";
+    REMOTE_COPY_BYTES, "kafka_server_brokertopicmetrics_remotecopybytes_total"
+        | "kafka_server_brokertopicmetrics_remotecopybytespersec", Counter, ["topic"], NAMES,
+        "Bytes of segments written to the bucket. Only a node with a bucket shows this and the next ones.";
+    REMOTE_COPY_REQUESTS, "kafka_server_brokertopicmetrics_remotecopyrequests_total"
+        | "kafka_server_brokertopicmetrics_remotecopyrequestspersec", Counter, ["topic"], NAMES,
+        "Attempts to write a segment to the bucket.";
+    REMOTE_COPY_ERRORS, "kafka_server_brokertopicmetrics_remotecopyerrors_total"
+        | "kafka_server_brokertopicmetrics_remotecopyerrorspersec", Counter, ["topic"], NAMES,
+        "Failed attempts to write a segment to the bucket.";
+    REMOTE_FETCH_BYTES, "kafka_server_brokertopicmetrics_remotefetchbytes_total"
+        | "kafka_server_brokertopicmetrics_remotefetchbytespersec", Counter, ["topic"], NAMES,
+        "Bytes of segments read from the bucket.";
+    REMOTE_FETCH_REQUESTS, "kafka_server_brokertopicmetrics_remotefetchrequests_total"
+        | "kafka_server_brokertopicmetrics_remotefetchrequestspersec", Counter, ["topic"], NAMES,
+        "Attempts to read a part of a segment from the bucket.";
+    REMOTE_FETCH_ERRORS, "kafka_server_brokertopicmetrics_remotefetcherrors_total"
+        | "kafka_server_brokertopicmetrics_remotefetcherrorspersec", Counter, ["topic"], NAMES,
+        "Failed attempts to read a part of a segment from the bucket.";
+    REMOTE_DELETE_REQUESTS, "kafka_server_brokertopicmetrics_remotedeleterequests_total"
+        | "kafka_server_brokertopicmetrics_remotedeleterequestspersec", Counter, ["topic"], NAMES,
+        "Attempts to delete a segment in the bucket. The quorum's leader deletes.";
+    REMOTE_DELETE_ERRORS, "kafka_server_brokertopicmetrics_remotedeleteerrors_total"
+        | "kafka_server_brokertopicmetrics_remotedeleteerrorspersec", Counter, ["topic"], NAMES,
+        "Failed attempts to delete a segment in the bucket.";
+    REMOTE_COPY_LAG_BYTES, "kafka_server_brokertopicmetrics_remotecopylagbytes", Gauge, ["topic"], NAMES,
+        "Bytes of partitions led here that are not in the bucket yet.";
+    REMOTE_COPY_LAG_SEGMENTS, "kafka_server_brokertopicmetrics_remotecopylagsegments", Gauge, ["topic"], NAMES,
+        "Full segments of partitions led here that are not in the bucket yet.";
+    REMOTE_DELETE_LAG_BYTES, "kafka_server_brokertopicmetrics_remotedeletelagbytes", Gauge, ["topic"], NAMES,
+        "Bytes of segments that were found to be unneeded, and are not deleted yet.";
+    REMOTE_DELETE_LAG_SEGMENTS, "kafka_server_brokertopicmetrics_remotedeletelagsegments", Gauge, ["topic"], NAMES,
+        "Segments that were found to be unneeded, and are not deleted yet.";
+    REMOTE_LOG_SIZE_BYTES, "kafka_server_brokertopicmetrics_remotelogsizebytes", Gauge, ["topic"], NAMES,
+        "Bytes that partitions led here have in the bucket.";
     REQUESTS, "kafka_network_requestmetrics_requests_total" | "kafka_network_requestmetrics_requestspersec", Counter, ["request", "version"], CLOSED,
         "Requests answered. A fetch counts as Fetch and as FetchConsumer or FetchFollower, here and below.";
     DEPRECATED_REQUESTS, "kafka_network_requestmetrics_deprecatedrequests_total"
@@ -535,6 +569,16 @@ metrics! {
         "Bytes of records that were written again, to free disk space or by compaction.";
     STORE_USED_BYTES, "ottla_store_used_bytes", Gauge, ["log_dir"], CLOSED,
         "Disk space of all records, including deleted ones that are still on the disk.";
+    BUCKET_REQUESTS, "ottla_bucket_requests_total", Counter, ["request"], CLOSED,
+        "Requests to the bucket: put, get, list or delete. Only a node with a bucket shows this and the next ones.";
+    BUCKET_ERRORS, "ottla_bucket_errors_total", Counter, ["request"], CLOSED,
+        "Requests to the bucket that have failed.";
+    BUCKET_UPLOAD_FAILING_SECONDS, "ottla_bucket_upload_failing_seconds", Gauge, [], 1,
+        "For how long records have failed to reach the bucket. 0 while all is well.";
+    BUCKET_LOST_OBJECTS, "ottla_bucket_lost_objects", Gauge, [], 1,
+        "Objects that this node has lately needed, and found missing or damaged.";
+    BUCKET_OTHER_OWNER, "ottla_bucket_other_owner", Gauge, [], 1,
+        "1 while another cluster, or a copy of this one, has written to the bucket. Then nothing is deleted there.";
     REGISTRY_SUBJECTS, "ottla_registry_subjects", Gauge, [], 1,
         "Subjects of the schema registry that are not deleted. Shown if the topic _schemas exists.";
     REGISTRY_SCHEMAS, "ottla_registry_schemas", Gauge, ["type"], CLOSED,

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use super::folder::{Folder, Phase, has_store, lock_all, phase_of_all, states, with_stores};
 use super::histories::{self, NO_WAY_BACK};
+use super::lacks::{self, Lacks};
 use super::records::{self, GivenBack};
 use super::{AdoptError, Say, now_ms, progress, refuse, some_of};
 use crate::cluster::quorum::storage::DiskQuorumStore;
 use crate::cluster::{Backup, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::configured;
-use crate::config::meta_properties::{QUORUM, siblings};
+use crate::config::meta_properties::{self, QUORUM, siblings};
 use crate::types::TopicIdPartition;
 
 pub(super) const IN_A_CLUSTER: &str = "WARNING: run `ottla adopt --back` on every node before you start any Kafka. All replicas must have been in sync when Ottla stopped: \
@@ -34,7 +35,11 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
             if !is_forced {
                 check_changes(config, &folders, image.as_deref())?;
             }
-            lines = describe(&stage(config, &folders, say)?, image.as_deref());
+            let lacks = match lacks_of(&folders, image.as_deref())? {
+                None if !is_forced => return refuse(lacks::UNKNOWN),
+                known => known.unwrap_or_default(),
+            };
+            lines = describe(&stage(config, &folders, &lacks, is_forced, say)?, image.as_deref());
             if states(&folders)?.iter().any(|state| !state.is_alone) {
                 lines.push(IN_A_CLUSTER.to_owned());
             }
@@ -54,6 +59,13 @@ fn image(folders: &[Folder]) -> Option<Arc<MetadataImage>> {
     let quorum = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.exists())?;
     let store = DiskQuorumStore::open(&quorum).ok()?;
     Backup::read(&store).ok().map(|backup| backup.image)
+}
+
+/// From the last clean stop. After a crash, a controller's metadata tell the same.
+fn lacks_of(folders: &[Folder], image: Option<&MetadataImage>) -> Result<Option<Lacks>, AdoptError> {
+    let noted = folders.iter().find_map(|folder| folder.lacks().transpose()).transpose()?;
+    let node_id = folders.iter().find_map(|folder| Some(meta_properties::read(&folder.home).ok()??.node_id));
+    Ok(noted.or_else(|| Some(Lacks::of(node_id?, image?, image?))))
 }
 
 /// Refuses if Kafka would miss records, or get some that it cannot read.
@@ -77,7 +89,13 @@ fn check_changes(config: &BrokerConfig, folders: &[Folder], image: Option<&Metad
 }
 
 /// Writes the new segments into the homes. If that fails, both brokers can still start.
-fn stage(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<GivenBack, AdoptError> {
+fn stage(
+    config: &BrokerConfig,
+    folders: &[Folder],
+    lacks: &Lacks,
+    is_forced: bool,
+    say: Say,
+) -> Result<GivenBack, AdoptError> {
     histories::check_single(folders)?;
     if states(folders)?.iter().any(|state| state.has_diverged) {
         return refuse(
@@ -87,7 +105,16 @@ fn stage(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<GivenBac
     let mut directories = config.log_dirs();
     directories.retain(|directory| has_store(directory));
     let progress = progress("writing segments for Kafka", say);
-    with_stores(config, &directories, |stores| Ok(records::give_back(stores, now_ms(), &progress)?))
+    with_stores(config, &directories, |stores| {
+        let inherited = records::inherited(stores)?;
+        if !is_forced {
+            lacks.check(&inherited)?;
+        }
+        let mut given = records::give_back(stores, now_ms(), &progress)?;
+        let tiered: BTreeSet<_> = lacks.tiered.iter().map(|(id, _)| id).collect();
+        given.left_behind.extend(given.left_empty.iter().filter(|id| tiered.contains(id)));
+        Ok(given)
+    })
 }
 
 /// Kafka must not start with only some of the new segments: offsets and transactions would not fit the records.

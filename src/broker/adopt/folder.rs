@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use super::guards::Guards;
 use super::histories::Ends;
+use super::lacks::Lacks;
 use super::{AdoptError, at, failed, names, refuse, some_of};
 use crate::cluster::Inheritance;
 use crate::config::BrokerConfig;
@@ -24,6 +25,7 @@ use crate::store::{RecordStore, spare};
 const ADOPTION: &str = "adoption";
 const STATE: &str = "state.json";
 const INHERITANCE: &str = "metadata.json";
+const LACKS: &str = "lacks.json";
 
 /// `--secure` fills this folder of the home before the adoption begins.
 const SECURE: &str = "secure";
@@ -153,6 +155,18 @@ impl Folder {
 
     pub(super) fn forget_inheritance(&self) -> Result<(), AdoptError> {
         remove(&self.home.join(ADOPTION), INHERITANCE)
+    }
+
+    pub(super) fn lacks(&self) -> Result<Option<Lacks>, AdoptError> {
+        self.read(LACKS)
+    }
+
+    pub(super) fn note_lacks(&self, lacks: &Lacks) -> Result<(), AdoptError> {
+        self.write(LACKS, lacks, 0o644)
+    }
+
+    pub(super) fn forget_lacks(&self) -> Result<(), AdoptError> {
+        remove(&self.home.join(ADOPTION), LACKS)
     }
 
     fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, AdoptError> {

@@ -8,6 +8,7 @@ mod folder;
 mod guards;
 pub mod histories;
 mod kraft;
+mod lacks;
 mod metadata;
 mod plan;
 #[cfg(test)]

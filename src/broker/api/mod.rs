@@ -36,6 +36,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use telemetry::client_metrics::ClientMetrics;
 use uuid::Uuid;
 
+use crate::archive::Keeper;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::config::key::Value;
@@ -98,6 +99,8 @@ pub struct Broker {
     pub status_reports: OnceLock<Weak<dyn nodes::node_status::StatusReports>>,
     /// Set at the same time, unless the console is off.
     pub console: OnceLock<Weak<dyn nodes::console_task::ConsoleTasks>>,
+    /// Set before any listener accepts, if the node has a bucket.
+    pub keeper: OnceLock<Arc<Keeper>>,
     controller_listeners: Vec<String>,
     /// `None` if everybody may do everything.
     authorizer: Option<Authorizer>,
@@ -185,6 +188,7 @@ impl Broker {
             quorum_directory_id,
             status_reports: OnceLock::new(),
             console: OnceLock::new(),
+            keeper: OnceLock::new(),
             controller_listeners,
             authorizer,
             early_nodes: request::early_nodes::EarlyNodes::default(),
@@ -197,6 +201,11 @@ impl Broker {
     /// The current configuration. Dynamic changes replace it as a whole.
     pub fn config(&self) -> Arc<BrokerConfig> {
         self.config.load_full()
+    }
+
+    /// For tasks that read the current values without the broker.
+    pub fn shared_config(&self) -> Arc<ArcSwap<BrokerConfig>> {
+        Arc::clone(&self.config)
     }
 
     pub fn set_config(&self, config: Arc<BrokerConfig>) {

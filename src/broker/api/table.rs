@@ -300,7 +300,8 @@ pub static APIS: &[ApiRow] = &[
         UpdateFeaturesRequest,
         nodes::update_features::handle
     ),
-    row!(DescribeCluster, EVERYWHERE, 0..=2, ByHandler, DescribeClusterRequest, nodes::describe_cluster::handle),
+    // Only the questions of `ottla bucket` are passed on.
+    row!(DescribeCluster, LEADER, 0..=2, ByHandler, DescribeClusterRequest, nodes::describe_cluster::handle),
     row!(DescribeProducers, BROKERS, 0..=0, ByHandler, DescribeProducersRequest, records::describe_producers::handle),
     leaders_row!(UnregisterBroker, 0..=0, Cluster(&[Alter], Whole), UnregisterBrokerRequest, nodes::unregister::broker),
     row!(

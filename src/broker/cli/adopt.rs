@@ -23,7 +23,7 @@ pub(super) struct Adopt {
     /// Choose whose history counts, after both brokers have run.
     #[arg(long, group = "step", value_name = "BROKER")]
     keep: Option<History>,
-    /// Go on without a log directory that is lost for good, or go back although features were raised.
+    /// Go on without a log directory that is lost for good, or go back although features were raised or records are missing.
     #[arg(long, conflicts_with = "check")]
     force: bool,
     /// All log directories of the broker. Default: those in the configuration.

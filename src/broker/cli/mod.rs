@@ -3,6 +3,7 @@
 //! `main` passes the function that serves to [`run`], so this room does not import the rooms above it.
 
 mod adopt;
+mod bucket;
 mod container;
 mod data_folder;
 mod join;
@@ -79,6 +80,9 @@ enum Command {
     /// Back up log directories. Find damaged records in them and remove them.
     #[command(subcommand)]
     Store(StoreCommand),
+    /// Check the bucket of a running cluster, or claim it.
+    #[command(subcommand)]
+    Bucket(bucket::BucketCommand),
     /// Check Apache Kafka's log directories before a swap, give them back, or keep them for good.
     Adopt(adopt::Adopt),
     /// Measure a broker under load.
@@ -185,6 +189,7 @@ pub fn run<E: Display>(
         Some(Command::Completions { shell }) => return print_completions(&shell),
         Some(Command::Man { tool }) => return print_man(tool.as_deref()),
         Some(Command::Adopt(asked)) => return asked.run(environment),
+        Some(Command::Bucket(command)) => return command.run(),
         Some(Command::Why(asked)) => return why::run(&asked),
         Some(Command::Store(command)) => return command.run(|| folders_only(command.config_file(), environment)),
         Some(Command::Bench(workload)) => {

@@ -9,6 +9,7 @@ const HARMLESS: &[&str] = &[
     "at_log_end",
     "behind",
     "below_min_bytes",
+    "bucket_backlog",
     "catching_up",
     "empty_group",
     "first_rebalance",
@@ -19,6 +20,10 @@ const HARMLESS: &[&str] = &[
 ];
 /// Records are lost, or cannot be read or written.
 const SEVERE: &[&str] = &[
+    "bucket_lost_object",
+    "bucket_not_set",
+    "bucket_recovery",
+    "bucket_unavailable",
     "lost_to_budget",
     "low_space",
     "no_quorum",

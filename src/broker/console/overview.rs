@@ -36,6 +36,7 @@ pub struct Overview {
     clients: Option<usize>,
     records: i64,
     size_bytes: u64,
+    bucket_bytes: u64,
     lag: i64,
     #[serde(flatten)]
     rates: Rates,
@@ -85,6 +86,7 @@ pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
             clients: sees_cluster.then(|| clients.clients.iter().filter(|one| one.connections > 0).count()),
             records: topics.iter().map(|topic| topic.records).fold(0, i64::saturating_add),
             size_bytes: topics.iter().map(|topic| topic.size_bytes).sum(),
+            bucket_bytes: topics.iter().map(|topic| topic.bucket_bytes).sum(),
             lag: groups.iter().map(|group| group.lag).fold(0, i64::saturating_add),
             rates,
             history: sees_cluster.then(|| History::of(visit, series)),

@@ -1,5 +1,6 @@
 //! Topics and their partitions. The metadata has their shape, and each leader measures its logs.
 
+use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -16,6 +17,9 @@ use crate::security::acl::Operation::{Alter, AlterConfigs, Delete, Describe, Des
 use crate::types::blocking::may_block;
 use crate::types::{BrokerId, topic_name};
 
+/// An offset by time can need several requests to the bucket.
+const MEASURED_AT_ONCE: usize = 32;
+
 #[derive(Clone, Debug, Serialize)]
 pub struct TopicRow {
     pub name: Arc<str>,
@@ -28,13 +32,15 @@ pub struct TopicRow {
     pub unknown: usize,
     pub records: i64,
     pub size_bytes: u64,
+    pub bucket_bytes: u64,
     #[serde(flatten)]
     pub rates: Rates,
     pub group_count: usize,
 }
 
 const COLUMNS: &[Column<TopicRow>] = columns!(
-    name, partition_count, replication_factor, under_replicated, offline, records, size_bytes, group_count;
+    name, partition_count, replication_factor, under_replicated, offline, records, size_bytes, bucket_bytes,
+    group_count;
     rates: records_in_per_second, bytes_in_per_second, bytes_out_per_second
 );
 
@@ -44,6 +50,8 @@ pub(super) struct Load {
     partitions: usize,
     records: i64,
     size_bytes: u64,
+    #[serde(default)]
+    bucket_bytes: u64,
     rates: Option<Rates>,
 }
 
@@ -52,6 +60,7 @@ impl Load {
         self.partitions += other.partitions;
         self.records = self.records.saturating_add(other.records);
         self.size_bytes += other.size_bytes;
+        self.bucket_bytes += other.bucket_bytes;
         if let Some(rates) = other.rates {
             *self.rates.get_or_insert_default() += rates;
         }
@@ -65,24 +74,42 @@ pub(super) struct Log {
     pub end_offset: i64,
     stable_offset: i64,
     size_bytes: u64,
+    #[serde(default)]
+    bucket_bytes: u64,
     /// The first offset at or after the time that was asked for.
     pub offset_at_time: Option<i64>,
 }
 
 impl Log {
     fn of(partition: &Partition) -> Self {
-        let start_offset = partition.log().start_offset();
+        let start_offset = partition.start_offset();
         Self {
             start_offset,
             stable_offset: partition.known_stable_offset(),
             end_offset: partition.high_watermark().max(start_offset),
             size_bytes: partition.log().size_bytes(),
+            bucket_bytes: partition.archive().map_or(0, |archive| archive.bytes()),
             offset_at_time: None,
         }
     }
 
+    /// With the number of its partition.
+    async fn at_time(visit: &Visit, partition: &Partition, time_ms: Option<i64>) -> Result<(i32, Self), Fault> {
+        let mut log = Self::of(partition);
+        if let Some(time_ms) = time_ms {
+            log.offset_at_time = search::offset_at(visit, partition, time_ms).await?;
+        }
+        Ok((partition.id().partition, log))
+    }
+
     fn load(&self) -> Load {
-        Load { partitions: 1, records: self.end_offset - self.start_offset, size_bytes: self.size_bytes, rates: None }
+        Load {
+            partitions: 1,
+            records: self.end_offset - self.start_offset,
+            size_bytes: self.size_bytes,
+            bucket_bytes: self.bucket_bytes,
+            rates: None,
+        }
     }
 }
 
@@ -132,12 +159,9 @@ impl Task for MeasureLogs {
 
     async fn run(self, visit: Visit) -> Result<Measured, Fault> {
         let (topic, mut logs) = (visit.topic(Describe, &self.topic)?, Vec::new());
-        for partition in led_here(&visit, &topic) {
-            let mut log = Log::of(&partition);
-            if let Some(time_ms) = self.time_ms {
-                log.offset_at_time = search::offset_at(&visit, &partition, time_ms).await?;
-            }
-            logs.push((partition.id().partition, log));
+        for some in led_here(&visit, &topic).chunks(MEASURED_AT_ONCE) {
+            let measured: Vec<_> = some.iter().map(|partition| Log::at_time(&visit, partition, self.time_ms)).collect();
+            logs.extend(try_join_all(measured).await?);
         }
         let rates = may_block(|| visit.console.rates()).remove(&self.topic);
         Ok(Measured { logs, rates, history: visit.console.recorder.of_topic(&self.topic) })
@@ -214,6 +238,7 @@ fn row(visit: &Visit, image: &MetadataImage, topic: &Topic, load: Load, group_co
         unknown: topic.partitions.len().saturating_sub(load.partitions),
         records: load.records,
         size_bytes: load.size_bytes,
+        bucket_bytes: load.bucket_bytes,
         rates: load.rates.unwrap_or_default(),
         group_count,
     }
@@ -269,6 +294,7 @@ struct PartitionRow {
     end_offset: Option<i64>,
     stable_offset: Option<i64>,
     size_bytes: Option<u64>,
+    bucket_bytes: Option<u64>,
 }
 
 #[derive(Serialize)]
@@ -309,6 +335,7 @@ pub async fn describe(visit: &Visit, name: String) -> Result<TopicPage, Fault> {
             end_offset: log.map(|log| log.end_offset),
             stable_offset: log.map(|log| log.stable_offset),
             size_bytes: log.map(|log| log.size_bytes),
+            bucket_bytes: log.map(|log| log.bucket_bytes),
         }
     });
     Ok(TopicPage {

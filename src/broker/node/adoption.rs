@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{NodeError, last_run};
 use crate::adopt::{self, AdoptError, Adopted};
 use crate::api::Broker;
+use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
 use crate::replica::ReplicaManager;
 
@@ -62,5 +63,15 @@ pub(super) async fn finish_when_asked(folders: Vec<adopt::Folder>, replicas: Arc
                 tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
             }
         }
+    }
+}
+
+/// Lets Kafka in again. `serving` is from before the node began to stop.
+pub(super) async fn stopped(adopted: Arc<Adopted>, broker: &Broker, serving: Arc<MetadataImage>) {
+    let (node_id, last) = (broker.id, broker.cluster.image());
+    if !adopted.folders.is_empty()
+        && let Err(error) = blocking(move || adopted.stopped(node_id, &serving, &last)).await
+    {
+        tracing::warn!(%error, "cannot note which replicas were in sync; `ottla adopt --back` may need --force");
     }
 }

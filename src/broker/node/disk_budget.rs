@@ -5,6 +5,8 @@
 //! or of topics that keep everything (`retention.ms=-1`). If these fill the budget, producers receive an error.
 //! The same holds for partitions that begin in Kafka's files, until `ottla adopt --finish`: those files stay anyway.
 //!
+//! With a bucket, archived records are evicted before any of that, and no record is deleted that is meant for the bucket.
+//!
 //! Old records make room for new ones, but hardly for the files of other programs ([`claim`]).
 
 mod claim;
@@ -12,11 +14,13 @@ mod survey;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::mem::take;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
 use crate::api::Broker;
+use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::metrics::table;
 use crate::replica::Partition;
@@ -91,13 +95,17 @@ struct Budget {
     told: Option<Instant>,
     losses: Arc<Losses>,
     survey: Survey,
+    /// Of the log directories so far in this round: their space, and whether one is full and waits for uploads.
+    space_bytes: u64,
+    needs_uploads: bool,
 }
 
 /// Keeps every log directory within its budget, until it is dropped.
 pub async fn keep(broker: Arc<Broker>, losses: Arc<Losses>) {
     let paces = broker.replicas.stores().iter().map(|_| Default::default()).collect();
     let survey = Survey::new(&broker);
-    let mut budget = Budget { broker, paces, warned: None, told: None, losses, survey };
+    let mut budget =
+        Budget { broker, paces, warned: None, told: None, losses, survey, space_bytes: 0, needs_uploads: false };
     loop {
         let mut is_near = false;
         let stores = budget.broker.replicas.stores().to_vec();
@@ -112,6 +120,7 @@ pub async fn keep(broker: Arc<Broker>, losses: Arc<Losses>) {
             is_near |= budget.keep_one(number, &store, share, &mut dangers).await;
         }
         budget.warn(dangers);
+        budget.broker.replicas.archiving().note_space(take(&mut budget.space_bytes), take(&mut budget.needs_uploads));
         tokio::time::sleep(if is_near { NEAR } else { FAR }).await;
     }
 }
@@ -152,18 +161,24 @@ impl Budget {
             Some(_) => allowed_bytes,
         };
         let is_taken = there_bytes < limit_bytes;
+        self.space_bytes += limit_bytes.min(there_bytes);
+        let cache_bytes = allowed_bytes.min(there_bytes / 100 * LIVE_PERCENT);
+        let space_comes = live_bytes > cache_bytes && self.evict(number, store, cache_bytes).await;
+        if space_comes {
+            store.expect_space(true);
+            return true;
+        }
         if live_bytes <= allowed_bytes / 100 * 80 {
             store.expect_space(!is_taken);
             return soon_bytes > allowed_bytes;
         }
         // There may be 100,000 partitions, so they are looked at only now.
-        let partitions: Vec<Arc<Partition>> = self.broker.replicas.partitions();
-        let borrowers = store.borrowers();
-        let borrows = |partition: &Partition| borrowers.binary_search(&partition.log().place().local_id).is_ok();
-        let partitions: Vec<_> =
-            partitions.into_iter().filter(|partition| partition.log().is_in(store) && !borrows(partition)).collect();
+        let partitions = self.partitions_in(store);
+        let live_bytes = live_bytes.min(store.live_bytes());
         let is_known = self.survey.refresh().await;
-        let spare_bytes = allowed_bytes.saturating_sub(live_bytes);
+        let tiered = partitions.iter().filter(|partition| partition.is_tiered());
+        let cached_bytes: u64 = tiered.map(|partition| partition.log().size_bytes()).sum();
+        let spare_bytes = (allowed_bytes + cached_bytes).saturating_sub(live_bytes);
         dangers.extend(self.dangers(&partitions, spare_bytes, bytes_per_s));
         if live_bytes <= allowed_bytes || !is_known {
             store.expect_space(!is_taken);
@@ -188,6 +203,37 @@ impl Budget {
             pace.needed_bytes += deleted_bytes.min(too_much_bytes);
         }
         true
+    }
+
+    /// Evicts archived records, the oldest first, until the log directory has no more than `most_bytes`. Returns whether
+    /// that has made space, or uploads soon will.
+    async fn evict(&mut self, number: usize, store: &Arc<dyn StoreSpace>, most_bytes: u64) -> bool {
+        if self.broker.replicas.bucket().is_none() {
+            return false;
+        }
+        let mut partitions = self.partitions_in(store);
+        partitions.retain(|partition| uses_bucket(partition) && !partition.stays_whole());
+        let wanted_bytes = store.live_bytes().saturating_sub(most_bytes) + most_bytes / 50;
+        let evicted_bytes = self.delete_oldest(&partitions, wanted_bytes, Needed::OnlyInBucket).await;
+        if let Some((pace, ..)) = self.paces.get_mut(number) {
+            pace.deleted_bytes += evicted_bytes;
+            pace.needed_bytes += evicted_bytes.min(wanted_bytes);
+        }
+        if evicted_bytes >= wanted_bytes {
+            return true;
+        }
+        self.needs_uploads = true;
+        let copied = partitions.iter().filter(|partition| partition.config().remote == RemoteStorage::Copy);
+        let tail_bytes: u64 = copied.map(|partition| partition.log().size_bytes()).sum();
+        evicted_bytes + tail_bytes >= wanted_bytes && self.broker.replicas.archiving().makes_space()
+    }
+
+    /// The partitions of a log directory whose records free space when they go.
+    fn partitions_in(&self, store: &Arc<dyn StoreSpace>) -> Vec<Arc<Partition>> {
+        let (mut partitions, borrowers) = (self.broker.replicas.partitions(), store.borrowers());
+        let borrows = |partition: &Partition| borrowers.binary_search(&partition.log().place().local_id).is_ok();
+        partitions.retain(|partition| partition.log().is_in(store) && !borrows(partition));
+        partitions
     }
 
     /// The groups that will soon lose unread records, because there are few records left that all groups have read.
@@ -259,7 +305,8 @@ impl Budget {
             }
         }
         let deleted_bytes = deleted.values().sum();
-        if deleted.is_empty() || self.told.is_some_and(|at| at.elapsed() < TOLD_EVERY) {
+        if deleted.is_empty() || needed == Needed::OnlyInBucket || self.told.is_some_and(|at| at.elapsed() < TOLD_EVERY)
+        {
             return deleted_bytes;
         }
         self.told = Some(Instant::now());
@@ -277,6 +324,7 @@ impl Budget {
     fn end_offset(&self, partition: &Partition, needed: Needed) -> i64 {
         match needed {
             Needed::ByNobody => partition.high_watermark().min(self.survey.reads.read_by_all(partition)),
+            Needed::OnlyInBucket => partition.evictable_end(),
             Needed::BySomebody => partition.high_watermark(),
         }
     }
@@ -302,6 +350,9 @@ impl Budget {
             keep_bytes: Some(size_bytes.saturating_sub(bytes)),
             end_offset: self.end_offset(partition, needed),
         };
+        if needed == Needed::OnlyInBucket {
+            return partition.evict(retention).await;
+        }
         let Some(after) = log.retain(retention).await? else { return Ok(0) };
         if needed == Needed::BySomebody {
             self.tell_losses(partition, before, after);
@@ -328,6 +379,7 @@ impl Budget {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Needed {
+    OnlyInBucket,
     ByNobody,
     BySomebody,
 }
@@ -344,5 +396,9 @@ fn may_lose_records(partition: &Partition) -> bool {
     if leadership.replicas > 1 && partition.check_leader(-1).is_err() {
         return false;
     }
-    config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0)
+    config.cleanup_delete && (config.retention_ms >= 0 || config.retention_bytes >= 0) && !uses_bucket(partition)
+}
+
+fn uses_bucket(partition: &Partition) -> bool {
+    partition.config().remote == RemoteStorage::Copy || partition.is_tiered()
 }

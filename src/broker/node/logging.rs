@@ -27,8 +27,10 @@ use names::{CRATE, LoggerAsTarget, ROOMS, logger_of, modules_of};
 const OTHERS: [&str; 1] = [audit::TARGET];
 
 /// The default levels, used without `OTTLA_LOG`.
-const DEFAULTS: [(&str, LogLevel); 3] = [
+const DEFAULTS: [(&str, LogLevel); 4] = [
     (ROOT_LOGGER, LogLevel::Info),
+    // It reports each request that it repeats.
+    ("object_store", LogLevel::Warn),
     // It warns about normal events of each first election.
     ("openraft", LogLevel::Error),
     // It reports each attempt to reach a node that is down, several times per second.
@@ -260,7 +262,8 @@ mod tests {
             ("off", vec![("root", LogLevel::Fatal), (raft.0, LogLevel::Fatal), (raft.1, LogLevel::Fatal)]),
             ("error,openraft=trace", vec![("root", LogLevel::Error), (raft.0, LogLevel::Trace)]),
         ] {
-            assert_eq!(parse(text).unwrap(), own(&expected), "{text}");
+            let of_bucket = ("object_store", expected[0].1.min(LogLevel::Warn));
+            assert_eq!(parse(text).unwrap(), own(&[expected, vec![of_bucket]].concat()), "{text}");
         }
         for partial in ["ottla::net=trace", "ottla.net=trace"] {
             let expected: Vec<_> = DEFAULTS.into_iter().chain([("ottla::net", LogLevel::Trace)]).collect();

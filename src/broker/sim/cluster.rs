@@ -6,6 +6,7 @@
 //! accepts new ones, and all replicas are in sync and equal. Some histories end with a power failure of all machines that takes acknowledged records: what any disk has
 //! kept of them must stay.
 
+mod archives;
 mod damage;
 mod faults;
 mod full_disks;
@@ -22,7 +23,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -78,6 +79,10 @@ struct Process {
     replicas: Arc<ReplicaManager>,
     life: task::Process,
     tasks: Mutex<JoinSet<()>>,
+    /// A node opens its listeners when its broker is registered.
+    serves_clients: AtomicBool,
+    /// By partition: the lowest offset that it has sent to a follower.
+    sent_from: Mutex<BTreeMap<i32, i64>>,
 }
 
 type Machines = Arc<Mutex<BTreeMap<BrokerId, Machine>>>;
@@ -93,6 +98,8 @@ struct Seen {
     next_value: i64,
     acknowledged: BTreeMap<RecordId, i64>,
     readable: BTreeMap<RecordId, i64>,
+    /// Whether an unclean election may have replaced readable records.
+    is_unclean: bool,
     /// Each partition's leader and in-sync replicas, in words.
     leaders: BTreeMap<i32, String>,
     /// The last events, for the report.
@@ -115,6 +122,7 @@ struct World {
     moved: BTreeSet<BrokerId>,
     /// Whether all replicas sync each record (`flush.messages=1`), so that no power failure loses anything.
     is_synced: bool,
+    remote: Option<archives::Remote>,
     processes: Processes,
     newest: Mutex<Option<Arc<MetadataImage>>>,
     seen: Arc<Mutex<Seen>>,
@@ -212,6 +220,7 @@ async fn serve(
             sleep(Duration::from_millis(500)).await;
         }
         stock.create_missing(cluster.image().offset());
+        process.serves_clients.store(true, Ordering::Relaxed);
         let has_gaps = stock.partitions().iter().any(|partition| partition.was_repaired());
         if let Some(machine) = machines.lock().get_mut(&state.id) {
             machine.registered(state.incarnation_id, has_gaps);
@@ -286,12 +295,15 @@ impl Producer {
 
 impl World {
     async fn new(seed: u64) -> Self {
-        let mut world = Self::switched_off(seed);
+        Self::switched_off(seed).switch_on().await
+    }
+
+    async fn switch_on(mut self) -> Self {
         for id in BROKERS {
-            world.start(id).await;
+            self.start(id).await;
         }
-        world.topic_id = timeout(HEALS_WITHIN, world.create_topic(REPLICAS)).await.expect("the topic is not created");
-        world
+        self.topic_id = timeout(HEALS_WITHIN, self.create_topic(REPLICAS)).await.expect("the topic is not created");
+        self
     }
 
     /// No process runs yet.
@@ -316,6 +328,7 @@ impl World {
             replaced: Mutex::default(),
             moved: BTreeSet::new(),
             is_synced: seed.is_multiple_of(4),
+            remote: None,
             processes: Processes::default(),
             newest: Mutex::default(),
             seen: Arc::default(),
@@ -374,11 +387,15 @@ impl World {
     /// The rest of a process whose part in the quorum has begun.
     fn open(&self, cluster: Arc<Cluster>, life: task::Process, machines: &Machines) -> Arc<Process> {
         let (id, incarnation_id) = (cluster.node_id(), cluster.incarnation_id());
-        let config = BrokerConfig::new(Settings::default()).expect("defaults");
+        let settings = if self.remote.is_some() { archives::Remote::settings() } else { Settings::default() };
+        let config = BrokerConfig::new(settings).expect("valid settings");
         let flush_messages = if self.is_synced { 1 } else { i64::MAX };
         let mut defaults = (*config.topic_defaults).clone();
         (defaults.flush_messages, defaults.min_insync_replicas) = (flush_messages, MIN_IN_SYNC);
-        let defaults = Arc::new(defaults);
+        if let Some(remote) = &self.remote {
+            remote.configure(&mut defaults);
+        }
+        let (config, defaults) = (Arc::new(ArcSwap::from_pointee(config)), Arc::new(defaults));
         let (found, stores) = {
             let mut machines = machines.lock();
             let machine = machines.get_mut(&id).expect("a machine");
@@ -390,7 +407,7 @@ impl World {
             incarnation_id,
             stores,
             resolve_config: Arc::new(move |image, _| late_brokers::topic_config(image, &defaults)),
-            config: Arc::new(ArcSwap::from_pointee(config)),
+            config: Arc::clone(&config),
             sync_sole_replica: true,
             lag_time_max: Duration::from_secs(30),
             metrics: Registry::new(),
@@ -405,8 +422,17 @@ impl World {
             ..broker(id, 0)
         };
         let replicas = Arc::new(ReplicaManager::open(options).expect("open"));
-        let process =
-            Arc::new(Process { cluster: Arc::clone(&cluster), replicas, life: life.clone(), tasks: Mutex::default() });
+        let process = Arc::new(Process {
+            cluster: Arc::clone(&cluster),
+            replicas,
+            life: life.clone(),
+            tasks: Mutex::default(),
+            serves_clients: AtomicBool::new(false),
+            sent_from: Mutex::default(),
+        });
+        if let Some(remote) = &self.remote {
+            remote.start(self, &process, config);
+        }
         let network =
             Network { own: cluster, wires: Arc::clone(&self.quorum.wires), processes: Arc::clone(&self.processes) };
         let serving = serve(Arc::clone(&process), network, state, found, Arc::clone(machines));
@@ -492,8 +518,8 @@ impl World {
             for (offset, value) in values(&partition, partition.high_watermark()) {
                 let seen = &mut *self.seen.lock();
                 let before = *seen.readable.entry((number, offset)).or_insert(value);
-                assert_eq!(
-                    before, value,
+                assert!(
+                    before == value || seen.is_unclean,
                     "consumers see another record at {number}/{offset} on {id}: {:#?}",
                     seen.events
                 );

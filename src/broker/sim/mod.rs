@@ -9,6 +9,7 @@
 //! | `store::RecordStore` | a log directory |
 //! | `store::io::Disk`, `DiskFile` | a folder of record files. `disk.rs` loses what was not synced |
 //! | `store::quorum::QuorumStorage` | the quorum's storage |
+//! | `bucket::Objects` | the bucket |
 //! | `cluster::raft::network::QuorumTransport` | the network between members of the quorum |
 //! | `replica::leaders::Leaders` | the network between followers and leaders |
 //! | `cluster::decide::Randomness` | randomness |
@@ -21,4 +22,4 @@
 
 mod cluster;
 
-use ottla_replication::sim::{Random, broker, memory_store, old_bugs};
+use ottla_replication::sim::{Random, broker, bucket, memory_store, old_bugs};

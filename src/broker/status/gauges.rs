@@ -210,7 +210,7 @@ fn partitions(broker: &Broker, with_series: bool, scrape: &mut Scrape) {
 fn log_series(partition: &Partition, labels: &[(&'static str, &str)], scrape: &mut Scrape) {
     let log = partition.log();
     scrape.set(&table::LOG_SIZE, labels, log.size_bytes() as f64);
-    scrape.set(&table::LOG_START_OFFSET, labels, log.start_offset() as f64);
+    scrape.set(&table::LOG_START_OFFSET, labels, partition.start_offset() as f64);
     scrape.set(&table::LOG_END_OFFSET, labels, log.end_offset() as f64);
 }
 
@@ -230,7 +230,7 @@ fn leader_series(
     scrape.set(&table::PARTITION_IN_SYNC_REPLICAS_COUNT, labels, leadership.in_sync as f64);
     scrape.set(&table::PARTITION_LAST_STABLE_OFFSET_LAG, labels, high_watermark.saturating_sub(stable) as f64);
     scrape.set(&table::TOPIC_PARTITION_CURRENT_OFFSET, labels, high_watermark as f64);
-    scrape.set(&table::TOPIC_PARTITION_OLDEST_OFFSET, labels, partition.log().start_offset() as f64);
+    scrape.set(&table::TOPIC_PARTITION_OLDEST_OFFSET, labels, partition.start_offset() as f64);
     scrape.set(&table::TOPIC_PARTITION_LEADER, labels, f64::from(leadership.leader));
     scrape.set(&table::TOPIC_PARTITION_REPLICAS, labels, leadership.replicas as f64);
     scrape.set(&table::TOPIC_PARTITION_IN_SYNC_REPLICA, labels, leadership.in_sync as f64);

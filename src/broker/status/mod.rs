@@ -3,6 +3,7 @@
 //! [`Status`] is the way in. This room only reads the state of the others, and knows nothing of HTTP. Who asks this
 //! node must have checked the right to see names. Other nodes check it again ([`cluster`]).
 
+pub mod bucket;
 pub mod cluster;
 pub mod few_replicas;
 pub mod gauges;
@@ -19,6 +20,7 @@ use tokio::sync::Semaphore;
 
 use crate::api::local_client::LocalClients;
 use crate::api::nodes::node_status::StatusReports;
+use crate::bucket::cloud::Cloud;
 use crate::config::BrokerConfig;
 use crate::metrics::Registry;
 use crate::net::limits::ConnectionLimits;
@@ -46,6 +48,8 @@ pub struct Status {
     pub progress: Arc<Progress>,
     pub losses: Arc<Losses>,
     pub lags: Arc<Lags>,
+    /// Empty without `ottla.bucket.url`.
+    pub cloud: OnceLock<Arc<Cloud>>,
     limits: [Arc<ConnectionLimits>; 2],
     request_memory: RequestMemory,
     dialers: Arc<dyn Dialers>,
@@ -69,6 +73,7 @@ impl Status {
             metrics,
             losses: Arc::default(),
             lags: Arc::default(),
+            cloud: OnceLock::new(),
             limits,
             request_memory,
             dialers,
@@ -96,7 +101,7 @@ impl Status {
     /// Why the clients of this node wait.
     pub async fn why(self: &Arc<Self>, asked: WhyAsked) -> Result<WhyReport, ReportFailed> {
         self.report(move |status| match status.progress.broker() {
-            Some(broker) => why::report(broker, &status.limits, &status.losses, &status.lags, &asked),
+            Some(broker) => why::report(status, broker, &asked),
             None => why::before_it_serves(&status.progress.awaited().unwrap_or_default()),
         })
         .await

@@ -4,6 +4,7 @@
 //! It only reads, and holds locks just long enough to copy something. Sentences are for people; programs use `what`.
 
 mod advice;
+mod bucket;
 mod clients;
 pub mod cluster;
 mod groups;
@@ -110,15 +111,10 @@ pub struct WhyReport {
 }
 
 /// Blocks while it waits for coordinators, so it must not run on an async worker.
-pub(super) fn report(
-    broker: &Broker,
-    limits: &[Arc<ConnectionLimits>],
-    losses: &Losses,
-    lags: &Lags,
-    asked: &WhyAsked,
-) -> WhyReport {
-    let mut page = Handle::current().block_on(collect(broker, limits, lags, asked));
-    page.node.extend(losses_to_budget(losses));
+pub(super) fn report(status: &super::Status, broker: &Broker, asked: &WhyAsked) -> WhyReport {
+    let mut page = Handle::current().block_on(collect(broker, &status.limits, &status.lags, asked));
+    page.node.extend(losses_to_budget(&status.losses));
+    page.node.extend(bucket::findings(broker, status.cloud.get().map(Arc::as_ref)));
     page
 }
 
@@ -126,7 +122,9 @@ impl super::Status {
     /// The problems that concern every client.
     pub fn node_findings(&self) -> Vec<Finding> {
         let of_node = self.progress.broker().map(|broker| node(broker, &self.limits));
-        [of_node.unwrap_or_default(), losses_to_budget(&self.losses)].concat()
+        let of_bucket =
+            self.progress.broker().map(|broker| bucket::findings(broker, self.cloud.get().map(Arc::as_ref)));
+        [of_node.unwrap_or_default(), losses_to_budget(&self.losses), of_bucket.unwrap_or_default()].concat()
     }
 }
 
@@ -263,6 +261,8 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
         let advice = "make space in the log directories or repair them; the broker then creates the partitions by itself. Until then their clients get KAFKA_STORAGE_ERROR and retry";
         Finding::new("partitions_not_created", sentence, advice)
     }));
+    let of_keeper = broker.keeper.get().into_iter().flat_map(|keeper| keeper.problems());
+    findings.extend(of_keeper.map(|problem| Finding::new(problem.what, problem.sentence, problem.advice)));
     let short = few_replicas::sentences(&broker.config(), &broker.cluster.image());
     findings.extend(short.into_iter().map(|sentence| Finding::new("few_replicas", sentence, few_replicas::ADVICE)));
     findings

@@ -127,6 +127,9 @@ impl CoordinatorLog for ReplicaLog {
             // The partition is created shortly after the metadata makes this broker its leader, or much later if the disk is full.
             if let Some(topic_id) = log.quorum_leader.cluster.image().topic_id(log.topic) {
                 log.replicas.wait_created(&TopicIdPartition { topic_id, partition }).await;
+                if let Some(created) = log.replicas.partition(topic_id, partition) {
+                    created.recovered(leader_epoch).await;
+                }
             }
             let found = log.partition(partition, leader_epoch);
             let found = found.map_err(|_| LoadError::NotLeader { partition, leader_epoch })?;

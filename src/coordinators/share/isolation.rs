@@ -6,21 +6,13 @@ use super::delivery::Span;
 use crate::log::compaction::markers::Markers;
 use crate::log::read::Records;
 use crate::log::transactions::AbortedTransaction;
-use crate::log::{LogError, PartitionLog};
 use crate::protocol::record_batch::Batches;
 
-/// The batches of aborted transactions. The records were read from `from_offset` on, and must be below the last stable offset.
-///
-/// # Errors
-/// As [`PartitionLog::aborted_in_read`].
-pub fn aborted_batches(log: &PartitionLog, from_offset: i64, records: &Records<Bytes>) -> Result<Vec<Span>, LogError> {
-    Ok(match log.aborted_in_read(from_offset, records.end_offset)? {
-        aborted if aborted.is_empty() => Vec::new(),
-        aborted => among(records, &aborted),
-    })
-}
-
-fn among(records: &Records<Bytes>, aborted: &[AbortedTransaction]) -> Vec<Span> {
+/// The batches of aborted transactions. The records must be below the last stable offset.
+pub fn aborted_batches(records: &Records<Bytes>, aborted: &[AbortedTransaction]) -> Vec<Span> {
+    if aborted.is_empty() {
+        return Vec::new();
+    }
     let batches = || records.pieces.iter().flat_map(|piece| Batches::new(piece)).filter_map(Result::ok);
     let from_offset = batches().next().map_or(0, |first| first.header.base_offset);
     let mut markers = Markers::new(aborted, from_offset);
@@ -73,8 +65,8 @@ mod tests {
             last_offset,
             last_stable_offset: last_offset,
         };
-        assert_eq!(among(&records, &[]), []);
-        assert_eq!(among(&records, &[aborted(8, 15)]), [(10, 12)]);
-        assert_eq!(among(&records, &[aborted(2, 9)]), []);
+        assert_eq!(aborted_batches(&records, &[]), []);
+        assert_eq!(aborted_batches(&records, &[aborted(8, 15)]), [(10, 12)]);
+        assert_eq!(aborted_batches(&records, &[aborted(2, 9)]), []);
     }
 }

@@ -10,22 +10,25 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
+use super::beginnings::Beginnings;
 use super::dead_letters::DeadLetters;
 use super::delivery::{AcknowledgeError, Acknowledgement, Acquired, Change, Delivery, Letters, Span, Wish};
 use super::isolation::aborted_batches;
 use super::persister::Persister;
 use super::state::StateBatch;
 use super::{SharePartitionId, Write};
+use crate::bucket::cache::{Cold, Download};
 use crate::group::config::Limits;
 use crate::group::consumer::GroupError;
+use crate::log::archived::Archived;
 use crate::log::read::{ReadRange, Records};
 use crate::protocol::record_batch::Batches;
 use crate::replica::Partition;
 use crate::replica::partition::ReplicaError;
 use crate::replica::waiters::FetchWaiters;
 use crate::store::StoreError;
-use crate::types::LeaderEpoch;
 use crate::types::share_partition::NOT_BEGUN;
+use crate::types::{LeaderEpoch, task};
 
 /// One group in one partition.
 pub struct Led {
@@ -40,6 +43,8 @@ pub struct Led {
     pub waiting: FetchWaiters,
     /// Whether a task waits for the end of the next lock.
     watched: AtomicBool,
+    /// Whether a task waits for records from the bucket.
+    awaits_download: AtomicBool,
     /// The number of records that members have held for too long.
     timeouts: AtomicU64,
     /// The average size of the records that were read last. 0: unknown.
@@ -84,6 +89,10 @@ impl Led {
     /// Those of the log's index.
     pub async fn available_bytes(&self, limits: &Limits, enough: u64) -> Result<u64, StoreError> {
         let (mut from_offset, end_offset) = (self.delivery.lock().next_offset(), self.end_offset(limits));
+        if self.partition.is_evicted(from_offset) {
+            // Old records do not wait for new ones.
+            return Ok(enough);
+        }
         let (place, mut bytes) = (self.partition.log().place(), 0);
         while from_offset < end_offset && bytes < enough {
             let runs = place.store.list_runs(place.local_id, from_offset, RUNS_AT_ONCE).await?;
@@ -97,6 +106,18 @@ impl Led {
             from_offset = last.last_offset + 1;
         }
         Ok(bytes)
+    }
+
+    /// Fetches go on with their other partitions, and look here again when the download has ended.
+    fn wake_after(self: &Arc<Self>, download: Download) {
+        if !self.awaits_download.swap(true, Ordering::AcqRel) {
+            let led = Arc::clone(self);
+            task::spawn(async move {
+                download.ended().await;
+                led.awaits_download.store(false, Ordering::Release);
+                led.waiting.interrupt();
+            });
+        }
     }
 
     /// The end for members.
@@ -128,6 +149,7 @@ pub struct Taken {
 pub struct ShareLeaders {
     states: Arc<Persister>,
     pub dead_letters: DeadLetters,
+    pub beginnings: Beginnings,
     /// Partitions with a task that writes to a dead letter topic.
     posting: Mutex<HashSet<SharePartitionId>>,
     /// Locks use this clock, because the wall clock may jump.
@@ -149,8 +171,8 @@ fn told(error: ResponseError) -> ResponseError {
 
 impl ShareLeaders {
     pub fn new(states: Arc<Persister>, dead_letters: DeadLetters) -> Arc<Self> {
-        let posting = Mutex::default();
-        Arc::new(Self { states, dead_letters, posting, begun: Instant::now(), led: Mutex::default() })
+        let (posting, beginnings) = Default::default();
+        Arc::new(Self { states, dead_letters, beginnings, posting, begun: Instant::now(), led: Mutex::default() })
     }
 
     fn now_ms(&self) -> i64 {
@@ -189,6 +211,7 @@ impl ShareLeaders {
             reading: tokio::sync::Mutex::default(),
             waiting: FetchWaiters::default(),
             watched: AtomicBool::new(false),
+            awaits_download: AtomicBool::new(false),
             timeouts: AtomicU64::new(0),
             record_bytes: AtomicUsize::new(0),
         });
@@ -238,6 +261,7 @@ impl ShareLeaders {
 
     /// The group has no members on this broker. Its state is loaded again for the next one.
     pub fn close_group(&self, group_id: &str) {
+        self.beginnings.forget(group_id);
         let of_group = |led: &&Arc<Led>| *led.id.group_id == *group_id;
         let closed: Vec<Arc<Led>> = self.led.lock().values().filter(of_group).cloned().collect();
         closed.iter().for_each(|led| self.close(led));
@@ -249,7 +273,7 @@ impl ShareLeaders {
         closed.iter().for_each(|led| self.close(led));
     }
 
-    /// Reads and locks records for a member. Returns nothing if there are none.
+    /// Reads and locks records for a member. Returns nothing if there are none, or if they are being downloaded.
     ///
     /// # Errors
     /// Those of the log. Deleted records are skipped.
@@ -264,11 +288,10 @@ impl ShareLeaders {
     ) -> Result<Taken, ReplicaError> {
         let Ok(reading) = led.reading.try_lock() else { return Ok(Taken::default()) };
         led.partition.check_leader(led.leader_epoch)?;
-        let log = led.partition.log();
         let (records, acquired) = loop {
             let from_offset = {
                 let mut delivery = led.delivery.lock();
-                delivery.begin_at(log.start_offset());
+                delivery.begin_at(led.partition.start_offset());
                 if !delivery.has_room(limits) {
                     return Ok(Taken::default());
                 }
@@ -277,8 +300,16 @@ impl ShareLeaders {
             let end_offset = led.partition.checked_end(led.end_offset(limits));
             let max_bytes = max_bytes.min(led.bytes_for(wish.max_records));
             let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: memory_bytes };
-            let records = log.read(&range).await.map_err(|error| led.partition.error_for_reader(error))?;
-            let aborted = if limits.read_committed { aborted_batches(log, from_offset, &records)? } else { Vec::new() };
+            let Archived { records, aborted } = match led.partition.read_anywhere(&range, limits.read_committed).await {
+                Cold::Ready(Err(_)) if led.partition.start_offset() > from_offset => continue,
+                Cold::Ready(read) => read.map_err(|error| led.partition.error_for_reader(error))?,
+                Cold::Pending(download) => {
+                    drop(reading);
+                    led.wake_after(download);
+                    return Ok(Taken::default());
+                }
+            };
+            let aborted = if limits.read_committed { aborted_batches(&records, &aborted) } else { Vec::new() };
             let (spans, now_ms) = (spans(&records), self.now_ms());
             led.note_size(&records, &spans);
             let mut delivery = led.delivery.lock();
@@ -432,9 +463,10 @@ impl ShareLeaders {
                 let leads = led.partition.check_leader(led.leader_epoch).is_ok();
                 let letters = if leads { led.delivery.lock().letters(&limits) } else { Vec::new() };
                 if !letters.is_empty() {
-                    leaders.dead_letters.write(&led.id, &led.partition, &letters).await;
-                    led = leaders.known(&led.id).unwrap_or(led);
-                    leaders.archive(&led, &letters).await;
+                    if leaders.dead_letters.write(&led.id, &led.partition, &letters).await.is_ok() {
+                        led = leaders.known(&led.id).unwrap_or(led);
+                        leaders.archive(&led, &letters).await;
+                    }
                     continue;
                 }
                 leaders.posting.lock().remove(&led.id);

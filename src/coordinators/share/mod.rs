@@ -4,6 +4,7 @@
 //! [`state`] is one group in one partition, [`shard`] has the rules, and [`records`] the formats in the log. [`persister`] finds the coordinator of each
 //! partition, which may be another broker.
 
+pub mod beginnings;
 pub mod dead_letters;
 pub mod delivery;
 pub mod groups;

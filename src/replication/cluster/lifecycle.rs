@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::controller::sessions::PULSES_COME_WITHIN;
+use super::decide::archives::{self, ArchiveRequest};
 use super::decide::brokers::{self, Newcomer};
 use super::decide::isr::{self, IsrChange};
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
@@ -106,6 +107,12 @@ impl Voter {
             BrokerRequest::ProducerIds { id, epoch } => {
                 let decided = self.propose(move |image| producer_ids::allocate(image, id, epoch)).await;
                 decided.map(|(ids, _)| ids.map_or_else(BrokerAnswer::from, BrokerAnswer::ProducerIds))
+            }
+            BrokerRequest::ChangeArchive { id, epoch, request } => {
+                let decided = self.propose(move |image| archives::change(image, id, epoch, &request)).await;
+                decided.map(|(done, offset)| {
+                    done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::ArchiveChanged(offset))
+                })
             }
             BrokerRequest::ChangeIsr { id, epoch, changes } => {
                 let decided = self.propose(move |image| isr::change(image, id, epoch, &changes)).await;
@@ -453,6 +460,20 @@ impl Cluster {
                     return;
                 }
             }
+        }
+    }
+
+    /// Asks the quorum's leader to change an archive. Returns when this broker's partitions have followed.
+    ///
+    /// # Errors
+    /// After any of them, the change may still take effect.
+    pub async fn change_archive(&self, request: ArchiveRequest) -> Result<(), ClusterError> {
+        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        match self.ask_leader(BrokerRequest::ChangeArchive { id: self.node_id, epoch, request }).await? {
+            BrokerAnswer::ArchiveChanged(offset) => timeout_at(Instant::now() + PATIENCE, self.wait_published(offset))
+                .await
+                .map_err(|_| ClusterError::TimedOut { what: "following a change of an archive".into() }),
+            other => Err(refusal(other)),
         }
     }
 

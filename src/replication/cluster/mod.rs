@@ -19,7 +19,7 @@ pub mod controller;
 mod create_topics;
 pub mod decide;
 #[cfg(any(test, feature = "testing"))]
-mod fixtures;
+pub(crate) mod fixtures;
 mod lapse;
 mod lifecycle;
 #[cfg(test)]

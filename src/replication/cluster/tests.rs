@@ -24,7 +24,7 @@ use crate::store::Durability;
 pub(super) struct AnyConfig;
 
 impl ConfigRules for AnyConfig {
-    fn validate(&self, _: &ConfigResource, configs: &Configs, _: &Configs) -> Result<(), ApiError> {
+    fn validate(&self, _: &ConfigResource, configs: &Configs, _: Option<&Configs>) -> Result<(), ApiError> {
         match configs.get("bad") {
             Some(_) => Err(ApiError::new(ResponseError::InvalidConfig, "Unknown topic config name: bad")),
             None => Ok(()),

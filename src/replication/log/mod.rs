@@ -4,6 +4,7 @@
 //! This room does not know topic names, leaders or other brokers.
 
 pub mod append;
+pub mod archived;
 pub mod compaction;
 pub mod epochs;
 #[allow(clippy::expect_used, reason = "only tests use it")]

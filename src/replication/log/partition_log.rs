@@ -12,10 +12,12 @@
 //! one. The lock is never held during IO, except for the first load of the partition's rows.
 
 mod changes;
+mod evicted;
 mod future;
 mod place;
 mod replicated;
 
+pub use evicted::History;
 pub(super) use future::Unheard;
 pub use future::{Content, FutureLog};
 pub use place::{Place, Standing};
@@ -32,6 +34,7 @@ use super::epochs::{self, EpochEntry, Epochs};
 use super::producers::{self, AppendOrigin, BatchMetadata, Checked, ProducerEntry, ProducerError, Producers};
 use super::transactions::LastAborted;
 use super::unstable::Unstable;
+use crate::bucket::BucketError;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::stamp;
 use crate::store::{
@@ -63,6 +66,8 @@ pub enum LogError {
     Batch(#[from] BatchError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
     #[error("partition {0} is being truncated")]
     Truncating(TopicIdPartition),
     #[error("offset {offset} is out of range: the log starts at {start} and ends at {end}")]
@@ -79,7 +84,7 @@ impl LogError {
         match self {
             Self::Batch(_) | Self::DamagedState { .. } | Self::DamagedRecords { .. } => true,
             Self::Store(error) => matches!(error, StoreError::Damaged { .. } | StoreError::BrokenRun { .. }),
-            Self::Producer(_) | Self::OffsetOutOfRange { .. } | Self::Truncating(_) => false,
+            Self::Producer(_) | Self::Bucket(_) | Self::OffsetOutOfRange { .. } | Self::Truncating(_) => false,
         }
     }
 
@@ -89,6 +94,10 @@ impl LogError {
             Self::Store(StoreError::BrokenRun { run, .. } | StoreError::UnreadableRun { run, .. }) => Some(*run),
             _ => None,
         }
+    }
+
+    pub fn is_low_space(&self) -> bool {
+        matches!(self, Self::Store(StoreError::LowSpace { .. }))
     }
 
     /// Whether the log directory takes no records now, because it is full or broken.
@@ -156,6 +165,14 @@ enum Course {
     Ended,
 }
 
+/// Why the local start moves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StartMove {
+    Deleted,
+    Expired,
+    Evicted,
+}
+
 struct Held {
     write: Write,
     durability: Durability,
@@ -194,6 +211,8 @@ pub struct PartitionLog {
     listener: Arc<dyn LogListener>,
     state: SlowMutex<LogState>,
     start_offset: AtomicI64,
+    /// See [`Self::set_tiered_from`].
+    tiered_from: AtomicI64,
     end_offset: AtomicI64,
     /// A truncation is queued. No append is accepted until it is done, because earlier appends can still move the end offset.
     truncating: AtomicBool,
@@ -223,6 +242,7 @@ impl PartitionLog {
                 course: Course::Open,
             }),
             start_offset: AtomicI64::new(row.log_start_offset),
+            tiered_from: AtomicI64::new(evicted::NOT_TIERED),
             end_offset: AtomicI64::new(row.log_end_offset),
             truncating: AtomicBool::new(false),
             truncated_to: AtomicI64::new(i64::MAX),
@@ -251,7 +271,7 @@ impl PartitionLog {
         self.place.load().store.awaits_space()
     }
 
-    /// The first readable offset.
+    /// The first offset on this disk. Earlier records may be in the bucket: clients get `Partition::start_offset`.
     pub fn start_offset(&self) -> i64 {
         self.start_offset.load(Ordering::Acquire)
     }
@@ -401,7 +421,7 @@ impl PartitionLog {
     /// Moves the log start offset up to `offset` (DeleteRecords, KIP-107). Returns when this is durable. Does nothing
     /// if the start is already there.
     pub async fn advance_start_offset(self: &Arc<Self>, offset: i64) -> Result<i64, LogError> {
-        self.move_start_offset(offset, Durability::Synced).await
+        self.move_start_offset(offset, StartMove::Deleted).await
     }
 
     /// Moves the log start offset over the records that `retention` removes. Returns the new start if it has moved.
@@ -416,10 +436,11 @@ impl PartitionLog {
         if retained_from <= start {
             return Ok(None);
         }
-        self.move_start_offset(retained_from, Durability::Written).await.map(Some)
+        self.move_start_offset(retained_from, StartMove::Expired).await.map(Some)
     }
 
-    async fn move_start_offset(self: &Arc<Self>, offset: i64, durability: Durability) -> Result<i64, LogError> {
+    async fn move_start_offset(self: &Arc<Self>, offset: i64, why: StartMove) -> Result<i64, LogError> {
+        let durability = if why == StartMove::Deleted { Durability::Synced } else { Durability::Written };
         let (sender, receiver) = tokio::sync::oneshot::channel();
         {
             let mut state = self.state.lock();
@@ -431,7 +452,14 @@ impl PartitionLog {
                 return Ok(start);
             }
             let mut epochs = self.loaded(&mut state)?.epochs.clone();
-            let rows = epochs.trim_start(offset);
+            if why == StartMove::Evicted {
+                if self.truncating.load(Ordering::Acquire) || offset > state.next_offset {
+                    return Err(LogError::Truncating(self.id));
+                }
+                // Before the store drops anything, for `check_not_evicted`.
+                self.start_offset.fetch_max(offset, Ordering::AcqRel);
+            }
+            let rows = epochs.trim_start(self.epochs_from(offset));
             let local_id = self.place.load().local_id;
             let write = Write::SetLogStart { local_id, log_start_offset: offset, state: state_rows(rows) };
             let log = Arc::clone(self);
@@ -500,7 +528,7 @@ impl PartitionLog {
         offset: i64,
     ) -> Result<Option<(LeaderEpoch, i64)>, LogError> {
         let (start, end) = (self.start_offset(), self.end_offset());
-        let known = self.end_offset_for_epoch(last_epoch)?.filter(|_| offset >= start);
+        let known = self.end_offset_for_epoch(last_epoch)?.filter(|_| offset >= self.epochs_from(start));
         let (epoch, end_offset) = known.ok_or(LogError::OffsetOutOfRange { offset, start, end })?;
         Ok((epoch < last_epoch || end_offset < offset).then_some((epoch, end_offset)))
     }
@@ -529,7 +557,7 @@ impl PartitionLog {
         Ok(self.loaded(&mut state)?.producers.iter().map(|(id, entry)| (id, entry.clone())).collect())
     }
 
-    pub(super) fn producer(&self, producer_id: i64) -> Result<Option<ProducerEntry>, LogError> {
+    pub(crate) fn producer(&self, producer_id: i64) -> Result<Option<ProducerEntry>, LogError> {
         let mut state = self.state.lock();
         Ok(self.loaded(&mut state)?.producers.get(producer_id).cloned())
     }

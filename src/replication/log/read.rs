@@ -46,7 +46,7 @@ pub struct SearchMemory<'a> {
 }
 
 /// A slice of a run keeps all of the run's memory. If that is more than this many times the slice, copy the slice.
-const MOST_PINNED: usize = 4;
+pub(super) const MOST_PINNED: usize = 4;
 
 /// Complete batches in order, in memory or (as [`Piece`]s) partly in files. As [`Bytes`], they keep at most
 /// [`MOST_PINNED`] times their size in memory.
@@ -88,6 +88,7 @@ pub enum Reading {
         /// What [`Records`] says besides the pieces.
         seen: Arc<Seen>,
         place: Arc<Place>,
+        from_offset: i64,
     },
 }
 
@@ -138,7 +139,7 @@ impl PartitionLog {
                 let wanted = Wanted { range: *range, bytes: 0, seen: Arc::clone(&seen) };
                 let place = self.place();
                 let parts = place.store.read_parts(request(place.local_id, range), Box::new(wanted));
-                Reading::Begun { parts, seen, place }
+                Reading::Begun { parts, seen, place, from_offset: range.from_offset }
             }
         }
     }
@@ -147,8 +148,10 @@ impl PartitionLog {
     pub async fn finish_read(&self, reading: Reading) -> Result<Records<Piece>, LogError> {
         match reading {
             Reading::Done(done) => done,
-            Reading::Begun { parts, seen, place: _held } => {
-                let pieces = parts.await?;
+            Reading::Begun { parts, seen, place: _held, from_offset } => {
+                let pieces = parts.await;
+                self.check_not_evicted(from_offset)?;
+                let pieces = pieces?;
                 let bytes = pieces.iter().map(Piece::len).sum();
                 let more = seen.more.load(Ordering::Acquire);
                 Ok(Records { pieces, bytes, more, end_offset: seen.end_offset.load(Ordering::Acquire) })
@@ -234,6 +237,7 @@ impl PartitionLog {
     }
 
     fn select(&self, runs: &[Run], range: &ReadRange, most_pinned: usize) -> Result<Records, LogError> {
+        self.check_not_evicted(range.from_offset)?;
         let mut selected = Records::default();
         for run in runs {
             for piece in &run.pieces {
@@ -357,7 +361,7 @@ impl Select for Wanted {
 }
 
 /// Finds the wanted complete batches in a piece by their headers, whether more were wanted than fit, and the offset after the last one.
-fn cut_piece(
+pub(super) fn cut_piece(
     piece: &[u8],
     run_last_offset: i64,
     range: &ReadRange,

@@ -203,7 +203,7 @@ impl Work {
             }
             return Ok(None);
         }
-        let is_held = log.is_moving() || partition.gap().is_some();
+        let is_held = log.is_moving() || log.is_content_kept() || partition.gap().is_some() || partition.is_tiered();
         if matches!(health, Health::ReadOnly { .. }) || is_held || known.rests_until > Instant::now() {
             return Ok(None);
         }

@@ -335,7 +335,7 @@ impl Session {
                         .with_current_leader_epoch(followed.leader_epoch)
                         .with_fetch_offset(has_until)
                         .with_last_fetched_epoch(last_epoch)
-                        .with_log_start_offset(log.start_offset())
+                        .with_log_start_offset(partition.start_offset())
                         .with_partition_max_bytes(max_bytes),
                 );
             }
@@ -483,6 +483,10 @@ impl Followed {
             }
             None => Location::Continues,
             Some(ResponseError::OffsetOutOfRange) if data.log_start_offset >= 0 => Location::Outside,
+            Some(ResponseError::OffsetMovedToTieredStorage) => {
+                self.partition.skip_archive();
+                return Ok(Next::Rest);
+            }
             Some(ResponseError::FencedLeaderEpoch) => return Ok(Next::Leave),
             Some(error) => {
                 let (topic, partition) = (self.partition.topic(), data.partition_index);

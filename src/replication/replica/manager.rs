@@ -22,12 +22,15 @@ use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 use uuid::Uuid;
 
+use super::archiving::Archiving;
 use super::followers::AbsentBrokers;
 use super::gathered::Gathered;
 use super::partition::{IsrMetrics, Partition, PartitionParts, ReplicaError};
 use super::pending_changes::PendingChanges;
 use super::rows;
 use super::throttle::Throttles;
+use crate::bucket::Bucket;
+use crate::cluster::metadata::archive::Archive;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{NO_LEADER, PartitionState, ResourceKind};
@@ -86,6 +89,7 @@ pub struct ReplicaManager {
     absent: Arc<AbsentBrokers>,
     isr: IsrMetrics,
     throttles: Arc<Throttles>,
+    archiving: Arc<Archiving>,
     moves: Moves,
     missing: Missing,
     /// Metadata changes that failed in a log directory.
@@ -138,6 +142,7 @@ impl ReplicaManager {
             absent: Arc::default(),
             isr,
             throttles,
+            archiving: Arc::default(),
             moves,
             missing: Missing::default(),
             failures,
@@ -150,6 +155,19 @@ impl ReplicaManager {
 
     pub fn stores(&self) -> &[Arc<dyn RecordStore>] {
         &self.options.stores
+    }
+
+    /// Call it once, before the first image.
+    pub fn set_bucket(&self, bucket: Arc<Bucket>) {
+        self.archiving.bucket.get_or_init(|| bucket);
+    }
+
+    pub fn bucket(&self) -> Option<&Arc<Bucket>> {
+        self.archiving.bucket.get()
+    }
+
+    pub fn archiving(&self) -> &Archiving {
+        &self.archiving
     }
 
     /// Has the stores write what [`Partition::queue`] has queued.
@@ -193,6 +211,7 @@ impl ReplicaManager {
         if image.format_version() >= NEWEST_STORES_SINCE {
             self.options.stores.iter().for_each(|store| store.allow_newest_format());
         }
+        self.follow_archives(image, delta);
         let mut changes = Changes::default();
         for (topic_id, topic) in &delta.topics_deleted {
             for partition in 0..topic.partition_count() {
@@ -219,6 +238,20 @@ impl ReplicaManager {
             for task in under_way {
                 // After a panic there is nothing to wait for either.
                 let _ = task.await;
+            }
+        }
+    }
+
+    fn follow_archives(&self, image: &MetadataImage, delta: &Delta) {
+        self.archiving.may_evict.store(image.owner().standing.keeps_segments(), Ordering::Release);
+        self.archiving.may_upload.store(image.may_use_bucket(self.options.broker_id), Ordering::Release);
+        for id in &delta.archives {
+            let Some(archive) = image.archive(id) else { continue };
+            if let Some(creating) = self.creating.lock().get_mut(id) {
+                creating.wanted.archive = Some(Arc::clone(archive));
+            } else if let Some(partition) = self.partition(id.topic_id, id.partition) {
+                partition.set_archive(archive, &self.archiving);
+                self.archiving.to_evict.add(*id);
             }
         }
     }
@@ -279,6 +312,7 @@ impl ReplicaManager {
             metrics: Arc::clone(&shared.metrics),
             state: self.without_old_leader(image, state),
             config: Arc::clone(&shared.config),
+            archive: image.archive(&id).cloned(),
         };
         let mut creating = self.creating.lock();
         if self.is_without_hope(state) && !self.has(&id) {
@@ -345,8 +379,19 @@ impl ReplicaManager {
             lease: Arc::clone(&self.options.lease),
         };
         let partition = Arc::new(Partition::open(store.clone(), row, parts));
+        if let Some(archive) = &wanted.archive {
+            partition.set_archive(archive, &self.archiving);
+            if row.log_end_offset == 0 && self.options.config.load().follower_fetch_last_tiered_offset_enable {
+                partition.skip_archive();
+            }
+        }
         partition.set_leadership(&wanted.state);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
+        if wanted.archive.is_some() {
+            // The archiver finds the partition only now.
+            self.archiving.to_recover.add(row.id);
+            self.archiving.to_evict.add(row.id);
+        }
         self.changes.fetch_add(1, Ordering::Release);
         if wanted.state.replicas.len() > 1 {
             self.led_anew.add(row.id);
@@ -474,6 +519,7 @@ struct Wanted {
     topic: Arc<str>,
     metrics: Arc<TopicMetrics>,
     state: PartitionState,
+    archive: Option<Arc<Archive>>,
     config: Arc<TopicConfig>,
 }
 

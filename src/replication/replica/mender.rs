@@ -228,7 +228,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Deals with the first of these offsets. Returns where to go on, or `None` if the store has changed the runs meanwhile.
+    /// Deals with the first of these offsets. Returns where to go on, or `None` if the store has changed the runs meanwhile
+    /// or an eviction must come first.
     async fn step(&mut self, offsets: Range<i64>) -> Result<Option<i64>, ReplicaError> {
         let (partition, log) = (self.partition, self.partition.log());
         let live = offsets.start.max(log.start_offset())..offsets.end.min(log.end_offset());
@@ -240,6 +241,11 @@ impl<'a> Attempt<'a> {
         let mut patch = log.begin_patch(live, most_runs).await?;
         let outcome = self.fill(&mut patch).await?;
         let (end, damage) = (patch.offsets.end, patch.damage.clone());
+        let missing =
+            patch.first_missing(patch.offsets.start).filter(|_| damage.is_some() || partition.damage().has_holes);
+        if missing.is_some_and(|offset| partition.leave_to_bucket(offset)) {
+            return Ok(None);
+        }
         if outcome != Outcome::Done && damage.is_some() {
             // The runs stay, so that readers get an error and do not skip the records.
             if patch.run_count() > 1 {

@@ -1,6 +1,7 @@
 //! This broker's partitions: who leads them, how far consumers may read, and who waits for what. The only room that
 //! uses both the metadata image and the logs.
 
+pub mod archiving;
 mod chosen;
 pub mod compactor;
 mod cut_off;

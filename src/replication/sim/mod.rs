@@ -1,5 +1,6 @@
 //! Test only: logs and replicas under faults, and the bugs that these tests must find.
 
+pub mod bucket;
 #[cfg(test)]
 mod compaction;
 #[cfg(test)]

@@ -20,6 +20,12 @@ pub enum OldBug {
     LateEnds,
     /// Markers that were still to be written were forgotten, so their transaction was never complete (as in KAFKA-16352).
     ForgottenMarkers,
+    /// Records on both the disk and the bucket counted twice for `retention.bytes` (as in KAFKA-20732).
+    SizeCountedTwice,
+    /// A segment did not name the aborted transactions whose markers came after it (as in Redpanda's issue 7819).
+    AbortedAtTheSeam,
+    /// An object was deleted between its upload and its commit, because no metadata named it (SlateDB's RFC 29).
+    DeletedBeforeCommit,
 }
 
 thread_local!(static PRESENT: Cell<Option<OldBug>> = const { Cell::new(None) });

@@ -84,8 +84,8 @@ pub(super) const GENERAL: &[ConfigKey] = keys! {
         "The maximum size of a fetch answer, even if the client asks for more. The first batch is always complete.";
     "fetch.purgatory.purge.interval.requests", Int, Is("1000"), Any, Medium, ReadOnly, Moot:
         "How often Kafka removes finished fetches from its waiting list. Ottla removes them at once.";
-    "follower.fetch.last.tiered.offset.enable", Boolean, Is("false"), Any, Medium, ClusterWide, Missing:
-        "Whether a new follower starts at the last offset that is in tiered storage.";
+    "follower.fetch.last.tiered.offset.enable", Boolean, Is("false"), Any, Medium, ClusterWide, Works:
+        "Whether a new follower starts at the last offset that is in tiered storage. With ottla.bucket.url, the default is true.";
     "initial.broker.registration.timeout.ms", Int, Is("60000"), Any, Medium, ReadOnly, Clustered:
         "How long a starting broker waits to be registered by the controller before it gives up.";
     "internal.metadata.delete.delay.millis", Long, Is("60000"), Any, Low, ReadOnly, Moot internal:

@@ -60,9 +60,9 @@ pub(super) const LOG: &[ConfigKey] = keys! {
         "Size of a segment's index file. Ottla's index is RocksDB.";
     "log.initial.task.delay.ms", Long, Is("30000"), AtLeast(0.0), Low, ReadOnly, Works internal:
         "Pause after the start before background work on logs begins.";
-    "log.local.retention.bytes", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Missing:
+    "log.local.retention.bytes", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Works:
         "Bytes of a tiered partition that stay on the broker's own disks; -2 for log.retention.bytes.";
-    "log.local.retention.ms", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Missing:
+    "log.local.retention.ms", Long, Is("-2"), AtLeast(-2.0), Medium, ClusterWide, Works:
         "How long records of a tiered topic stay on the broker's own disks; -2 for log.retention.ms.";
     "log.message.timestamp.after.max.ms", Long, Is("3600000"), AtLeast(0.0), Medium, ClusterWide, Works:
         "How far a record\'s timestamp may be after the broker\'s time.";
@@ -72,9 +72,9 @@ pub(super) const LOG: &[ConfigKey] = keys! {
         "Which time a record has: the one from the producer (CreateTime), or its arrival at the broker (LogAppendTime).";
     "log.preallocate", Boolean, Is("false"), Any, Medium, ClusterWide, Moot:
         "Whether Kafka allocates a segment's space in advance. Ottla always does this for its record files.";
-    "log.remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1.0), Medium, ClusterWide, Missing:
+    "log.remote.copy.lag.bytes", Long, Is("-1"), AtLeast(-1.0), Medium, ClusterWide, Moot:
         "How many newer bytes there are before a segment is copied to tiered storage.";
-    "log.remote.copy.lag.ms", Long, Is("0"), AtLeast(-1.0), Medium, ClusterWide, Missing:
+    "log.remote.copy.lag.ms", Long, Is("0"), AtLeast(-1.0), Medium, ClusterWide, Moot:
         "How old a segment's last record is before the segment is copied to tiered storage.";
     "log.retention.bytes", Long, Is("-1"), Any, High, ClusterWide, Works:
         "Bytes of a partition above which its oldest records are deleted; -1 for no limit. Ottla deletes runs of up to about 1 MiB where Kafka deletes segments.";

@@ -14,10 +14,26 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "ZooKeeper's dataDir and dataLogDir. If they are set, the first start on Kafka's log directories reads the metadata there, and no ZooKeeper has to run.";
     "ottla.bootstrap.file", String, Null, Any, Medium, ReadOnly, Works:
         "A YAML file that declares topics with their partitions and configurations. They are created at start, before clients are served. The variable OTTLA_BOOTSTRAP_FILE also sets this.";
+    "ottla.bucket.backlog.bytes.per.second", Long, Is("104857600"), AtLeast(1.0), Low, ClusterWide, Works:
+        "How fast a broker uploads records that it already had when it began to lead. There is no limit while its disk is nearly full.";
+    "ottla.bucket.delete.interval.ms", Long, Is("300000"), AtLeast(1.0), Low, ReadOnly, Works:
+        "How often the objects of deleted records and topics are removed from the bucket.";
+    "ottla.bucket.endpoint", String, Null, Any, Medium, ReadOnly, Works:
+        "The server that has the bucket, such as http://minio:9000. Default: that of the cloud.";
+    "ottla.bucket.interval.ms", Long, Is("5000"), AtLeast(1.0), Low, ReadOnly, Works:
+        "How often leaders look for records that are due for the bucket.";
+    "ottla.bucket.memory.bytes", Long, Is("268435456"), AtLeast(1_048_576.0), Low, ReadOnly, Works:
+        "Memory for records on their way to the bucket and from it. If this is not set, it is at most an eighth of the machine's memory.";
+    "ottla.bucket.region", String, Null, Any, Medium, ReadOnly, Works:
+        "The region of an S3 bucket. Default: AWS_REGION, that of the AWS profile, or us-east-1.";
+    "ottla.bucket.sweep.interval.ms", Long, Is("86400000"), AtLeast(1.0), Low, ReadOnly, Works:
+        "How often the whole bucket is listed, to remove objects that failed uploads have left.";
+    "ottla.bucket.url", String, Null, Any, High, ReadOnly, Works:
+        "The bucket that keeps the records of all topics: s3://name/prefix, gs://name/prefix, az://container/prefix or file:///folder. Set the same on all nodes, also on controllers.";
     "ottla.console", String, Is("read"), OneOf(&["write", "read", "off"]), Medium, ReadOnly, Works:
         "What people may do in the web console on the listeners for clients, within their rights. A broker that starts without a properties file has write, except in Kubernetes.";
     "ottla.disk.budget.bytes", Long, Is("-1"), AtLeast(-1.0), High, PerBroker, Works:
-        "How much disk space records may use, in all log directories together. When it is full, the oldest records are deleted, first those that every active group has read. -1: the whole disk, less a reserve.";
+        "How much disk space records may use, in all log directories together. When it is full, the oldest records are deleted, first those that every active group has read. A topic that uses a bucket loses only its local copies. -1: the whole disk, less a reserve.";
     "ottla.http.host.names", List, Is(""), LIST, Low, ReadOnly, Works:
         "More names by which browsers and proxies reach this node. Under other names, browsers get nothing from the console and the schema registry, and no names from metrics.address of a closed broker. The node knows localhost, the machine's name, those of its listeners, and all IP addresses.";
     "ottla.http.login.required", Boolean, Is("false"), Any, Medium, ReadOnly, Works:

@@ -141,6 +141,16 @@ impl BrokerConfig {
         Ok(())
     }
 
+    /// No error, because files that were written for Kafka have this key, and Ottla has always started with them.
+    pub(super) fn bucket_notice(&self) -> Option<String> {
+        let name = "remote.log.storage.system.enable";
+        match (self.of::<bool>(name).ok()?, self.bucket_url.is_some()) {
+            (true, false) => Some(format!("{name}=true has no effect: set ottla.bucket.url for tiered storage")),
+            (false, true) => Some(format!("{name}=false has no effect: ottla.bucket.url turns tiered storage on")),
+            _ => None,
+        }
+    }
+
     pub(super) fn heartbeat_notice(&self) -> Option<String> {
         let (beat, session) = (i64::from(self.broker_heartbeat_interval_ms), i64::from(self.broker_session_timeout_ms));
         let message = format!(

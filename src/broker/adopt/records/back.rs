@@ -35,6 +35,8 @@ pub struct GivenBack {
     pub bytes: u64,
     /// Partitions with records for which Kafka has no folder on this node.
     pub left_behind: Vec<TopicIdPartition>,
+    /// The same without records on the disk. They may have some in the bucket.
+    pub left_empty: Vec<TopicIdPartition>,
     /// The folders of partitions that only Kafka still has.
     pub deleted: Vec<String>,
 }
@@ -60,11 +62,36 @@ pub fn give_back(
         stores.iter().for_each(|store| drop(fs::remove_dir_all(store.path().join(STAGE))));
         return Err(error);
     }
-    let left =
-        back.replicas.values().map(|replica| &replica.row).filter(|row| row.log_start_offset < row.log_end_offset);
-    back.given.left_behind = left.map(|row| row.id).collect();
+    for Replica { row, .. } in back.replicas.values() {
+        match row.log_start_offset < row.log_end_offset {
+            true => back.given.left_behind.push(row.id),
+            false => back.given.left_empty.push(row.id),
+        }
+    }
     back.given.left_behind.sort_unstable_by_key(|id| (id.topic_id, id.partition));
     Ok(back.given)
+}
+
+/// A partition for which Kafka has a folder on this node.
+pub struct Inherited {
+    pub id: TopicIdPartition,
+    pub folder: String,
+    /// The first offset on this node's disks. `None` if they have no replica any more.
+    pub local_start: Option<i64>,
+}
+
+pub fn inherited(stores: &[Arc<dyn RecordStore>]) -> Result<Vec<Inherited>, RecordsError> {
+    let (replicas, mut all) = (replicas(stores)?, Vec::new());
+    for store in stores {
+        for Origin { folder, topic_id, .. } in
+            read_note::<Vec<Origin>>(&store.path().join(ORIGINS))?.unwrap_or_default()
+        {
+            let Some(partition) = folder.rsplit('-').next().and_then(|number| number.parse().ok()) else { continue };
+            let id = TopicIdPartition { topic_id, partition };
+            all.push(Inherited { id, folder, local_start: replicas.get(&id).map(|one| one.row.log_start_offset) });
+        }
+    }
+    Ok(all)
 }
 
 fn replicas(stores: &[Arc<dyn RecordStore>]) -> Result<HashMap<TopicIdPartition, Replica<'_>>, RecordsError> {

@@ -23,7 +23,7 @@ mod survey;
 mod tests;
 mod walk;
 
-pub use back::{GivenBack, give_back};
+pub use back::{GivenBack, Inherited, give_back, inherited};
 pub use finish::finish;
 pub use import::{Target, import};
 pub use install::install;

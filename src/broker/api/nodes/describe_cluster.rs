@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 
-use super::{console_task, node_status, schemas};
+use super::{bucket_task, console_task, node_status, schemas};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised::{self, Node};
@@ -28,8 +28,11 @@ pub async fn handle(
     if let Some(question) = request.unknown_tagged_fields.get(&schemas::TAG) {
         return schemas::handle(broker, context, question).await;
     }
+    if let Some(question) = request.unknown_tagged_fields.get(&bucket_task::TAG) {
+        return bucket_task::handle(broker, context, &request, question).await;
+    }
     let access = Access::of(broker, context);
-    if context.scope == Scope::Controller
+    if context.scope != Scope::Broker
         && let Err(error) = access.check(Operation::Alter, Resource::Cluster)
     {
         return DescribeClusterResponse::default()

@@ -1,6 +1,7 @@
 //! APIs about the nodes of the cluster: brokers, voters, features and log directories.
 
 pub mod alter_replica_log_dirs;
+pub mod bucket_task;
 pub mod console_task;
 pub mod describe_cluster;
 pub mod describe_log_dirs;

@@ -11,6 +11,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::deadline;
 use crate::api::request::error_code::ErrorCode;
+use crate::archive;
 use crate::security::acl::Operation;
 use crate::types::topic_name;
 
@@ -80,7 +81,7 @@ async fn delete_one(
     if offset < 0 || offset > high_watermark {
         return Err(ResponseError::OffsetOutOfRange);
     }
-    partition.log().advance_start_offset(offset).await.map_err(|error| error.error())?;
+    archive::delete_records(&broker.cluster, &partition, offset).await.map_err(|error| error.error())?;
     let works = |id| broker.cluster.image().is_active(id);
     let deleted = timeout_at(deadline, partition.deleted_everywhere(offset, works)).await;
     deleted.map_err(|_| ResponseError::RequestTimedOut)?.map_err(|error| error.error())

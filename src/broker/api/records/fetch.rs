@@ -24,6 +24,7 @@ use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::fetch_session::{Answered, FetchContext, FetchPartition, SessionError, SessionRequest};
 use crate::api::request::quotas::Used;
 use crate::api::request::request_metrics::CountedAs;
+use crate::bucket::cache::Download;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::BrokerState;
 use crate::log::read::Records;
@@ -54,6 +55,8 @@ struct Params {
     min_bytes: usize,
     max_bytes: usize,
     max_wait: Duration,
+    /// How long the fetch waits at least if it has nothing but downloads (`remote.fetch.max.wait.ms`).
+    download_wait: Duration,
     read_committed: bool,
     /// One of the request's limits is negative. Kafka then fails in each partition.
     limit_is_negative: bool,
@@ -102,12 +105,16 @@ struct Read {
     records: Records<Piece>,
     /// Producer and first offset of the aborted transactions in the records.
     aborted: Vec<(i64, i64)>,
+    /// The records are from the bucket, and have come with their aborted transactions.
+    is_archived: bool,
     diverging: Option<(i32, i64)>,
     current_leader: Option<(i32, i32)>,
     /// The client should read from this replica.
     preferred_replica: Option<i32>,
     /// Nothing was read, because the next batch needs this much memory.
     needs_bytes: Option<usize>,
+    /// Nothing was read, because the records are on their way from the bucket.
+    download: Option<Download>,
     /// The partition was not looked up. Kafka then returns an empty list of aborted transactions instead of null.
     unresolved: bool,
 }
@@ -147,7 +154,8 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
     }
     let image = broker.cluster.image();
     let most_at_once = if follower.is_some() { usize::MAX } else { broker.quotas.most_at_once(&context) };
-    let max_bytes = usize::try_from(request.max_bytes.min(broker.config().fetch_max_bytes)).unwrap_or(0);
+    let config = broker.config();
+    let max_bytes = usize::try_from(request.max_bytes.min(config.fetch_max_bytes)).unwrap_or(0);
     let max_bytes = max_bytes.min(most_at_once);
     let max_wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let is_long = context.memory.as_ref().is_some_and(|memory| memory.bytes() > LONG_REQUEST_BYTES);
@@ -155,6 +163,7 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
         max_bytes,
         max_wait: if is_long { max_wait.min(LONG_REQUEST_WAIT) } else { max_wait },
+        download_wait: Duration::from_millis(config.remote_fetch_max_wait_ms.unsigned_abs().into()),
         read_committed: request.isolation_level == 1,
         limit_is_negative: request.max_bytes < 0,
         follower,

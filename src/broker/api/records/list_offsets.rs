@@ -4,19 +4,23 @@
 mod version_0;
 
 use bytes::BytesMut;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
 
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::body::decode;
 use crate::api::request::context::{Outcome, RequestContext};
+use crate::api::request::decision::deadline;
 use crate::api::request::error_code::ErrorCode;
 use crate::api::request::reply::{Refusals, reply};
+use crate::config::topic::RemoteStorage;
 use crate::log::read::SearchMemory;
 use crate::replica::Partition;
 use crate::replica::partition::ReplicaError;
@@ -36,6 +40,8 @@ const DEBUGGER: i32 = -2;
 
 /// First version with the error OFFSET_NOT_AVAILABLE.
 const OFFSET_NOT_AVAILABLE_VERSION: i16 = 5;
+
+const SEARCHES_AT_ONCE: usize = 32;
 
 #[derive(PartialEq, Eq)]
 struct Found {
@@ -70,6 +76,11 @@ pub async fn handle(
         }
     }
     let access = Access::of(broker, context);
+    let until = bucket_deadline(broker, &request);
+    let mut searched = match broker.replicas.bucket() {
+        Some(_) => Box::pin(search_together(broker, context, &request, until)).await,
+        None => HashMap::new(),
+    };
     let mut response = ListOffsetsResponse::default();
     for topic in &request.topics {
         let mut answered = ListOffsetsTopicResponse::default().with_name(topic.name.clone());
@@ -90,7 +101,10 @@ pub async fn handle(
             } else if is_unsupported(wanted.timestamp, context.api_version) {
                 Err(ResponseError::UnsupportedVersion)
             } else {
-                list_one(broker, &topic.name, wanted, &request, context.api_version).await
+                match searched.remove(&(topic.name.as_str(), wanted.partition_index)) {
+                    Some(found) => found,
+                    None => list_one(broker, &topic.name, wanted, &request, context.api_version, until).await,
+                }
             };
             let found = found.inspect_err(|error| {
                 context.refused(*error, &format!("{}-{}", topic.name.as_str(), wanted.partition_index), error);
@@ -102,6 +116,39 @@ pub async fn handle(
         }
     }
     response
+}
+
+/// How long a request may wait for the bucket (KIP-1075).
+fn bucket_deadline(broker: &Broker, request: &ListOffsetsRequest) -> Instant {
+    let default_ms = i32::try_from(broker.config().remote_list_offsets_request_timeout_ms).unwrap_or(i32::MAX);
+    deadline(if request.timeout_ms > 0 { request.timeout_ms } else { default_ms })
+}
+
+/// A search by time can take several requests to the bucket, so the partitions do not wait for each other.
+async fn search_together<'a>(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: &'a ListOffsetsRequest,
+    until: Instant,
+) -> HashMap<(&'a str, i32), Result<Found, ResponseError>> {
+    let (access, mut searches) = (Access::of(broker, context), HashMap::new());
+    for topic in request.topics.iter().filter(|topic| access.allows(Operation::Describe, Resource::Topic(&topic.name)))
+    {
+        for wanted in topic.partitions.iter().filter(|one| one.timestamp >= 0 || one.timestamp == MAX_TIMESTAMP) {
+            searches.insert((topic.name.as_str(), wanted.partition_index), wanted);
+        }
+    }
+    let (mut running, mut found) = (FuturesUnordered::new(), HashMap::new());
+    for (key, wanted) in searches {
+        running.push(async move { (key, list_one(broker, key.0, wanted, request, context.api_version, until).await) });
+        if running.len() == SEARCHES_AT_ONCE {
+            found.extend(running.next().await);
+        }
+    }
+    while let Some((key, one)) = running.next().await {
+        found.insert(key, one);
+    }
+    found
 }
 
 /// Special timestamps that this version does not support. Smaller numbers have no meaning in any version.
@@ -121,6 +168,7 @@ async fn list_one(
     wanted: &ListOffsetsPartition,
     request: &ListOffsetsRequest,
     version: i16,
+    until: Instant,
 ) -> Result<Found, ResponseError> {
     let image = broker.cluster.image();
     let topic = image.topic(topic).ok_or(ResponseError::UnknownTopicOrPartition)?;
@@ -144,7 +192,12 @@ async fn list_one(
         _ => partition.check_leader(wanted.current_leader_epoch).map(|_| ()),
     };
     checked.map_err(|error| error.error())?;
-    let found = find(&partition, wanted, end_offset, &memory).await.map_err(|error| error.error())?;
+    let found = find(&partition, wanted, end_offset, &memory);
+    let found = match partition.is_tiered() {
+        true => timeout_at(until, found).await.map_err(|_| ResponseError::RequestTimedOut)?,
+        false => found.await,
+    };
+    let found = found.map_err(|error| error.error())?;
     // The offset could be lower than one that the client already knows (KIP-207).
     let may_be_wrong = wanted.timestamp == LATEST || found == NOT_FOUND;
     if may_be_wrong && is_end_old {
@@ -169,16 +222,28 @@ async fn find(
             Ok(Found { timestamp_ms: -1, offset: end_offset, leader_epoch })
         }
         EARLIEST | EARLIEST_LOCAL => {
-            let offset = log.start_offset();
+            let local_start = if wanted.timestamp == EARLIEST_LOCAL { log.start_offset() } else { 0 };
+            let offset = partition.start_offset().max(local_start);
             Ok(Found { timestamp_ms: -1, offset, leader_epoch: log.epoch_at(offset)? })
         }
-        // There is no tiered storage yet.
-        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(Found { timestamp_ms: -1, offset: -1, leader_epoch: Some(-1) }),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
+            let archive_end = partition.archive().and_then(|archive| archive.chain).map(|chain| chain.end_offset());
+            let is_on = matches!(partition.config().remote, RemoteStorage::Copy | RemoteStorage::ReadOnly);
+            let offset = match (wanted.timestamp, archive_end) {
+                (LATEST_TIERED, Some(end)) => end - 1,
+                (EARLIEST_PENDING_UPLOAD, _) if is_on => partition.start_offset().max(archive_end.unwrap_or(0)),
+                _ => -1,
+            };
+            Ok(Found { timestamp_ms: -1, offset, leader_epoch: log.epoch_at(offset)?.or(Some(-1)) })
+        }
         timestamp => {
             let found = if timestamp == MAX_TIMESTAMP {
-                log.offset_of_max_timestamp(memory).await.map(|found| found.filter(|found| found.offset < end_offset))
+                partition
+                    .offset_of_max_timestamp(memory)
+                    .await
+                    .map(|found| found.filter(|found| found.offset < end_offset))
             } else {
-                log.offset_for_timestamp(timestamp, end_offset, memory).await
+                partition.offset_for_timestamp(timestamp, end_offset, memory).await
             };
             let found = found.map_err(|error| partition.error_for_reader(error))?;
             let Some(found) = found else { return Ok(NOT_FOUND) };

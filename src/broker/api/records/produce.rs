@@ -20,6 +20,7 @@ use crate::api::request::context::{CloseReason, Outcome, Reply, RequestContext};
 use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::quotas::Used;
 use crate::config::RecordValidation;
+use crate::config::topic::RemoteStorage;
 use crate::log::Appended;
 use crate::log::append::BatchInfo;
 use crate::log::producers::AppendOrigin;
@@ -341,7 +342,7 @@ async fn append_valid(
     let opens_all = broker.config().record_validation == RecordValidation::Full;
     let rules = produced::rules(partition, opens_all, broker.clock.wall_ms());
     let checked = check(&broker.open_memory, &batch, partition, &rules).await;
-    let (valid, anew) = checked.map_err(|error| batch_failure(&error, partition.log().start_offset()))?;
+    let (valid, anew) = checked.map_err(|error| batch_failure(&error, partition.start_offset()))?;
     let (records, memory) = match anew {
         Some((anew, memory)) => (anew, Some(Arc::new(memory))),
         None => (records, context.memory.clone()),
@@ -350,7 +351,7 @@ async fn append_valid(
     if let Some(rules) = schema_rules {
         // In a box, so that the requests of other topics need no space for it.
         let checked = Box::pin(schema_validation::check(&broker.schemas, rules, target.topic, &records)).await;
-        checked.map_err(registry_failure)?.map_err(|error| batch_failure(&error, partition.log().start_offset()))?;
+        checked.map_err(registry_failure)?.map_err(|error| batch_failure(&error, partition.start_offset()))?;
     }
     let guard = target.confirmed.guard(partition).map_err(|error| {
         let message = (error == ResponseError::InvalidTxnState)
@@ -454,7 +455,7 @@ async fn answer(
                         error_code: error.map_or(NONE, |error| error.code()),
                         base_offset: appended.base_offset,
                         log_append_time_ms,
-                        log_start_offset: partition.log().start_offset(),
+                        log_start_offset: partition.start_offset(),
                         // A broker that is about to stop gives up the partition while clients wait. They go on at once if they know where.
                         current_leader: error.and_then(|error| leader_elsewhere(error, &partition)),
                         ..PartitionReply::default()
@@ -533,9 +534,15 @@ fn replica_failure(error: &ReplicaError, partition: &Partition) -> Failure {
         ResponseError::UnknownTopicOrPartition | ResponseError::NotLeaderOrFollower | ResponseError::KafkaStorageError
     );
     let leader = leader_elsewhere(code, partition);
-    let message = (code == ResponseError::KafkaStorageError).then(|| error.to_string());
-    let log_start_offset = if silent { -1 } else { partition.log().start_offset() };
-    Failure { error: code, detail: error.to_string(), message, record_errors: Vec::new(), log_start_offset, leader }
+    let mut detail = error.to_string();
+    if matches!(error, ReplicaError::Log(error) if error.is_low_space())
+        && partition.config().remote == RemoteStorage::Copy
+    {
+        detail.push_str("; records leave the disk only when they are in the bucket, and /why says whether that works");
+    }
+    let message = (code == ResponseError::KafkaStorageError).then(|| detail.clone());
+    let log_start_offset = if silent { -1 } else { partition.start_offset() };
+    Failure { error: code, detail, message, record_errors: Vec::new(), log_start_offset, leader }
 }
 
 fn leader_elsewhere(error: ResponseError, partition: &Partition) -> Option<(i32, i32)> {

@@ -3,6 +3,7 @@
 
 use kafka_protocol::ResponseError;
 
+use crate::archive::ArchiveError;
 use crate::cluster::ClusterError;
 use crate::log::LogError;
 use crate::log::producers::ProducerError;
@@ -67,8 +68,20 @@ impl ErrorCode for LogError {
             // Only followers truncate their log.
             Self::Truncating(_) => ResponseError::NotLeaderOrFollower,
             Self::OffsetOutOfRange { .. } => ResponseError::OffsetOutOfRange,
-            Self::DamagedState { .. } => ResponseError::KafkaStorageError,
+            Self::DamagedState { .. } | Self::Bucket(_) => ResponseError::KafkaStorageError,
             Self::DamagedRecords { .. } => ResponseError::CorruptMessage,
+        }
+    }
+}
+
+impl ErrorCode for ArchiveError {
+    fn error(&self) -> ResponseError {
+        match self {
+            Self::Bucket(_) => ResponseError::KafkaStorageError,
+            Self::Log(error) => error.error(),
+            Self::Replica(error) => error.error(),
+            // Clients look for the leader, and ask again.
+            Self::Cluster(_) => ResponseError::NotLeaderOrFollower,
         }
     }
 }

@@ -92,23 +92,31 @@ pub async fn find(
     let partition = broker.replicas.partition(topic_id, index).ok_or(ResponseError::NotLeaderOrFollower)?;
     let id = SharePartitionId { group_id: member.group_id.clone(), topic_id, partition: index };
     let beginning = async {
-        let (log, end) = (partition.log(), partition.high_watermark());
-        Ok::<i64, ResponseError>(match delivery.begin {
-            ShareBegin::Earliest => log.start_offset(),
-            ShareBegin::Latest => end,
+        match delivery.begin {
+            ShareBegin::Earliest => Ok(partition.start_offset()),
+            ShareBegin::Latest => Ok(partition.high_watermark()),
             ShareBegin::Ago(age_ms) => {
-                let memory = SearchMemory { runs: &broker.search_memory, opened: &broker.open_memory };
-                let since_ms = broker.clock.wall_ms().saturating_sub(age_ms);
-                let found = log.offset_for_timestamp(since_ms, end, &memory).await;
-                let found = found.map_err(|error| partition.error_for_reader(error).error())?;
-                found.map_or(end, |found| found.offset)
+                let search = Box::pin(offset_at_age(Arc::clone(broker), Arc::clone(&partition), age_ms));
+                if partition.is_tiered() {
+                    broker.share_groups.leaders.beginnings.ask(&id, search)
+                } else {
+                    search.await
+                }
             }
-        })
+        }
     };
     let leadership = partition.check_leader(-1).map_err(|error| error.error())?;
     let led =
         broker.share_groups.leaders.open(&id, &partition, leadership.leader_epoch, &delivery.limits, beginning).await?;
     Ok((partition, led))
+}
+
+async fn offset_at_age(broker: Arc<Broker>, partition: Arc<Partition>, age_ms: i64) -> Result<i64, ResponseError> {
+    let memory = SearchMemory { runs: &broker.search_memory, opened: &broker.open_memory };
+    let (since_ms, end) = (broker.clock.wall_ms().saturating_sub(age_ms), partition.high_watermark());
+    let found = partition.offset_for_timestamp(since_ms, end, &memory).await;
+    let found = found.map_err(|error| partition.error_for_reader(error).error())?;
+    Ok(found.map_or(end, |found| found.offset))
 }
 
 /// # Errors

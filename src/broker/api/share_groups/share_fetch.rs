@@ -23,6 +23,7 @@ use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::quotas::Used;
 use crate::group::config::ShareDelivery;
 use crate::group::consumer::GroupError;
+use crate::log::LogError;
 use crate::protocol::newer;
 use crate::protocol::share_fetch_response::{self, ShareFetchReply, SharePartitionReply};
 use crate::replica::Partition;
@@ -336,6 +337,8 @@ impl Fetch<'_> {
                 Ok(taken) if taken.acquired.is_empty() => {}
                 Ok(taken) => {
                     let partition = answers.entry(one.id).or_insert_with(|| reply_of(one.id));
+                    // The bucket may have failed earlier in this fetch.
+                    partition.error_code = NONE;
                     bytes += taken.records.bytes;
                     for part in taken.acquired {
                         records += part.last_offset - part.first_offset + 1;
@@ -351,7 +354,12 @@ impl Fetch<'_> {
                 }
                 Err(error) => {
                     answers.entry(one.id).or_insert_with(|| reply_of(one.id)).error_code = error.error().code();
-                    has_failed = true;
+                    if matches!(error, ReplicaError::Log(LogError::Bucket(_))) {
+                        // The fetch waits on, or the member would ask without a pause for as long as the bucket is away.
+                        self.context.refused(error.error(), &format!("{}-{}", one.partition.topic(), one.id.1), &error);
+                    } else {
+                        has_failed = true;
+                    }
                 }
             }
         }

@@ -14,7 +14,7 @@ use super::cursor::{Lane, Order, UNKNOWN, UNREAD};
 use super::decode::{Decoder, Shown, Style, size_bytes};
 use super::pace::{SMALL_READ_BYTES, Turn};
 use super::query::Query;
-use super::read::{Chunk, charge, led, offset_at};
+use super::read::{Chunk, Patience, charge, led, offset_at};
 use crate::console::nodes::Task;
 use crate::console::{Fault, FaultKind, Visit};
 use crate::protocol::record_batch::BatchHeader;
@@ -92,7 +92,7 @@ impl Task for Scan {
         let slice = move || {
             let (_turn, decoder) = (turn, Decoder::new(&visit, &self.topic, self.style));
             let max_hits = self.limit.min(MAX_HITS / readers.len()).max(1);
-            Slice { visit, scan: self, query, decoder, max_hits, scanned }.run(readers)
+            Slice { visit, scan: self, query, decoder, max_hits, patience: Patience::from_now(), scanned }.run(readers)
         };
         Ok(spawn_blocking(slice).await?)
     }
@@ -120,13 +120,14 @@ struct Reader {
 
 impl Reader {
     fn new(partition: Arc<Partition>, mut lane: Lane) -> Self {
-        let (start, end) = (partition.log().start_offset(), partition.high_watermark());
+        let (start, end) = (partition.start_offset(), partition.high_watermark());
         lane.from = lane.from.max(start);
         if lane.end == UNKNOWN {
             (lane.end, lane.to) = (end, lane.to.min(end));
             lane.total = lane.remaining();
         }
-        let bytes_per_offset = partition.log().size_bytes().max(1) as f64 / (end - start).max(1) as f64;
+        let local_offsets = end - partition.log().start_offset();
+        let bytes_per_offset = partition.log().size_bytes().max(1) as f64 / local_offsets.max(1) as f64;
         Self {
             partition,
             lane,
@@ -146,34 +147,44 @@ impl Reader {
         }
     }
 
+    /// Whether the next read goes to the bucket.
+    fn is_in_bucket(&self, order: Order) -> bool {
+        self.partition.is_evicted(if order == Order::Newest { self.lane.to - 1 } else { self.lane.from })
+    }
+
     /// In a long search, the disk reads the next partition while this thread searches another one.
-    fn read_ahead(&mut self, order: Order) {
+    fn read_ahead(&mut self, order: Order, patience: Patience) {
         if self.ahead.is_none() && self.hits.is_empty() && self.read_bytes >= RUN_TARGET_BYTES {
             let (partition, hits) = (Arc::clone(&self.partition), VecDeque::new());
             let mut copy = Self { partition, hits, ahead: None, fault: None, ..*self };
-            self.ahead = Some(spawn_blocking(move || (copy.read(order), copy.bytes_per_offset)));
+            self.ahead = Some(spawn_blocking(move || (copy.read(order, patience), copy.bytes_per_offset)));
         }
     }
 
-    fn read(&mut self, order: Order) -> Result<Chunk, Fault> {
+    fn read(&mut self, order: Order, patience: Patience) -> Result<Chunk, Fault> {
         match (self.ahead.take(), order) {
             (Some(ahead), _) => {
                 let (chunk, bytes_per_offset) = Handle::current().block_on(ahead)?;
                 self.bytes_per_offset = bytes_per_offset;
                 chunk
             }
-            (None, Order::Newest) => self.read_last(),
-            (None, Order::Oldest) => Chunk::read(&self.partition, self.lane.from..self.lane.to, self.read_bytes),
+            (None, Order::Newest) => self.read_last(patience),
+            (None, Order::Oldest) => {
+                Chunk::read(&self.partition, self.lane.from..self.lane.to, self.read_bytes, patience)
+            }
         }
     }
 
     /// Reads the last of the remaining offsets. A log can only be read forwards, so this guesses where to begin.
-    fn read_last(&mut self) -> Result<Chunk, Fault> {
+    fn read_last(&mut self, patience: Patience) -> Result<Chunk, Fault> {
         let (to, max_bytes) = (self.lane.to, 2 * (self.read_bytes + RUN_TARGET_BYTES));
         let mut count = (self.read_bytes as f64 / self.bytes_per_offset) as i64;
         loop {
-            count = count.min(self.lane.remaining()).max(1);
-            let mut chunk = Chunk::read(&self.partition, to - count..to, max_bytes)?;
+            if self.is_in_bucket(Order::Newest) {
+                return Chunk::read_last_blocks(&self.partition, self.lane.from..to, self.read_bytes, patience);
+            }
+            count = count.min(self.lane.remaining()).min(to - self.partition.log().start_offset()).max(1);
+            let mut chunk = Chunk::read(&self.partition, to - count..to, max_bytes, patience)?;
             if chunk.offsets.end < to {
                 count = (count / 2).min(to - chunk.offsets.end);
                 continue;
@@ -181,7 +192,7 @@ impl Reader {
             // The whole first batch, so that the next read does not open it again.
             let first = chunk.records.pieces.first().and_then(|piece| BatchHeader::parse(piece).ok());
             let from = first.map_or(to, |first| first.base_offset).min(to - count).max(self.lane.from);
-            chunk.offsets.start = from.max(self.partition.log().start_offset());
+            chunk.offsets.start = from.max(self.partition.start_offset());
             self.bytes_per_offset = (chunk.records.bytes as f64 / (to - from) as f64).max(self.bytes_per_offset / 8.0);
             return Ok(chunk);
         }
@@ -196,12 +207,14 @@ struct Slice {
     decoder: Decoder,
     /// For each partition.
     max_hits: usize,
+    patience: Patience,
     scanned: Scanned,
 }
 
 impl Slice {
     fn run(mut self, mut readers: Vec<Reader>) -> Scanned {
         let hits = self.find(&mut readers);
+        self.patience = Patience::from_now();
         let shown = self.show(&mut readers, &hits);
         for (place, hit) in hits.into_iter().skip(shown).rev() {
             readers.get_mut(place).into_iter().for_each(|reader| reader.hits.push_front(hit));
@@ -234,16 +247,18 @@ impl Slice {
                 && is_alone
                 && let Some(next) = turns.peek().and_then(|(_, next)| readers.get_mut(*next))
             {
-                next.read_ahead(order);
+                next.read_ahead(order, self.patience);
             }
             let Some(reader) = readers.get_mut(place) else { break };
             if let Some(hit) = reader.hits.pop_front() {
                 shown_bytes += hit.size_bytes.min(self.scan.style.max_bytes);
                 hits.push((place, hit));
             } else if may_read {
-                let (turn, bytes_before) = (console.pace.turn(&console.broker), self.scanned.bytes);
+                let bytes_before = self.scanned.bytes;
+                let mut turn = console.pace.turn(&console.broker);
                 is_alone = turn.is_none();
-                if !is_alone {
+                turn.take_if(|_| reader.is_in_bucket(order));
+                if turn.is_some() {
                     reader.read_bytes = reader.read_bytes.min(SMALL_READ_BYTES);
                 }
                 reader.fault = self.step(reader).err();
@@ -263,12 +278,12 @@ impl Slice {
         if reader.lane.rank == UNREAD {
             self.limit_by_time(reader)?;
         }
-        reader.lane.from = reader.lane.from.max(reader.partition.log().start_offset());
+        reader.lane.from = reader.lane.from.max(reader.partition.start_offset());
         if reader.lane.remaining() == 0 {
             return Ok(());
         }
         let order = self.scan.order;
-        let mut chunk = reader.read(order)?;
+        let mut chunk = reader.read(order, self.patience)?;
         chunk.offsets.start = chunk.offsets.start.max(reader.lane.from);
         self.scanned.skipped.extend(chunk.damage.take().map(|why| (reader.lane.partition, why)));
         let began = Instant::now();
@@ -308,7 +323,10 @@ impl Slice {
 
     /// Asks the log's index, so that a search for an hour reads only that hour.
     fn limit_by_time(&self, Reader { partition, lane, .. }: &mut Reader) -> Result<(), Fault> {
-        let find = |time_ms| Handle::current().block_on(offset_at(&self.visit, partition, time_ms));
+        let find = |time_ms| match partition.is_evicted(partition.start_offset()) {
+            true => self.patience.wait(offset_at(&self.visit, partition, time_ms))?,
+            false => Handle::current().block_on(offset_at(&self.visit, partition, time_ms)),
+        };
         let (from_ms, to_ms) = (*self.query.times_ms.start(), *self.query.times_ms.end());
         if from_ms > i64::MIN {
             lane.from = lane.from.max(find(from_ms)?.unwrap_or(lane.to));
@@ -331,18 +349,19 @@ impl Slice {
                     return done;
                 }
                 // The other hits in this batch are shown too, so that it is opened once.
-                let read = Chunk::read(&reader.partition, offset..offset + 1, 1).and_then(|mut chunk| {
-                    let first = chunk.records.pieces.first().and_then(|piece| BatchHeader::parse(piece).ok());
-                    chunk.offsets = first.map_or(0..0, |first| first.base_offset..chunk.records.end_offset);
-                    chunk.walk(|batch, record, transaction| {
-                        if let Some(slot) = ready.get_mut(&(place, record.offset))
-                            && (record.offset == offset || bytes < 4 * MAX_SHOWN_BYTES)
-                        {
-                            let shown = self.decoder.show(reader.lane.partition, batch, record, transaction);
-                            bytes += slot.insert(shown).memory_bytes();
-                        }
-                    })
-                });
+                let read =
+                    Chunk::read(&reader.partition, offset..offset + 1, 1, self.patience).and_then(|mut chunk| {
+                        let first = chunk.records.pieces.first().and_then(|piece| BatchHeader::parse(piece).ok());
+                        chunk.offsets = first.map_or(0..0, |first| first.base_offset..chunk.records.end_offset);
+                        chunk.walk(|batch, record, transaction| {
+                            if let Some(slot) = ready.get_mut(&(place, record.offset))
+                                && (record.offset == offset || bytes < 4 * MAX_SHOWN_BYTES)
+                            {
+                                let shown = self.decoder.show(reader.lane.partition, batch, record, transaction);
+                                bytes += slot.insert(shown).memory_bytes();
+                            }
+                        })
+                    });
                 if let Err(fault) = read {
                     reader.fault = Some(fault);
                     return done;

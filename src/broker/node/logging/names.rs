@@ -36,6 +36,8 @@ pub const ROOMS: &[Room] = &[
             "users",
         ],
     },
+    Room { name: "archive", module: "ottla_replication::archive", folders: &[] },
+    Room { name: "bucket", module: "ottla_replication::bucket", folders: &[] },
     Room { name: "cluster", module: "ottla_replication::cluster", folders: &["controller", "metadata", "quorum"] },
     Room { name: "config", module: "ottla_base::config", folders: &[] },
     Room { name: "coordinator", module: "ottla_coordinators::coordinator", folders: &[] },

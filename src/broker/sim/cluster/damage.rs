@@ -87,7 +87,7 @@ impl World {
         without_file
     }
 
-    async fn repair(&mut self, id: BrokerId) {
+    pub(super) async fn repair(&mut self, id: BrokerId) {
         self.note(format!("{id} is repaired"));
         let mut machine = self.machines.lock().remove(&id).expect("a machine");
         machine.repair().await;

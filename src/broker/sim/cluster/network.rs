@@ -18,6 +18,7 @@ use crate::api::request::error_code::ErrorCode;
 use crate::cluster::Cluster;
 use crate::cluster::quorum::quorum_world::Wires;
 use crate::log::read::ReadRange;
+use crate::protocol::record_batch::empty_batch;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
 use crate::replica::mender::MENDER_ID;
@@ -161,7 +162,9 @@ impl Link {
         }
         let topic = &request.topics[0];
         let offered = self.process.life.run(offer(&self.process, topic.topic_id, &topic.partitions[0])).await;
-        let data = offered.unwrap_or_else(|error| PartitionData::default().with_error_code(error.code()));
+        let hosted = self.process.replicas.partition(topic.topic_id, topic.partitions[0].partition);
+        let refused = PartitionData::default().with_log_start_offset(hosted.map_or(-1, |one| one.start_offset()));
+        let data = offered.unwrap_or_else(|error| refused.with_error_code(error.code()));
         self.network.carry(self.to, self.network.from()).await?;
         Ok(FetchResponse::default().with_responses(vec![FetchableTopicResponse::default().with_partitions(vec![data])]))
     }
@@ -212,7 +215,7 @@ impl Link {
         let log = partition.log();
         partition.check_leader(fetched.wanted.current_leader_epoch).is_err()
             || log.end_offset() > fetched.wanted.fetch_offset
-            || (partition.high_watermark(), log.start_offset()) != fetched.told
+            || (partition.high_watermark(), partition.start_offset()) != fetched.told
     }
 }
 
@@ -227,7 +230,7 @@ async fn offer(process: &Process, topic_id: Uuid, wanted: &FetchPartition) -> Re
     Ok(PartitionData::default()
         .with_error_code(if offer.is_partial { ResponseError::CorruptMessage.code() } else { 0 })
         .with_high_watermark(partition.high_watermark())
-        .with_log_start_offset(partition.log().start_offset())
+        .with_log_start_offset(partition.start_offset())
         .with_diverging_epoch(EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset))
         .with_aborted_transactions(Some(aborted.collect()))
         .with_records(Some(offer.batches.concat().into())))
@@ -251,7 +254,7 @@ fn read(
     })?;
     let log = partition.log();
     let data =
-        PartitionData::default().with_partition_index(wanted.partition).with_log_start_offset(log.start_offset());
+        PartitionData::default().with_partition_index(wanted.partition).with_log_start_offset(partition.start_offset());
     let data = data.with_high_watermark(partition.high_watermark());
     Ok(match location {
         Location::Continues => {
@@ -263,10 +266,22 @@ fn read(
                 most_bytes: 1 << 30,
             };
             let records = now(log.read(&range)).map_err(|error| partition.error_for_reader(error))?;
+            if records.bytes == 0 && range.from_offset < range.end_offset && partition.config().cleanup_compact {
+                let epoch = log.epoch_at(range.end_offset - 1)?.unwrap_or(wanted.current_leader_epoch);
+                return Ok(data.with_records(Some(empty_batch(range.from_offset, range.end_offset - 1, epoch))));
+            }
+            if records.bytes > 0 {
+                let mut sent_from = process.sent_from.lock();
+                let lowest = sent_from.entry(wanted.partition).or_insert(i64::MAX);
+                *lowest = wanted.fetch_offset.min(*lowest);
+            }
             data.with_records(Some(records.pieces.concat().into()))
         }
         Location::Diverges { epoch, end_offset } => {
             data.with_diverging_epoch(EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset))
+        }
+        Location::Outside if partition.is_evicted(wanted.fetch_offset) => {
+            data.with_error_code(ResponseError::OffsetMovedToTieredStorage.code())
         }
         Location::Outside => {
             let error_code = ResponseError::OffsetOutOfRange.code();

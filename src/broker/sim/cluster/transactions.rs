@@ -37,7 +37,7 @@ const TRIES: usize = 10;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Goes with tokio's time, and jumps with its machine's clock.
-struct RunningClock(Arc<JumpingClock>, Instant);
+pub(super) struct RunningClock(pub Arc<JumpingClock>, pub Instant);
 
 impl Clock for RunningClock {
     fn wall_ms(&self) -> i64 {

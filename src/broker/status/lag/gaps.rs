@@ -11,6 +11,11 @@ use crate::group::survey::CommittedAt;
 /// A compacted topic is read again after this time for each MiB, because compaction makes new gaps.
 const VALID_PER_MIB: Duration = Duration::from_secs(30);
 
+/// Requests to the bucket cost money. They are worth it only if a group's whole lag may be a few markers.
+const MOST_COLD_OFFSETS: i64 = 1000;
+/// The first read only starts a download.
+const MOST_COLD_READS: u8 = 4;
+
 /// What one read has found.
 #[derive(Debug, Default)]
 pub struct Found {
@@ -36,11 +41,20 @@ struct Span {
     read_at: Option<Instant>,
     /// Whether it is not worth reading on.
     is_given_up: bool,
+    cold_reads: u8,
 }
 
 impl Span {
     fn new(offset: i64, now: Instant) -> Self {
-        Self { offsets: offset..offset, gaps: Vec::new(), bytes: 0, began_at: now, read_at: None, is_given_up: false }
+        Self {
+            offsets: offset..offset,
+            gaps: Vec::new(),
+            bytes: 0,
+            began_at: now,
+            read_at: None,
+            is_given_up: false,
+            cold_reads: 0,
+        }
     }
 
     fn covers(&self, offset: i64) -> bool {
@@ -84,6 +98,17 @@ impl Gaps {
     pub fn wanted(&self, end_offset: i64) -> impl Iterator<Item = (Option<Instant>, i64)> + '_ {
         let open = self.spans.iter().filter(move |span| !span.is_given_up && span.offsets.end < end_offset);
         open.map(|span| (span.read_at, span.offsets.end))
+    }
+
+    /// Counts a read at the start of these offsets, which may be only in the bucket. False: it is not worth it.
+    pub fn allow_cold_read(&mut self, cold: Range<i64>) -> bool {
+        let mut is_allowed = false;
+        for span in self.spans.iter_mut().filter(|span| span.offsets.end == cold.start) {
+            span.is_given_up |= span.cold_reads >= MOST_COLD_READS || cold.end - cold.start > MOST_COLD_OFFSETS;
+            span.cold_reads = span.cold_reads.saturating_add(1);
+            is_allowed |= !span.is_given_up;
+        }
+        is_allowed
     }
 
     /// Notes what a read from this offset has found. `None`: it has failed, and the next look tries again.
@@ -181,5 +206,18 @@ mod tests {
         gaps.note(10, Some(&found(&[(10, 100)], 100)), now);
         gaps.follow([10].into(), Reach { end_offset: 50, ..REACH }, false, now);
         assert_eq!(unread(&gaps, 10), (90, 10));
+    }
+
+    #[test]
+    fn groups_that_stand_in_the_bucket_cause_few_reads_even_if_all_fail() {
+        let (mut gaps, now, mut reads) = (Gaps::default(), Instant::now(), Vec::new());
+        for _ in 0..100 {
+            gaps.follow(BTreeSet::from([0, 4999]), Reach { start_offset: 0, end_offset: 5000 }, false, now);
+            for (_, offset) in Vec::from_iter(gaps.wanted(5000)) {
+                reads.extend(gaps.allow_cold_read(offset..5000).then_some(offset));
+                gaps.note(offset, None, now);
+            }
+        }
+        assert_eq!(reads, [4999; 4]);
     }
 }

@@ -12,8 +12,10 @@ use tokio::time::timeout_at;
 use super::Reach;
 use super::gaps::{Found, Gaps};
 use crate::api::Broker;
+use crate::bucket::cache::Cold;
 use crate::client::admin::topic_name;
 use crate::client::consumer::Chunk;
+use crate::log::archived::Archived;
 use crate::log::read::ReadRange;
 use crate::peers::brokers::Brokers;
 use crate::replica::Partition;
@@ -57,6 +59,9 @@ pub async fn read_on(
             return;
         }
         let Some(gaps) = all.get_mut(&id).filter(|_| read_at.is_none() || gap_count < MOST_GAPS) else { continue };
+        if cold_end(broker, id).is_some_and(|end| offset < end && !gaps.allow_cold_read(offset..end)) {
+            continue;
+        }
         let found = timeout_at(deadline, read(broker, brokers, id, offset)).await.ok().flatten();
         let now = Instant::now();
         gaps.note(offset, found.as_ref(), now);
@@ -66,6 +71,16 @@ pub async fn read_on(
         if found.end_offset > offset && gaps.wanted(end_of(&id)).any(|(_, next)| next == found.end_offset) {
             wanted.push_back((Some(now), id, found.end_offset));
         }
+    }
+}
+
+/// Below this offset, [`read`] may need the bucket.
+fn cold_end(broker: &Broker, id: TopicIdPartition) -> Option<i64> {
+    let image = broker.cluster.image();
+    let archived_end = image.archive(&id)?.tiered()?.end_offset();
+    match image.partition(&id)?.isr.contains(&broker.id) {
+        true => Some(broker.replicas.partition(id.topic_id, id.partition)?.log().start_offset()),
+        false => Some(archived_end),
     }
 }
 
@@ -97,9 +112,17 @@ async fn read_here(partition: Arc<Partition>, chunk: Chunk) -> Option<(Chunk, i6
     let end_offset = spawn_blocking(move || asked.last_stable_offset()).await.ok()?;
     let range =
         ReadRange { from_offset, end_offset, max_bytes: READ_BYTES, at_least_one: true, most_bytes: RUN_MAX_BYTES };
-    let records = partition.log().read(&range).await.ok()?;
-    let read_to = records.end_offset;
-    let aborted = spawn_blocking(move || partition.log().aborted_in_read(from_offset, read_to)).await.ok()?.ok()?;
+    let Archived { records, aborted } = match partition.try_read_archived(&range) {
+        Some(Cold::Ready(read)) => read.ok()?,
+        // The next look finds the block.
+        Some(Cold::Pending(_)) => return None,
+        None => {
+            let records = partition.log().read(&range).await.ok()?;
+            let read_to = records.end_offset;
+            let aborted = spawn_blocking(move || partition.log().aborted_in_read(from_offset, read_to));
+            Archived { records, aborted: aborted.await.ok()?.ok()? }
+        }
+    };
     let aborted = Some(aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect());
     Some((Chunk { records: records.pieces.concat().into(), aborted, ..chunk }, end_offset))
 }

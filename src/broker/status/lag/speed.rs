@@ -31,6 +31,10 @@ impl Ends {
         Self(earlier.into())
     }
 
+    pub fn add_earlier(&mut self, at: Instant, end_offset: i64) {
+        *self = Self::new(self.0.iter().copied().chain([(at, end_offset)]).collect());
+    }
+
     pub fn note(&mut self, now: Instant, end_offset: i64) {
         // A truncated log begins a new history.
         if self.0.back().is_some_and(|(_, last)| *last > end_offset) {

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::gaps::Gaps;
@@ -40,7 +40,7 @@ pub struct Reach {
 
 impl Reach {
     pub fn of(partition: &Partition) -> Self {
-        Self { start_offset: partition.log().start_offset(), end_offset: partition.high_watermark() }
+        Self { start_offset: partition.start_offset(), end_offset: partition.high_watermark() }
     }
 
     /// Where a group reads on.
@@ -84,6 +84,8 @@ struct Known {
     groups: HashMap<Arc<str>, Watched>,
     /// Where share groups are. Their coordinators may be on other brokers.
     shared: HashMap<Arc<str>, Offsets>,
+    /// Positions of groups whose time only the bucket knows.
+    undated: BTreeSet<(TopicIdPartition, i64)>,
 }
 
 impl Known {
@@ -141,8 +143,33 @@ pub async fn watch(broker: Arc<Broker>, lags: Arc<Lags>) {
     loop {
         let began = Instant::now();
         let reading = look(&broker, &brokers, &lags).await;
-        sleep(INTERVAL.max(began.elapsed().saturating_sub(reading) * PAUSE_PER_LOOK)).await;
+        let pause = INTERVAL.max(began.elapsed().saturating_sub(reading) * PAUSE_PER_LOOK);
+        let _ = tokio::join!(sleep(pause), timeout(pause, date_evicted(&broker, &lags)));
     }
+}
+
+/// Asks the bucket once for the time of each position. It runs between two looks, so that none waits for it.
+async fn date_evicted(broker: &Broker, lags: &Lags) {
+    let next = || lags.0.lock().undated.pop_first();
+    let began = Instant::now();
+    // The last request needs time to end.
+    while began.elapsed() < INTERVAL / 2
+        && let Some((id, offset)) = next()
+    {
+        let Some(partition) = broker.replicas.partition(id.topic_id, id.partition) else { continue };
+        let blocks = partition.blocks_back_from(offset).await.unwrap_or_default();
+        if let Some(block) = blocks.first().filter(|block| block.max_timestamp_ms >= 0)
+            && let Some(at) = instant_of(broker, block.max_timestamp_ms)
+            && let Some(ends) = lags.0.lock().ends.get_mut(&id)
+        {
+            ends.add_earlier(at, block.end_offset);
+        }
+    }
+}
+
+fn instant_of(broker: &Broker, timestamp_ms: i64) -> Option<Instant> {
+    let age_ms = broker.clock.wall_ms().saturating_sub(timestamp_ms);
+    Instant::now().checked_sub(Duration::from_millis(u64::try_from(age_ms).unwrap_or(0)))
 }
 
 /// Returns how long it has read batches. That has a limit of its own.
@@ -173,6 +200,7 @@ async fn look(broker: &Broker, brokers: &Brokers, lags: &Lags) -> Duration {
     let reading = now.elapsed();
     let mut known = lags.0.lock();
     (known.shared, known.gaps) = (shared, gaps);
+    known.undated.retain(|(id, _)| reaches.contains_key(id));
     known.ends.retain(|id, _| reaches.contains_key(id));
     for (id, reach) in &reaches {
         let of_partition =
@@ -305,12 +333,14 @@ async fn earlier_ends(
         let Some(partition) = broker.replicas.partition(id.topic_id, id.partition) else { continue };
         let (log, mut ends) = (partition.log(), Vec::new());
         for offset in offsets.into_iter().take(MOST_LOOKED_UP) {
+            let offset = offset.max(partition.start_offset());
+            if partition.is_evicted(offset) {
+                lags.0.lock().undated.insert((id, offset));
+            }
             let (place, from_offset) = (log.place(), offset.max(log.start_offset()));
             let found = place.store.find_timestamp(place.local_id, i64::MIN, from_offset).await;
             let Ok(Some(run)) = found else { continue };
-            let age_ms = broker.clock.wall_ms().saturating_sub(run.max_timestamp_ms);
-            let age = Duration::from_millis(u64::try_from(age_ms).unwrap_or(0));
-            ends.extend(Instant::now().checked_sub(age).map(|at| (at, run.last_offset + 1)));
+            ends.extend(instant_of(broker, run.max_timestamp_ms).map(|at| (at, run.last_offset + 1)));
         }
         earlier.insert(id, ends);
     }

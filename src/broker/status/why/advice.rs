@@ -72,9 +72,10 @@ fn kind(api_key: i16, error: ResponseError) -> (&'static str, &'static str) {
             "timestamp",
             "the records' timestamps differ too much from the broker's clock: compare the clocks, or change the topic's message.timestamp.before.max.ms or message.timestamp.after.max.ms",
         ),
-        ResponseError::KafkaStorageError => {
-            ("store", "a log directory cannot be written or read: /healthz and /ready say why")
-        }
+        ResponseError::KafkaStorageError => (
+            "store",
+            "a log directory or the bucket cannot be written or read: this broker's own findings, /healthz and /ready say why",
+        ),
         ResponseError::CorruptMessage if !is_produce => (
             "damaged_records",
             "the disk has damaged these records. If the partition has other replicas, start their brokers and wait: they have a copy. If it has none, let the consumer seek behind the records, or stop the broker and run `ottla store repair`, which removes them",

@@ -192,7 +192,7 @@ async fn fetch_finding(
         let name = format!("{}-{}", topic.name, wanted.partition);
         match end.saturating_sub(wanted.fetch_offset) {
             left @ 1.. => behind.push(format!("{name} ({left} records)")),
-            _ if end == partition.log().start_offset() => at_end.push(format!("{name} (empty)")),
+            _ if end == partition.start_offset() => at_end.push(format!("{name} (empty)")),
             _ => at_end.push(format!("{name} (offset {end})")),
         }
     }

@@ -20,7 +20,9 @@ use self::target::Target;
 use super::SharePartitionId;
 use super::delivery::Letters;
 use super::telemetry::ShareMetrics;
+use crate::bucket::cache::Cold;
 use crate::config::BrokerConfig;
+use crate::log::LogError;
 use crate::log::producers::AppendOrigin;
 use crate::log::read::{ReadRange, Records};
 use crate::peers::brokers::Brokers;
@@ -72,7 +74,15 @@ pub struct DeadLetters {
 impl DeadLetters {
     /// Writes about these records of a partition. Returns when they are in the dead letter topic, or when it does not
     /// take them.
-    pub async fn write(&self, id: &SharePartitionId, source: &Arc<Partition>, letters: &[Letters]) {
+    ///
+    /// # Errors
+    /// This broker has lost the partition while it waited for the bucket. The next leader writes the letters.
+    pub async fn write(
+        &self,
+        id: &SharePartitionId,
+        source: &Arc<Partition>,
+        letters: &[Letters],
+    ) -> Result<(), ReplicaError> {
         let origin = Origin { topic: source.topic(), partition: id.partition, group_id: &id.group_id };
         let copies = target::copies_records(&self.quorum_leader.cluster.image(), &id.group_id);
         let max_batch_bytes = self.max_batch_bytes(id);
@@ -87,12 +97,13 @@ impl DeadLetters {
         };
         for letters in letters {
             if copies {
-                post.put_copies(source, letters).await;
+                post.put_copies(source, letters).await?;
             } else {
                 post.put_each(letters, letters.first_offset, letters.last_offset).await;
             }
         }
         post.send().await;
+        Ok(())
     }
 
     /// Writes a batch, and tries again while that may help.
@@ -163,8 +174,9 @@ impl DeadLetters {
         Ok(wait.done())
     }
 
-    /// Reads records that are copied. `None` if they cannot be read.
-    async fn read(&self, source: &Partition, from_offset: i64) -> Option<(Records, Reservation)> {
+    /// Reads records that are copied. `None` if the disk cannot read them. Those in the bucket are awaited until
+    /// they come or are deleted.
+    async fn read(&self, source: &Partition, from_offset: i64) -> Result<Option<(Records, Reservation)>, ReplicaError> {
         let end_offset = source.high_watermark();
         let mut range = ReadRange {
             from_offset,
@@ -175,13 +187,25 @@ impl DeadLetters {
         };
         loop {
             let memory = self.memory.reserve(range.most_bytes + OPENED_BYTES).await;
-            match source.log().read(&range).await {
-                Ok(records) => return Some((records, memory)),
-                Err(error) => match error.long_run_bytes().filter(|needed| *needed > range.most_bytes) {
+            match source.read_anywhere(&range, false).await {
+                Cold::Ready(Ok(read)) => return Ok(Some((read.records, memory))),
+                Cold::Pending(download) => {
+                    drop(memory);
+                    download.ended().await;
+                }
+                Cold::Ready(Err(_)) if source.start_offset() > range.from_offset => {
+                    range.from_offset = source.start_offset()
+                }
+                Cold::Ready(Err(LogError::Bucket(_))) => {
+                    drop(memory);
+                    sleep(LONGEST_PAUSE).await;
+                    source.check_leader(-1)?;
+                }
+                Cold::Ready(Err(error)) => match error.long_run_bytes().filter(|needed| *needed > range.most_bytes) {
                     Some(needed) => range.most_bytes = needed,
                     None => {
                         tracing::warn!(topic = %source.topic(), partition = source.id().partition, from_offset, %error, "cannot copy records to a dead letter topic; writing only where they are");
-                        return None;
+                        return Ok(None);
                     }
                 },
             }
@@ -218,14 +242,14 @@ impl Post<'_> {
     }
 
     /// Copies these records. Those that have left the log are only described.
-    async fn put_copies(&mut self, source: &Arc<Partition>, letters: &Letters) {
+    async fn put_copies(&mut self, source: &Arc<Partition>, letters: &Letters) -> Result<(), ReplicaError> {
         let mut at = letters.first_offset;
         while at <= letters.last_offset && self.closed.is_none() {
-            let from_offset = at.max(source.log().start_offset());
+            let from_offset = at.max(source.start_offset());
             if from_offset > letters.last_offset {
                 break;
             }
-            let Some((records, _memory)) = self.office.read(source, from_offset).await else { break };
+            let Some((records, _memory)) = self.office.read(source, from_offset).await? else { break };
             let next = self.put_from(&records, letters, at).await;
             if next <= at {
                 break;
@@ -233,6 +257,7 @@ impl Post<'_> {
             at = next;
         }
         self.put_each(letters, at, letters.last_offset).await;
+        Ok(())
     }
 
     /// Copies records from `at` on, as far as they were read. Returns the offset after the last one.

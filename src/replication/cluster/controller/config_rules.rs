@@ -12,7 +12,7 @@ use crate::config::client_metrics::{self, SubscriptionError, client_metrics_key}
 use crate::config::group::{self, group_key};
 use crate::config::key::{ConfigKey, DefaultValue, Kind};
 use crate::config::topic::{broker_synonyms, topic_key, topic_keys, validate_overrides};
-use crate::config::{BrokerConfig, ConfigError};
+use crate::config::{BrokerConfig, ConfigError, remote_storage};
 use crate::types::BrokerId;
 
 /// Kafka's `ConfigSource` codes.
@@ -47,9 +47,16 @@ fn key(kind: ResourceKind, name: &str) -> Option<&'static ConfigKey> {
 }
 
 impl ConfigRules for TableRules {
-    fn validate(&self, resource: &ConfigResource, configs: &Configs, _: &Configs) -> Result<(), ApiError> {
+    fn validate(
+        &self,
+        resource: &ConfigResource,
+        configs: &Configs,
+        existing: Option<&Configs>,
+    ) -> Result<(), ApiError> {
         match resource.kind {
-            ResourceKind::Topic => validate_overrides(&self.config, configs).map_err(|error| invalid(&error)),
+            ResourceKind::Topic => validate_overrides(&self.config, configs)
+                .and_then(|()| remote_storage::validate(&self.config, configs, existing))
+                .map_err(|error| invalid(&error)),
             // As in Kafka, the broker that the change is for has already checked it.
             ResourceKind::Broker => Ok(()),
             ResourceKind::Group => group::validate(&self.config, configs).map_err(|error| invalid(&error)),
@@ -123,7 +130,7 @@ impl TableRules {
                 return (Some(scaled(value, *factor)), SOURCE_STATIC);
             }
         }
-        (key.default_value().ok().and_then(|value| value.to_text()), SOURCE_DEFAULT)
+        (self.config.default_text(key), SOURCE_DEFAULT)
     }
 }
 

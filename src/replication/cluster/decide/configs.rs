@@ -268,7 +268,9 @@ fn validate(
     }
     validate_resource_name(resource)?;
     check_min_in_sync(image, resource, values, removed)?;
-    rules.validate(resource, &after, existing)?;
+    let exists = resource.kind != ResourceKind::Topic || image.topic(&resource.name).is_some();
+    rules.validate(resource, &after, exists.then_some(existing))?;
+    super::archives::check_policy(image, resource, &after)?;
     Ok(after)
 }
 

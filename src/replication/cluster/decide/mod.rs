@@ -4,6 +4,9 @@
 //! placement) come from [`Randomness`] and are stored in the records.
 
 pub mod acls;
+#[cfg(test)]
+mod archive_tests;
+pub mod archives;
 pub mod brokers;
 pub mod configs;
 pub mod elections;
@@ -110,11 +113,16 @@ pub struct EffectiveConfig {
 /// this module only stores values.
 pub trait ConfigRules: Send + Sync + 'static {
     /// Checks `configs`, which would replace `existing` as the complete dynamic configuration of `resource`. The
-    /// resource's name is already checked.
+    /// resource's name is already checked. `existing` is `None` for a topic that does not exist yet.
     ///
     /// # Errors
     /// Kafka's error with its message, usually `InvalidConfig`.
-    fn validate(&self, resource: &ConfigResource, configs: &Configs, existing: &Configs) -> Result<(), ApiError>;
+    fn validate(
+        &self,
+        resource: &ConfigResource,
+        configs: &Configs,
+        existing: Option<&Configs>,
+    ) -> Result<(), ApiError>;
 
     /// Whether the key's value is a list, so that values can be appended.
     fn is_list(&self, kind: ResourceKind, key: &str) -> bool;

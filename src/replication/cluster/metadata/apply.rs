@@ -113,6 +113,15 @@ fn apply_one(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -> R
             }
             delta.access_changed = true;
         }
+        Record::ArchiveChanged { id, archive } => {
+            image.partition(id).ok_or_else(|| format!("no partition {id}"))?;
+            image.archives.insert(*id, Arc::clone(archive));
+            delta.archives.insert(*id);
+        }
+        Record::OwnerChanged(change) => {
+            Arc::make_mut(&mut image.owner).apply(change);
+            delta.owner_changed = true;
+        }
         #[cfg(test)]
         Record::MadeUp => {}
     }

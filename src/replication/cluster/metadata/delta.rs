@@ -18,6 +18,8 @@ pub struct Delta {
     pub topics_deleted: BTreeMap<Uuid, Arc<Topic>>,
     /// Partitions that were added to an existing topic, or whose replicas, ISR, leader or epochs changed.
     pub partitions: BTreeSet<TopicIdPartition>,
+    /// Partitions whose archive changed. Their topic may be new, or deleted since.
+    pub archives: BTreeSet<TopicIdPartition>,
     pub configs: BTreeSet<ConfigResource>,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<BrokerId>,
@@ -26,6 +28,8 @@ pub struct Delta {
     pub quotas_changed: bool,
     /// ACLs, SCRAM credentials or delegation tokens.
     pub access_changed: bool,
+    /// Whose the bucket is.
+    pub owner_changed: bool,
 }
 
 impl Delta {
@@ -33,12 +37,14 @@ impl Delta {
         self.topics_created.is_empty()
             && self.topics_deleted.is_empty()
             && self.partitions.is_empty()
+            && self.archives.is_empty()
             && self.configs.is_empty()
             && self.brokers.is_empty()
             && !self.features_changed
             && !self.producer_ids_changed
             && !self.quotas_changed
             && !self.access_changed
+            && !self.owner_changed
     }
 
     pub(crate) fn topic_created(&mut self, id: Uuid) {
@@ -75,12 +81,14 @@ impl Delta {
         for partition in later.partitions {
             self.partition_changed(partition);
         }
+        self.archives.extend(later.archives);
         self.configs.extend(later.configs);
         self.brokers.extend(later.brokers);
         self.features_changed |= later.features_changed;
         self.producer_ids_changed |= later.producer_ids_changed;
         self.quotas_changed |= later.quotas_changed;
         self.access_changed |= later.access_changed;
+        self.owner_changed |= later.owner_changed;
     }
 
     /// Compares two images. Needed when the records between them are not available, because a snapshot was installed.
@@ -116,6 +124,9 @@ impl Delta {
                 delta.brokers.insert(broker.id);
             }
         }
+        let changed = new.archives().filter(|(id, archive)| old.archive(id) != Some(archive));
+        delta.archives = changed.map(|(id, _)| *id).collect();
+        delta.owner_changed = old.owner() != new.owner();
         delta.features_changed = !old.features().eq(new.features());
         delta.producer_ids_changed = old.next_producer_id() != new.next_producer_id();
         delta.quotas_changed = !old.quotas().eq(new.quotas());

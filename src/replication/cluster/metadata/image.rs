@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
+use super::archive::Archive;
 use super::format::{self, FormatError, decode_first, encode_as};
+use super::owner::Owner;
 use super::quota::{QuotaEntity, Quotas};
 use super::record::{BrokerState, ConfigResource, PartitionState};
 use crate::security::acl::Acl;
@@ -65,6 +67,8 @@ pub struct MetadataImage {
     pub(crate) acls: Acls,
     pub(crate) scram_credentials: OrdMap<(Arc<str>, ScramHash), Arc<ScramCredential>>,
     pub(crate) delegation_tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
+    pub(crate) archives: OrdMap<TopicIdPartition, Arc<Archive>>,
+    pub(crate) owner: Arc<Owner>,
 }
 
 impl Default for MetadataImage {
@@ -84,6 +88,8 @@ impl Default for MetadataImage {
             acls: Acls::default(),
             scram_credentials: OrdMap::new(),
             delegation_tokens: OrdMap::new(),
+            archives: OrdMap::new(),
+            owner: Arc::default(),
         }
     }
 }
@@ -243,6 +249,7 @@ type StoredQuotas = Vec<(QuotaEntity, Arc<Quotas>)>;
 type StoredAcls = Vec<Acl>;
 type StoredCredentials = Vec<((Arc<str>, ScramHash), Arc<ScramCredential>)>;
 type StoredTokens = Vec<Arc<DelegationToken>>;
+type StoredArchives = Vec<(TopicIdPartition, Arc<Archive>)>;
 
 /// Takes the next part of a snapshot. It is empty if the snapshot is older.
 fn next_part<T: DeserializeOwned + Default>(what: &'static str, rest: &mut &[u8]) -> Result<T, FormatError> {
@@ -287,7 +294,8 @@ impl MetadataImage {
         let credentials: StoredCredentials =
             self.scram_credentials.iter().map(|(key, credential)| (key.clone(), credential.clone())).collect();
         let tokens: StoredTokens = self.delegation_tokens().cloned().collect();
-        encode_as(self.format_version(), &(image, quotas, acls, credentials, tokens))
+        let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
+        encode_as(self.format_version(), &(image, quotas, acls, credentials, tokens, archives, &self.owner))
     }
 
     /// # Errors
@@ -304,6 +312,8 @@ impl MetadataImage {
         let acls: StoredAcls = next_part(what, &mut rest)?;
         let credentials: StoredCredentials = next_part(what, &mut rest)?;
         let tokens: StoredTokens = next_part(what, &mut rest)?;
+        let archives: StoredArchives = next_part(what, &mut rest)?;
+        let owner: Arc<Owner> = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -315,6 +325,8 @@ impl MetadataImage {
             acls: acls.into_iter().collect(),
             scram_credentials: credentials.into_iter().collect(),
             delegation_tokens: tokens.into_iter().map(|token| (Arc::clone(&token.id), token)).collect(),
+            archives: archives.into_iter().collect(),
+            owner,
             ..Self::default()
         };
         for topic in stored.topics {
@@ -339,6 +351,9 @@ impl MetadataImage {
         let topic = self.topics.remove(id)?;
         self.partition_count = self.partition_count.saturating_sub(topic.partitions.len());
         self.topic_ids.remove(&topic.name);
+        for partition in 0..topic.partition_count() {
+            self.archives.remove(&TopicIdPartition { topic_id: *id, partition });
+        }
         if has_similar_characters(&topic.name) {
             let unified: Arc<str> = unified(&topic.name).into();
             if let Some(names) = self.similar_names.get_mut(&unified) {
@@ -368,6 +383,8 @@ impl PartialEq for MetadataImage {
             && self.acls == other.acls
             && self.scram_credentials == other.scram_credentials
             && self.delegation_tokens == other.delegation_tokens
+            && self.archives == other.archives
+            && self.owner == other.owner
     }
 }
 

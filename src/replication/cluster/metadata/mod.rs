@@ -1,12 +1,14 @@
 //! What the metadata is: its records, the image that they build, and how readers get each new image. Knows no Raft.
 
 pub mod apply;
+pub mod archive;
 pub mod change;
 pub mod delta;
 pub(super) mod departed;
 pub(super) mod fence;
 pub mod format;
 pub mod image;
+pub mod owner;
 pub(super) mod publish;
 pub mod quota;
 pub mod record;

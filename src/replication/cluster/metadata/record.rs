@@ -8,12 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
+use super::archive::{ARCHIVES_SINCE, Archive};
 use super::format::{FIRST_VERSION, NEWEST_VERSION};
+use super::owner::OwnerChange;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::security::acl::Acl;
 use crate::security::delegation_token::DelegationToken;
 use crate::security::sasl::{ScramCredential, ScramHash};
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// Says that a partition has no leader.
 pub const NO_LEADER: BrokerId = -1;
@@ -274,6 +276,13 @@ pub enum Record {
     BrokersFenced {
         brokers: Vec<(BrokerId, i64)>,
     },
+    /// The partition's new archive, whole.
+    ArchiveChanged {
+        id: TopicIdPartition,
+        archive: Arc<Archive>,
+    },
+    /// What the keeper of the bucket has done or found.
+    OwnerChanged(OwnerChange),
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -312,6 +321,7 @@ impl Record {
             | Self::DelegationTokenChanged(_)
             | Self::DelegationTokenRemoved { .. }
             | Self::BrokersFenced { .. } => 5,
+            Self::ArchiveChanged { .. } | Self::OwnerChanged(_) => ARCHIVES_SINCE,
             #[cfg(test)]
             Self::MadeUp => NEWEST_VERSION,
         }

@@ -3,9 +3,11 @@
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
+use crate::cluster::decide::archives::ArchiveRequest;
 use crate::cluster::decide::isr::IsrChange;
 use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
+use crate::cluster::metadata::archive::ARCHIVES_SINCE;
 use crate::cluster::metadata::format::FIRST_VERSION;
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::{ApiError, ClusterError};
@@ -52,6 +54,12 @@ pub enum BrokerRequest {
         epoch: i64,
         ends: Vec<ReplicaEnd>,
     },
+    /// A change of the archive of a partition that the broker leads.
+    ChangeArchive {
+        id: BrokerId,
+        epoch: i64,
+        request: ArchiveRequest,
+    },
 }
 
 impl BrokerRequest {
@@ -65,6 +73,7 @@ impl BrokerRequest {
             | Self::RegisterUnreliable(_)
             | Self::LeaveIsr { .. } => FIRST_VERSION,
             Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
+            Self::ChangeArchive { .. } => ARCHIVES_SINCE,
         }
     }
 }
@@ -110,6 +119,8 @@ pub enum BrokerAnswer {
     /// The number of partitions that have changed.
     LossesNoted(usize),
     EndsNoted,
+    /// The offset of an image that has the change.
+    ArchiveChanged(i64),
 }
 
 impl From<ApiError> for BrokerAnswer {

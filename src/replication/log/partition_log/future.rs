@@ -55,10 +55,15 @@ pub struct Copied {
 }
 
 impl PartitionLog {
-    /// For a compaction or a patch. `None` if the log is moving.
+    /// For a compaction or an upload. `None` if another one runs, or if the log is moving.
     pub fn keep_content(&self) -> Option<Content> {
         let content = Arc::clone(&self.content).try_lock_owned().ok().map(Content);
         content.filter(|_| !self.is_moving())
+    }
+
+    /// Whether somebody has [`Self::keep_content`] now.
+    pub fn is_content_kept(&self) -> bool {
+        self.content.try_lock().is_err()
     }
 
     /// Whether the log is being copied to another log directory. Compactions end as soon as they notice, because the copy would lack the tombstones that they remove.

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
 use super::changes::Changes;
-use super::{LogError, LogState, PartitionLog, compaction, producer_row, state_rows};
+use super::{History, LogError, LogState, PartitionLog, compaction, producer_row, state_rows};
 use crate::log::append::BatchInfo;
 use crate::log::epochs::EpochEntry;
 use crate::log::transactions;
@@ -222,9 +222,9 @@ impl PartitionLog {
         let loaded = self.loaded(&mut state)?;
         let mut epochs = loaded.epochs.clone();
         let mut rows = loaded.unsaved_epochs.clone();
-        // Also without records to remove: an epoch without records would differ from the leader's for ever (KAFKA-10706).
-        rows.extend(epochs.trim_end(end_offset));
         let kept_to = if forgets_all { 0 } else { end_offset };
+        // Also without records to remove: an epoch without records would differ from the leader's for ever (KAFKA-10706).
+        rows.extend(epochs.trim_end(kept_to));
         let ended = self.ended_from(kept_to)?;
         let producers = match forgets_all {
             true => loaded.producers.iter().map(|(id, _)| (id, None)).collect(),
@@ -274,9 +274,19 @@ impl PartitionLog {
 
     /// Removes all records and continues at `offset`: the leader no longer has the records that this log lacks. As [`Self::truncate`], queues the change at once.
     pub fn start_over_at(self: &Arc<Self>, offset: i64) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
+        self.start_over_with(offset, History::default())
+    }
+
+    /// As [`Self::start_over_at`], with what the archive says of the records before `offset`.
+    pub fn start_over_with(
+        self: &Arc<Self>,
+        offset: i64,
+        history: History,
+    ) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
         // Producers and transactions may have gone on in the records that this log never gets.
-        let truncated = Self::truncated(self.begin_truncation(self.start_offset(), true));
-        let begun = self.begin_at(offset);
+        let truncated = self.begin_truncation(self.start_offset().min(offset), true);
+        let begun = truncated.as_ref().map_err(LogError::clone).and_then(|_| self.begin_at(offset, history));
+        let truncated = Self::truncated(truncated);
         async move {
             truncated.await?;
             Ok(begun?.await.unwrap_or(Err(StoreError::Closed))?)
@@ -284,14 +294,17 @@ impl PartitionLog {
     }
 
     /// Moves the start and the end of an empty log to `offset`.
-    fn begin_at(self: &Arc<Self>, offset: i64) -> Result<Pending, LogError> {
+    fn begin_at(self: &Arc<Self>, offset: i64, history: History) -> Result<Pending, LogError> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         let log = Arc::clone(self);
         let local_id = self.place.load().local_id;
+        let epochs = history.epochs.entries().iter().map(EpochEntry::row).map(|(key, value)| (key, Some(value)));
+        let mut rows = state_rows(epochs.collect());
+        rows.extend(history.producers.iter().map(|(id, entry)| producer_row(*id, Some(entry))));
         self.write(
             &mut state,
-            Write::SetLogStart { local_id, log_start_offset: offset, state: Vec::new() },
+            Write::SetLogStart { local_id, log_start_offset: offset, state: rows },
             Durability::Written,
             Box::new(move |result| {
                 if result.is_ok() {
@@ -304,6 +317,10 @@ impl PartitionLog {
             }),
         )?;
         state.next_offset = state.next_offset.max(offset);
+        if let Some(loaded) = state.loaded.as_mut() {
+            loaded.epochs = history.epochs;
+            history.producers.into_iter().for_each(|(id, entry)| loaded.producers.put(id, entry));
+        }
         self.invariants(&state);
         Ok(receiver)
     }

@@ -65,6 +65,9 @@ impl ReplicaManager {
                 losses.back.push(id);
             } else if was_repaired && state.replicas.len() > 1 && partition.find_gap()?.is_some() {
                 losses.damaged.push(id);
+            } else if was_repaired && state.replicas.len() == 1 && partition.is_tiered() {
+                // No other replica has what the repair has cut out, but the bucket may.
+                partition.find_gap()?;
             }
         }
         if !losses.gone.is_empty() {

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tracing::{error, warn};
 
 use super::{Partition, ReplicaError, rows};
+use crate::bucket::BucketError;
 use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
@@ -134,6 +135,7 @@ impl Partition {
                 damage.check_from(offset);
                 (damage.has_holes, damage.was_repaired) = (true, true);
             });
+            self.evict_damaged(offset);
             self.pending_changes.mend.add(self.id());
         }
         Ok(self.gap())
@@ -151,6 +153,11 @@ impl Partition {
             LogError::DamagedRecords { offset, .. } => Some(*offset),
             _ => error.failed_run().map(|run| run.base_offset),
         };
+        let last_offset = error.failed_run().map(|run| run.last_offset).or(offset);
+        if last_offset.is_some_and(|offset| self.evict_damaged(offset)) {
+            warn!(topic = %self.topic, partition = self.id().partition, %error, "records are damaged on the disk; this broker reads them from the bucket");
+            return true;
+        }
         let Some(offset) = offset.filter(|_| self.leadership().replicas > 1) else { return false };
         let offset = offset.max(self.log.start_offset());
         if self.is_lost(offset) {
@@ -261,6 +268,11 @@ impl Partition {
         self.check_replica(leader_epoch)?;
         if last_epoch >= 0 {
             return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
+        }
+        if self.is_evicted(from_offset) {
+            // Not "out of range": the other replica may not know of the segment yet, and would give the records up.
+            let why = format!("offset {from_offset} is only in the bucket");
+            return Err(LogError::from(BucketError::Unavailable(why)).into());
         }
         let (start, end) = (self.log.start_offset(), self.log.end_offset());
         if from_offset.max(start) >= end {

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tracing::info;
 
+use super::recovery::RECOVERY_CHECK;
 use super::{Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
 use crate::protocol::record_batch::{BatchView, Batches};
@@ -81,8 +82,12 @@ impl Partition {
         loop {
             let moved = self.progress.low_watermark.notified();
             self.check_leader(-1)?;
+            if self.archive().is_some_and(|archive| archive.start_offset >= offset) {
+                // Every later leader knows it from the metadata.
+                return Ok(self.start_offset());
+            }
             let others = self.progress.followers.lock().as_ref().and_then(|followers| followers.low_watermark(&works));
-            let own = self.log.start_offset();
+            let own = self.start_offset();
             let low_watermark = others.map_or(own, |others| others.min(own));
             if low_watermark >= offset {
                 return Ok(low_watermark);
@@ -133,6 +138,9 @@ impl Partition {
 
     /// How long this follower must not fetch, because this broker has fetched too much. Zero if it has all committed records.
     pub fn fetches_after(&self) -> Duration {
+        if self.skips_archive() {
+            return RECOVERY_CHECK;
+        }
         match self.listed.as_follower.load(Ordering::Relaxed) && self.replica_lag().is_some_and(|lag| lag > 0) {
             true => self.throttles.follower.wait(),
             false => Duration::ZERO,

@@ -1,15 +1,19 @@
 //! Reads the partitions of one fetch within its limits, and waits for more records.
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::ResponseError;
 use std::collections::VecDeque;
 use std::sync::Arc;
-use tokio::time::Instant;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Params, Read, Readable, followers};
 use crate::api::request::activity::{FetchWait, Wait, Waiting as Waits};
 use crate::api::request::context::RequestContext;
 use crate::api::request::error_code::{ErrorCode, NONE};
 use crate::api::request::fetch_session::{FetchContext, FetchPartition};
+use crate::bucket::cache::{Cold, Download};
+use crate::log::LogError;
 use crate::log::read::{ReadRange, Reading, Records};
 use crate::replica::Partition;
 use crate::replica::followers::FollowerFetch;
@@ -30,12 +34,17 @@ pub(super) struct Job<'a> {
 impl Job<'_> {
     /// Reads the partitions, and waits if there is too little. Returns the reservation for the records in `reads`.
     pub async fn read_or_wait(&self, reads: &mut [Read]) -> Option<Reservation> {
-        let deadline = Instant::now() + self.params.max_wait;
+        let began = Instant::now();
         let mut which: Vec<usize> = (0..self.readable.len()).collect();
-        let mut last = self.readable.is_empty() || self.params.max_wait.is_zero();
         loop {
             let (answer_now, memory) = self.read_some(&which, reads).await;
-            if answer_now || last || Instant::now() >= deadline {
+            if answer_now || self.readable.is_empty() {
+                return memory;
+            }
+            let is_cold = reads.iter().any(|read| read.download.is_some());
+            let download_wait = if is_cold && memory.is_none() { self.params.download_wait } else { Duration::ZERO };
+            let deadline = began + self.params.max_wait.max(download_wait);
+            if Instant::now() >= deadline {
                 return memory;
             }
             let have = total_bytes(self.fetch, reads);
@@ -48,13 +57,30 @@ impl Job<'_> {
             let mut grown = grown_since(self.fetch, self.readable, self.params, reads);
             if grown.is_empty() {
                 let _reported = self.report_wait();
-                last = tokio::time::timeout_at(deadline, waiting.waiter.enough()).await.is_err();
+                let _ = match is_cold {
+                    true => timeout_at(deadline, Box::pin(enough_or_download(&waiting.waiter, reads))).await,
+                    false => timeout_at(deadline, waiting.waiter.enough()).await,
+                };
                 grown = waiting.waiter.take_grown();
+            }
+            if is_cold {
+                which.extend(self.downloaded(reads));
             }
             which.extend(grown);
             which.sort_unstable();
             which.dedup();
         }
+    }
+
+    /// The indexes of the partitions whose download has ended.
+    fn downloaded(&self, reads: &[Read]) -> Vec<usize> {
+        let download = |one: &Readable| reads.get(one.place)?.download.as_ref().map(Download::has_ended);
+        self.readable
+            .iter()
+            .enumerate()
+            .filter(|(_, one)| download(one) == Some(true))
+            .map(|(index, _)| index)
+            .collect()
     }
 
     /// Shows this wait in `/why` while the returned guard lives.
@@ -162,6 +188,7 @@ impl Job<'_> {
             Ok(Begun { read, reading: Some((range, reading)) }) => {
                 let is_first = range.at_least_one;
                 match partition.log().finish_read(reading).await {
+                    Ok(records) if read.is_archived => Ok(Read { records, ..read }),
                     Ok(records) if self.params.follower.is_some() && is_gap(&range, &records) => {
                         Ok(Read { records: followers::gap(partition, &range), ..read })
                     }
@@ -193,6 +220,12 @@ impl Job<'_> {
                 self.count(partition, &read);
                 read
             }
+            // The records were evicted during the read. The next try finds them in the bucket.
+            Err(ReplicaError::Log(LogError::OffsetOutOfRange { offset, start, .. }))
+                if offset < start && partition.is_evicted(offset) =>
+            {
+                Read { download: Some(Download::none()), ..offsets_of(partition, self.params) }
+            }
             Err(error) => self.refused(partition, wanted, &error),
         }
     }
@@ -212,7 +245,8 @@ impl Job<'_> {
         let is_mended = matches!(error, ReplicaError::Log(error) if partition.read_failed(error));
         // A client gives up on corrupt records. After a storage error it looks for the leader, and tries again.
         let code = if is_mended { ResponseError::KafkaStorageError } else { error.error() };
-        if code == ResponseError::KafkaStorageError && !is_mended {
+        let is_logged = is_mended || matches!(error, ReplicaError::Log(LogError::Bucket(_)));
+        if code == ResponseError::KafkaStorageError && !is_logged {
             tracing::error!(topic = %partition.topic(), partition = wanted.partition, %error, "fetch failed");
         }
         if self.params.follower.is_none() {
@@ -248,6 +282,15 @@ impl Job<'_> {
     async fn wait_for_memory(&self, bytes: usize) -> Reservation {
         let _waits = self.context.connection.activity.waits(Wait::ReadMemory);
         self.budget.reserve(bytes).await
+    }
+}
+
+async fn enough_or_download(waiter: &FetchWaiter, reads: &[Read]) {
+    let mut downloads: FuturesUnordered<_> =
+        reads.iter().filter_map(|read| read.download.clone()).map(Download::ended).collect();
+    tokio::select! {
+        () = waiter.enough() => {}
+        _ = downloads.next() => {}
     }
 }
 
@@ -367,6 +410,21 @@ impl Begun {
     }
 }
 
+/// A read without records.
+fn offsets_of(partition: &Partition, params: &Params) -> Read {
+    Read {
+        error: NONE,
+        end_offset: params.end_offset(partition),
+        high_watermark: partition.high_watermark(),
+        last_stable_offset: match params.read_committed {
+            true => partition.last_stable_offset(),
+            false => partition.known_stable_offset(),
+        },
+        log_start_offset: partition.start_offset(),
+        ..Read::default()
+    }
+}
+
 /// Begins to read one partition. The fetch already reads `others` bytes from other partitions and has `have_bytes` of
 /// memory in total.
 fn begin_one(
@@ -377,17 +435,7 @@ fn begin_one(
     have_bytes: usize,
 ) -> Result<Begun, ReplicaError> {
     params.check(partition, wanted.current_leader_epoch)?;
-    let mut read = Read {
-        error: NONE,
-        end_offset: params.end_offset(partition),
-        high_watermark: partition.high_watermark(),
-        last_stable_offset: match params.read_committed {
-            true => partition.last_stable_offset(),
-            false => partition.known_stable_offset(),
-        },
-        log_start_offset: partition.log().start_offset(),
-        ..Read::default()
-    };
+    let mut read = offsets_of(partition, params);
     match params.follower {
         Some((replica, broker_epoch)) => {
             let (fetch_offset, last_fetched_epoch) = (wanted.fetch_offset, wanted.last_fetched_epoch);
@@ -396,6 +444,10 @@ fn begin_one(
             match partition.locate(&fetch)? {
                 Location::Continues => {}
                 Location::Diverges { epoch, end_offset } => read.diverging = Some((epoch, end_offset)),
+                Location::Outside if partition.is_evicted(fetch_offset) => {
+                    read.error = ResponseError::OffsetMovedToTieredStorage.code();
+                    return Ok(Begun { read, reading: None });
+                }
                 Location::Outside => {
                     // The follower learns where the log is.
                     read.error = ResponseError::OffsetOutOfRange.code();
@@ -436,8 +488,24 @@ fn begin_one(
     };
     let is_at_end = range.from_offset == range.end_offset && range.from_offset >= read.log_start_offset;
     let wants_some = !is_at_end && (range.max_bytes > 0 || range.at_least_one);
-    let reading = wants_some.then(|| partition.log().begin_read(&range));
+    let reading = if wants_some { begin_read(partition, &range, params, &mut read) } else { None };
     Ok(Begun { read, reading: reading.map(|reading| (range, reading)) })
+}
+
+/// Reads the disk or the bucket. `None` if a download must end first: the other partitions do not wait for that.
+fn begin_read(partition: &Partition, range: &ReadRange, params: &Params, read: &mut Read) -> Option<Reading> {
+    match params.follower.is_none().then(|| partition.try_read_archived(range)).flatten() {
+        None => Some(partition.log().begin_read(range)),
+        Some(Cold::Pending(download)) => {
+            read.download = Some(download);
+            None
+        }
+        Some(Cold::Ready(archived)) => Some(Reading::Done(archived.map(|archived| {
+            read.is_archived = true;
+            read.aborted = archived.aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
+            archived.records.into()
+        }))),
+    }
 }
 
 /// Errors that are normal in a running cluster. The metrics do not count such a fetch as failed

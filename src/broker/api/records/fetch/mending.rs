@@ -31,7 +31,7 @@ pub(super) async fn handle(
         Ok(partition) => {
             match partition.offer(wanted.fetch_offset, wanted.last_fetched_epoch, wanted.current_leader_epoch).await {
                 Ok(offer) => read_of(&partition, offer),
-                Err(error) => Read { log_start_offset: partition.log().start_offset(), ..Read::failed(error.error()) },
+                Err(error) => Read { log_start_offset: partition.start_offset(), ..Read::failed(error.error()) },
             }
         }
         Err(error) => Read::failed(error),
@@ -55,7 +55,7 @@ fn read_of(partition: &Partition, offer: Offer) -> Read {
         error: if offer.is_partial { ResponseError::CorruptMessage.code() } else { NONE },
         high_watermark: partition.high_watermark(),
         last_stable_offset: partition.known_stable_offset(),
-        log_start_offset: partition.log().start_offset(),
+        log_start_offset: partition.start_offset(),
         records: records.into(),
         aborted: offer.aborted,
         diverging: offer.diverging,

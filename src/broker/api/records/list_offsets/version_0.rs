@@ -9,7 +9,7 @@ use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-use super::{EARLIEST, LATEST, NOT_FOUND, list_one};
+use super::{EARLIEST, LATEST, NOT_FOUND, bucket_deadline, list_one};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::body::decode;
@@ -86,10 +86,11 @@ async fn offsets(
         return Err(ResponseError::UnsupportedVersion);
     }
     let at = |timestamp| wanted.clone().with_timestamp(timestamp);
-    let start_offset = list_one(broker, topic, &at(EARLIEST), request, 0).await?.offset;
-    let mut found = list_one(broker, topic, wanted, request, 0).await?;
+    let until = bucket_deadline(broker, request);
+    let start_offset = list_one(broker, topic, &at(EARLIEST), request, 0, until).await?.offset;
+    let mut found = list_one(broker, topic, wanted, request, 0, until).await?;
     if found == NOT_FOUND {
-        found = list_one(broker, topic, &at(LATEST), request, 0).await?;
+        found = list_one(broker, topic, &at(LATEST), request, 0, until).await?;
     }
     let mut offsets = vec![found.offset, start_offset];
     offsets.dedup();

@@ -38,7 +38,7 @@ function topicBox({ name, offline, under_replicated: thin, ...topic }) {
     warning: `${thin} under-replicated`,
     "": plural(topic.partition_count, "partition"),
   };
-  const note = `${rate(topic.records_in_per_second)} · ${bytes(topic.size_bytes)} · ${state[tone]}`;
+  const note = `${rate(topic.records_in_per_second)} · ${bytes(Math.max(topic.size_bytes, topic.bucket_bytes))} · ${state[tone]}`;
   return { name, target: link(["topics", name]), note, tone, lines: [], place: 0 };
 }
 

@@ -67,6 +67,8 @@ export function Topics() {
           numbers("Groups", (topic) => topic.group_count, count, "group_count"),
           numbers("Records", (topic) => topic.records, count, "records"),
           numbers("Size", (topic) => topic.size_bytes, bytes, "size_bytes"),
+          topics.some((topic) => topic.bucket_bytes > 0) &&
+            numbers("In the bucket", (topic) => topic.bucket_bytes, bytes, "bucket_bytes"),
           numbers("Written", (topic) => topic.records_in_per_second, rate, "records_in_per_second"),
           numbers("Bytes in", (topic) => topic.bytes_in_per_second, byteRate, "bytes_in_per_second"),
           numbers("Bytes out", (topic) => topic.bytes_out_per_second, byteRate, "bytes_out_per_second"),
@@ -110,6 +112,7 @@ function partitions(topic) {
         (one) => one.size_bytes,
         (size) => [bytes(size), bar(size, largest)],
       ),
+      topic.bucket_bytes > 0 && numbers("In the bucket", (one) => one.bucket_bytes, bytes),
     ],
   });
   return [
@@ -145,7 +148,8 @@ export function Topic({ name }) {
     loaded(state, (topic) => [
       figures({
         Records: count(topic.records),
-        Size: bytes(topic.size_bytes),
+        [topic.bucket_bytes > 0 ? "On disk" : "Size"]: bytes(topic.size_bytes),
+        "In the bucket": topic.bucket_bytes > 0 && bytes(topic.bucket_bytes),
         Partitions: count(topic.partition_count),
         Replicas: topic.replication_factor,
         Written: rate(topic.records_in_per_second),

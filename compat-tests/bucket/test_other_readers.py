@@ -1,0 +1,134 @@
+"""Share groups, the console and the lag, also while the bucket fails."""
+
+import json
+import time
+
+from confluent_kafka import AcknowledgeType, ShareConsumer
+from kit import COLD, FIRST_MS, LATEST, LIMIT_S, SEAM, Site, number_of, page, same, says, value_of
+from nodes import eventually
+from runner import Schedule
+from test_reading import search
+
+HEARTBEATS = {"group.share.min.heartbeat.interval.ms": 200, "group.share.heartbeat.interval.ms": 200}
+# No record comes twice because the machine is slow.
+LONG_LOCKS = {"group.share.record.lock.duration.ms": 600_000, "group.share.max.record.lock.duration.ms": 600_000}
+
+
+def member(site, config, settings=None):
+    site.tool("configs", "--alter", "--group", "workers", "--add-config", config)
+    return ShareConsumer({"bootstrap.servers": site.node.bootstrap, "group.id": "workers", "log_level": 0} | (settings or {}))
+
+
+def take(consumer, count):
+    found = []
+
+    def has_all():
+        found.extend(number_of(message.value()) for message in consumer.poll(timeout=0.2))
+        return len(found) >= count
+
+    eventually(f"the share group has {count} records", has_all, pause_s=0)
+    return sorted(found)
+
+
+def new_records_pass_old_ones(minio, begin, expected):
+    with Site(minio, HEARTBEATS | LONG_LOCKS) as site:
+        old, new = site.create("old", COLD), site.create("new", {})
+        old.writer.produce(old.name, value_of(0), timestamp=FIRST_MS - 86_400_000)
+        old.write(range(1, 100))
+        old.until_evicted(100)
+        with member(site, f"share.auto.offset.reset={begin}") as consumer:
+            with minio.proxy.stalled():
+                consumer.subscribe(["old", "new"])
+                for number in range(1000, 1005):
+                    new.write([number])
+                    same(take(consumer, 1), [number])
+            same(take(consumer, len(expected)), list(expected))
+
+
+def test_a_share_group_gets_new_records_while_old_ones_are_downloaded(minio):
+    new_records_pass_old_ones(minio, "earliest", range(100))
+
+
+def test_a_share_group_gets_new_records_while_its_beginning_is_searched(minio):
+    new_records_pass_old_ones(minio, "by_duration:PT12H", range(1, 100))
+
+
+@Schedule(seconds=12)
+def test_a_dead_letter_waits_for_its_record(folder):
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic, letters = site.create("jobs", {}), site.create("dlq.jobs", {"errors.deadletterqueue.group.enable": "true"})
+        topic.write([7])
+        config = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs,errors.deadletterqueue.copy.record.enable=true"
+        with member(site, config, {"share.acknowledgement.mode": "explicit"}) as consumer:
+            consumer.subscribe([topic.name])
+            [message] = eventually("the record comes", lambda: list(consumer.poll(timeout=0.2)))[0]
+            site.alter(topic, "local.retention.ms=1")
+            topic.until_evicted(1)
+            with folder.away():
+                consumer.acknowledge(message, AcknowledgeType.REJECT)
+                consumer.commit_sync(timeout=LIMIT_S)
+                eventually("the read fails", lambda: "cannot read records from the bucket" in site.node.log)
+            eventually("the letter is written", lambda: letters.offset(LATEST) == 1)
+        letters.check([7])
+
+
+def test_a_share_group_and_the_console_skip_no_missing_object(folder):
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic = site.create("jobs", COLD)
+        written = topic.fill_cold(2)
+        key = topic.segments(folder)[0]
+        content = folder.get(key)
+        folder.delete(key)
+        with member(site, "share.auto.offset.reset=earliest") as consumer:
+            consumer.subscribe([topic.name])
+
+            def has_failed():
+                assert not list(consumer.poll(timeout=0.2))
+                return key in page(site.node.settings["metrics.address"], "/why?client=rdkafka")
+
+            eventually("/why names the object", has_failed)
+            says(page(topic.servers, "/api/topics/jobs/records?order=oldest"), key, '"records":[]')
+            folder.put(key, content)
+            same(take(consumer, len(written)), written)
+
+
+def test_the_console_shows_what_has_left_the_disk(folder):
+    with Site(folder) as site:
+        topic = site.create("letters", {})
+        producer = topic.transactional("aborts")
+        producer.begin_transaction()
+        topic.write(range(700), producer)
+        producer.abort_transaction(LIMIT_S)
+        eventually("the marker is written", lambda: topic.offset(LATEST) == 701)
+        topic.write(range(701, 1400))
+        site.alter(topic, f"local.retention.bytes={SEAM['local.retention.bytes']}")
+        topic.until_evicted(900)
+        for order, step in {"oldest": 1, "newest": -1}.items():
+            same(search(topic, order=order, limit=333, max_bytes=1), [*range(700), *range(701, 1400)][::step])
+            same(search(topic, q="is:aborted key:3", order=order), list(range(3, 700, 10))[::step])
+        same(search(topic, q=f"from:{FIRST_MS + 5} to:{FIRST_MS + 7}", order="oldest")[:2], [5, 6])
+        says(page(topic.servers, "/api/topics/letters/records/0/5"), "record000000005", "aborted")
+        shown = json.loads(page(topic.servers, "/api/topics/letters"))
+        assert shown["records"] == 1400 and shown["bucket_bytes"] > 8_000_000, shown
+
+
+@Schedule(seconds=15)
+def test_the_lag_counts_records_in_the_bucket_but_no_marker(folder):
+    with Site(folder) as site:
+        topic = site.create("letters", COLD)
+        producer = topic.transactional("commits")
+        producer.begin_transaction()
+        topic.write(range(10), producer)
+        producer.commit_transaction(LIMIT_S)
+        topic.until_evicted(11)
+        plain = site.create("plain", COLD)
+        plain.fill_cold(1)
+        for name in ("letters", "plain"):
+            site.tool("consumer-groups", "--group", name, "--topic", name, "--reset-offsets", "--to-offset", 10, "--execute")
+        age_s = int(time.time() - FIRST_MS / 1000) - 60
+
+        def is_known():
+            groups = {one["name"]: one for one in json.loads(page(topic.servers, "/api/groups"))["groups"]}
+            return (groups["letters"]["lag"], groups["plain"]["lag"]) == (0, 90) and (groups["plain"]["lag_seconds"] or 0) >= age_s
+
+        eventually("the lag and its age are known", is_known)

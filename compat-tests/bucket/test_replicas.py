@@ -1,0 +1,83 @@
+"""A replica without records copies only the tail, and can then lead."""
+
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, LIMIT_S, MIB, Site, metric, same
+from nodes import eventually, until
+from runner import Schedule
+
+
+def until_in_sync(topic, replicas):
+    until(f"the replicas {replicas} of {topic.name} are in sync", lambda: topic.in_sync() == replicas, LIMIT_S)
+
+
+def local_bytes(node, topic):
+    return metric(node, "kafka_log_log_size", f'"{topic.name}"')
+
+
+@Schedule(seconds=10)
+def test_a_new_replica_copies_only_the_tail(store):
+    with Site(store, outside=1) as site:
+        # The leader keeps all records on its disk.
+        topic = site.create("letters", {"segment.bytes": MIB}, replicas="1")
+        table = site.create("table", {"segment.bytes": MIB, "cleanup.policy": "compact"}, replicas="1")
+        table.write(range(300), keys=300)
+        topic.write(range(100))
+        producer = topic.transactional("aborts")
+        producer.begin_transaction()
+        topic.write(range(100, 800), producer)
+        producer.abort_transaction(LIMIT_S)
+        topic.until_archived(650)
+        table.until_archived(100)
+        for moved in (topic, table):
+            site.reassign(moved, [2])
+            until_in_sync(moved, {2})
+        assert topic.offset(EARLIEST_LOCAL) >= 650 and local_bytes(site.nodes[2], topic) < 2 * MIB
+        same(topic.offset(EARLIEST), 0)
+        # The new leader has seen no batch of this producer. It knows the sequence from a footer.
+        same(len(site.tool("transactions", "describe-producers", "--topic", "letters", "--partition", 0).splitlines()), 3)
+        topic.write(range(800, 1100))
+        topic.until_archived(900)
+        topic.check([*range(100), *range(800, 1100)])
+        with store.away():
+            table.check(range(300))
+
+
+@Schedule(seconds=15)
+def test_an_emptied_replica_and_one_that_was_away_start_at_the_archives_end(store):
+    with Site(store, outside=2) as site:
+        emptied, late = site.nodes[2], site.nodes[3]
+        topic = site.create("letters", COLD | {"min.insync.replicas": 1}, replicas="1:2:3")
+        topic.fill_cold(1)
+        eventually("followers drop archived records, too", lambda: local_bytes(emptied, topic) + local_bytes(late, topic) == 0)
+        for node in (emptied, late):
+            same(node.stop(), 0)
+        emptied.empty()
+        until_in_sync(topic, {1})
+        topic.write(range(100, 400))
+        topic.until_evicted(400)
+        site.alter(topic, "local.retention.ms=-2")
+        topic.write(range(400, 420))
+        for node in (emptied, late):
+            site.restart(node)
+        until_in_sync(topic, {1, 2, 3})
+        for replicas in ([2, 3], [3]):
+            site.reassign(topic, replicas)
+            until_in_sync(topic, set(replicas))
+            same(topic.leader(), site.nodes[replicas[0]].bootstrap)
+            assert topic.offset(EARLIEST_LOCAL) >= 400
+            topic.check(range(420))
+
+
+@Schedule(seconds=10)
+def test_an_unclean_leader_keeps_what_the_bucket_has(store):
+    with Site(store, outside=2) as site:
+        topic = site.create("letters", COLD | {"min.insync.replicas": 1, "unclean.leader.election.enable": "true"}, replicas="2:3")
+        topic.fill_cold(1)
+        same(site.nodes[3].stop(), 0)
+        topic.write(range(100, 300))
+        topic.until_archived(300)
+        same(site.nodes[2].stop(), 0)
+        site.restart(site.nodes[3])
+        until_in_sync(topic, {3})
+        topic.write(range(300, 350))
+        topic.until_evicted(350)
+        topic.check(range(350))

@@ -1,0 +1,192 @@
+//! `ottla bucket`: asks a running cluster to check or to claim its bucket. It needs no keys of the bucket itself.
+
+use clap::{Args, Subcommand};
+use kafka_protocol::messages::DescribeClusterRequest;
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use uuid::Uuid;
+
+use super::{FAILED, print, refused};
+use crate::api::nodes::bucket_task::TAG;
+use crate::archive::keeper::check::CheckReport;
+use crate::archive::keeper::claim::ClaimReport;
+use crate::archive::keeper::jobs::{Answer, Question, Task};
+use crate::archive::keeper::problems::Problem;
+use crate::client::{Client, ClientError, ClientProperties, To};
+use crate::tools::{self, Fault};
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Subcommand, Debug)]
+pub enum BucketCommand {
+    /// Find missing and damaged objects, and count unneeded ones. The exit code is 1 if something is wrong.
+    Check {
+        /// Download and check all records, not only each segment's footer.
+        #[arg(long)]
+        read_all: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Make this cluster the bucket's only owner. It then deletes all segments that it does not need.
+    Claim {
+        /// Do it. Without this, the command only says what would be deleted.
+        #[arg(long)]
+        yes: bool,
+        #[command(flatten)]
+        options: Options,
+    },
+}
+
+#[derive(Args, Debug)]
+pub struct Options {
+    /// One or more brokers, separated by commas. The default is that of --command-config, or localhost:9092.
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+    /// One or more controllers, instead of brokers.
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "bootstrap_server")]
+    bootstrap_controller: Option<String>,
+    /// A client's properties file, as for Kafka's tools.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// Print JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl Options {
+    fn client(&self) -> Result<Client, ClientError> {
+        let mut properties =
+            self.command_config.as_deref().map(ClientProperties::load).transpose()?.unwrap_or_default();
+        if let Some(controllers) = &self.bootstrap_controller {
+            properties.set("bootstrap.controllers", controllers);
+            properties.remove("bootstrap.servers");
+        } else if let Some(servers) = &self.bootstrap_server {
+            properties.set("bootstrap.servers", servers);
+            properties.remove("bootstrap.controllers");
+        } else if properties.get("bootstrap.controllers").is_none() {
+            properties.set_default("bootstrap.servers", "localhost:9092");
+        }
+        properties.set_default("client.id", "ottla-bucket");
+        Ok(Client::new(&properties)?.on_notice(Arc::new(|text| eprintln!("ottla: {text}"))))
+    }
+}
+
+impl BucketCommand {
+    pub fn run(self) -> ExitCode {
+        let (task, options) = match self {
+            Self::Check { read_all, options } => (Task::Check { reads_all: read_all }, options),
+            Self::Claim { yes: true, options } => (Task::Claim, options),
+            Self::Claim { yes: false, options } => (Task::PreviewClaim, options),
+        };
+        let client = match options.client() {
+            Ok(client) => client,
+            Err(error) => return refused(error),
+        };
+        match tools::block_on(carry_out(&client, task, options.json)) {
+            Ok((text, is_good)) => {
+                let printed = print(&text);
+                if is_good { printed } else { ExitCode::from(FAILED) }
+            }
+            Err(fault) => {
+                eprintln!("ottla: {}", fault.message(""));
+                ExitCode::from(FAILED)
+            }
+        }
+    }
+}
+
+/// Returns what to print, and whether the command has succeeded.
+async fn carry_out(client: &Client, task: Task, wants_json: bool) -> Result<(String, bool), Fault> {
+    let question = serde_json::to_vec(&Question { id: Uuid::new_v4(), task }).map_err(malformed)?;
+    let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, question.into());
+    let mut told_at = Instant::now();
+    let (text, json, is_good) = loop {
+        match ask(client, &request).await? {
+            Answer::Running { checked_segments } if told_at.elapsed() >= PROGRESS_INTERVAL => {
+                told_at = Instant::now();
+                match checked_segments {
+                    0 => eprintln!("ottla: still reading the bucket"),
+                    _ => eprintln!("ottla: segments checked so far: {checked_segments}"),
+                }
+            }
+            Answer::Running { .. } => {}
+            Answer::Checked(report) => break (check_text(&report), serde_json::to_string(&report), report.is_good()),
+            Answer::Claim(report) => break (claim_text(&report), serde_json::to_string(&report), report.claimed),
+            Answer::Failed(why) => return Err(Fault::thrown(why)),
+        }
+    };
+    Ok((if wants_json { json.map_err(malformed)? + "\n" } else { text }, is_good))
+}
+
+async fn ask(client: &Client, request: &DescribeClusterRequest) -> Result<Answer, Fault> {
+    let response = client.send(&To::Any, request).await?;
+    let Some(answer) = response.unknown_tagged_fields.get(&TAG) else {
+        return Err(Fault::thrown("the server does not know this command: it is an older Ottla, or not Ottla"));
+    };
+    if response.error_code != 0 {
+        return Err(Fault::thrown(response.error_message.unwrap_or_default().to_string()));
+    }
+    serde_json::from_slice(answer).map_err(malformed)
+}
+
+fn malformed(error: serde_json::Error) -> Fault {
+    Fault::thrown(format!("cannot read the answer ({error}): use the cluster's version of ottla"))
+}
+
+fn check_text(report: &CheckReport) -> String {
+    let mut out = String::new();
+    if let Some(Problem { sentence, advice, .. }) = Problem::of_standing(report.standing) {
+        let _ = writeln!(out, "{sentence}\n  {advice}");
+    }
+    for fault in &report.faults {
+        let (topic, partition, last_offset) = (&fault.topic, fault.partition, fault.end_offset - 1);
+        let _ =
+            writeln!(out, "{topic}-{partition}, offsets {} to {last_offset}: {}", fault.first_offset, fault.sentence);
+        let _ = writeln!(out, "  {}", fault.advice);
+    }
+    if report.fault_count > report.faults.len() as u64 {
+        let _ = writeln!(out, "Only the first {} are shown.", report.faults.len());
+    }
+    let _ = writeln!(out, "checked segments: {} ({} bytes)", report.segments, report.bytes);
+    let _ = writeln!(out, "missing or damaged: {}", report.fault_count);
+    let rest = &report.rest;
+    let _ = writeln!(out, "unneeded objects: {} ({} bytes)", rest.unneeded_objects, rest.unneeded_bytes);
+    if rest.unknown_objects > 0 {
+        let _ = writeln!(out, "objects with unknown names, which stay: {}", rest.unknown_objects);
+    }
+    out
+}
+
+fn claim_text(report: &ClaimReport) -> String {
+    let mut out = String::new();
+    if report.claimed {
+        let _ = writeln!(out, "This cluster owns the bucket now, in generation {}.", report.generation);
+    } else if let Some(problem) = Problem::of_standing(report.standing) {
+        let _ = writeln!(out, "Now {}.", problem.sentence);
+    }
+    let will = if report.claimed { "will" } else { "would" };
+    let _ = writeln!(
+        out,
+        "This cluster {will} delete {} objects ({} bytes) that it does not need, beginning in {} s.",
+        report.rest.unneeded_objects, report.rest.unneeded_bytes, report.deletes_after_seconds
+    );
+    let _ =
+        writeln!(out, "Any other cluster or copy on this bucket {will} stop uploading, and lose its records there.");
+    if report.lost_archive_count > 0 {
+        let _ = writeln!(
+            out,
+            "The bucket has no segment of these partitions ({}). They {will} keep only what the disks have, and upload that again:",
+            report.lost_archive_count
+        );
+        for archive in &report.lost_archives {
+            let _ = writeln!(out, "  {archive}");
+        }
+    }
+    if !report.claimed {
+        out.push_str("Nothing has changed. `ottla bucket check` shows what this cluster lacks. To claim the bucket, add --yes.\n");
+    }
+    out
+}

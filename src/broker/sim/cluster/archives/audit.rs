@@ -1,0 +1,140 @@
+//! Always: the bucket has every segment that the metadata needs, they have no gaps or overlaps, and what they hold never
+//! changes. At rest: it has nothing else, the disks are small, and each replica delivers the whole log.
+
+use super::clients::pass_on_panics;
+use super::ledger::Fetched;
+use super::*;
+use crate::bucket::segment::{SEGMENTS, Segment};
+use crate::cluster::Decision;
+use crate::cluster::metadata::record::Record;
+
+/// A follower stores a whole Fetch as one run, and drops only whole runs.
+const RUN_BYTES: u64 = 1000;
+
+impl History {
+    /// Returns the keys of the needed segments.
+    pub(super) fn audit(&mut self) -> BTreeSet<String> {
+        self.world.note_leaders();
+        self.clients.are_running();
+        self.world.processes.lock().values().for_each(|process| pass_on_panics(&mut process.tasks.lock()));
+        assert_eq!(self.remote.objects.overwritten(), Vec::<String>::new(), "objects have changed");
+        // Nothing else runs meanwhile, so metadata and objects are of one moment.
+        let all = (0..PARTITIONS).flat_map(|number| now(tokio::task::unconstrained(self.audit_archive(number))));
+        all.collect()
+    }
+
+    async fn audit_archive(&mut self, number: i32) -> Vec<String> {
+        let (id, archive, source) =
+            (self.id(number), self.archive(number), format!("the archive of partition {number}"));
+        let before = self.archives.insert(number, Arc::clone(&archive)).unwrap_or_default();
+        let (start, end) = (archive.start_offset, archive.end_offset());
+        assert!(start >= before.start_offset && end >= before.end_offset(), "{source} was {before:?}, is {archive:?}");
+        if archive != before {
+            self.world.note(format!("{source} has {start}..{end}"));
+        }
+        self.clients.ledger(number).check_start(start, &source);
+        let Some(chain) = archive.chain else { return Vec::new() };
+        // A new one remembers no footer.
+        let bucket = Bucket::new(self.remote.objects.clone(), "simulated".into(), Arc::clone(&self.config));
+        let segments = bucket.segments(id, &chain.newest, start).await.unwrap_or_else(|error| panic!("{error}"));
+        let are_adjacent = segments.windows(2).all(|pair| pair[0].end_offset == pair[1].base_offset);
+        assert!(are_adjacent && segments[0].base_offset <= start, "{source} starts at {start}: {segments:?}");
+        let (keys, needed) = (self.remote.objects.keys(), segments.iter().map(|one| one.key(id)).collect::<Vec<_>>());
+        for (segment, key) in segments.iter().zip(&needed) {
+            assert!(keys.binary_search(key).is_ok(), "the object {key} is missing in the bucket");
+            if self.audited.insert(key.clone()) {
+                let fetched = read(&bucket, id, segment, start).await;
+                self.clients.ledger(number).check(&fetched, key);
+            }
+        }
+        needed
+    }
+
+    /// Each replica of a healed cluster delivers everything from the log start on.
+    pub(super) async fn check_replicas(&mut self) {
+        self.wait(async |history| {
+            for (id, number, replica) in history.world.hosted() {
+                let (mut offset, source) = (replica.start_offset(), format!("partition {number} on {id}"));
+                history.clients.ledger(number).check_start(offset, &source);
+                if history.clients.ledger(number).is_deleted(offset) {
+                    return Some(format!("{source} has deleted records from {offset} on"));
+                }
+                while offset < replica.log().end_offset() {
+                    match history.clients.fetch(id, &replica, offset).await {
+                        Ok(next) if next > offset => offset = next,
+                        other => return Some(format!("{source} does not deliver offset {offset}: {other:?}")),
+                    }
+                }
+                history.clients.ledger(number).check_end(offset, &source);
+            }
+            None
+        })
+        .await;
+    }
+
+    pub(super) async fn check_rest(&mut self) {
+        self.wait(async |history| {
+            let needed = history.audit();
+            history.unneeded(&needed).or_else(|| history.too_large())
+        })
+        .await;
+        self.check_replicas().await;
+    }
+
+    fn unneeded(&self, needed: &BTreeSet<String>) -> Option<String> {
+        let mut keys = self.remote.objects.keys();
+        keys.retain(|key| !needed.contains(key));
+        let is_one_base = matches!(&keys[..], [base] if !base.starts_with(SEGMENTS));
+        (!is_one_base).then(|| format!("beside the needed segments, the bucket has {keys:?}"))
+    }
+
+    fn too_large(&self) -> Option<String> {
+        self.world.hosted().into_iter().find_map(|(id, number, replica)| {
+            let (local_bytes, archived_bytes) = (replica.log().size_bytes(), self.archive(number).bytes());
+            let is_small = local_bytes <= LOCAL_BYTES + SEGMENT_BYTES + RUN_BYTES;
+            let fits = match self.remote.policy {
+                Policy::Kept => is_small,
+                Policy::Deleted => is_small && archived_bytes <= RETENTION_BYTES + 2 * SEGMENT_BYTES,
+                Policy::Compacted => replica.log().start_offset() == 0,
+            };
+            (!fits)
+                .then(|| format!("partition {number} has {local_bytes} bytes on {id}, {archived_bytes} in the bucket"))
+        })
+    }
+
+    /// The history was about the bucket. Deleted records may never have been only there.
+    pub(super) fn check_use(&self) {
+        let (segments, cold_reads) = (self.audited.len(), self.clients.cold_reads.load(Ordering::Relaxed));
+        let seconds = self.world.began.elapsed().as_secs();
+        eprintln!(
+            "{:?}: {segments} segments and {cold_reads} reads from the bucket in {seconds} s",
+            self.remote.policy
+        );
+        match self.remote.policy {
+            Policy::Kept => assert!(segments > 0 && cold_reads > 0, "nothing was read from the bucket"),
+            Policy::Deleted => assert!(self.archive(0).start_offset > 0, "nothing was deleted"),
+            Policy::Compacted => assert!(segments > 0 && cold_reads == 0, "a compacted log has left the disk"),
+        }
+    }
+
+    pub(super) async fn delete_topic(&mut self) {
+        let id = self.world.topic_id;
+        self.decide(move |image| image.topic_by_id(&id).map(|_| Record::TopicDeleted { id })).await;
+        self.archives.clear();
+        self.wait(async |history| history.unneeded(&BTreeSet::new())).await;
+    }
+
+    pub(super) async fn decide(&self, record: impl Fn(&MetadataImage) -> Option<Record> + Copy + Send + 'static) {
+        let decide = move |image: &MetadataImage| Decision { records: record(image).into_iter().collect(), reply: () };
+        while self.world.quorum.leader().await.propose(decide).await.is_err() {}
+    }
+}
+
+async fn read(bucket: &Bucket, id: TopicIdPartition, segment: &Segment, start_offset: i64) -> Fetched {
+    let (footer, mut pieces) = (bucket.footer(id, segment).await.expect("a footer"), Vec::new());
+    for block in &footer.blocks {
+        pieces.push(bucket.block(id, segment, block).await.expect("a block"));
+    }
+    let aborted = footer.aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
+    Fetched { offsets: segment.base_offset.max(start_offset)..segment.end_offset, pieces, aborted }
+}

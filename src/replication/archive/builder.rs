@@ -1,0 +1,189 @@
+//! Makes segments from the stable records of a leader's log.
+
+use bytes::{Bytes, BytesMut};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tracing::warn;
+use uuid::Uuid;
+
+use super::ArchiveError;
+use crate::bucket::Bucket;
+use crate::bucket::segment::{Aborted, Block, Earlier, Footer, Link, Segment};
+use crate::cluster::metadata::archive::Chain;
+use crate::log::append::BatchInfo;
+use crate::log::producers::ProducerEntry;
+use crate::log::read::ReadRange;
+use crate::log::transactions::AbortedTransaction;
+use crate::log::{LogError, PartitionLog};
+use crate::protocol::record_batch::{BatchView, Batches, empty_batch};
+use crate::types::LeaderEpoch;
+use crate::types::crc::crc32c;
+
+/// A block is at most this long, or one batch. That is what consumers fetch of a partition by default, so each fetch
+/// costs one request. Shorter blocks would cost more than the uploads do.
+pub(super) const BLOCK_BYTES: usize = 1024 * 1024;
+
+pub(super) struct Built {
+    pub segment: Segment,
+    pub footer: Footer,
+    pub parts: Vec<Bytes>,
+}
+
+pub(super) struct Builder<'a> {
+    log: &'a PartitionLog,
+    bucket: &'a Bucket,
+    /// The next segment, as far as it is made.
+    segment: Segment,
+    earlier: Earlier,
+    producers: BTreeMap<i64, ProducerEntry>,
+    pub newest: Option<Link>,
+    /// As [`Chain::end_epoch`].
+    pub end_epoch: Option<LeaderEpoch>,
+    /// Whether some offsets had no record.
+    pub has_gaps: bool,
+    pub has_transactions: bool,
+}
+
+impl<'a> Builder<'a> {
+    /// For a new chain.
+    pub fn new(log: &'a PartitionLog, bucket: &'a Bucket, number: u64, leader_epoch: LeaderEpoch, offset: i64) -> Self {
+        Self {
+            log,
+            bucket,
+            segment: Segment { number, leader_epoch, end_offset: offset, ..Segment::default() },
+            earlier: Earlier::default(),
+            producers: BTreeMap::new(),
+            newest: None,
+            end_epoch: None,
+            has_gaps: false,
+            has_transactions: false,
+        }
+    }
+
+    /// Goes on at the end of a chain instead.
+    pub async fn follow(&mut self, chain: &Chain, start_offset: i64) -> Result<(), ArchiveError> {
+        let (id, last) = (self.log.id(), chain.newest.segment);
+        self.earlier = self.bucket.earlier(id, &chain.newest, start_offset).await?;
+        self.earlier.push(last);
+        self.earlier.trim(start_offset);
+        match self.bucket.footer(id, &last).await {
+            Ok(footer) => self.producers = producers_of(&footer)?.into_iter().collect(),
+            Err(error) if error.is_loss() => warn!(%error, "the archive goes on after an object that is lost"),
+            Err(error) => return Err(error.into()),
+        }
+        (self.segment.end_offset, self.segment.bytes_before) = (last.end_offset, last.bytes_to_end());
+        self.newest = Some(chain.newest);
+        Ok(())
+    }
+
+    pub fn end_offset(&self) -> i64 {
+        self.segment.end_offset
+    }
+
+    /// The next segment. It has `target_bytes` and at most a batch more, or ends at `stable_offset`.
+    pub async fn build(&mut self, stable_offset: i64, target_bytes: u64, now_ms: i64) -> Result<Built, ArchiveError> {
+        let (high, low) = Uuid::new_v4().as_u64_pair();
+        let (base_offset, bytes_before) = (self.end_offset(), self.segment.bytes_to_end());
+        self.segment = Segment { base_offset, bytes_before, bytes: 0, random: high ^ low, ..self.segment };
+        let local_start = self.log.start_offset();
+        if base_offset < local_start && self.newest.is_some() {
+            warn!(partition = %self.log.id(), from = base_offset, to = local_start, "records were deleted from this replica before they were in the bucket");
+        }
+        let (mut blocks, mut parts) = (Vec::new(), Vec::new());
+        while self.end_offset() < stable_offset && self.segment.bytes < target_bytes {
+            let range = ReadRange {
+                from_offset: self.end_offset().max(local_start),
+                end_offset: stable_offset,
+                max_bytes: (target_bytes - self.segment.bytes).min(BLOCK_BYTES as u64) as usize,
+                at_least_one: true,
+                most_bytes: usize::MAX,
+            };
+            let batches = self.read(&range).await?;
+            blocks.push(self.add_block(&batches)?);
+            parts.push(batches);
+            // Reads from memory do not wait, and requests need this thread.
+            tokio::task::yield_now().await;
+        }
+        let max_ms = blocks.iter().map(|block| block.max_timestamp_ms).max();
+        self.segment.max_timestamp_ms = max_ms.filter(|ms| *ms >= 0).unwrap_or(now_ms);
+        let footer = self.footer(blocks, base_offset.max(local_start))?;
+        let parts = footer.seal(&mut self.segment, parts)?;
+        self.earlier.push(self.segment);
+        self.newest = Some(Link { segment: self.segment, previous: self.newest.map(|link| link.segment) });
+        Ok(Built { segment: self.segment, footer, parts })
+    }
+
+    /// Returns at least one batch. It is a copy, so that a slow upload holds none of the store's memory.
+    async fn read(&self, range: &ReadRange) -> Result<Bytes, LogError> {
+        let records = self.log.read(range).await?;
+        if records.bytes == 0 {
+            // Compaction has left nothing. Readers need a batch that takes them to the end.
+            let last_offset = range.end_offset - 1;
+            let epoch = self.log.epoch_at(last_offset)?.unwrap_or(self.segment.leader_epoch);
+            return Ok(empty_batch(last_offset, last_offset, epoch));
+        }
+        let mut batches = BytesMut::with_capacity(records.bytes);
+        records.pieces.iter().for_each(|piece| batches.extend_from_slice(piece));
+        Ok(batches.freeze())
+    }
+
+    fn add_block(&mut self, batches: &[u8]) -> Result<Block, LogError> {
+        let (base_offset, position, mut max_timestamp_ms) = (self.end_offset(), self.segment.bytes, -1);
+        for batch in Batches::new(batches) {
+            let batch = batch?;
+            max_timestamp_ms = max_timestamp_ms.max(batch.header.max_timestamp_ms);
+            self.add_batch(&batch);
+        }
+        self.segment.bytes += batches.len() as u64;
+        // A batch's own length has 31 bits.
+        let (bytes, crc) = (batches.len() as u32, crc32c(batches));
+        Ok(Block { base_offset, end_offset: self.end_offset(), max_timestamp_ms, position, bytes, crc })
+    }
+
+    fn add_batch(&mut self, batch: &BatchView<'_>) {
+        let header = &batch.header;
+        self.has_gaps |= header.base_offset > self.end_offset() || header.record_count <= header.last_offset_delta;
+        self.has_transactions |= header.attributes.is_transactional();
+        self.segment.end_offset = header.last_offset() + 1;
+        self.end_epoch = Some(header.leader_epoch).filter(|epoch| *epoch >= 0 && header.record_count > 0);
+        let before = self.producers.get(&header.producer_id);
+        let entry = match BatchInfo::replicated(0, header, batch.bytes) {
+            BatchInfo { ends: Some(end), .. } => {
+                ProducerEntry::after_marker(before, &end.marker, header.max_timestamp_ms)
+            }
+            BatchInfo { producer: Some(producer), .. } => ProducerEntry::after(before, &producer, header.last_offset()),
+            _ => return,
+        };
+        // Every transaction in a segment is decided. A replica that starts here must not wait for a marker that it may
+        // never get.
+        self.producers.insert(header.producer_id, ProducerEntry { current_txn_first_offset: None, ..entry });
+    }
+
+    fn footer(&mut self, blocks: Vec<Block>, from_offset: i64) -> Result<Footer, LogError> {
+        let (log, end_offset) = (self.log, self.end_offset());
+        // The log forgets idle producers.
+        self.producers.retain(|id, _| log.producer(*id) != Ok(None));
+        let aborted = log.aborted_in_read(from_offset, end_offset)?.into_iter().map(|one| {
+            let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } = one;
+            Aborted { producer_id, first_offset, last_offset, last_stable_offset }
+        });
+        #[cfg(any(test, feature = "testing"))]
+        let aborted = aborted
+            .filter(|one| one.last_offset < end_offset || !crate::sim::old_bugs::OldBug::AbortedAtTheSeam.is_back());
+        let epochs = log.epochs()?.into_iter().filter(|entry| entry.start_offset < end_offset);
+        Ok(Footer {
+            cluster_id: Arc::clone(self.bucket.cluster_id()),
+            id: log.id(),
+            blocks,
+            aborted: aborted.collect(),
+            epochs: epochs.map(|entry| (entry.epoch, entry.start_offset)).collect(),
+            producers: self.producers.iter().map(|(id, entry)| (*id, entry.encode().into())).collect(),
+            earlier: self.earlier.clone(),
+        })
+    }
+}
+
+pub(super) fn producers_of(footer: &Footer) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
+    let decoded = footer.producers.iter().map(|(id, stored)| Some((*id, ProducerEntry::decode(stored)?))).collect();
+    Option::ok_or(decoded, LogError::DamagedState { id: footer.id, what: "a producer in the bucket" })
+}

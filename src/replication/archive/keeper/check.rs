@@ -1,0 +1,184 @@
+//! `ottla bucket check`: whether the bucket has every segment that the metadata names. It changes nothing.
+
+use futures_util::future::try_join_all;
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::bases::Bases;
+use super::fate::{PARALLEL_REQUESTS, Rest};
+use super::{Keeper, KeeperError};
+use crate::bucket::segment::{Link, Segment};
+use crate::bucket::{Bucket, BucketError};
+use crate::cluster::metadata::owner::Standing;
+use crate::cluster::{Decision, MetadataImage};
+use crate::types::TopicIdPartition;
+
+/// The longest list in a report.
+pub(super) const MAX_SHOWN: usize = 1000;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct CheckReport {
+    pub standing: Standing,
+    pub segments: u64,
+    pub bytes: u64,
+    #[serde(flatten)]
+    pub rest: Rest,
+    pub fault_count: u64,
+    /// The first of them.
+    pub faults: Vec<Fault>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Fault {
+    /// `missing` or `damaged`.
+    pub what: String,
+    pub key: String,
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub first_offset: i64,
+    pub end_offset: i64,
+    pub sentence: String,
+    pub advice: String,
+}
+
+/// A segment that should be in the bucket.
+struct Expected {
+    id: TopicIdPartition,
+    segment: Segment,
+    /// Without it, records are lost from here on. That is below its own records if no other footer leads to those.
+    needed_from: i64,
+}
+
+/// The offsets that cannot be read, and why.
+type Loss = (Range<i64>, BucketError);
+
+impl CheckReport {
+    pub fn is_good(&self) -> bool {
+        self.standing == Standing::Own && self.fault_count == 0
+    }
+
+    /// `image` is the newest one: the segment may have been deleted rightly during the check.
+    fn add(&mut self, image: &MetadataImage, Expected { id, segment, .. }: &Expected, (offsets, error): Loss) {
+        let (Some(topic), Some(archive)) = (image.topic_name(&id.topic_id), image.archive(id)) else { return };
+        let Some(chain) = archive.chain.filter(|chain| chain.first_number <= segment.number) else { return };
+        if offsets.end <= archive.start_offset {
+            return;
+        }
+        self.fault_count += 1;
+        if self.faults.len() == MAX_SHOWN {
+            return;
+        }
+        let other_way = match chain.whole {
+            Some(_) => "upload the topic again from the disks: set remote.storage.enable=false with remote.log.delete.on.disable=true, wait until its objects are gone, and remove both".to_owned(),
+            None => format!("give up all records below offset {} with `ottla delete-records`", offsets.end),
+        };
+        self.faults.push(Fault {
+            what: if matches!(error, BucketError::Missing { .. }) { "missing" } else { "damaged" }.to_owned(),
+            key: segment.key(*id),
+            topic: Arc::clone(topic),
+            partition: id.partition,
+            first_offset: offsets.start.max(archive.start_offset),
+            end_offset: offsets.end,
+            sentence: error.to_string(),
+            advice: format!("put the object back, or {other_way}"),
+        });
+    }
+}
+
+impl Keeper {
+    /// `progress` is told the number of checked segments.
+    pub async fn check(&self, reads_all: bool, progress: impl Fn(u64)) -> Result<CheckReport, KeeperError> {
+        let bases = self.current_bases().await?;
+        let mut report = CheckReport { standing: bases.standing, ..CheckReport::default() };
+        let ids: Vec<TopicIdPartition> = self.cluster.image().archives().map(|(id, _)| *id).collect();
+        for ids in ids.chunks(PARALLEL_REQUESTS) {
+            let image = self.cluster.image();
+            // Footers in memory would hide what a restart loses.
+            let (objects, config) = (Arc::clone(self.bucket.objects()), Arc::clone(&self.config));
+            let bucket = Bucket::new(objects, Arc::clone(image.cluster_id()), config);
+            let expected = try_join_all(ids.iter().map(|id| expected(&bucket, &image, *id))).await?;
+            let expected: Vec<Expected> = expected.into_iter().flatten().collect();
+            for some in expected.chunks(PARALLEL_REQUESTS) {
+                let losses = try_join_all(some.iter().map(|one| loss(&bucket, one, reads_all))).await?;
+                for (one, loss) in some.iter().zip(losses) {
+                    report.segments += 1;
+                    report.bytes += one.segment.object_bytes();
+                    if let Some(loss) = loss {
+                        report.add(&self.cluster.image(), one, loss);
+                    }
+                }
+                progress(report.segments);
+            }
+        }
+        report.rest = self.survey(bases.generation()).await?.0;
+        Ok(report)
+    }
+
+    pub(super) async fn current_bases(&self) -> Result<Bases, KeeperError> {
+        // A new leader first applies what its predecessor has committed.
+        self.cluster.propose(|_| Decision::unchanged(())).await?;
+        let _turn = self.turn.lock().await;
+        self.list_bases().await
+    }
+}
+
+/// As [`Bucket::segments`], but it goes on after lost footers.
+async fn expected(bucket: &Bucket, image: &MetadataImage, id: TopicIdPartition) -> Result<Vec<Expected>, BucketError> {
+    let Some(archive) = image.archive(&id) else { return Ok(Vec::new()) };
+    let Some(chain) = &archive.chain else { return Ok(Vec::new()) };
+    let (mut links, mut segments): (Vec<Link>, Vec<Segment>) = (vec![chain.newest], Vec::new());
+    while let Some(link) = links.pop() {
+        segments.push(link.segment);
+        match bucket.earlier(id, &link, archive.start_offset).await {
+            Ok(earlier) => {
+                segments.extend(earlier.segments);
+                if link == chain.newest {
+                    links.extend(earlier.pages.iter().map(|page| page.last).filter(|last| *last != link));
+                }
+            }
+            Err(error) if error.is_loss() => segments.extend(link.previous),
+            Err(error) => return Err(error),
+        }
+    }
+    segments.retain(|segment| segment.end_offset > archive.start_offset);
+    segments.sort_by_key(|segment| segment.base_offset);
+    let mut end_offset = archive.start_offset;
+    let expected = segments.into_iter().map(|segment| {
+        let needed_from = std::mem::replace(&mut end_offset, segment.end_offset);
+        Expected { id, segment, needed_from }
+    });
+    Ok(expected.collect())
+}
+
+/// A bucket that does not answer is an error, and no loss.
+async fn loss(bucket: &Bucket, expected: &Expected, reads_all: bool) -> Result<Option<Loss>, BucketError> {
+    let Expected { id, ref segment, needed_from } = *expected;
+    let read = async {
+        let length = segment.object_bytes();
+        bucket.objects().get(&segment.key(id), length - 1..length).await.map_err(|error| match error {
+            BucketError::Damaged { key, .. } => {
+                BucketError::Damaged { key, what: format!("it is shorter than its {length} bytes") }
+            }
+            other => other,
+        })?;
+        bucket.download_footer(id, segment).await
+    };
+    let blocks = match read.await {
+        Ok(footer) if reads_all => footer.blocks,
+        Ok(_) => return Ok(None),
+        Err(error) if error.is_loss() => return Ok(Some((needed_from..segment.end_offset, error))),
+        Err(error) => return Err(error),
+    };
+    let mut loss: Option<Loss> = None;
+    for block in blocks {
+        match bucket.block(id, segment, &block).await {
+            Ok(_) => {}
+            Err(error) if error.is_loss() => {
+                loss.get_or_insert((block.base_offset..block.end_offset, error)).0.end = block.end_offset;
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(loss)
+}

@@ -1,0 +1,105 @@
+//! `ottla bucket claim`: a base of a higher generation makes this cluster the only owner.
+
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::bases::Bases;
+use super::check::MAX_SHOWN;
+use super::fate::Rest;
+use super::{Keeper, KeeperError};
+use crate::cluster::metadata::archive::Archive;
+use crate::cluster::metadata::owner::{OwnerChange, Standing};
+use crate::cluster::metadata::record::Record;
+use crate::cluster::{Decision, MetadataImage};
+use crate::types::TopicIdPartition;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ClaimReport {
+    pub claimed: bool,
+    /// Before the claim.
+    pub standing: Standing,
+    pub generation: u64,
+    pub deletes_after_seconds: u64,
+    #[serde(flatten)]
+    pub rest: Rest,
+    pub lost_archive_count: usize,
+    /// The first of them, with their offsets.
+    pub lost_archives: Vec<String>,
+}
+
+/// Archives of which the bucket has no segment.
+type Lost = Vec<(TopicIdPartition, Arc<Archive>)>;
+
+fn next_generation(bases: &Bases) -> u64 {
+    bases.listed.iter().map(|base| base.generation).fold(bases.generation(), u64::max).saturating_add(1)
+}
+
+impl Keeper {
+    pub(super) async fn preview_claim(&self) -> Result<ClaimReport, KeeperError> {
+        Ok(self.plan_claim().await?.0)
+    }
+
+    /// Only for the quorum's leader. It forgets lost archives in the same commit. Otherwise brokers would drop the last
+    /// copies of their records from the disks.
+    pub async fn claim(&self) -> Result<ClaimReport, KeeperError> {
+        let (report, lost) = self.plan_claim().await?;
+        let _turn = self.turn.lock().await;
+        let bases = self.list_bases().await?;
+        let generation = next_generation(&bases);
+        let (base, owner) = self.put_base(&bases, generation).await?;
+        // Before the commit, which may take effect although it fails.
+        {
+            let mut term = self.term.lock();
+            (term.deletes_from, term.swept_at) = (Some(Instant::now() + self.grace()), None);
+        }
+        let confirm = move |image: &MetadataImage| {
+            let changes = [OwnerChange::Confirmed { base, is_first: true }, OwnerChange::Found(Standing::Own)];
+            let mut records = Vec::from(changes.map(Record::OwnerChanged));
+            for (id, lost) in lost {
+                if let Some(archive) = image.archive(&id).filter(|archive| archive.number == lost.number) {
+                    let empty = Archive { number: archive.number + 1, chain: None, ..Archive::clone(archive) };
+                    records.push(Record::ArchiveChanged { id, archive: Arc::new(empty) });
+                }
+            }
+            Some(Decision { records, reply: () })
+        };
+        self.decide(&owner, confirm).await?;
+        warn!(
+            generation,
+            unneeded_objects = report.rest.unneeded_objects,
+            lost_archives = report.lost_archive_count,
+            "claimed the bucket: all segments that this cluster does not need will be deleted"
+        );
+        Ok(ClaimReport { claimed: true, generation, ..report })
+    }
+
+    async fn plan_claim(&self) -> Result<(ClaimReport, Lost), KeeperError> {
+        let bases = self.current_bases().await?;
+        let (before, generation) = (self.cluster.image(), next_generation(&bases));
+        let (rest, present) = self.survey(generation).await?;
+        let image = self.cluster.image();
+        // The list may lack what was committed after it began.
+        let is_lost = |id: &TopicIdPartition, archive: &Archive| {
+            let is_same = before.archive(id).is_some_and(|before| before.number == archive.number);
+            is_same && archive.chain.is_some() && !present.contains(id)
+        };
+        let lost = image.archives().filter(|(id, archive)| is_lost(id, archive));
+        let lost: Lost = lost.map(|(id, archive)| (*id, Arc::clone(archive))).collect();
+        let described = lost.iter().take(MAX_SHOWN).map(|(id, archive)| {
+            let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
+            format!("{topic}-{}, offsets {} to {}", id.partition, archive.start_offset, archive.end_offset() - 1)
+        });
+        let report = ClaimReport {
+            claimed: false,
+            standing: bases.standing,
+            generation,
+            deletes_after_seconds: self.grace().as_secs(),
+            rest,
+            lost_archive_count: lost.len(),
+            lost_archives: described.collect(),
+        };
+        Ok((report, lost))
+    }
+}

@@ -1,0 +1,124 @@
+//! Runs the commands of `ottla bucket`. One can take hours, so the program repeats its question until the job is done.
+//! Questions and answers are JSON, so that later versions can add fields.
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::check::CheckReport;
+use super::claim::ClaimReport;
+use super::{Keeper, KeeperError};
+use crate::types::task::JoinSet;
+
+/// How long a question waits for the end of its job.
+const ANSWER_WAIT: Duration = Duration::from_secs(1);
+
+/// A job that nobody has asked for so long ends, and its result is forgotten.
+const ABANDONED_AFTER: Duration = Duration::from_secs(60);
+
+const MAX_RUNNING: usize = 4;
+const MAX_REMEMBERED: usize = 32;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Task {
+    Check { reads_all: bool },
+    PreviewClaim,
+    Claim,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Question {
+    /// New for each run of the program.
+    pub id: Uuid,
+    pub task: Task,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Answer {
+    Running { checked_segments: u64 },
+    Checked(CheckReport),
+    Claim(ClaimReport),
+    Failed(String),
+}
+
+impl Answer {
+    fn is_running(&self) -> bool {
+        matches!(self, Self::Running { .. })
+    }
+}
+
+struct Job {
+    answer: watch::Receiver<Answer>,
+    asked_at: Instant,
+    /// Dropping it ends the work.
+    _task: JoinSet<()>,
+}
+
+#[derive(Default)]
+pub(super) struct Jobs(Mutex<BTreeMap<Question, Job>>);
+
+impl Jobs {
+    pub async fn end_abandoned(&self) {
+        loop {
+            sleep(ABANDONED_AFTER / 4).await;
+            self.0.lock().retain(|_, job| job.asked_at.elapsed() < ABANDONED_AFTER);
+        }
+    }
+
+    pub fn end_all(&self) {
+        self.0.lock().clear();
+    }
+}
+
+impl Keeper {
+    /// Begins the job if it is new. Only for the quorum's leader.
+    pub async fn answer(self: &Arc<Self>, question: Question) -> Answer {
+        let Some(mut answer) = self.job(question) else {
+            return Answer::Failed(format!("{MAX_RUNNING} other commands work on the bucket: try again later"));
+        };
+        let _ = timeout(ANSWER_WAIT, answer.wait_for(|answer| !answer.is_running())).await;
+        let has_ended = answer.has_changed().is_err();
+        match Answer::clone(&answer.borrow()) {
+            Answer::Running { .. } if has_ended => Answer::Failed("the work was interrupted: try again".to_owned()),
+            answer => answer,
+        }
+    }
+
+    fn job(self: &Arc<Self>, question: Question) -> Option<watch::Receiver<Answer>> {
+        let mut jobs = self.jobs.0.lock();
+        if let Some(job) = jobs.get_mut(&question) {
+            job.asked_at = Instant::now();
+            return Some(job.answer.clone());
+        }
+        if jobs.values().filter(|job| job.answer.borrow().is_running()).count() >= MAX_RUNNING {
+            return None;
+        }
+        if jobs.len() >= MAX_REMEMBERED {
+            let done = jobs.iter().filter(|(_, job)| !job.answer.borrow().is_running());
+            let oldest = *done.min_by_key(|(_, job)| job.asked_at)?.0;
+            jobs.remove(&oldest);
+        }
+        let (sender, answer) = watch::channel(Answer::Running { checked_segments: 0 });
+        let (keeper, mut task) = (Arc::clone(self), JoinSet::new());
+        task.spawn(async move {
+            let answer = keeper.work(question.task, &sender).await;
+            sender.send_replace(answer.unwrap_or_else(|error| Answer::Failed(error.to_string())));
+        });
+        jobs.insert(question, Job { answer: answer.clone(), asked_at: Instant::now(), _task: task });
+        Some(answer)
+    }
+
+    async fn work(&self, task: Task, answer: &watch::Sender<Answer>) -> Result<Answer, KeeperError> {
+        let progress = |checked_segments| drop(answer.send_replace(Answer::Running { checked_segments }));
+        Ok(match task {
+            Task::Check { reads_all } => Answer::Checked(self.check(reads_all, progress).await?),
+            Task::PreviewClaim => Answer::Claim(self.preview_claim().await?),
+            Task::Claim => Answer::Claim(self.claim().await?),
+        })
+    }
+}

@@ -1,0 +1,229 @@
+//! Brings a replica's log into agreement with its archive. A tiered log starts over at the archive's end. A whole log
+//! is downloaded, but only by a leader: followers copy it from there.
+
+use bytes::Bytes;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::builder::producers_of;
+use super::{ArchiveError, Archiver, retention};
+use crate::bucket::Bucket;
+use crate::bucket::segment::Footer;
+use crate::cluster::metadata::archive::{Archive, Chain};
+use crate::config::topic::RemoteStorage;
+use crate::log::LogError;
+use crate::log::epochs::Epochs;
+use crate::log::partition_log::History;
+use crate::log::read::ReadRange;
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
+use crate::replica::Partition;
+use crate::replica::archiving::Work;
+use crate::types::LeaderEpoch;
+use crate::types::task::JoinSet;
+
+const PARTITIONS_AT_ONCE: usize = 32;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+pub(super) async fn keep(archiver: &Arc<Archiver>) {
+    let (replicas, archiving) = (&archiver.replicas, archiver.replicas.archiving());
+    let (mut running, mut tasks) = (HashSet::new(), JoinSet::new());
+    let turns = Arc::new(Semaphore::new(PARTITIONS_AT_ONCE));
+    loop {
+        let ids = tokio::select! {
+            biased;
+            Some(Ok(id)) = tasks.join_next() => {
+                running.remove(&id);
+                vec![id]
+            }
+            () = archiving.to_recover.some() => archiving.to_recover.take(),
+        };
+        for id in ids {
+            let partition = replicas.partition(id.topic_id, id.partition);
+            let Some(partition) = partition.filter(|one| one.elected_in().is_some() || one.skips_archive()) else {
+                archiving.report.lock().problems.remove(&(id, Work::Recovery));
+                continue;
+            };
+            if !running.insert(id) {
+                continue;
+            }
+            let (archiver, turns) = (Arc::clone(archiver), Arc::clone(&turns));
+            tasks.spawn(async move {
+                let turn = turns.acquire().await;
+                let result = match partition.elected_in() {
+                    Some(leader_epoch) => prepare_leader(&archiver, &partition, leader_epoch).await,
+                    None => skip_archive(&archiver, &partition).await,
+                };
+                drop(turn);
+                // After an error too: the leader may still have the records on its disk.
+                partition.end_skipping();
+                archiver.note(&partition, Work::Recovery, &result);
+                if result.is_err() {
+                    sleep(RETRY_AFTER).await;
+                }
+                id
+            });
+        }
+    }
+}
+
+async fn skip_archive(archiver: &Archiver, partition: &Partition) -> Result<(), ArchiveError> {
+    let leader_epoch = partition.leadership().leader_epoch;
+    let Some(chain) = partition.archive().and_then(|archive| archive.tiered().copied()) else { return Ok(()) };
+    let history = history_at_end(archiver.replicas.archiving().bucket()?, partition, &chain).await?;
+    let (from, to) = (partition.log().next_offset(), chain.end_offset());
+    // A fast leader may have evicted more meanwhile. Then it says so, and the replica skips again.
+    if from < to && partition.is_tiered() {
+        partition.start_over(leader_epoch, to, history).await?;
+        info!(topic = %partition.topic(), partition = partition.id().partition, from, to, "the bucket has these records; copying only those after them");
+    }
+    Ok(())
+}
+
+async fn prepare_leader(
+    archiver: &Archiver,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+) -> Result<(), ArchiveError> {
+    let log = partition.log();
+    // What it has queued as a follower must be done.
+    log.flush().await?;
+    if partition.config().remote == RemoteStorage::Delete {
+        retention::clear(&archiver.cluster, partition, leader_epoch).await?;
+    }
+    let archive = partition.archive().unwrap_or_default();
+    let (log_end, archive_end) = (log.end_offset(), archive.end_offset());
+    match &archive.chain {
+        None if log_end < archive_end => partition.start_over(leader_epoch, archive_end, History::default()).await?,
+        Some(chain) if log_end < archive_end || diverges(partition, chain).await? => {
+            let bucket = archiver.replicas.archiving().bucket()?;
+            if chain.whole.is_some() {
+                download(bucket, partition, leader_epoch, chain, archive.start_offset).await?;
+            } else {
+                partition
+                    .start_over(leader_epoch, archive_end, history_at_end(bucket, partition, chain).await?)
+                    .await?;
+            }
+            warn!(topic = %partition.topic(), partition = partition.id().partition, log_end, archive_end, "this new leader lacked records that the bucket has; it goes on after them");
+        }
+        _ => {}
+    }
+    end_decided(archiver, partition, leader_epoch, &archive).await?;
+    partition.begin_to_lead(leader_epoch);
+    Ok(())
+}
+
+/// Whether the log has another record where the chain has its last one.
+async fn diverges(partition: &Partition, chain: &Chain) -> Result<bool, LogError> {
+    let (log, end_offset) = (partition.log(), chain.end_offset());
+    if !partition.may_diverge_from(chain) || end_offset <= log.start_offset() {
+        return Ok(false);
+    }
+    let last =
+        ReadRange { from_offset: end_offset - 1, end_offset, max_bytes: 1, at_least_one: true, most_bytes: usize::MAX };
+    let records = match log.read(&last).await {
+        // Only the epochs are left to go by.
+        Err(error) if error.is_damage() => return Ok(true),
+        read => read?,
+    };
+    let Some(batch) = records.pieces.first() else { return Ok(false) };
+    let header = BatchView::parse(batch)?.header;
+    Ok(header.record_count > 0 && Some(header.leader_epoch) != chain.end_epoch)
+}
+
+async fn history_at_end(bucket: &Bucket, partition: &Partition, chain: &Chain) -> Result<History, ArchiveError> {
+    match bucket.footer(partition.id(), &chain.newest.segment).await {
+        Ok(footer) => Ok(History { epochs: epochs_of(&footer), producers: producers_of(&footer)? }),
+        Err(error) if error.is_loss() => {
+            warn!(%error, "a replica starts without knowing the earlier producers of its partition");
+            let mut epochs = Epochs::default();
+            epochs.assign(chain.end_epoch.unwrap_or(-1), chain.end_offset() - 1);
+            Ok(History { epochs, producers: Vec::new() })
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn epochs_of(footer: &Footer) -> Epochs {
+    let mut epochs = Epochs::default();
+    for (epoch, start_offset) in &footer.epochs {
+        epochs.assign(*epoch, *start_offset);
+    }
+    epochs
+}
+
+/// Appends what the log lacks of the chain.
+async fn download(
+    bucket: &Bucket,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+    chain: &Chain,
+    start_offset: i64,
+) -> Result<(), ArchiveError> {
+    let (id, log) = (partition.id(), partition.log());
+    let newest = bucket.footer(id, &chain.newest.segment).await?;
+    let segments = bucket.segments(id, &chain.newest, start_offset).await?;
+    let last_offset = log.end_offset() - 1;
+    let is_prefix = (start_offset.max(log.start_offset())..chain.end_offset()).contains(&last_offset)
+        && log.epoch_at(last_offset)? == epochs_of(&newest).epoch_at(last_offset);
+    if is_prefix {
+        // Removes epochs without records.
+        log.truncate(log.end_offset()).await?;
+    } else {
+        partition.start_over(leader_epoch, start_offset, History::default()).await?;
+    }
+    for segment in segments {
+        if segment.end_offset <= log.end_offset() {
+            continue;
+        }
+        for block in &bucket.footer(id, &segment).await?.blocks {
+            if block.end_offset > log.end_offset() {
+                append(partition, &bucket.block(id, &segment, block).await?, leader_epoch).await?;
+            }
+        }
+    }
+    Ok(partition.end_download(leader_epoch, chain.end_offset(), epochs_of(&newest))?)
+}
+
+/// Writes the markers again that followed the chain: their coordinators have finished, so nobody else does. They come
+/// before any client's batch, which would join the old transaction.
+async fn end_decided(
+    archiver: &Archiver,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+    archive: &Archive,
+) -> Result<(), ArchiveError> {
+    let (log, Some(chain)) = (partition.log(), &archive.chain) else { return Ok(()) };
+    for (first_offset, marker) in partition.lost_markers(archive)? {
+        let bucket = archiver.replicas.archiving().bucket()?;
+        let footer = async {
+            let segment = bucket.find(log.id(), &chain.newest, first_offset, |_| true).await?;
+            bucket.footer(log.id(), &segment.unwrap_or(chain.newest.segment)).await
+        };
+        let footer = match footer.await {
+            Err(error) if error.is_loss() => {
+                warn!(%error, first_offset, "a transaction stays open, because nothing says how it has ended");
+                continue;
+            }
+            footer => footer?,
+        };
+        let mut own = footer.aborted.iter().filter(|one| one.producer_id == marker.producer_id);
+        let committed = !own.any(|one| (one.first_offset..one.last_offset).contains(&first_offset));
+        let now_ms = archiver.clock.wall_ms();
+        let mut batch = EndMarker { committed, ..marker }.encode(now_ms).map_err(LogError::from)?;
+        stamp(&mut batch, log.next_offset(), leader_epoch, TimestampType::CreateTime, now_ms)
+            .map_err(LogError::from)?;
+        append(partition, &batch.freeze(), leader_epoch).await?;
+    }
+    Ok(())
+}
+
+async fn append(partition: &Partition, batches: &Bytes, leader_epoch: LeaderEpoch) -> Result<(), ArchiveError> {
+    let written = partition.queue_replicated(batches, leader_epoch, || 0)?;
+    partition.log().write_queued();
+    Ok(written.done().await?)
+}

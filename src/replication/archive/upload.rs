@@ -1,0 +1,143 @@
+//! One commit: a leader makes some segments, uploads them side by side, and asks the quorum to add them to the archive.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::builder::{BLOCK_BYTES, Builder, Built};
+use super::{ArchiveError, Archiver};
+use crate::bucket::{Bucket, BucketError};
+use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
+use crate::cluster::metadata::archive::{Archive, Chain, Whole};
+use crate::replica::Partition;
+use crate::types::LeaderEpoch;
+use crate::types::pace::Pace;
+use crate::types::task::JoinSet;
+
+/// The limits that all uploads of a broker share.
+#[derive(Default)]
+pub(super) struct Paces {
+    all: Pace,
+    backlog: Pace,
+}
+
+pub(super) struct Upload<'a> {
+    pub archiver: &'a Archiver,
+    pub bucket: &'a Arc<Bucket>,
+    pub paces: &'a Paces,
+    pub partition: &'a Partition,
+    pub leader_epoch: LeaderEpoch,
+    pub archive: &'a Archive,
+    /// Every transaction below it is decided.
+    pub stable_offset: i64,
+    pub segment_bytes: u64,
+    /// Records below this offset were there before the broker began to upload.
+    pub backlog_end: i64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extent {
+    /// At most so many segments from the tail.
+    Tail(u64),
+    /// The whole log, in place of the archive.
+    Rewrite,
+}
+
+type Puts = JoinSet<Result<(), BucketError>>;
+
+/// Segments on their way.
+struct Sent {
+    chain: Chain,
+    puts: Puts,
+    has_transactions: bool,
+}
+
+impl Upload<'_> {
+    /// Returns how many bytes the archive has got.
+    pub async fn run(&self, extent: Extent) -> Result<u64, ArchiveError> {
+        let log = self.partition.log();
+        // Compaction must not remove a tombstone or a marker between two reads.
+        let is_compacted = self.partition.config().cleanup_compact || extent == Extent::Rewrite;
+        let unchanged = is_compacted.then(|| log.keep_content());
+        if matches!(unchanged, Some(None)) {
+            return Ok(0);
+        }
+        let mut sent = self.send(extent).await?;
+        if sent.is_none() && self.archive.tiered().is_none() {
+            sent = self.send(Extent::Rewrite).await?;
+        }
+        drop(unchanged);
+        let Some(Sent { chain, mut puts, has_transactions }) = sent else { return Ok(0) };
+        while let Some(put) = puts.join_next().await {
+            ended(put)?;
+        }
+        if self.partition.leadership().replicas == 1 && (has_transactions || chain.whole.is_some()) {
+            // A single store counts on the order of its writes: a power failure must not take the decision of a
+            // transaction that the archive shows as ended.
+            log.flush().await?;
+        }
+        let (start_offset, change) = (self.partition.start_offset(), ArchiveChange::Commit(Box::new(chain)));
+        let request = ArchiveRequest { id: log.id(), leader_epoch: self.leader_epoch, start_offset, change };
+        self.archiver.cluster.change_archive(request).await?;
+        Ok(chain.newest.segment.bytes_to_end() - chain.oldest.bytes_before)
+    }
+
+    /// `None` if there is nothing to send, or if compaction has changed the tail: it may have removed the tombstone of a
+    /// record that the archive has.
+    async fn send(&self, extent: Extent) -> Result<Option<Sent>, ArchiveError> {
+        let (log, number, now_ms) = (self.partition.log(), self.archive.number, self.archiver.clock.wall_ms());
+        let mut builder = Builder::new(log, self.bucket, number, self.leader_epoch, self.partition.start_offset());
+        let mut chain = Chain { first_number: number, max_timestamp_ms: -1, committed_ms: now_ms, ..Chain::default() };
+        let followed = self.archive.chain.filter(|_| extent != Extent::Rewrite);
+        if let Some(followed) = &followed {
+            builder.follow(followed, self.archive.start_offset).await?;
+            (chain.first_number, chain.whole) = (followed.first_number, followed.whole);
+        } else if self.partition.stays_whole() {
+            chain.whole = Some(Whole { written_ms: now_ms, clean_end: log.clean_end()? });
+        }
+        let most = match extent {
+            Extent::Tail(most) if followed.is_some() || chain.whole.is_none() => most,
+            _ => u64::MAX,
+        };
+        let (mut puts, mut count) = (Puts::new(), 0);
+        while count < most && builder.end_offset() < self.stable_offset {
+            let expected_bytes = self.segment_bytes.min(log.size_bytes()) as usize + BLOCK_BYTES;
+            let mut memory = self.bucket.upload_memory.reserve(expected_bytes).await;
+            while let Some(put) = puts.try_join_next() {
+                ended(put)?;
+            }
+            self.partition.check_leader(self.leader_epoch)?;
+            let Built { segment, footer, parts } =
+                builder.build(self.stable_offset, self.segment_bytes, now_ms).await?;
+            if builder.has_gaps && followed.is_some() && chain.whole.is_some() {
+                return Ok(None);
+            }
+            memory.shrink_to(segment.object_bytes() as usize);
+            if count == 0 {
+                chain.oldest = segment;
+            }
+            chain.max_timestamp_ms = chain.max_timestamp_ms.max(segment.max_timestamp_ms);
+            self.wait_for_rate(segment.bytes, segment.end_offset).await;
+            let bucket = Arc::clone(self.bucket);
+            puts.spawn(async move {
+                let _memory = memory;
+                bucket.upload(&segment, footer, parts).await
+            });
+            count += 1;
+        }
+        let Builder { newest, end_epoch, has_transactions, .. } = builder;
+        let sent = |newest| Sent { chain: Chain { newest, end_epoch, ..chain }, puts, has_transactions };
+        Ok(newest.filter(|_| count > 0).map(sent))
+    }
+
+    async fn wait_for_rate(&self, bytes: u64, end_offset: i64) {
+        let config = &self.archiver.config;
+        self.paces.all.spend(bytes, || config.load().remote_copy_max_bytes_per_second as f64).await;
+        if end_offset <= self.backlog_end && !self.archiver.replicas.archiving().is_full.load(Ordering::Relaxed) {
+            self.paces.backlog.spend(bytes, || config.load().bucket_backlog_bytes_per_second as f64).await;
+        }
+    }
+}
+
+fn ended(put: Result<Result<(), BucketError>, tokio::task::JoinError>) -> Result<(), BucketError> {
+    put.unwrap_or_else(|error| Err(BucketError::Unavailable(error.to_string())))
+}

@@ -1,0 +1,68 @@
+use kafka_protocol::error::ResponseError::{self, *};
+use std::ops::Range;
+
+use super::archives::{ArchiveChange, ArchiveRequest, change};
+use super::isr_tests::{FIRST, TOPIC, partition, world};
+use crate::bucket::segment::{Link, Segment};
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::archive::Chain;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::{Delta, MetadataImage};
+
+/// One segment with a byte for each offset.
+fn commit(first_number: u64, number: u64, offsets: Range<i64>) -> ArchiveRequest {
+    let (base_offset, end_offset) = (offsets.start, offsets.end);
+    let (bytes_before, bytes) = (base_offset as u64, offsets.count() as u64);
+    let segment =
+        Segment { number, leader_epoch: 5, base_offset, end_offset, bytes_before, bytes, ..Segment::default() };
+    let chain = Chain { first_number, oldest: segment, newest: Link { segment, previous: None }, ..Chain::default() };
+    ArchiveRequest { change: ArchiveChange::Commit(Box::new(chain)), ..trim(0) }
+}
+
+fn trim(start_offset: i64) -> ArchiveRequest {
+    ArchiveRequest { id: FIRST, leader_epoch: 5, start_offset, change: ArchiveChange::Trim(None) }
+}
+
+/// Returns the archive's offsets and bytes.
+fn decide(image: &mut MetadataImage, request: ArchiveRequest) -> Result<(Range<i64>, u64), ResponseError> {
+    let decision = change(image, 1, 10, &request);
+    apply(image, &decision.records, &mut Delta::default()).unwrap();
+    decision.reply.map_err(|refused| refused.error)?;
+    let archive = image.archive(&FIRST).unwrap();
+    Ok((archive.start_offset..archive.end_offset(), archive.bytes()))
+}
+
+#[test]
+fn only_the_leader_adds_segments_once_and_at_the_end() {
+    let image = &mut world(partition(&[1, 2], &[1, 2]));
+    assert_eq!(decide(image, commit(0, 0, 3..10)), Err(InvalidUpdateVersion), "it lacks the log's start");
+    assert_eq!(decide(image, commit(0, 0, 0..10)), Ok((0..10, 10)));
+    for wrong in [commit(0, 0, 10..20), commit(0, 1, 9..20), commit(0, 1, 11..20), commit(1, 1, 0..20)] {
+        assert_eq!(decide(image, wrong), Err(InvalidUpdateVersion));
+    }
+    assert_eq!(decide(image, ArchiveRequest { leader_epoch: 4, ..commit(0, 1, 10..20) }), Err(NotLeaderOrFollower));
+    assert!(change(image, 2, 20, &commit(0, 1, 10..20)).reply.is_err());
+    assert_eq!(decide(image, commit(0, 1, 10..20)), Ok((0..20, 20)));
+}
+
+#[test]
+fn an_upload_brings_no_deleted_records_back() {
+    let image = &mut world(partition(&[1], &[1]));
+    decide(image, commit(0, 0, 0..10)).unwrap();
+    decide(image, trim(4)).unwrap();
+    assert_eq!(decide(image, commit(0, 1, 10..20)), Ok((4..20, 20)));
+    assert_eq!(decide(image, trim(25)), Ok((25..25, 0)));
+    assert_eq!(decide(image, commit(0, 2, 20..30)), Err(InvalidUpdateVersion));
+    assert_eq!(decide(image, commit(3, 3, 25..30)), Ok((25..30, 5)));
+}
+
+#[test]
+fn an_archive_is_in_snapshots_and_ends_with_its_topic() {
+    let mut image = world(partition(&[1], &[1]));
+    let before = image.clone();
+    decide(&mut image, commit(0, 0, 0..10)).unwrap();
+    assert_eq!(MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap(), image);
+    assert!(Delta::between(&before, &image).archives.contains(&FIRST));
+    apply(&mut image, &[Record::TopicDeleted { id: TOPIC }], &mut Delta::default()).unwrap();
+    assert_eq!(image.archives().count(), 0);
+}

@@ -1,0 +1,87 @@
+//! What this broker's partitions share with the room `archive`, which does the work: what they need, and how it goes.
+
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use tokio::time::Instant;
+
+use super::gathered::Gathered;
+use crate::bucket::{Bucket, BucketError, Sight};
+use crate::types::TopicIdPartition;
+
+#[derive(Default)]
+pub struct Archiving {
+    pub(super) bucket: OnceLock<Arc<Bucket>>,
+    /// Whether the metadata lets this broker rely on the bucket.
+    pub(super) may_evict: AtomicBool,
+    /// Whether the metadata lets it upload.
+    pub(super) may_upload: AtomicBool,
+    /// Partitions that may have records to drop from the disk.
+    pub(crate) to_evict: Gathered<TopicIdPartition>,
+    /// Partitions whose log may lack what their archive has.
+    pub(crate) to_recover: Gathered<TopicIdPartition>,
+    /// The space for records in all log directories. 0 until it is known.
+    pub(crate) space_bytes: AtomicU64,
+    /// Whether a log directory is full, and has nothing left to evict.
+    pub(crate) is_full: AtomicBool,
+    pub(crate) report: Mutex<Report>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Report {
+    /// By topic: about how many bytes of the partitions that this broker leads are not in the bucket yet.
+    pub tails: BTreeMap<Arc<str>, u64>,
+    /// By topic: how many segments these tails would fill.
+    pub full_segments: BTreeMap<Arc<str>, u64>,
+    /// What the tails have beyond one segment each.
+    pub backlog_bytes: u64,
+    pub problems: BTreeMap<(TopicIdPartition, Work), Problem>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Work {
+    Upload,
+    Retention,
+    /// The replica neither leads nor follows until this has worked.
+    Recovery,
+}
+
+#[derive(Clone, Debug)]
+pub struct Problem {
+    pub topic: Arc<str>,
+    /// The last error.
+    pub error: String,
+    /// The time of the first one.
+    pub since: Instant,
+}
+
+impl Archiving {
+    pub fn bucket(&self) -> Result<&Arc<Bucket>, BucketError> {
+        let unset = "the records are in a bucket, but this broker has no ottla.bucket.url";
+        self.bucket.get().ok_or_else(|| BucketError::Unavailable(unset.to_owned()))
+    }
+
+    pub fn report(&self) -> Report {
+        self.report.lock().clone()
+    }
+
+    /// The disk budget says how urgent uploads are.
+    pub fn note_space(&self, space_bytes: u64, is_full: bool) {
+        self.space_bytes.store(space_bytes, Ordering::Relaxed);
+        self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Whether archived records may leave the disks.
+    pub fn may_evict(&self) -> bool {
+        let is_in_sight = self.bucket.get().is_some_and(|bucket| bucket.sight.lock().allows_eviction());
+        self.may_evict.load(Ordering::Acquire) && is_in_sight
+    }
+
+    /// Whether tails go to the bucket now, so that a full disk will soon have space.
+    pub fn makes_space(&self) -> bool {
+        let fails = || self.report.lock().problems.keys().any(|(_, work)| *work == Work::Upload);
+        let has_base = self.bucket.get().is_some_and(|bucket| matches!(*bucket.sight.lock(), Sight::Has { .. }));
+        self.may_upload.load(Ordering::Acquire) && has_base && !fails()
+    }
+}

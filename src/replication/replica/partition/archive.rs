@@ -1,0 +1,234 @@
+//! A partition with records in the bucket: its two starts, reads below the local one, and eviction.
+//!
+//! ```text
+//!   log start            local start           archive's end          log end
+//!       |  only in the bucket  |   in both places    |      the tail      |
+//! ------+----------------------+---------------------+--------------------+
+//! ```
+
+use arc_swap::ArcSwapOption;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::Partition;
+use crate::bucket::BucketError;
+use crate::bucket::cache::{Cold, Source};
+use crate::bucket::segment::Block;
+use crate::cluster::metadata::archive::Archive;
+use crate::config::topic::RemoteStorage;
+use crate::log::LogError;
+use crate::log::archived::{Archived, ArchivedLog};
+use crate::log::read::{ReadRange, SearchMemory};
+use crate::protocol::records::TimestampOffset;
+use crate::replica::archiving::Archiving;
+use crate::store::Retention;
+use crate::types::topic_name::{SCHEMAS_TOPIC, is_internal};
+
+#[derive(Default)]
+pub(super) struct ArchiveState {
+    /// Whether `known` is set. Without a bucket, requests look at nothing else.
+    is_known: AtomicBool,
+    known: ArcSwapOption<Known>,
+    /// The disk has damaged records that the bucket has too.
+    has_damage: AtomicBool,
+}
+
+pub(super) struct Known {
+    pub archive: Arc<Archive>,
+    pub archiving: Arc<Archiving>,
+}
+
+impl Partition {
+    /// Applies the archive from the image, before the leadership from the same image.
+    pub(in crate::replica) fn set_archive(&self, archive: &Arc<Archive>, archiving: &Arc<Archiving>) {
+        self.log.set_tiered_from(archive.tiered().map(|_| archive.start_offset));
+        let known = Known { archive: Arc::clone(archive), archiving: Arc::clone(archiving) };
+        self.archive.known.store(Some(Arc::new(known)));
+        self.archive.is_known.store(true, Ordering::Release);
+    }
+
+    #[inline]
+    pub(super) fn known_archive(&self) -> Option<Arc<Known>> {
+        self.archive.is_known.load(Ordering::Acquire).then(|| self.archive.known.load_full())?
+    }
+
+    pub fn archive(&self) -> Option<Arc<Archive>> {
+        self.known_archive().map(|known| Arc::clone(&known.archive))
+    }
+
+    /// Whether some records may be only in the bucket. Then only the quorum moves the log start.
+    pub fn is_tiered(&self) -> bool {
+        self.known_archive().is_some_and(|known| known.archive.tiered().is_some())
+    }
+
+    /// Whether all records belong on the disk: compaction and coordinators read only there.
+    pub fn stays_whole(&self) -> bool {
+        self.config.load().cleanup_compact || is_internal(&self.topic) || *self.topic == *SCHEMAS_TOPIC
+    }
+
+    /// The first readable offset, on the disk or in the bucket.
+    #[inline]
+    pub fn start_offset(&self) -> i64 {
+        // In this order: an eviction in between needs the archive first.
+        let local_start = self.log.start_offset();
+        match self.known_archive() {
+            None => local_start,
+            Some(known) if known.archive.tiered().is_some() => known.archive.start_offset,
+            Some(known) => known.archive.start_offset.max(local_start),
+        }
+    }
+
+    /// Whether the offset is in the log, but not on this disk.
+    pub fn is_evicted(&self, offset: i64) -> bool {
+        offset < self.log.start_offset() && offset >= self.start_offset()
+    }
+
+    /// The bytes that the log has written since it was opened.
+    pub fn written_bytes(&self) -> u64 {
+        self.progress.written_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Reads below the local start, without waiting. `None`: read the log.
+    #[inline]
+    pub fn try_read_archived(&self, range: &ReadRange) -> Option<Cold<Result<Archived, LogError>>> {
+        let (known, offset) = (self.known_archive()?, range.from_offset);
+        if offset < known.archive.start_offset {
+            let (start, end) = (known.archive.start_offset, self.log.end_offset());
+            return Some(Cold::Ready(Err(LogError::OffsetOutOfRange { offset, start, end })));
+        }
+        if offset >= self.log.start_offset() {
+            return None;
+        }
+        Some(match self.archived_log(i64::MIN).transpose()? {
+            Ok(archived) if archived.offsets.contains(&offset) => archived.try_read(range),
+            Ok(_) => {
+                let why = format!("this broker's metadata does not say yet where offset {offset} is in the bucket");
+                Cold::Ready(Err(BucketError::Unavailable(why).into()))
+            }
+            Err(error) => Cold::Ready(Err(error)),
+        })
+    }
+
+    /// As [`Self::try_read_archived`], but waits for the bucket.
+    pub async fn read_archived(&self, range: &ReadRange) -> Option<Result<Archived, LogError>> {
+        loop {
+            match self.try_read_archived(range)? {
+                Cold::Ready(read) => return Some(read),
+                Cold::Pending(download) => download.ended().await,
+            }
+        }
+    }
+
+    /// Reads wherever the records are. Waits for the disk, but not for the bucket. Without `wants_aborted`, the aborted
+    /// transactions may be missing.
+    pub async fn read_anywhere(&self, range: &ReadRange, wants_aborted: bool) -> Cold<Result<Archived, LogError>> {
+        if let Some(cold) = self.try_read_archived(range) {
+            return cold;
+        }
+        let local = self.log.read(range).await.and_then(|records| {
+            let aborted = wants_aborted.then(|| self.log.aborted_in_read(range.from_offset, records.end_offset));
+            Ok(Archived { aborted: aborted.transpose()?.unwrap_or_default(), records })
+        });
+        // They may have been evicted meanwhile.
+        self.try_read_archived(range).unwrap_or(Cold::Ready(local))
+    }
+
+    /// The block with an evicted offset, and those before it in its segment, the last one first. Reads only footers.
+    pub async fn blocks_back_from(&self, offset: i64) -> Result<Vec<Block>, LogError> {
+        let archived = self.archived_log(i64::MIN)?.filter(|archived| archived.offsets.contains(&offset));
+        let Some(ArchivedLog { bucket, source, .. }) = archived else { return Ok(Vec::new()) };
+        let Some(segment) = bucket.find(source.id, &source.newest, offset, |_| true).await? else {
+            return Ok(Vec::new());
+        };
+        let footer = bucket.footer(source.id, &segment).await?;
+        Ok(footer.blocks.iter().rev().filter(|block| block.base_offset <= offset).copied().collect())
+    }
+
+    /// What is only in the bucket. `None` if there is nothing, or if all of it is older than `from_ms`.
+    fn archived_log(&self, from_ms: i64) -> Result<Option<ArchivedLog>, LogError> {
+        let local_start = self.log.start_offset();
+        let Some(known) = self.known_archive() else { return Ok(None) };
+        let Some(chain) = known.archive.tiered() else { return Ok(None) };
+        let offsets = known.archive.start_offset..local_start.min(chain.end_offset());
+        if offsets.is_empty() || chain.max_timestamp_ms < from_ms {
+            return Ok(None);
+        }
+        let source = Source { id: self.id(), first_number: chain.first_number, newest: chain.newest };
+        Ok(Some(ArchivedLog { bucket: Arc::clone(known.archiving.bucket()?), source, offsets }))
+    }
+
+    /// The first record at or after `timestamp_ms` and below `end_offset`.
+    pub async fn offset_for_timestamp(
+        &self,
+        timestamp_ms: i64,
+        end_offset: i64,
+        memory: &SearchMemory<'_>,
+    ) -> Result<Option<TimestampOffset>, LogError> {
+        // The disk comes first, so that the second search has what is evicted meanwhile.
+        let local = self.log.offset_for_timestamp(timestamp_ms, end_offset, memory).await?;
+        let Some(archived) = self.archived_log(timestamp_ms)? else { return Ok(local) };
+        let found = Box::pin(archived.offset_for_timestamp(timestamp_ms, memory)).await?;
+        Ok(found.filter(|found| found.offset < end_offset).or(local))
+    }
+
+    /// The first record with the largest timestamp.
+    pub async fn offset_of_max_timestamp(
+        &self,
+        memory: &SearchMemory<'_>,
+    ) -> Result<Option<TimestampOffset>, LogError> {
+        let local = self.log.offset_of_max_timestamp(memory).await?;
+        let local_ms = local.map_or(0, |local| local.timestamp_ms);
+        let Some(archived) = self.archived_log(local_ms)? else { return Ok(local) };
+        let max_ms = Box::pin(archived.max_timestamp_ms()).await?.max(local_ms);
+        Ok(Box::pin(archived.offset_for_timestamp(max_ms, memory)).await?.or(local))
+    }
+
+    /// Records below this offset may be dropped from the disk. May block for an index read.
+    pub fn evictable_end(&self) -> i64 {
+        let is_on = matches!(self.config.load().remote, RemoteStorage::Copy | RemoteStorage::ReadOnly);
+        let Some(known) = self.known_archive().filter(|_| is_on) else { return 0 };
+        let Some(chain) = known.archive.tiered().filter(|_| known.archiving.may_evict()) else {
+            return 0;
+        };
+        // A log that may differ from the archive keeps the record that shows it.
+        let end_offset = chain.end_offset() - i64::from(self.may_diverge_from(chain));
+        end_offset.min(self.high_watermark())
+    }
+
+    /// Drops the runs from the disk that `retention` allows, if the bucket has them. Returns about their size.
+    pub async fn evict(&self, retention: Retention) -> Result<u64, LogError> {
+        let end_offset = retention.end_offset.min(self.evictable_end());
+        if end_offset <= self.log.start_offset() {
+            return Ok(0);
+        }
+        let place = self.log.place();
+        let offset = place.store.retained_from(place.local_id, Retention { end_offset, ..retention }).await?;
+        let (size_bytes, written_bytes) = (self.log.size_bytes(), self.written_bytes());
+        if offset <= self.log.start_offset() {
+            return Ok(0);
+        }
+        self.log.evict(offset.min(end_offset)).await?;
+        Ok((size_bytes + self.written_bytes() - written_bytes).saturating_sub(self.log.size_bytes()))
+    }
+
+    /// The record at this offset is damaged on the disk. Returns whether readers will soon get it from the bucket.
+    pub(super) fn evict_damaged(&self, offset: i64) -> bool {
+        offset < self.evictable_end() && self.leave_to_bucket(offset)
+    }
+
+    /// The disk lacks the record at this offset. Returns whether the bucket has it. Then it is not lost, and is evicted as
+    /// soon as that is allowed.
+    pub(in crate::replica) fn leave_to_bucket(&self, offset: i64) -> bool {
+        let has_it = |known: &Arc<Known>| known.archive.tiered().is_some_and(|chain| offset < chain.end_offset());
+        let Some(known) = self.known_archive().filter(has_it) else { return false };
+        self.archive.has_damage.store(true, Ordering::Release);
+        known.archiving.to_evict.add(self.id());
+        true
+    }
+
+    /// Whether the disk lacks records that the bucket has. Says it once for each failed read.
+    pub(crate) fn take_archived_damage(&self) -> bool {
+        self.archive.has_damage.swap(false, Ordering::AcqRel)
+            || self.gap().is_some_and(|gap| gap < self.evictable_end())
+    }
+}

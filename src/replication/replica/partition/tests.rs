@@ -1,0 +1,180 @@
+use super::*;
+use crate::cluster::metadata::record::RarePartitionState;
+use crate::config::Settings;
+use crate::config::broker::BrokerConfig;
+use crate::log::fixtures::{build, plain, settle};
+use crate::metrics::Registry;
+use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
+use crate::replica::followers::FollowerFetch;
+use crate::sim::memory_store::MemoryStore;
+use crate::store::{LocalId, Write};
+use std::sync::atomic::AtomicI32;
+
+pub(super) const ME: BrokerId = 1;
+
+/// A partition with the first `replicas` of the brokers 1, 2 and 3. The first `in_sync` of them are in sync.
+pub(super) fn led_by(leader: BrokerId, leader_epoch: LeaderEpoch, replicas: usize, in_sync: usize) -> PartitionState {
+    static CHANGES: AtomicI32 = AtomicI32::new(0);
+    let first = |count| [ME, 2, 3].into_iter().take(count).collect();
+    let partition_epoch = CHANGES.fetch_add(1, Ordering::Relaxed);
+    let new = PartitionState::new(first(replicas), first(in_sync)).unwrap();
+    PartitionState { leader, leader_epoch, partition_epoch, ..new }
+}
+
+/// Opens the partition as after a restart.
+pub(super) fn open(store: &Arc<MemoryStore>) -> Partition {
+    settle(&**store);
+    let rows = store.partitions().unwrap();
+    let registry = Registry::new();
+    let counter = registry.counter(&crate::metrics::table::ISR_SHRINKS, &[]);
+    let parts = PartitionParts {
+        topic: "topic".into(),
+        broker_id: ME,
+        config: Arc::clone(&BrokerConfig::new(Settings::default()).unwrap().topic_defaults),
+        sync_sole_replica: true,
+        lag_time_max: Duration::from_secs(30),
+        pending_changes: Arc::default(),
+        absent: Arc::default(),
+        metrics: registry.topic(&"topic".into()),
+        isr: IsrMetrics { shrinks: counter.clone(), expands: counter },
+        throttles: Arc::default(),
+        lease: Arc::new(Lease::new(Duration::from_secs(9))),
+    };
+    let store: Arc<dyn LogStore> = Arc::<MemoryStore>::clone(store);
+    Partition::open(store, &rows[0], parts)
+}
+
+pub(super) fn fixture() -> (Arc<MemoryStore>, Partition) {
+    let store = Arc::new(MemoryStore::new());
+    let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
+    store.submit(Write::Create { local_id: LocalId(1), id }, Durability::Written, Box::new(|_| {})).unwrap();
+    let partition = open(&store);
+    (store, partition)
+}
+
+fn append(partition: &Partition) -> Result<OffsetWait, ReplicaError> {
+    let records = build(&plain(&[1]));
+    let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
+    partition.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None).map(|(_, wait)| wait)
+}
+
+#[tokio::test]
+async fn a_sole_replica_commits_what_it_has_written() {
+    let (store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 1, 1));
+    append(&partition).unwrap().done().await.unwrap();
+    assert_eq!(partition.high_watermark(), 1);
+    let partition = open(&store);
+    partition.set_leadership(&led_by(ME, 1, 1, 1));
+    assert_eq!(partition.high_watermark(), 1);
+}
+
+/// A broker that is shut down leaves all in-sync replicas, but goes on fetching until its process ends.
+#[tokio::test]
+async fn the_last_fetches_of_a_broker_that_stops_do_not_hold_back_the_high_watermark() {
+    let (_store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 2, 1));
+    let fetch = |fetch_offset| FollowerFetch {
+        replica: 2,
+        broker_epoch: 7,
+        fetch_offset,
+        last_fetched_epoch: -1,
+        log_start_offset: 0,
+    };
+    append(&partition).unwrap().done().await.unwrap();
+    partition.absent.write().insert(2);
+    partition.locate(&fetch(1)).unwrap();
+    append(&partition).unwrap().done().await.unwrap();
+    partition.absent.write().remove(&2);
+    partition.locate(&fetch(2)).unwrap();
+    let mut wait = std::pin::pin!(append(&partition).unwrap().done());
+    assert!(tokio::time::timeout(Duration::from_millis(20), &mut wait).await.is_err(), "it has nearly caught up");
+    partition.locate(&fetch(3)).unwrap();
+    wait.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_partition_with_several_replicas_starts_with_the_stored_high_watermark() {
+    let (store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 3, 1));
+    append(&partition).unwrap().done().await.unwrap();
+    partition.set_leadership(&led_by(ME, 0, 3, 3));
+    // The other replicas do not have these records.
+    let _waits = [append(&partition).unwrap(), append(&partition).unwrap()];
+    settle(&*store);
+    assert_eq!((partition.high_watermark(), partition.log().end_offset()), (1, 3));
+    let partition = open(&store);
+    partition.set_leadership(&led_by(2, 1, 3, 2));
+    assert_eq!((partition.high_watermark(), partition.log().end_offset()), (1, 3));
+}
+
+#[tokio::test]
+async fn a_former_leader_fails_uncommitted_records_and_its_high_watermark_can_go_back() {
+    let (store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 3, 1));
+    append(&partition).unwrap().done().await.unwrap();
+    append(&partition).unwrap().done().await.unwrap();
+    partition.set_leadership(&led_by(ME, 0, 3, 3));
+    let lost = append(&partition).unwrap();
+    partition.set_leadership(&led_by(2, 1, 3, 3));
+    assert!(matches!(lost.done().await, Err(ReplicaError::NotLeader { .. })));
+    assert!(matches!(append(&partition), Err(ReplicaError::NotLeader { .. })));
+    // After an unclean election, even committed records can be truncated.
+    partition.log().truncate(1).await.unwrap();
+    assert_eq!((partition.high_watermark(), partition.log().end_offset()), (1, 1));
+    partition.set_leadership(&led_by(ME, 2, 3, 3));
+    let again = append(&partition).unwrap();
+    settle(&*store);
+    assert!(matches!(again, OffsetWait::Waiting(_)), "acknowledged because of the truncated record");
+    assert_eq!(partition.high_watermark(), 1);
+    partition.set_leadership(&led_by(ME, 2, 3, 1));
+    again.done().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_leader_cannot_change_in_the_middle_of_an_append() {
+    let (store, partition) = fixture();
+    let partition = Arc::new(partition);
+    partition.set_leadership(&led_by(ME, 0, 1, 1));
+    append(&partition).unwrap();
+    let late = Arc::clone(&partition);
+    let (sender, changed) = std::sync::mpsc::channel();
+    store.after_next_submit(move || {
+        let next = std::thread::spawn(move || {
+            late.set_leadership(&led_by(2, 1, 1, 1));
+            sender.send(()).unwrap();
+        });
+        let until = std::time::Instant::now() + std::time::Duration::from_millis(100);
+        while !next.is_finished() && std::time::Instant::now() < until {
+            std::thread::yield_now();
+        }
+        assert!(!next.is_finished(), "the leader changed in the middle of an append");
+    });
+    append(&partition).unwrap();
+    changed.recv().unwrap();
+    assert!(matches!(append(&partition), Err(ReplicaError::NotLeader { .. })));
+}
+
+#[tokio::test]
+async fn what_only_this_broker_will_have_is_synced_while_it_is_copied() {
+    let store = Arc::new(MemoryStore::with_power_failures());
+    let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition: 0 };
+    store.submit(Write::Create { local_id: LocalId(1), id }, Durability::Synced, Box::new(|_| {})).unwrap();
+    let partition = open(&store);
+    let end_after_power_failure = || store.after_power_failure().partitions().unwrap()[0].log_end_offset;
+    let mut state = led_by(2, 0, 2, 2);
+    partition.set_leadership(&state);
+    let batch = |offset: i64| {
+        let mut records = build(&plain(&[1]));
+        stamp(&mut records, offset, 0, TimestampType::CreateTime, 1).unwrap();
+        records.freeze()
+    };
+    partition.append_replicated(&batch(0), 0).unwrap().done().await.unwrap();
+    assert_eq!(end_after_power_failure(), 0, "the other one has it, too");
+    let removing_replicas = [2].into_iter().collect();
+    state.rare = Some(Box::new(RarePartitionState { removing_replicas, ..RarePartitionState::default() }));
+    state.partition_epoch += 1000;
+    partition.set_leadership(&state);
+    partition.append_replicated(&batch(1), 0).unwrap().done().await.unwrap();
+    assert_eq!(end_after_power_failure(), 2);
+}
