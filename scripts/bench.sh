@@ -2,9 +2,11 @@
 # Compares Ottla with Apache Kafka on this machine: the same load, the same guarantees, both warmed up. Prints a table, and writes JSON and an HTML page with
 # plots to bench-results/. Builds Ottla first, unless OTTLA_BIN names a program.
 #
-#   scripts/bench.sh               what the goals need, within half an hour
-#   scripts/bench.sh --full        every workload, within an hour
-#   scripts/bench.sh --publish     puts the table into docs/benchmarks.md, too
+#   scripts/bench.sh               the main table: loads from the Java client and librdkafka, in about 20 minutes
+#   scripts/bench.sh --short       the limits and the floor: loads from `ottla bench`, within half an hour
+#   scripts/bench.sh --full        every workload, within 90 minutes
+#   scripts/bench.sh --against OLD compares with an older program of Ottla, instead of Kafka
+#   scripts/bench.sh --publish     puts the tables into docs/benchmarks.md and README.md, too
 #   scripts/bench.sh --help        the other options
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
@@ -20,7 +22,7 @@ if [ -n "$measures" ]; then
         build_ottla || exit
     fi
     case " $* " in
-        *" --brokers ottla "* | *" --brokers=ottla "*) ;;
+        *" --brokers ottla "* | *" --brokers=ottla "* | *" --against"*) ;;
         *)
             need java default-jre-headless || die "java is missing. To measure without Kafka, use --brokers ottla"
             need mvn maven || die "mvn is missing. To measure without Kafka, use --brokers ottla"

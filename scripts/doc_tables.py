@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Writes the generated tables in docs/. Each table has markers around it.
+"""Writes the generated tables in docs/ and README.md. Each table has markers around it.
 
     scripts/test.sh --all | scripts/doc_tables.py clients -                 from the output of a test run; a client that did not run keeps its row
     scripts/doc_tables.py differences                                       from compat-tests/oracle/permitted*.toml
-    scripts/doc_tables.py bench FILE.json                                   from the results of scripts/bench.sh
+    scripts/doc_tables.py bench FILE.json                                   from the results of scripts/bench.sh; a table that was not measured stays
     scripts/doc_tables.py ... --check                                       writes nothing; fails if the table is out of date
 
 A Rust test (src/tidy.rs) compares the table of APIs with src/broker/api/table.rs.
@@ -17,7 +17,10 @@ import sys
 import tomllib
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
-PAGES = {"clients": "compatibility.md", "differences": "compatibility.md", "bench": "benchmarks.md"}
+PAGES = {
+    "clients": "docs/compatibility.md", "differences": "docs/compatibility.md",
+    "bench": "docs/benchmarks.md", "bench-main": "docs/benchmarks.md", "bench-figures": "README.md",
+}
 COMPAT = ROOT / "compat-tests"
 NOT_RUN = "not run yet"
 
@@ -99,40 +102,43 @@ def differences():
 
 def measurements(path):
     sys.path.insert(0, str(ROOT / "scripts"))
-    from bench import cli, markdown
+    from bench import cli
 
     try:
-        return markdown.table(cli.stored(path))
+        return cli.tables_of(path)
     except cli.Usage as e:
         sys.exit(str(e))
 
 
+def around(name):
+    """A table's page in three parts: before the table, the table, and after it."""
+    found = re.match(rf"(.*?<!-- {name}: begin -->\n)(.*?)(<!-- {name}: end -->.*)", (ROOT / PAGES[name]).read_text(), re.DOTALL)
+    if not found:
+        sys.exit(f"{PAGES[name]} has no markers for the table {name}")
+    return found.groups()
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("table", choices=PAGES)
+    parser.add_argument("table", choices=("clients", "differences", "bench"))
     parser.add_argument("run", nargs="?", help="a file with the output of scripts/test.sh, or - for standard input (clients); a results file (bench)")
     parser.add_argument("--check", action="store_true")
     args = parser.parse_args()
     if (args.table != "differences") != (args.run is not None):
         parser.error("clients needs a run's output, bench a results file; differences takes none")
 
-    page = ROOT / "docs" / PAGES[args.table]
-    text = page.read_text()
-    between = re.search(rf"(<!-- {args.table}: begin -->\n)(.*?)(<!-- {args.table}: end -->)", text, re.DOTALL)
-    if not between:
-        sys.exit(f"{page} has no markers for the table {args.table}")
     if args.table == "differences":
-        table = differences()
+        tables = {"differences": differences()}
     elif args.table == "bench":
-        table = measurements(args.run)
+        tables = measurements(args.run)
     else:
-        table = clients(sys.stdin.read() if args.run == "-" else pathlib.Path(args.run).read_text(), between.group(2))
-    written = text[: between.start()] + between.group(1) + table + "\n" + between.group(3) + text[between.end() :]
-    if args.check:
-        if written != text:
-            sys.exit(f"the table of {args.table} in {page} is out of date: run scripts/doc_tables.py {args.table}")
-    else:
-        page.write_text(written)
+        tables = {"clients": clients(sys.stdin.read() if args.run == "-" else pathlib.Path(args.run).read_text(), around("clients")[1])}
+    for name, table in tables.items():
+        before, present, after = around(name)
+        if not args.check:
+            (ROOT / PAGES[name]).write_text(f"{before}{table}\n{after}")
+        elif present != table + "\n":
+            sys.exit(f"the table of {name} in {PAGES[name]} is out of date: run scripts/doc_tables.py {args.table}")
     return 0
 
 

@@ -3,6 +3,7 @@
 Both get the same settings, and their own defaults for everything else. Neither is tuned.
 """
 
+import concurrent.futures
 import hashlib
 import os
 import pathlib
@@ -20,7 +21,7 @@ ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 sys.path.insert(0, str(ROOT / "compat-tests" / "oracle"))
 import brokers as oracle  # noqa: E402
 
-NAMES = {"kafka": "Apache Kafka", "ottla": "Ottla"}
+NAMES = {"kafka": "Apache Kafka", "old": "Old Ottla", "ottla": "Ottla"}
 # The order within a round. It never changes, so a slow drift (heat, other programs, the state of the disk) affects both brokers in the same way.
 ORDER = ("kafka", "ottla")
 
@@ -33,6 +34,10 @@ NOT_FOR_TESTS = dict.fromkeys(
 SETTINGS = {"log.retention.check.interval.ms": "1000", "log.segment.delete.delay.ms": "1000", "log.initial.task.delay.ms": "500"}
 # Kafka syncs nothing unless a topic asks for it. Ottla syncs every write with acks=all, unless this is turned off.
 OWN_SETTINGS = {"kafka": {}, "ottla": {"ottla.sync.single.replica": "false"}}
+OWN_SETTINGS["old"] = OWN_SETTINGS["ottla"]
+CLUSTER_ID = "b3R0bGEtYmVuY2htYXJrcw"
+# Three nodes of Kafka that start at once on a busy machine need more than a minute.
+CLUSTER_READY_S = 180
 
 # For each guarantee: what an acknowledged write survives, and the topic configuration that gives this guarantee.
 GUARANTEES = {
@@ -91,6 +96,10 @@ class Contender:
     def pid(self):
         return self.process.pid
 
+    @property
+    def pids(self):
+        return [self.pid]
+
     def dead(self):
         code = self.process.poll() if self.process else None
         return None if code is None else f"{self.name} ended with {code} while it was measured; the end of its log:\n{self.log_tail(12)}"
@@ -105,11 +114,12 @@ class Contender:
         shutil.rmtree(self.folder, ignore_errors=True)
 
     def tool(self, *arguments):
-        """Runs one of Ottla's tools on the broker. They also work with Kafka."""
+        """Runs one of Ottla's tools on the broker, and returns its output. They also work with Kafka."""
         command = [oracle.Ottla.binary(None), *arguments, "--bootstrap-server", self.bootstrap]
         done = subprocess.run(command, capture_output=True, text=True, timeout=60)
         if done.returncode != 0:
             raise oracle.BrokerError(f"{' '.join(command[1:])} ended with {done.returncode}: {(done.stderr or done.stdout).strip()[-600:]}")
+        return done.stdout
 
     def delete_topics(self, names):
         for name in names:
@@ -129,12 +139,60 @@ class Kafka(Contender, oracle.Kafka):
         log = ["-Xlog:gc*:file=" + str(self.folder / "kafkaServer-gc.log") + ":time,tags:filecount=10,filesize=100M"]
         return [*KAFKA_HEAP, *KAFKA_PERFORMANCE, *log, *KAFKA_JMX]
 
+    def format(self, properties):
+        if "controller.quorum.voters" not in self.settings:
+            super().format(properties)
+            return
+        done = subprocess.run(self.java("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(properties)), capture_output=True, text=True)
+        if done.returncode != 0:
+            raise oracle.BrokerError(f"kafka.tools.StorageTool format failed:\n{done.stdout}{done.stderr}")
+
 
 class Ottla(Contender, oracle.Ottla):
-    pass
+    # Another program than that of OTTLA_BIN.
+    program = None
+
+    def binary(self):
+        return self.program or super().binary()
+
+    def environment(self):
+        return {**super().environment(), "CLUSTER_ID": CLUSTER_ID}
 
 
-KINDS = {"kafka": Kafka, "ottla": Ottla}
+class Cluster:
+    """Brokers that have not been started yet, as one cluster. Each is a controller too. For a load, it stands in for one broker."""
+
+    def __init__(self, nodes):
+        self.nodes, self.bootstrap = nodes, nodes[0].bootstrap
+        self.tool, self.delete_topics = nodes[0].tool, nodes[0].delete_topics
+        voters = ",".join(f"{number}@{node.settings['controller.quorum.bootstrap.servers']}" for number, node in enumerate(nodes, 1))
+        for number, node in enumerate(nodes, 1):
+            node.settings.update({"node.id": number, "controller.quorum.voters": voters, "controller.quorum.bootstrap.servers": None})
+            node.ready_within_s = CLUSTER_READY_S
+
+    def start(self):
+        # No node serves before most of them run.
+        with concurrent.futures.ThreadPoolExecutor(len(self.nodes)) as pool:
+            list(pool.map(lambda node: node.start(), self.nodes))
+        deadline = time.monotonic() + CLUSTER_READY_S
+        while self.tool("broker-api-versions").count("(id: ") < len(self.nodes):
+            if time.monotonic() > deadline:
+                raise oracle.BrokerError(f"not all nodes have joined within {CLUSTER_READY_S} s:\n{self.nodes[0].log_tail()}")
+            time.sleep(0.2)
+
+    @property
+    def pids(self):
+        return [node.pid for node in self.nodes]
+
+    def dead(self):
+        return next(filter(None, (node.dead() for node in self.nodes)), None)
+
+    def end(self):
+        for node in self.nodes:
+            node.end()
+
+
+KINDS = {"kafka": Kafka, "old": Ottla, "ottla": Ottla}
 
 
 def make(kind, folder):
@@ -169,15 +227,19 @@ def available(kind):
     return None
 
 
-def versions(kinds):
-    found = {}
+def digest(program):
+    with open(program, "rb") as file:
+        return f"sha256 {hashlib.file_digest(file, 'sha256').hexdigest()[:16]}"
+
+
+def versions(kinds, old=None):
+    found = {"old program": digest(old)} if old else {}
     if "kafka" in kinds:
         jar = re.search(r"kafka_2\.13-([0-9.]+)\.jar", oracle.kafka_class_path())
         found["kafka"] = jar.group(1) if jar else "unknown"
         found["java"] = proc.first_line(["java", "-version"])
     if "ottla" in kinds:
         found["ottla"] = proc.first_line([oracle.Ottla.binary(None), "--version"])
-        with open(oracle.Ottla.binary(None), "rb") as program:
-            found["ottla program"] = f"sha256 {hashlib.file_digest(program, 'sha256').hexdigest()[:16]}"
+        found["ottla program"] = digest(oracle.Ottla.binary(None))
         found["commit of the sources"] = proc.first_line(["git", "-C", str(ROOT), "describe", "--always", "--dirty", "--abbrev=12"])
     return found

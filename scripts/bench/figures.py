@@ -60,8 +60,8 @@ def ratio(kafka, ottla, better):
     return above / below if above > 0 and below > 0 else None
 
 
-def ratio_name(better):
-    return {"more": "Ottla/Kafka", "less": "Kafka/Ottla"}.get(better, "")
+def ratio_name(better, rival="Kafka"):
+    return {"more": f"Ottla/{rival}", "less": f"{rival}/Ottla"}.get(better, "")
 
 
 def cpu_seconds(broker):
@@ -116,7 +116,7 @@ def of_read(answer, prefix=""):
 def by_broker(workload, key):
     """{broker: Summary} of one figure over all runs of a stored workload. Failed runs are left out."""
     found = {}
-    for kind in ("kafka", "ottla"):
+    for kind in ("kafka", "old", "ottla"):
         got = summary([run["figures"].get(key) for run in workload["runs"] if run["broker"] == kind and not run.get("failed")])
         if got:
             found[kind] = got
@@ -124,15 +124,16 @@ def by_broker(workload, key):
 
 
 def compared(workload, figure):
-    """(Kafka's Summary, Ottla's, ratio of the medians, (lowest, highest) ratio of one round) for a figure of a stored workload. `figure` is a dict."""
+    """(Kafka's Summary, Ottla's, ratio of the medians, (lowest, highest) ratio of one round) for a figure of a stored workload. `figure` is a dict.
+    An old Ottla takes Kafka's place."""
     both = by_broker(workload, figure["key"])
-    kafka, ottla = both.get("kafka"), both.get("ottla")
+    kafka, ottla = both.get("kafka", both.get("old")), both.get("ottla")
     of_medians = ratio(kafka.median if kafka else None, ottla.median if ottla else None, figure["better"])
     rounds = {}
     for run in workload["runs"]:
         if not run.get("failed"):
             rounds.setdefault(run["round"], {})[run["broker"]] = run["figures"].get(figure["key"])
-    each = [ratio(pair.get("kafka"), pair.get("ottla"), figure["better"]) for pair in rounds.values()]
+    each = [ratio(pair.get("kafka", pair.get("old")), pair.get("ottla"), figure["better"]) for pair in rounds.values()]
     each = [one for one in each if one is not None]
     return kafka, ottla, of_medians, (min(each), max(each)) if each else None
 

@@ -1,22 +1,49 @@
 """Writes the results as Markdown tables, for the documentation. Does no IO."""
 
+import re
 from collections.abc import Iterator
 from typing import Any
 
-from . import contenders, figures, goals
+from . import contenders, figures, goals, main_table
 
 
-def table(results: dict[str, Any]) -> str:
+def tables(results: dict[str, Any]) -> dict[str, str]:
+    """The tables for which something was measured, by the names of their markers."""
+    found = {}
+    if main_table.own(results):
+        found["bench-main"] = f"{origin(results)}\n\n{grid([main_table.HEAD, *main_table.cells(results)])}"
+    if headlines := list(main_table.cells(results, only_headlines=True)):
+        found["bench-figures"] = grid([[load, figure, ottla, kafka] for load, figure, kafka, ottla, *_ in [main_table.HEAD, *headlines]])
+    if main_table.others(results):
+        found["bench"] = table(results)
+    return found
+
+
+def grid(all_rows: list[list[str]]) -> str:
+    head, *body = (f"| {' | '.join(map(cell, row))} |" for row in all_rows)
+    return "\n".join([head, "|---" * len(all_rows[0]) + "|", *body])
+
+
+def origin(results: dict[str, Any]) -> str:
+    """When, where and how it was measured. The command is shown without the paths of that machine."""
+    command = re.sub(r" --(json|html|data|resume)[ =]('[^']*'|\S+)", "", results["command"])
     versions, machine = results["versions"], results["machine"]
     rounds = f"{results['rounds']} rounds of {results['seconds']:g} s"
     ottla = versions.get("ottla", "Ottla")
     # A program that was built from a repository names its commit.
     if "(" not in ottla:
         ottla += f" ({versions.get('commit of the sources', 'unknown')})"
-    lines = [
+    return (
         f"{results['date'][:10]}, {machine['cores']} cores ({machine['CPU']}), {machine['memory']}, {machine['kernel']}, {machine['file system of the data'].split()[0]}; "
-        f"{ottla}, Apache Kafka {versions.get('kafka', '(not measured)')}; `{results['command']}`, {rounds}"
-        + (", interrupted." if results["interrupted"] else "."),
+        f"{ottla}, Apache Kafka {versions.get('kafka', '(not measured)')}; `{command}`, {rounds}"
+        + (", interrupted." if results["interrupted"] else ".")
+    )
+
+
+def table(results: dict[str, Any]) -> str:
+    """The tables of the generator's workloads."""
+    lines = [
+        origin(results),
         "",
         "| workload | main figure | Kafka | Ottla | ratio | floor |",
         "|---|---|---|---|---|---|",
@@ -24,7 +51,7 @@ def table(results: dict[str, Any]) -> str:
     # The main figures are those that have a goal. Each figure stands in only one of the tables.
     floors = {source: goals.floor(results, goal) for goal in goals.GOALS for source in goal.sources}
     others = ["", "| workload | other figure | Kafka | Ottla | ratio |", "|---|---|---|---|---|", warm_up(results)]
-    for workload in results["workloads"]:
+    for workload in main_table.others(results):
         measured = [((workload["name"], key), cells) for key, cells in compared(workload)]
         lines += rows(workload, [[*cells, floors[source]] for source, cells in measured if source in floors])
         others += rows(workload, [cells for source, cells in measured if source not in floors] + failures(workload))
@@ -33,7 +60,7 @@ def table(results: dict[str, Any]) -> str:
 
 
 def warm_up(results: dict[str, Any]) -> str:
-    took = {side["broker"]: side["warmed_up"] for side in results["brokers"]}
+    took = {side["broker"]: side["warmed_up"] for side in results["brokers"] if side["warmed_up"]}
     cells = [f"{took[kind]['seconds']:.0f}{'' if took[kind]['steady'] else ' (not steady)'}" if kind in took else "-" for kind in ("kafka", "ottla")]
     return f"| load before the first measurement | until CPU per GB was steady, s | {cells[0]} | {cells[1]} | - |"
 

@@ -2,7 +2,7 @@
 
 import html
 
-from . import contenders, figures, goals, plots, table
+from . import contenders, figures, goals, main_table, plots, table
 
 STYLE = """
 :root { color-scheme: light dark; --surface: #fcfcfb; --card: #ffffff; --ink: #16191d; --muted: #5b636e; --rule: #e1e4e8; --grid: #e6e8eb; --minor: #f2f3f5;
@@ -40,8 +40,14 @@ def esc(words):
 
 
 def page(results):
-    parts = [head(results), goal_table(results), "<h2>Plots</h2>", plot_grid(results), "<h2>Every workload</h2>", workload_table(results), warned(results), method(results), runs(results)]
-    return f"<!doctype html>\n<html lang='en'><head><meta charset='utf-8'><meta name='viewport' content='width=device-width, initial-scale=1'><title>Ottla and Apache Kafka, {esc(results['date'][:10])}</title><style>{STYLE}</style></head><body><main>{''.join(parts)}</main></body></html>\n"
+    if table.rival(results) != "Kafka":
+        return document("Two programs of Ottla", results, [f"<pre>{esc(chr(10).join(table.lines(results)))}</pre>", runs(results)])
+    parts = [head(results), main(results), goal_table(results), "<h2>Plots</h2>", plot_grid(results), "<h2>Every workload</h2>", workload_table(results), warned(results), method(results), runs(results)]
+    return document("Ottla and Apache Kafka", results, parts)
+
+
+def document(title, results, parts):
+    return f"<!doctype html>\n<html lang='en'><head><meta charset='utf-8'><meta name='viewport' content='width=device-width, initial-scale=1'><title>{title}, {esc(results['date'][:10])}</title><style>{STYLE}</style></head><body><main>{''.join(parts)}</main></body></html>\n"
 
 
 def head(results):
@@ -58,7 +64,15 @@ def head(results):
     )
 
 
+def main(results):
+    rows = "".join(f"<tr>{''.join(f'<td>{esc(cell)}</td>' for cell in row)}</tr>" for row in main_table.cells(results))
+    names = "".join(f"<th>{name}</th>" for name in main_table.HEAD)
+    return f"<h2>Main table</h2><div class='wide'><table><thead><tr>{names}</tr></thead><tbody>{rows}</tbody></table></div>" if rows else ""
+
+
 def goal_table(results):
+    if not main_table.others(results):
+        return ""
     rows = []
     for v in goals.verdicts(results):
         figure = f"{v.figure:.2f}" if v.figure is not None else "-"

@@ -7,6 +7,7 @@ import platform
 import resource
 import shutil
 import subprocess
+import threading
 import time
 
 TICKS_PER_S = os.sysconf("SC_CLK_TCK")
@@ -26,6 +27,21 @@ def cpu_seconds(pid):
     """(user, system) CPU seconds of a process with all its threads."""
     after_name = pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
     return int(after_name[11]) / TICKS_PER_S, int(after_name[12]) / TICKS_PER_S
+
+
+def total_cpu_seconds(pids):
+    return sum(sum(cpu_seconds(pid)) for pid in pids)
+
+
+def compiler_seconds(pids):
+    """{thread id: CPU seconds} of the threads in which Java compiles."""
+    found = {}
+    for pid in pids:
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            with contextlib.suppress(OSError), open(f"/proc/{pid}/task/{thread}/comm", "rb") as name:
+                if name.read().startswith((b"C1 Compiler", b"C2 Compiler")):
+                    found[thread] = sum(cpu_seconds(f"{pid}/task/{thread}"))
+    return found
 
 
 def memory_bytes(pid):
@@ -63,6 +79,24 @@ def used_bytes(folder):
             with contextlib.suppress(OSError):
                 total += os.lstat(os.path.join(path, name)).st_blocks * 512
     return total
+
+
+@contextlib.contextmanager
+def most_used_bytes(folder):
+    """Looks at a folder's disk space ten times a second. Gives a function that returns the most so far."""
+    seen, over = [used_bytes(folder)], threading.Event()
+
+    def look():
+        while not over.wait(0.1):
+            seen.append(used_bytes(folder))
+
+    thread = threading.Thread(target=look)
+    thread.start()
+    try:
+        yield lambda: max(seen)
+    finally:
+        over.set()
+        thread.join()
 
 
 def forget_files(folder):
@@ -138,15 +172,15 @@ def machine(folder):
 class Watch:
     """Measures the CPU use of the whole machine, to find out how much of it belongs neither to the broker nor to children of this process."""
 
-    def __init__(self, pid):
-        self.pid, self.began = pid, time.monotonic()
+    def __init__(self, *pids):
+        self.pids, self.began = pids, time.monotonic()
         self.busy, self.steal = machine_cpu_seconds()
-        self.own, self.broker = children_cpu_seconds(), sum(cpu_seconds(pid))
+        self.own, self.broker = children_cpu_seconds(), total_cpu_seconds(pids)
 
     def seen(self):
         """Call this after all children have ended. Returns {"wall_s", "others_cores", "stolen_cores", "load_cpu_s", "broker_cpu_s"}."""
         wall = max(time.monotonic() - self.began, 1e-6)
         busy, steal = machine_cpu_seconds()
-        own, broker = children_cpu_seconds() - self.own, sum(cpu_seconds(self.pid)) - self.broker
+        own, broker = children_cpu_seconds() - self.own, total_cpu_seconds(self.pids) - self.broker
         others = max(busy - self.busy - own - broker, 0)
         return {"wall_s": wall, "others_cores": others / wall, "stolen_cores": (steal - self.steal) / wall, "load_cpu_s": own, "broker_cpu_s": broker}

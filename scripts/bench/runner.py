@@ -4,10 +4,12 @@ If a run fails, its reason is stored and the next run begins. Ctrl-C stops the b
 error. The results are a dict that can be stored as JSON.
 """
 
+import contextlib
 import dataclasses
 import os
 import pathlib
 import shutil
+import subprocess
 import sys
 import time
 
@@ -31,13 +33,17 @@ LEAD = 0.25
 NOT_SERVED_YET = "this error indicates that the broker is not the current leader"
 # A load may take this much longer than planned, for connections, the topic and the last acknowledgements. Then it is stopped.
 PATIENCE_S = 120
-FAILURES = (LoadError, contenders.oracle.BrokerError, OSError)
+FAILURES = (LoadError, contenders.oracle.BrokerError, OSError, subprocess.SubprocessError)
+# The default of --long-seconds.
+LONG_S = 300.0
+# Ottla compiles nothing while it runs. So in the main table, it gets only this part of Kafka's warm-up.
+OTTLA_WARMUP = 0.1
 
 
 @dataclasses.dataclass
 class Settings:
     """The settings of a measurement. `kinds` are the brokers in the order of a round. `warmup` is the shortest warm-up in seconds. `thorough` adds points that
-    are only needed for plots. `repeat_s` is the time for runs that are made again."""
+    are only needed for plots. `repeat_s` is the time for runs that are made again. `old` is the program of the kind "old"."""
 
     kinds: tuple
     rounds: int
@@ -47,6 +53,18 @@ class Settings:
     generator: list
     data: pathlib.Path
     repeat_s: float = 0
+    long_s: float = LONG_S
+    old: str | None = None
+
+    def rounds_of(self, workload):
+        # Two programs of Ottla differ so little that one round says nothing.
+        return 1 if workload.longest_s and not self.old else self.rounds
+
+    def seconds_of(self, workload):
+        return min(workload.longest_s, self.long_s) or self.seconds
+
+    def warmup_of(self, workload, kind):
+        return self.warmup * workload.warmup_part * (1 if kind == "kafka" else OTTLA_WARMUP)
 
 
 class Progress:
@@ -75,6 +93,8 @@ class Run:
         self.topics = []
         self.generator = generator.Generator(settings.generator)
         self.steps, self.warnings, self.running = [], [], []
+        # For a load of the main table: how long it must warm the broker first, and what the table must say about its figures.
+        self.warmup_s, self.doubts = 0, []
 
     @property
     def bootstrap(self):
@@ -82,6 +102,10 @@ class Run:
 
     def warn(self, text):
         self.warnings.append(text)
+
+    def doubt(self, text):
+        self.doubts.append(text)
+        self.warn(text)
 
     def own_peak(self, name):
         return self.rates[name][self.kind]
@@ -114,7 +138,7 @@ class Run:
     def delete_topics(self):
         try:
             self.broker.delete_topics(self.topics)
-        except contenders.oracle.BrokerError as e:
+        except FAILURES as e:
             self.warn(f"cannot delete topics, so they stay on the disk: {e}")
         self.topics.clear()
 
@@ -214,19 +238,23 @@ class Runner:
 
     def __init__(self, settings, chosen, make=contenders.make, stream=None):
         self.settings, self.chosen, self.make = settings, chosen, make
-        self.progress = Progress(plan_s(chosen, settings.kinds, settings.rounds, settings.seconds, settings.warmup, settings.thorough), stream)
+        self.progress = Progress(plan_s(chosen, settings), stream)
         self.workloads, self.interrupted, self.repeat_s = [], False, settings.repeat_s
         # By kind of broker: the running one, the number of starts, and the facts for the report.
         self.running, self.starts, self.brokers = {}, {}, {}
+        self.uses_generator = not all(workload.main for workload in chosen)
+        # The pairs of a broker and a workload that has run on it.
+        self.warmed = set()
 
-    def all(self):
-        """Measures everything and returns the workloads in the stored form. After Ctrl-C, returns the results so far."""
+    def all(self, save=lambda: None):
+        """Measures everything and returns the workloads in the stored form. Calls `save` after each run. After Ctrl-C, returns the results so far."""
         try:
-            self.warm_up_all()
+            if self.uses_generator:
+                self.warm_up_all()
             for at, workload in enumerate(self.chosen, 1):
                 kept = {"name": workload.name, "title": workload.title, "guarantee": workload.guarantee, "figures": [dataclasses.asdict(figure) for figure in workload.figures], "runs": []}
                 self.workloads.append(kept)
-                self.rounds(workload, kept, f"[{at}/{len(self.chosen)}] {workload.name}")
+                self.rounds(workload, kept, f"[{at}/{len(self.chosen)}] {workload.name}", save)
         except KeyboardInterrupt:
             self.interrupted = True
             self.progress.say("interrupted: stopping the brokers, and showing the results so far")
@@ -257,30 +285,55 @@ class Runner:
         self.starts[kind] = self.starts.get(kind, 0) + 1
         folder = self.settings.data / f"{kind}-{self.starts[kind]}"
         shutil.rmtree(folder, ignore_errors=True)
-        broker = self.make(kind, folder)
+        broker = self.node(kind, folder)
         try:
             broker.start()
-            self.progress.say(f"{kind} warms up, for {self.settings.warmup:g} s at least, {self.progress.left()}")
-            ctx = Run(self.settings, broker, kind, "warm-up")
-            try:
-                warmed_up = warm.warm_up(ctx, self.settings.warmup)
-            finally:
-                ctx.abandon()
+            warmed_up = self.warm_up(broker, kind) if self.uses_generator else None
         except BaseException:
             broker.end()
             raise
-        self.progress.say(f"    {'steady' if warmed_up['steady'] else 'NOT steady'} after {warmed_up['seconds']:.0f} s")
         self.running[kind] = broker
         self.brokers[kind] = {"command": contenders.shown_command(broker), "settings": broker.properties(), "warmed_up": warmed_up}
         return broker
 
-    def rounds(self, workload, kept, title):
-        for number in range(1, self.settings.rounds + 1):
+    def node(self, kind, folder):
+        broker = self.make(kind, folder)
+        if kind == "old":
+            broker.program = self.settings.old
+        return broker
+
+    def warm_up(self, broker, kind):
+        self.progress.say(f"{kind} warms up, for {self.settings.warmup:g} s at least, {self.progress.left()}")
+        ctx = Run(self.settings, broker, kind, "warm-up")
+        try:
+            warmed_up = warm.warm_up(ctx, self.settings.warmup)
+        finally:
+            ctx.abandon()
+        self.progress.say(f"    {'steady' if warmed_up['steady'] else 'NOT steady'} after {warmed_up['seconds']:.0f} s")
+        return warmed_up
+
+    @contextlib.contextmanager
+    def broker_for(self, workload, kind):
+        if not workload.own_nodes:
+            yield self.broker(kind)
+            return
+        nodes = [self.node(kind, self.settings.data / f"{kind}-node-{number + 1}") for number in range(workload.own_nodes)]
+        broker = contenders.Cluster(nodes) if len(nodes) > 1 else nodes[0]
+        try:
+            broker.start()
+            yield broker
+        finally:
+            broker.end()
+
+    def rounds(self, workload, kept, title, save):
+        rounds = self.settings.rounds_of(workload)
+        for number in range(1, rounds + 1):
             for kind in self.settings.kinds:
-                self.progress.say(f"{title} ({workload.title}; {contenders.GUARANTEES[workload.guarantee]['title']}), {kind}, round {number} of {self.settings.rounds}, {self.progress.left()}")
+                self.progress.say(f"{title} ({workload.title}; {contenders.GUARANTEES[workload.guarantee]['title']}), {kind}, round {number} of {rounds}, {self.progress.left()}")
                 run = self.calmest(workload, kind, number)
                 kept["runs"].append(run)
-                self.progress.planned_done += planned_s(workload, self.settings.seconds, self.settings.thorough)
+                save()
+                self.progress.planned_done += planned_s(workload, self.settings, kind, number)
                 self.progress.say("    " + (f"FAILED: {run['failed']}" if run["failed"] else told(workload, run["figures"])))
                 for warning in run["warnings"]:
                     self.progress.say(f"    note: {warning}")
@@ -298,27 +351,32 @@ class Runner:
         run = {"broker": kind, "round": number, "figures": {}, "steps": [], "warnings": [], "failed": None}
         began = time.monotonic()
         try:
-            self.one(workload, kind, f"{workload.name}-{number}" + (f"-{attempt}" if attempt > 1 else ""), run)
+            rates = {name: self.sustained(name) for name in workload.needs}
+            with self.broker_for(workload, kind) as broker:
+                name = f"{workload.name}-{number}" + (f"-{attempt}" if attempt > 1 else "")
+                self.one(workload, Run(self.settings, broker, kind, name, workload.guarantee, rates), run)
         except FAILURES as e:
             run["failed"] = str(e)
         return {**run, "seconds": round(time.monotonic() - began, 2)}
 
-    def one(self, workload: Workload, kind: str, name: str, run: dict) -> None:
+    def one(self, workload: Workload, ctx: Run, run: dict) -> None:
         """Runs the workload on a warm broker. Stores the results in `run`, also if it fails in the middle."""
-        rates = {name: self.sustained(name) for name in workload.needs}
-        broker = self.broker(kind)
+        broker, ctx.seconds = ctx.broker, self.settings.seconds_of(workload)
+        if (broker, workload.name) not in self.warmed:
+            ctx.warmup_s = self.settings.warmup_of(workload, ctx.kind)
         # Writes the data of earlier runs to the disk now, because that would slow down this run.
         os.sync()
         run["load average"] = os.getloadavg()[0]
-        proc.reset_peak(broker.pid)
-        ctx = Run(self.settings, broker, kind, name, workload.guarantee, rates)
+        for pid in broker.pids:
+            proc.reset_peak(pid)
         try:
             run["figures"] = {key: value for key, value in workload.run(ctx).items() if value is not None}
             if gone := broker.dead():
                 raise LoadError(gone)
+            self.warmed.add((broker, workload.name))
         finally:
             ctx.abandon()
-            run["steps"], run["warnings"] = ctx.steps, ctx.warnings
+            run["steps"], run["warnings"], run["doubts"] = ctx.steps, ctx.warnings, ctx.doubts
             if not broker.dead():
                 ctx.delete_topics()
 
@@ -336,14 +394,23 @@ def stolen_cores(run: dict) -> float:
     return max((step["machine"]["stolen_cores"] for step in run["steps"] if step["machine"]), default=0.0)
 
 
-def planned_s(workload, seconds, thorough):
-    """The expected duration of one run in seconds."""
-    steps = workload.steps + (workload.plot_steps if thorough else 0)
+def planned_s(workload, settings, kind, number):
+    """The expected duration of one run in seconds. `number` is its round."""
+    seconds = settings.seconds_of(workload)
+    if workload.main:
+        warmup = settings.warmup_of(workload, kind) if number == 1 or workload.own_nodes else 0
+        return (warmup + OVERHEAD_S if warmup else 0) + seconds + workload.extra_s
+    steps = workload.steps + (workload.plot_steps if settings.thorough else 0)
     return OVERHEAD_S + steps * seconds * (1 + LEAD) + workload.extra_s
 
 
-def plan_s(chosen, kinds, rounds, seconds, warmup, thorough):
-    return len(kinds) * (warmup + rounds * sum(planned_s(workload, seconds, thorough) for workload in chosen))
+def all_runs_s(workload, settings):
+    return sum(planned_s(workload, settings, kind, number + 1) for kind in settings.kinds for number in range(settings.rounds_of(workload)))
+
+
+def plan_s(chosen, settings):
+    warmup = 0 if all(workload.main for workload in chosen) else settings.warmup
+    return len(settings.kinds) * warmup + sum(all_runs_s(workload, settings) for workload in chosen)
 
 
 def told(workload, found):

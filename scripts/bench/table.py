@@ -1,22 +1,30 @@
-"""Writes the measurement as text for a terminal: first the goals, then each workload, then failures and warnings. Does no IO."""
+"""Writes the measurement as text for a terminal: first the main table and the goals, then each workload, then failures and warnings. Does no IO."""
 
-from . import contenders, figures, goals
+from . import contenders, figures, goals, main_table
 
 
 def lines(results):
     yield from head(results)
-    yield ""
-    yield from goal_lines(results)
+    if rival(results) == "Kafka":
+        for workloads, part in ((main_table.own, main_table.lines), (main_table.others, goal_lines)):
+            if workloads(results):
+                yield ""
+                yield from part(results)
     for workload in results["workloads"]:
         yield ""
-        yield from workload_lines(workload)
+        yield from workload_lines(workload, rival(results))
     yield ""
     yield from notes(results)
 
 
+def rival(results):
+    """What Ottla was compared with."""
+    return "old" if "old program" in results["versions"] else "Kafka"
+
+
 def head(results):
     machine, versions = results["machine"], results["versions"]
-    yield f"Ottla and Apache Kafka on this machine, {results['date']}, {results['mode']}: {results['rounds']} rounds, {results['seconds']:g} s each; {warmed_up(results)}"
+    yield f"Ottla and {contenders.NAMES[rival(results).lower()]} on this machine, {results['date']}, {results['mode']}: {results['rounds']} rounds, {results['seconds']:g} s each; {warmed_up(results)}"
     yield ", ".join(f"{key} {value}" for key, value in machine.items())
     yield ", ".join(f"{key}: {value}" for key, value in versions.items())
     yield "Order A B A B. Medians, in brackets lowest to highest. A ratio above 1 is good for Ottla. MB, GB: 10^6, 10^9 bytes of records."
@@ -26,8 +34,11 @@ def head(results):
 
 def warmed_up(results):
     """How long the warm-up of each broker took."""
+    if not main_table.others(results):
+        return "each load warms the brokers itself"
     told = [
         f"{contenders.NAMES[side['broker']]} {side['warmed_up']['seconds']:.0f} s{'' if side['warmed_up']['steady'] else ' (and was not steady then)'}" for side in results["brokers"]
+        if side["warmed_up"]
     ]
     return f"warm-up until the figures were steady: {', '.join(told) or 'none'}"
 
@@ -47,10 +58,10 @@ def ranged(summary, wide=True):
     return f"{text} [{figures.shown(summary.low)}-{figures.shown(summary.high)}]" if wide and len(summary.values) > 1 else text
 
 
-def workload_lines(workload):
+def workload_lines(workload, other="Kafka"):
     guarantee = contenders.GUARANTEES[workload["guarantee"]]["title"]
     yield f"{workload['name']}: {workload['title']} ({guarantee})"
-    yield f"    {'':<58} {'Kafka':>26} {'Ottla':>26} {'ratio':>7}"
+    yield f"    {'':<58} {other:>26} {'Ottla':>26} {'ratio':>7}"
     measured = False
     for figure in workload["figures"]:
         kafka, ottla, ratio, _ = figures.compared(workload, figure)
@@ -58,7 +69,7 @@ def workload_lines(workload):
             continue
         measured = True
         label = f"{figure['label']}, {figure['unit']}"
-        told = f"{ratio:>7.2f} {figures.ratio_name(figure['better'])}" if ratio is not None else f"{'-':>7}"
+        told = f"{ratio:>7.2f} {figures.ratio_name(figure['better'], other)}" if ratio is not None else f"{'-':>7}"
         yield f"    {label:<58} {ranged(kafka):>26} {ranged(ottla):>26} {told}"
     if not measured:
         yield "    no figures"

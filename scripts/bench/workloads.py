@@ -6,15 +6,14 @@ does that once before it measures.
 """
 
 import dataclasses
+import math
 from collections.abc import Callable
 from typing import Any
 
-from . import figures, kafka_tools
+from . import clients, figures, kafka_tools, proc
+from .clients import KIB, RETENTION_BYTES, RETENTION_CONFIG
 from .figures import GB, MB, Figure
 from .generator import LoadError
-
-KIB = 1024
-MIB = 1024 * KIB
 
 # The settings of OpenMessaging's driver for Kafka. Most published comparisons use them.
 OPENMESSAGING = {"record_bytes": KIB, "batch_bytes": 128 * KIB, "linger_ms": 1, "acks": "all", "compression": "none"}
@@ -47,6 +46,13 @@ class Workload:
     plot_steps: float = 0
     extra_s: float = 0
     kafka_jars: bool = False
+    # It belongs to the main table, and warms a broker with its own load, for this part of --warmup.
+    main: bool = False
+    warmup_part: float = 0
+    # It runs only once, for --long-seconds, but at most for so long.
+    longest_s: float = 0
+    # It gets so many new nodes, instead of the broker that the others share.
+    own_nodes: int = 0
 
 
 PRODUCE = (
@@ -323,27 +329,26 @@ def run_partitions(ctx):
 
 PARTITIONS = (Figure("created", "topic created after", "ms", "less"), *PRODUCE[:3], PRODUCE[-1])
 
-RETENTION_BYTES = 64 * MIB
-RETENTION_CONFIG = [f"retention.bytes={RETENTION_BYTES}", f"segment.bytes={16 * MIB}"]
-
 
 def run_retention(ctx):
-    answer = ctx.load(
-        "produce", topic=TOPIC, partitions=6, producers=4, consumers=0, rate=0, topic_config=RETENTION_CONFIG, **OPENMESSAGING,
-        seconds=4 * ctx.seconds,
-    )
+    with proc.most_used_bytes(ctx.broker.data_folder()) as most:
+        answer = ctx.load(
+            "produce", topic=TOPIC, partitions=6, producers=4, consumers=0, rate=0, topic_config=RETENTION_CONFIG, **OPENMESSAGING,
+            seconds=4 * ctx.seconds,
+        )
     kept = ctx.settled_disk_bytes(5)
     written = answer["produced"]["bytes"]
     if written < 4 * 6 * RETENTION_BYTES:
         raise LoadError(f"only {written / MB:,.0f} MB were written, too little to pass through retention: give --seconds more")
     if kept > written / 2:
         raise LoadError(f"{kept / MB:,.0f} of {written / MB:,.0f} MB are still on the disk: retention did not keep up")
-    return {**figures.of_load(answer), "disk": kept / MB, "written": written / MB}
+    return {**figures.of_load(answer), "disk": kept / MB, "most disk": most() / MB, "written": written / MB}
 
 
 RETENTION = (
     *PRODUCE[:3],
     Figure("disk", "on the disk at the end", "MB", "less"),
+    Figure("most disk", "most disk used", "MB", "less"),
     Figure("written", "written", "MB", None, CONTEXT),
     *PRODUCE[4:],
 )
@@ -385,6 +390,38 @@ KAFKA_TOOLS = (
     Figure("tool", "kafka-producer-perf-test itself", "cores", None, CONTEXT),
 )
 
+COMPILER = Figure("compiler", "Java's compilers in the broker", "cores", None, "not counted as broker CPU")
+DELETED = Figure("deleted", "deleted by retention", "%", None, CONTEXT)
+FULL_SPEED = (*PRODUCE[:3], COMPILER)
+FIXED_RATE = (Figure("cores", "broker CPU", "cores", "less"), PRODUCE[2], Figure("records", "acknowledged", "records/s", None, CONTEXT), COMPILER)
+MOST_DISK = (Figure("most disk", "most disk used", "GB", "less"), Figure("written", "written", "GB", None, CONTEXT), DELETED)
+JAVA = "Java producer at full speed, 1 KiB records, 6 partitions"
+
+
+def main(name, title, run, shown, guarantee="written", extra_s=10, **more):
+    return Workload(name, title, guarantee, run, shown, kafka_jars=True, main=True, extra_s=extra_s, **more)
+
+
+# The longest load comes first, because it also warms Kafka for the next ones.
+MAIN = [
+    main(
+        "librdkafka", "4 idempotent librdkafka producers, 10,000 records/s of 500 bytes with keys, 48 partitions, a Java consumer, retention",
+        clients.librdkafka, (*FIXED_RATE, DELETED), longest_s=math.inf, extra_s=14,
+    ),
+    main("java-defaults", f"{JAVA}, default settings", clients.full_speed, FULL_SPEED, warmup_part=1 / 3),
+    main("java-64k", f"{JAVA}, batch.size=65536", clients.large_batches, FULL_SPEED, warmup_part=1 / 6),
+    main("java-64k-synced", f"{JAVA}, batch.size=65536", clients.large_batches, FULL_SPEED, "synced", warmup_part=1 / 6),
+    # On the shared broker, the files of earlier loads would count.
+    main(
+        "java-retention", f"{JAVA}, batch.size=65536, retention of 64 MiB per partition", clients.through_retention, MOST_DISK,
+        longest_s=clients.OWN_BROKERS_S, own_nodes=1, extra_s=10,
+    ),
+    main(
+        "three-nodes", "three nodes together, 3 replicas, acks=all, Java producer with default settings, 2,000 records/s of 1 KiB", clients.replicated, FIXED_RATE,
+        warmup_part=2 / 3, longest_s=clients.OWN_BROKERS_S, own_nodes=3, extra_s=32,
+    ),
+]
+
 ALL = [
     produce("produce-6", "1 KiB records, 6 partitions, batches of 128 KiB", short=True),
     produce("produce-6-synced", "1 KiB records, 6 partitions, batches of 128 KiB", "synced", short=True),
@@ -417,6 +454,7 @@ ALL = [
         "retention", "with retention: 64 MiB per partition (retention.bytes), checked every second", "written", run_retention, RETENTION, steps=3, extra_s=5,
     ),
     Workload("kafka-tools", "Kafka's own performance tools", "written", run_kafka_tools, KAFKA_TOOLS, steps=1.5, extra_s=20, kafka_jars=True),
+    *MAIN,
 ]
 BY_NAME = {workload.name: workload for workload in ALL}
 
@@ -426,7 +464,7 @@ def chosen(mode, only):
     unknown = [name for name in only if name not in BY_NAME]
     if unknown:
         raise ValueError(f"there is no workload {unknown[0]}; there are: {', '.join(BY_NAME)}")
-    wanted = set(only) or {w.name for w in ALL if mode == "full" or w.short}
+    wanted = set(only) or {w.name for w in ALL if {"main": w.main, "short": w.short, "full": True}[mode]}
     for name in list(wanted):
         wanted.update(BY_NAME[name].needs)
     # ALL is in the right order: each workload comes after those that it needs.

@@ -5,6 +5,7 @@ import pathlib
 import sys
 import unittest
 
+from .. import contenders
 from . import smoke
 
 
@@ -15,7 +16,11 @@ def main():
     here = pathlib.Path(__file__).resolve().parent
     suite = unittest.TestLoader().discover(str(here), top_level_dir=str(here.parent.parent))
     if not args.no_smoke:
-        suite.addTests(unittest.TestLoader().loadTestsFromModule(smoke))
+        suite.addTests(unittest.TestLoader().loadTestsFromTestCase(smoke.Smoke))
+        if why := contenders.available("kafka"):
+            print(f"the loads of the main table are not tested: {why}", file=sys.stderr)
+        else:
+            suite.addTests(unittest.TestLoader().loadTestsFromTestCase(smoke.Clients))
     result = unittest.TextTestRunner(verbosity=1).run(suite)
     # A skipped test has not passed.
     failed = len(result.failures) + len(result.errors) + len(result.skipped) + len(result.unexpectedSuccesses)

@@ -12,7 +12,7 @@ import sys
 import tempfile
 import unittest
 
-from .. import contenders, generator, page, table
+from .. import contenders, generator, main_table, page, table
 
 # Each subcommand of the generator, each guarantee, and a workload that needs a peak.
 WORKLOADS = ["produce-6-synced", "steady", "latency", "reads", "commits", "group", "connections"]
@@ -82,3 +82,19 @@ class Smoke(unittest.TestCase):
     def test_report_can_be_made_again_from_its_results(self) -> None:
         self.assertEqual(page.page(self.results), self.page)
         self.assertEqual(list(table.lines(self.results)), self.done.stdout.splitlines()[: len(list(table.lines(self.results)))])
+
+
+class Clients(unittest.TestCase):
+    def test_load_ottla_and_fill_the_main_table(self) -> None:
+        """Only with OTTLA_TEST_LONG, all loads run, and on Kafka too."""
+        names, kinds = (list(main_table.ROWS), "kafka,ottla") if os.environ.get("OTTLA_TEST_LONG") else (["librdkafka", "three-nodes"], "ottla")
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory(prefix="bench-smoke-")))
+        command = [
+            sys.executable, "-m", "bench", "--only", *names, "--brokers", kinds, "--rounds", "1", "--seconds", "0.5", "--long-seconds", "1", "--warmup", "0",
+            "--json", str(folder / "r.json"), "--html", str(folder / "r.html"),
+        ]
+        done = subprocess.run(command, stdout=subprocess.PIPE, text=True, env={**os.environ, "PYTHONPATH": str(contenders.ROOT / "scripts")}, timeout=1800)
+        self.assertEqual(done.returncode, 0, done.stdout)
+        of_ottla = [row[main_table.HEAD.index("Ottla")] for row in main_table.cells(json.loads((folder / "r.json").read_text()))]
+        self.assertEqual(len(of_ottla), sum(len(main_table.ROWS[name]) for name in names))
+        self.assertNotIn("-", of_ottla)

@@ -43,6 +43,7 @@ class SleepingBroker:
         self.configured.append((name, configs))
 
     dead = contenders.Contender.dead
+    pids = contenders.Contender.pids
     data_folder = contenders.Contender.data_folder
 
     @property

@@ -9,6 +9,8 @@ import tempfile
 import unittest
 from unittest import mock
 
+import doc_tables
+
 from .. import cli
 from . import support
 
@@ -72,6 +74,46 @@ class CommandLine(unittest.TestCase):
             code, _, err = self.bench(*arguments)
             self.assertEqual(code, 2, arguments)
             self.assertIn(said, err)
+
+    def test_keeps_the_earlier_runs_if_it_crashes(self) -> None:
+        with mock.patch("bench.runner.Run.broker_memory", side_effect=MemoryError), self.assertRaises(MemoryError):
+            self.measure("--only", "produce-6", "connections", "--rounds", "1")
+        results = cli.stored(f"{self.folder}/r.json")
+        self.assertEqual((results["interrupted"], len(results["workloads"][0]["runs"])), (True, 2))
+
+    def test_resumes_with_the_load_that_failed(self) -> None:
+        arguments = ("--only", "java-64k", "java-64k-synced", "--rounds", "1")
+        with mock.patch("bench.clients.full_speed", side_effect=[{"cpu": 6}, {"cpu": 2}, OSError("the disk is full"), {"cpu": 1}]):
+            self.assertEqual(self.measure(*arguments)[0], 1)
+        with mock.patch("bench.clients.full_speed", side_effect=[{"cpu": 8}, {"cpu": 2}]):
+            code, out, _ = self.measure(*arguments, "--resume", f"{self.folder}/r.json")
+        self.assertEqual(code, 0)
+        self.assertIn("3.00  3: reached", out)
+        self.assertIn("4.00  5: missed", out)
+
+    def test_compares_two_programs_in_turns(self) -> None:
+        self.enterContext(mock.patch("bench.contenders.versions", return_value={"old program": "sha256 0"}))
+        with mock.patch("bench.clients.full_speed", side_effect=2 * [{"cpu": 3}, {"cpu": 2}]):
+            _, out, _ = self.measure("--only", "java-64k", "--against", "/bin/true")
+        self.assertIn("1.50 old/Ottla", out)
+        self.assertEqual([getattr(broker, "program", None) for broker in support.SleepingBroker.made[-2:]], ["/bin/true", None])
+        self.assertEqual(self.bench("--readme", f"{self.folder}/r.json")[0], 2)
+
+    def test_publishes_only_the_tables_that_were_measured(self) -> None:
+        root = pathlib.Path(self.folder)
+        (root / "docs").mkdir()
+        for page in ("README.md", "docs/benchmarks.md"):
+            (root / page).write_text((cli.ROOT / page).read_text())
+        self.enterContext(mock.patch("doc_tables.ROOT", root))
+        self.enterContext(mock.patch("sys.argv", ["doc_tables.py", "bench", f"{self.folder}/r.json"]))
+        self.enterContext(mock.patch("bench.clients.full_speed", return_value={"cpu": 777}))
+        for workload, changed in (("java-64k", ["bench-main", "bench-figures"]), ("produce-6", ["bench"])):
+            before = {name: doc_tables.around(name)[1] for name in ("bench", "bench-main", "bench-figures")}
+            self.measure("--only", workload, "--rounds", "1")
+            doc_tables.main()
+            self.assertEqual([name for name, table in before.items() if doc_tables.around(name)[1] != table], changed)
+        self.assertIn("batch.size=65536 (nothing synced) | broker CPU, CPU-s/GB | 777 |", (root / "README.md").read_text())
+        self.assertNotIn(self.folder, (root / "docs/benchmarks.md").read_text())
 
     def test_refuses_results_of_another_format(self) -> None:
         path = pathlib.Path(self.folder, "other.json")

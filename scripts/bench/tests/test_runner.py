@@ -177,10 +177,11 @@ class Warnings(unittest.TestCase):
 
 class Plans(unittest.TestCase):
     def test_keep_the_promised_times(self):
-        for mode, most_s in (("short", 30 * 60), ("full", 60 * 60)):
-            rounds, seconds = cli.MODES[mode]
+        for mode, most_s in (("main", 20 * 60), ("short", 30 * 60), ("full", 90 * 60)):
+            settings = cli.settings_of(cli.parser().parse_args([]), mode)
             # Even if no broker becomes steady.
-            took = runner.plan_s(workloads.chosen(mode, []), contenders.ORDER, rounds, seconds, warm.PATIENCE * cli.WARMUP_S, mode == "full")
+            unsteady_s = 0 if mode == "main" else 2 * (warm.PATIENCE - 1) * cli.WARMUP_S
+            took = runner.plan_s(workloads.chosen(mode, []), settings) + unsteady_s
             self.assertLess(took, most_s)
 
     def test_measure_every_goal_in_full_and_each_goals_first_figure_in_short(self):
