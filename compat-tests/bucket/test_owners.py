@@ -15,8 +15,15 @@ def until_warned(site):
 def back_up(site, target):
     target.parent.mkdir(exist_ok=True)
     ottla("store", "backup", target, "--config", site.node.write_properties())
-    # The next upload then waits for a base that the backup does not know.
-    site.start_again()
+
+
+def restore_at_once(node):
+    """Stops the node, and puts its backup in the place of its folder. That backup knows the last base."""
+    node.kill()
+    backup = node.folder.parent / "backup"
+    ottla("store", "backup", backup, "--config", node.write_properties())
+    node.empty()
+    backup.rename(node.folder / "data")
 
 
 def stay(store, keys, seconds=5):
@@ -103,3 +110,28 @@ def test_an_old_backup_deletes_nothing_until_it_claims_the_bucket(store):
         eventually("what the backup does not know is deleted", lambda: not newer.segments(store))
         eventually("no object is unneeded", lambda: json.loads(site.bucket("check", "--json"))["unneeded_objects"] == 0)
         topic.check([*range(100), *range(1000, 1100)])
+
+
+@Schedule(seconds=25)
+def test_a_restored_cluster_must_claim_the_bucket_but_one_restored_node_need_not(folder):
+    with Site(folder, voters=3) as site:
+        topic = site.create("letters", COLD)
+        topic.fill_cold(1)
+        keys = topic.segments(folder)
+        restore_at_once(site.nodes[3])
+        eventually("the others go on without it", lambda: topic.in_sync() == {1, 2})
+        site.restart(site.nodes[3])
+        eventually("it is back", lambda: topic.in_sync() == {1, 2, 3})
+        eventually("the bucket is the cluster's own", lambda: '"standing":"own"' in site.bucket("check", "--json", code=None))
+
+        for node in site.nodes.values():
+            node.kill()
+        for node in site.nodes.values():
+            restore_at_once(node)
+        site.start_again()
+        topic.check(range(100))
+        site.tool("topics", "--delete", "--topic", "letters")
+        stay(folder, keys)
+        eventually("/why tells of the backup", lambda: "bucket_restored" in why(site.node))
+        site.bucket("claim", "--yes")
+        eventually("the cluster deletes again", lambda: not topic.segments(folder))

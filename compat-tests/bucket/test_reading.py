@@ -121,9 +121,8 @@ def test_offsets_by_time_and_by_name(store):
         site.alter(mixed, "local.retention.ms=-2,remote.log.copy.disable=true")
         site.start_again()
         mixed.write([40, 50])
-        expected = {"latest": 6, "earliest": 0, "max-timestamp": 2, "earliest-local": 4, "latest-tiered": 3, FIRST_MS + 45: 2}
+        expected = {"latest": 6, "earliest": 0, "max-timestamp": 2, "earliest-local": 4, "latest-tiered": 3, "earliest-pending-upload": 4, FIRST_MS + 45: 2}
         same({name: int(site.tool("get-offsets", "--topic", "mixed", "--time", name).split(":")[2]) for name in expected}, expected)
-        same(mixed.offset(EARLIEST_PENDING_UPLOAD), 4)
         site.delete_records(mixed, 3)
         same([mixed.offset(name) for name in (EARLIEST, FIRST_MS, FIRST_MS + 45, MAX_TIMESTAMP)], [3, 3, 5, 5])
 

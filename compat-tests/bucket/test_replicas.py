@@ -1,6 +1,6 @@
 """A replica without records copies only the tail, and can then lead."""
 
-from kit import COLD, EARLIEST, EARLIEST_LOCAL, LIMIT_S, MIB, Site, metric, same
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, LIMIT_S, MIB, Site, metric, same, why
 from nodes import eventually, until
 from runner import Schedule
 
@@ -39,6 +39,23 @@ def test_a_new_replica_copies_only_the_tail(store):
         topic.check([*range(100), *range(800, 1100)])
         with store.away():
             table.check(range(300))
+
+
+def test_a_new_replica_copies_everything_if_the_bucket_was_emptied(folder):
+    with Site(folder, outside=1) as site:
+        topic = site.create("letters", {"segment.ms": 1}, replicas="1")
+        topic.write(range(100))
+        topic.until_archived(100)
+        for node in site.nodes.values():
+            node.kill()
+        for key in folder.sizes():
+            folder.delete(key)
+        site.start_again()
+        eventually("the cluster has noticed", lambda: "bucket_missing" in why(site.nodes[2]))
+        site.reassign(topic, [2])
+        until_in_sync(topic, {2})
+        same(topic.offset(EARLIEST_LOCAL), 0)
+        topic.check(range(100))
 
 
 @Schedule(seconds=15)

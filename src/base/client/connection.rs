@@ -216,6 +216,14 @@ impl Connection {
         self.decode_reply::<R>(reply, version)
     }
 
+    /// As [`Self::send`], for a version that the library does not know. It must have the fields of the library's newest.
+    pub async fn send_newer<R: Request>(&self, request: &R, version: i16) -> Result<R::Response, ClientError> {
+        let mut body = BytesMut::new();
+        self.encode_body(request, R::VERSIONS.max, &mut body)?;
+        let reply = self.begin(R::KEY, version, smallvec![body.freeze()])?.wait(self.request_timeout).await?;
+        self.decode_reply::<R>(reply, R::VERSIONS.max)
+    }
+
     async fn exchange<R: Request>(&self, request: &R, version: i16) -> Reply {
         let mut body = BytesMut::new();
         self.encode_body(request, version, &mut body)?;

@@ -242,7 +242,7 @@ impl Comparison {
                     "a decision: node {id} leads a metadata quorum that has less than this backup, and in which this node has no vote. To go on with the backup, start node {id} with a backup of its own or an empty folder. To go on without it, start this node with an empty folder"
                 ));
             }
-            return Ok(Outcome { floor: leader.last, term: next_term, voters: None });
+            return Ok(Outcome { floor: leader.last, term: next_term, voters: None, has_leader: true });
         }
         // Of equal logs, this node's own is the last.
         let longest = all().filter(|answer| answer.is_voter()).max_by_key(|answer| answer.last);
@@ -255,7 +255,7 @@ impl Comparison {
         self.check_complete(&expected, answers, failures)?;
         let Some(floor) = longest.and_then(|longest| longest.last) else {
             return match own.last {
-                None => Ok(Outcome { floor: None, term: next_term, voters: None }),
+                None => Ok(Outcome { floor: None, term: next_term, voters: None, has_leader: false }),
                 Some(_) => Err("a controller that has a vote and the metadata: this one had no vote. Restore the backup of a voter".to_owned()),
             };
         };
@@ -267,7 +267,7 @@ impl Comparison {
         };
         let are_too_few = is_own && !self.backup.membership.get_joint_config().iter().all(can_elect);
         let term = next_term.max(floor.leader_id.term + TERM_JUMP);
-        Ok(Outcome { floor: Some(floor), term, voters: are_too_few.then_some(present) })
+        Ok(Outcome { floor: Some(floor), term, voters: are_too_few.then_some(present), has_leader: false })
     }
 
     fn check_complete(

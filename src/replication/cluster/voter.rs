@@ -144,7 +144,7 @@ impl Voter {
         if let Some(own) = voters.get(&network.member.node_id) {
             network.addresses.set_own(own);
         }
-        let (member, floor) = (network.member, restored::floor(&*store)?);
+        let (member, floor, resumed_at) = (network.member, restored::floor(&*store)?, restored::resumed_at(&*store)?);
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
         let was_second = is_alone && was_second(&*store);
@@ -166,6 +166,7 @@ impl Voter {
             bootstrap: bootstrap(&cluster_id, features, elections.min_in_sync, users),
             commit_latency_ms: commit_latency_ms.clone(),
             inheritance: inheritance.clone(),
+            resumed_at,
             caught_up_in: None,
         };
         // Not among the tasks: it ends when the last proposal is answered.

@@ -381,7 +381,10 @@ impl ReplicaManager {
         let partition = Arc::new(Partition::open(store.clone(), row, parts));
         if let Some(archive) = &wanted.archive {
             partition.set_archive(archive, &self.archiving);
-            if row.log_end_offset == 0 && self.options.config.load().follower_fetch_last_tiered_offset_enable {
+            // If the bucket is lost or another cluster's, the leader's disk may have the last copy.
+            let may_skip = self.options.config.load().follower_fetch_last_tiered_offset_enable
+                && self.archiving.may_evict.load(Ordering::Acquire);
+            if row.log_end_offset == 0 && may_skip {
                 partition.skip_archive();
             }
         }

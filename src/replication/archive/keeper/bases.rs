@@ -61,6 +61,7 @@ impl Bases {
         let standing = match (owner.confirmed, others) {
             (Some(own), Some(others)) if others > own.generation => Standing::Ousted,
             (Some(own), _) if listed.contains(&own) && others == Some(own.generation) => Standing::Shared,
+            (Some(own), _) if listed.contains(&own) && owner.is_restored => Standing::Restored,
             (Some(own), _) if listed.contains(&own) => Standing::Own,
             (_, Some(_)) => Standing::Foreign,
             (_, None) if has_segments => Standing::Missing,

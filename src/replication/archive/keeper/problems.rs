@@ -35,6 +35,11 @@ impl Problem {
                 "another cluster has written to the bucket, probably a copy or the original of this one: uploads go on, but nothing is deleted there",
                 "stop the one that you do not need, and run `ottla bucket claim` on the one that stays",
             ),
+            Standing::Restored => (
+                "bucket_restored",
+                "this cluster has started from a backup or a copied folder, and its original may need objects in the bucket: uploads go on, but nothing is deleted there",
+                "if the original is gone for good, run `ottla bucket claim`",
+            ),
             Standing::Foreign => (
                 "bucket_foreign",
                 "the bucket belongs to another cluster, or this one is an old backup or copy: nothing is uploaded or deleted there, and all records stay on the disks",

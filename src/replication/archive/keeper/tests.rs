@@ -13,7 +13,7 @@ use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::cluster::metadata::format::FEATURE;
 use crate::cluster::metadata::owner::OwnerChange;
 use crate::cluster::metadata::record::Record;
-use crate::cluster::quorum::storage::MemoryQuorumStore;
+use crate::cluster::quorum::storage::{MemoryQuorumStore, QuorumStorage};
 use crate::cluster::{Decision, MetadataImage, PartitionState, fixtures};
 use crate::config::{BrokerConfig, Settings};
 use crate::sim::bucket::{Faults, MemoryBucket};
@@ -40,11 +40,14 @@ impl Node {
 
     /// A new process with the archive and the owner of `backup`.
     async fn from_backup(bucket: &MemoryBucket, backup: &MetadataImage, faults: Faults) -> Self {
-        let mut options = fixtures::options(1, Arc::new(MemoryQuorumStore::default()));
+        Self::open(bucket, Arc::default(), records_of(backup), faults).await
+    }
+
+    async fn open(bucket: &MemoryBucket, store: Arc<MemoryQuorumStore>, records: Vec<Record>, faults: Faults) -> Self {
+        let mut options = fixtures::options(1, store);
         options.features.insert(FEATURE.into(), ARCHIVES_SINCE.into());
         options.timing.session_ms = 1_000_000_000;
         let cluster = Cluster::open(options).await.unwrap();
-        let records = records_of(backup);
         cluster.propose(|_| Decision { records, reply: () }).await.unwrap();
         let mut settings = Settings::default();
         for (name, interval) in [("delete", INTERVAL), ("sweep", SWEEP_INTERVAL)] {
@@ -61,6 +64,11 @@ impl Node {
         node.tasks.spawn(Arc::clone(&node.keeper).run());
         sleep(10 * TICK).await;
         node
+    }
+
+    async fn kill(mut self) {
+        self.tasks.abort_all();
+        self.keeper.cluster.close().await;
     }
 
     async fn copy(&self, bucket: &MemoryBucket) -> Self {
@@ -355,6 +363,29 @@ async fn an_old_backup_deletes_nothing() {
         rest().await;
         assert_eq!((restored.problems(), restored.objects.requests().deletes), (vec!["bucket_shared"], 0));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_that_knows_the_last_base_deletes_nothing_until_a_claim() {
+    let (bucket, store) = (MemoryBucket::default(), Arc::new(MemoryQuorumStore::default()));
+    let start = |records| Node::open(&bucket, Arc::clone(&store), records, Faults::default());
+    let mut node = start(records_of(&MetadataImage::default())).await;
+    let known = node.add(1).await;
+    // The backup lacks its commit.
+    let later = node.upload().await.oldest;
+    store.mark_restored().unwrap();
+    for _ in 0..2 {
+        node.kill().await;
+        node = start(Vec::new()).await;
+        rest().await;
+        assert_eq!(within(&bucket, SEGMENTS), keys(&[known[0], later]));
+        assert_eq!((node.problems(), node.rights()), (vec!["bucket_restored"], (true, true)));
+    }
+    node.keeper.claim().await.unwrap();
+    node.kill().await;
+    let node = start(Vec::new()).await;
+    rest().await;
+    assert_eq!((node.problems(), within(&bucket, SEGMENTS)), (vec![], keys(&known)));
 }
 
 #[tokio::test(start_paused = true)]

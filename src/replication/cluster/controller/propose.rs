@@ -15,6 +15,7 @@ use crate::cluster::decide::Decision;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::owner::OwnerChange;
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::{Command, Record};
 use crate::cluster::quorum::elect::LeaderWatch;
@@ -50,6 +51,8 @@ pub(crate) struct Proposer {
     pub bootstrap: Vec<Record>,
     /// The newest metadata of Kafka that this node knows.
     pub inheritance: Option<Arc<Inheritance>>,
+    /// If the metadata still end at this offset, the cluster goes on from a backup.
+    pub resumed_at: Option<i64>,
     pub commit_latency_ms: Arc<Sampled>,
     /// The term in which this leader has seen all that came before.
     pub caught_up_in: Option<u64>,
@@ -184,6 +187,10 @@ impl Proposer {
             let contacts = &self.majority.network.contacts;
             let mut records = versions::for_all_members(self.bootstrap.clone(), &self.raft, contacts);
             records.extend(self.inheritance.iter().flat_map(|inheritance| &inheritance.records).cloned());
+            batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
+        } else if self.resumed_at == Some(batch.base_offset) {
+            // The next leader may be a node that was not restored, so the metadata must say it.
+            let records = vec![Record::OwnerChanged(OwnerChange::Restored)];
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
         }
         batch

@@ -36,12 +36,14 @@ pub enum Standing {
     Ousted,
     /// It has no base, but the metadata has archives.
     Missing,
+    /// It looks like our own, but see [`Owner::is_restored`].
+    Restored,
 }
 
 impl Standing {
     /// Whether our segments are safe in the bucket.
     pub fn keeps_segments(self) -> bool {
-        matches!(self, Self::Own | Self::Shared)
+        matches!(self, Self::Own | Self::Shared | Self::Restored)
     }
 }
 
@@ -55,6 +57,9 @@ pub struct Owner {
     /// The last announced round of each writer. It stands for all earlier ones, because a late PUT can bring a deleted
     /// base back at any time.
     pub writers: BTreeMap<Uuid, i64>,
+    /// The cluster has gone on from a backup or a copy, and has not claimed the bucket since. The original may have
+    /// uploaded segments after its last base, or may start again.
+    pub is_restored: bool,
 }
 
 /// The order is part of the stored form.
@@ -70,6 +75,8 @@ pub enum OwnerChange {
     /// Also written without a change: its commit proves that the keeper has the newest metadata.
     Found(Standing),
     WriterForgotten(Uuid),
+    /// The first record after those of a backup.
+    Restored,
 }
 
 impl Owner {
@@ -85,13 +92,14 @@ impl Owner {
             OwnerChange::Confirmed { base, is_first } => {
                 self.confirmed = Some(base);
                 if is_first {
-                    self.first_round = base.round;
+                    (self.first_round, self.is_restored) = (base.round, false);
                 }
             }
             OwnerChange::Found(standing) => self.standing = standing,
             OwnerChange::WriterForgotten(writer) => {
                 self.writers.remove(&writer);
             }
+            OwnerChange::Restored => self.is_restored = true,
         }
     }
 }

@@ -43,6 +43,12 @@ pub(crate) fn floor(store: &dyn QuorumStorage) -> Result<Option<LogId>, ClusterE
     }
 }
 
+/// See [`QuorumSlot::ResumedAt`].
+pub(crate) fn resumed_at(store: &dyn QuorumStorage) -> Result<Option<i64>, ClusterError> {
+    let stored = store.slot(QuorumSlot::ResumedAt).map_err(failed)?;
+    stored.map(|bytes| decode("the offset of a restored log", &bytes).map_err(failed)).transpose()
+}
+
 /// What a store has, read without Raft.
 pub struct Backup {
     pub(crate) last: Option<LogId>,
@@ -102,6 +108,8 @@ pub(crate) struct Outcome {
     pub term: u64,
     /// The voters from now on, if too few of those in the log are left to elect a leader.
     pub voters: Option<BTreeMap<MemberId, BasicNode>>,
+    /// Whether the others have a leader. Then the quorum has forgotten nothing.
+    pub has_leader: bool,
 }
 
 /// Stores the outcome, whole or not at all. After a crash before that, the voter compares itself again.
@@ -111,12 +119,14 @@ pub(crate) fn conclude(
     backup: &Backup,
     outcome: Outcome,
 ) -> Result<(), ClusterError> {
-    let Outcome { floor, mut term, voters } = outcome;
+    let Outcome { floor, mut term, voters, has_leader } = outcome;
     let mut writes = Vec::new();
     if backup.last != floor {
         writes.extend([QuorumWrite::Clear, QuorumWrite::Slot(QuorumSlot::Member, encode(&member).map_err(failed)?)]);
         let birth = store.slot(QuorumSlot::Birth).map_err(failed)?;
         writes.extend(birth.map(|birth| QuorumWrite::Slot(QuorumSlot::Birth, birth)));
+    } else if !has_leader && backup.image.owner().confirmed.is_some() {
+        writes.push(QuorumWrite::Slot(QuorumSlot::ResumedAt, encode(&backup.image.offset()).map_err(failed)?));
     }
     if let (Some(voters), Some(last)) = (voters, floor) {
         let membership = openraft::Membership::new(vec![voters.keys().copied().collect()], voters);

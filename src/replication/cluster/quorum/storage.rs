@@ -62,6 +62,8 @@ pub enum QuorumSlot {
     Restored = 6,
     /// When the store's folder was made, by the file system. A copy has another time.
     Birth = 7,
+    /// The metadata offset of the backup, if a cluster with a bucket has gone on from it.
+    ResumedAt = 8,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.
