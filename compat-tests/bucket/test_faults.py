@@ -4,7 +4,26 @@ import json
 import shutil
 
 import kafka
-from kit import COLD, EARLIEST, LATEST, LIMIT_S, MIB, RECORD_BYTES, SEAM, SEED, Site, first_offset, metric, number_of, ottla, same, says, value_of, why
+from kit import (
+    COLD,
+    EARLIEST,
+    EARLIEST_LOCAL,
+    LATEST,
+    LIMIT_S,
+    MIB,
+    RECORD_BYTES,
+    SEAM,
+    SEED,
+    Site,
+    first_offset,
+    metric,
+    number_of,
+    ottla,
+    same,
+    says,
+    value_of,
+    why,
+)
 from nodes import eventually
 from proxy import PASSING_FAULTS, Fault, sometimes
 from runner import Schedule
@@ -88,6 +107,21 @@ def test_deleting_records_is_the_way_out_when_the_newest_object_is_lost(store):
         topic.until_evicted(300)
         topic.check(range(200, 300), 200)
         site.bucket("check")
+
+
+def test_local_retention_waits_while_the_folder_has_vanished(folder):
+    with Site(folder) as site:
+        topic = site.create("letters", {"segment.ms": 1})
+        topic.write(range(100))
+        topic.until_archived(100)
+        moved = folder.root.rename(folder.root.with_name(f"{folder.root.name}-moved"))
+        eventually("the broker has noticed", lambda: "mount its drive" in why(site.node))
+        site.alter(topic, "local.retention.ms=1")
+        failed = metric(site.node, "ottla_bucket_errors_total", "list")
+        eventually("many rounds pass", lambda: metric(site.node, "ottla_bucket_errors_total", "list") > failed + 15)
+        same(topic.offset(EARLIEST_LOCAL), 0)
+        moved.rename(folder.root)
+        topic.until_evicted(100)
 
 
 def write_until_refused(topic, first, most):

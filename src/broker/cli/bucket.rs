@@ -170,7 +170,7 @@ fn claim_text(report: &ClaimReport) -> String {
     let will = if report.claimed { "will" } else { "would" };
     let _ = writeln!(
         out,
-        "This cluster {will} delete {} objects ({} bytes) that it does not need, beginning in {} s.",
+        "This cluster {will} delete {} objects ({} bytes) that it does not need, beginning in {} s. After a restore or a lost disk, they may be the only copy of records.",
         report.rest.unneeded_objects, report.rest.unneeded_bytes, report.deletes_after_seconds
     );
     let _ =
@@ -178,7 +178,7 @@ fn claim_text(report: &ClaimReport) -> String {
     if report.lost_archive_count > 0 {
         let _ = writeln!(
             out,
-            "The bucket has no segment of these partitions ({}). They {will} keep only what the disks have, and upload that again:",
+            "The bucket has no segment of these partitions ({}). They {will} keep only what their leaders' disks have, and upload that again. The other replicas {will} delete older records, so the largest replica (`ottla log-dirs`) must lead before a claim:",
             report.lost_archive_count
         );
         for archive in &report.lost_archives {

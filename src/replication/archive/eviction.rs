@@ -58,6 +58,10 @@ async fn evict(archiver: &Archiver, partition: &Partition, start_offset: i64) ->
     if older_than_ms.is_none() && keep_bytes.is_none() {
         return Ok(());
     }
+    // The disk may have the last copy. It stays until the disk budget needs the space.
+    if archiver.replicas.bucket().is_some_and(|bucket| bucket.objects().has_vanished()) {
+        return Ok(());
+    }
     // Kafka's files stay until `ottla adopt --finish`, so nothing would be won.
     let place = log.place();
     let store = archiver.replicas.stores().iter().find(|store| place.is_in(store));

@@ -116,7 +116,7 @@ impl Archiver {
                         }
                         Work::Retention => "cannot delete old records in the bucket; trying again",
                         Work::Recovery => {
-                            "this replica lacks records that are in the bucket, and waits for them; to give them up, set the topic's remote.storage.enable=false and remote.log.delete.on.disable=true"
+                            "this replica lacks records that are in the bucket, and waits for them; check this node's ottla.bucket.url and the bucket. To give them up, set the topic's remote.storage.enable=false and remote.log.delete.on.disable=true"
                         }
                     };
                     warn!(%topic, partition = index, %error, "{consequence}");

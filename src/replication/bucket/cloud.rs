@@ -216,6 +216,10 @@ impl Objects for Cloud {
         self.walk(folder).map_err(BucketError::from).boxed()
     }
 
+    fn has_vanished(&self) -> bool {
+        matches!(&*self.place, Place::Folder(folder) if folder.has_vanished())
+    }
+
     fn delete(&self, keys: Vec<String>) -> BoxFuture<Result<(), BucketError>> {
         let cloud = self.clone();
         Box::pin(async move {

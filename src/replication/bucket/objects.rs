@@ -27,6 +27,11 @@ pub trait Objects: Send + Sync + 'static {
 
     /// A missing object is no error.
     fn delete(&self, keys: Vec<String>) -> BoxFuture<Result<(), BucketError>>;
+
+    /// Whether the last request has found nothing where the bucket should be. It may be lost, or only not mounted.
+    fn has_vanished(&self) -> bool {
+        false
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,8 +11,9 @@ const ID: TopicIdPartition = TopicIdPartition { topic_id: Uuid::from_u128(7), pa
 
 /// With nothing in memory. It holds 16 blocks.
 fn open(objects: &Arc<MemoryBucket>) -> Arc<Bucket> {
-    let mut config = BrokerConfig::new(Settings::default()).unwrap();
-    config.bucket_memory_bytes = 1024 * 1024;
+    let mut settings = Settings::default();
+    settings.apply_override("ottla.bucket.memory.bytes=1048576").unwrap();
+    let config = BrokerConfig::new(settings).unwrap();
     Bucket::new(objects.clone(), "c".into(), Arc::new(ArcSwap::from_pointee(config)))
 }
 

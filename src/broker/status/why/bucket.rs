@@ -112,7 +112,7 @@ fn recovery(report: &Report) -> Option<Finding> {
 
 fn lost(broker: &Broker) -> Vec<Finding> {
     let image = broker.cluster.image();
-    let advice = "`ottla bucket check` lists all such objects with their offsets. Restore them from a version or a copy of the bucket. Or let consumers seek behind them, or give them up with kafka-delete-records";
+    let advice = "`ottla bucket check --read-all` lists all such objects with their offsets. Restore them from a version or a copy of the bucket. Or let consumers seek behind them, or give them up with kafka-delete-records";
     let findings = lost_objects(broker).into_iter().filter_map(|(name, error)| {
         let (topic, partition) = (image.topic_name(&name.id.topic_id)?, name.id.partition);
         let sentence = format!("records of {topic}-{partition} cannot be read: {error}");

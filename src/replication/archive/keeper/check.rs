@@ -71,7 +71,7 @@ impl CheckReport {
         }
         let other_way = match chain.whole {
             Some(_) => "upload the topic again from the disks: set remote.storage.enable=false with remote.log.delete.on.disable=true, wait until its objects are gone, and remove both".to_owned(),
-            None => format!("give up all records below offset {} with `ottla delete-records`", offsets.end),
+            None => format!("copy its records with a consumer at once, if a disk still has them (`ottla get-offsets --time earliest-local`). The last way out is to give up all records below offset {} with `ottla delete-records`", offsets.end),
         };
         self.faults.push(Fault {
             what: if matches!(error, BucketError::Missing { .. }) { "missing" } else { "damaged" }.to_owned(),

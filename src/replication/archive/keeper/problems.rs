@@ -43,7 +43,7 @@ impl Problem {
             Standing::Foreign => (
                 "bucket_foreign",
                 "the bucket belongs to another cluster, or this one is an old backup or copy: nothing is uploaded or deleted there, and all records stay on the disks",
-                "give this cluster its own ottla.bucket.url; or, if the other one is gone for good, run `ottla bucket claim`",
+                "give a new cluster its own ottla.bucket.url. A restored one needs this bucket: if its original is gone for good, run `ottla bucket claim`",
             ),
             Standing::Ousted => (
                 "bucket_ousted",
@@ -95,8 +95,7 @@ impl Failures {
             Duty::Sight => "cannot read this cluster's mark in the bucket, so this node uploads nothing",
             Duty::OldBases | Duty::Segments => "cannot delete unneeded objects in the bucket",
         };
-        let advice =
-            "check the bucket, and this node's rights to list, read, write and delete there; it tries again by itself";
+        let advice = "check the bucket, its free space, and this node's rights to list, read, write and delete there; it tries again by itself";
         Some(Problem { what: "bucket_keeper", sentence: format!("{effect}: {error}"), advice })
     }
 }

@@ -38,6 +38,7 @@ const ATTEMPTS: usize = 10;
 pub(super) struct Folder {
     root: PathBuf,
     was_in_use: AtomicBool,
+    has_vanished: AtomicBool,
     calls: Arc<Semaphore>,
 }
 
@@ -49,7 +50,16 @@ struct PartialFile {
 
 impl Folder {
     pub fn new(root: PathBuf) -> Self {
-        Self { root, was_in_use: AtomicBool::new(false), calls: Arc::new(Semaphore::new(MAX_CALLS)) }
+        Self {
+            root,
+            was_in_use: AtomicBool::new(false),
+            has_vanished: AtomicBool::new(false),
+            calls: Arc::new(Semaphore::new(MAX_CALLS)),
+        }
+    }
+
+    pub fn has_vanished(&self) -> bool {
+        self.has_vanished.load(Ordering::Acquire)
     }
 
     /// Runs work that blocks.
@@ -92,9 +102,11 @@ impl Folder {
         for name in WITNESSES {
             if exists(&self.root.join(name))? {
                 self.was_in_use.store(true, Ordering::Release);
+                self.has_vanished.store(false, Ordering::Release);
                 return Ok(());
             }
         }
+        self.has_vanished.store(true, Ordering::Release);
         match exists(&self.root)? {
             true if !expects_use => Ok(()),
             true => {

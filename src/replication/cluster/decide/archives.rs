@@ -128,6 +128,7 @@ pub(super) fn check_policy(image: &MetadataImage, resource: &ConfigResource, aft
     Err(ApiError::new(
         ResponseError::InvalidConfig,
         "The topic cannot become compacted, because some of its records may be only in the bucket. Copy them to a new \
-         topic. Or first set remote.storage.enable=false and remote.log.delete.on.disable=true, which deletes them.",
+         topic. Or first set remote.storage.enable=false and remote.log.delete.on.disable=true, which deletes them \
+         within some seconds, and try again then.",
     ))
 }
