@@ -143,7 +143,7 @@ pub trait StoreSpace: StoreStatus {
     /// number is at most one second old.
     fn used_bytes(&self) -> u64;
 
-    /// How much of [`Self::used_bytes`] is dead, but shares a file with live records.
+    /// How much of [`Self::used_bytes`] has no live records, but shares a file with some, or is in one that is being filled.
     fn trapped_bytes(&self) -> u64 {
         0
     }

@@ -372,7 +372,7 @@ pub enum StoreError {
     #[error("append at offset {got} to {local_id:?}, whose end offset is {expected}")]
     OffsetGap { local_id: LocalId, expected: i64, got: i64 },
     #[error(
-        "the log directory is low on space: {free_bytes} bytes free, {needed_bytes} needed before it takes records again"
+        "the log directory is low on space: {free_bytes} bytes free, {needed_bytes} needed before it takes records again (the disk or ottla.disk.budget.bytes is full)"
     )]
     LowSpace { free_bytes: u64, needed_bytes: u64 },
     #[error("the store is read-only since a write failed ({reason}); find the cause, then restart the broker")]

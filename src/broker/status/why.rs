@@ -247,7 +247,7 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
             Health::LowSpace { free_bytes, needed_bytes } => findings.push(Finding::new(
                 "low_space",
                 format!("log directory {path} has {free_bytes} bytes free, but needs {needed_bytes} to accept records"),
-                "make space: delete topics or records, or enlarge the volume; the broker then accepts records again by itself",
+                "make space: delete topics or records, enlarge the volume, or raise ottla.disk.budget.bytes if it is set; the broker then accepts records again by itself",
             )),
         }
     }

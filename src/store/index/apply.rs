@@ -175,10 +175,16 @@ impl Applier {
         self.own_files().map(|file| file.length_bytes).sum()
     }
 
-    /// The dead bytes in files that also have live records. Only a copy of the live ones frees them.
+    /// The dead bytes that no checkpoint frees: their files also have live records, or the mover still fills them.
     pub(crate) fn trapped_bytes(&self) -> u64 {
+        let filling = self.filling.iter().filter_map(|file_id| self.files.get(file_id));
         let files = self.own_files().filter(|file| file.live_bytes > 0);
+        let files = files.chain(filling.filter(|file| file.live_bytes == 0));
         files.map(|file| file.length_bytes.saturating_sub(file.live_bytes)).sum()
+    }
+
+    pub(crate) fn live_bytes_in(&self, file_id: u64) -> u64 {
+        self.files.get(&file_id).map_or(0, |file| file.live_bytes)
     }
 
     /// Whether the next checkpoint can free a file.

@@ -170,7 +170,12 @@ impl Mover {
                 collected => collected?,
             }
         }
-        self.move_runs(round.runs)
+        self.move_runs(round.runs)?;
+        // Only a full file can be deleted or emptied.
+        if self.shared.writer.is_short_of_space() {
+            self.close_output();
+        }
+        Ok(())
     }
 
     /// Adds the live runs of a file to the round. Moves them whenever it is full.

@@ -11,6 +11,9 @@ use crate::reclaim::spare;
 
 /// The smallest size of a record file, so that small stores do not need a new file all the time.
 const SMALLEST_FILE_BYTES: u64 = 16 * 1024 * 1024;
+/// A small budget needs smaller files, down to this size: each counts in full until its last record is deleted.
+const SMALLEST_BUDGET_FILE_BYTES: u64 = 1024 * 1024;
+const FILES_OF_A_BUDGET: u64 = 32;
 /// On a full disk.
 const TINY_FILE_BYTES: u64 = 64 * 1024;
 /// A record file has about 1/64 of the size of all live records. So the dead records that share a file with live ones, and the space allocated in advance, stay
@@ -115,7 +118,9 @@ impl Writer {
         let for_speed = (self.bytes_per_s * FAST_FILE_TIME.as_secs_f64()) as u64;
         let for_speed = for_speed.min(FAST_FILE_BYTES).min(self.shared.budget_bytes() / FILES_OF_A_STORE);
         let size = (self.applier.live_bytes() / FILES_OF_A_STORE).max(for_speed);
-        let size = size.clamp(SMALLEST_FILE_BYTES.min(largest), largest);
+        let for_budget = self.shared.budget_bytes() / FILES_OF_A_BUDGET;
+        let smallest = for_budget.clamp(SMALLEST_BUDGET_FILE_BYTES, SMALLEST_FILE_BYTES);
+        let size = size.clamp(smallest.min(largest), largest);
         size.max(needed + FILE_HEADER_BYTES as u64)
     }
 }

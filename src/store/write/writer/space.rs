@@ -65,7 +65,10 @@ impl Writer {
         let condemned_bytes: u64 = dead.map(|file| file.length_bytes).sum();
         let leaving_bytes = condemned_bytes + self.removing_bytes;
         let used_bytes = self.applier.full_bytes() + current_bytes + leaving_bytes;
-        self.shared.note_used_bytes(used_bytes, self.applier.trapped_bytes());
+        // The current file counts in full. A budget that left no room for it would keep producers waiting for ever.
+        let live_bytes = self.current.as_ref().map_or(0, |file| self.applier.live_bytes_in(file.seed.file_id));
+        let trapped_bytes = self.applier.trapped_bytes() + current_bytes.saturating_sub(live_bytes);
+        self.shared.note_used_bytes(used_bytes, trapped_bytes);
     }
 
     /// How long a file without live runs may stay.
