@@ -73,6 +73,11 @@ pub trait LogStore: StoreStatus {
     /// Reads the wanted runs on the store's own threads, and compares their checksums.
     fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>>;
 
+    /// Like [`Self::read`], for runs that nobody will soon read again. Long ones do not enter the page cache.
+    fn read_once(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>> {
+        self.read(request)
+    }
+
     /// Returns the parts that `select` wants, after comparing their checksums. They may end before `max_bytes`. Long
     /// parts may stay in their file until they are sent. Reads may begin only when one of them is awaited, and then all
     /// together.

@@ -313,6 +313,14 @@ impl LogStore for DiskStore {
         })
     }
 
+    fn read_once(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>> {
+        let shared = self.shared.clone();
+        self.pool.run(move || {
+            let read = shared.reader.read_once(&request);
+            read.inspect(|runs| shared.options.metrics.read_from_disk_bytes.increment(bytes_of(runs)))
+        })
+    }
+
     fn read_parts(
         &self,
         request: ReadRequest,

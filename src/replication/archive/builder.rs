@@ -115,7 +115,7 @@ impl<'a> Builder<'a> {
 
     /// Returns at least one batch. It is a copy, so that a slow upload holds none of the store's memory.
     async fn read(&self, range: &ReadRange) -> Result<Bytes, LogError> {
-        let records = self.log.read(range).await?;
+        let records = self.log.read_once(range).await?;
         if records.bytes == 0 {
             // Compaction has left nothing. Readers need a batch that takes them to the end.
             let last_offset = range.end_offset - 1;

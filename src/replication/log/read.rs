@@ -127,6 +127,15 @@ impl PartitionLog {
         }
     }
 
+    /// Like [`Self::read`], for those who pass over much of the log once. It spares the page cache.
+    pub async fn read_once(&self, range: &ReadRange) -> Result<Records, LogError> {
+        if let Some(done) = self.try_read(range) {
+            return done;
+        }
+        let place = self.place();
+        self.select(&place.store.read_once(request(place.local_id, range)).await?, range, MOST_PINNED)
+    }
+
     /// Reads from memory, or queues a read in the store, so that several reads run at the same time. Pass the result to
     /// [`Self::finish_read`].
     ///

@@ -121,3 +121,22 @@ fn only_an_error_that_lasts_is_damage() {
     }
     assert!(matches!(error(Errno::ACCESS), StoreError::UnreadableRun { .. }), "a repair must not remove these");
 }
+
+#[test]
+fn a_single_pass_leaves_the_page_cache_alone_and_notices_damage() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (store, local_id) = filled(folder.path());
+    let (path, run) = place_of(&store, local_id, 3);
+    let file = store.reader().file(run.file_id, crate::io::Through::Cache).expect("the file");
+    file.drop_cache();
+    let request = ReadRequest { local_id, from_offset: 3, end_offset: 4, max_bytes: 1, most_bytes: usize::MAX };
+    let is_cached = || file.is_cached(run.position.next_multiple_of(1 << 16), RUN_BYTES / 4);
+    let runs = block_on(store.read_once(request)).expect("read");
+    assert_eq!(runs[0].pieces.concat(), content(local_id, 3, RUN_BYTES));
+    assert!(!is_cached(), "has the temporary folder direct IO?");
+    block_on(store.read(request)).expect("read");
+    assert!(is_cached());
+
+    File::options().write(true).open(path).expect("open").write_all_at(b"damage", run.position + 9).expect("write");
+    assert!(matches!(block_on(store.read_once(request)), Err(StoreError::BrokenRun { .. })));
+}

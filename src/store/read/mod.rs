@@ -7,6 +7,7 @@
 pub(crate) mod damage_tests;
 mod drop_behind;
 mod loaded;
+mod once;
 mod parts;
 mod read_ahead;
 mod scan;

@@ -1,7 +1,7 @@
 //! Chooses how a consumer's or a follower's runs come out of a record file. The reader collects the [`Facts`], and does
 //! what [`choose`] says.
 //!
-//! The newest runs need no choice: they are in memory. All other readers take [`Way::ReadAhead`].
+//! The newest runs need no choice: they are in memory. Other readers take [`Way::ReadAhead`], or see [`super::once`].
 
 use super::shape::Shape;
 

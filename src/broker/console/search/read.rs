@@ -98,7 +98,7 @@ impl Chunk {
         loop {
             let from_offset = wanted.start.max(partition.start_offset());
             let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: usize::MAX };
-            let read = match Handle::current().block_on(partition.read_anywhere(&range, true)) {
+            let read = match Handle::current().block_on(partition.read_anywhere_once(&range)) {
                 Cold::Ready(read) => read,
                 Cold::Pending(download) => {
                     patience.wait(download.ended())?;

@@ -18,7 +18,7 @@ use crate::cluster::metadata::archive::Archive;
 use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::log::archived::{Archived, ArchivedLog};
-use crate::log::read::{ReadRange, SearchMemory};
+use crate::log::read::{ReadRange, Records, SearchMemory};
 use crate::protocol::records::TimestampOffset;
 use crate::replica::archiving::Archiving;
 use crate::store::Retention;
@@ -122,10 +122,24 @@ impl Partition {
     /// Reads wherever the records are. Waits for the disk, but not for the bucket. Without `wants_aborted`, the aborted
     /// transactions may be missing.
     pub async fn read_anywhere(&self, range: &ReadRange, wants_aborted: bool) -> Cold<Result<Archived, LogError>> {
+        self.read_archived_or(range, wants_aborted, self.log.read(range)).await
+    }
+
+    /// The same with [`crate::log::PartitionLog::read_once`], and with the aborted transactions.
+    pub async fn read_anywhere_once(&self, range: &ReadRange) -> Cold<Result<Archived, LogError>> {
+        self.read_archived_or(range, true, self.log.read_once(range)).await
+    }
+
+    async fn read_archived_or(
+        &self,
+        range: &ReadRange,
+        wants_aborted: bool,
+        local: impl Future<Output = Result<Records, LogError>>,
+    ) -> Cold<Result<Archived, LogError>> {
         if let Some(cold) = self.try_read_archived(range) {
             return cold;
         }
-        let local = self.log.read(range).await.and_then(|records| {
+        let local = local.await.and_then(|records| {
             let aborted = wants_aborted.then(|| self.log.aborted_in_read(range.from_offset, records.end_offset));
             Ok(Archived { aborted: aborted.transpose()?.unwrap_or_default(), records })
         });
