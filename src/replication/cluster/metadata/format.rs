@@ -14,7 +14,7 @@ pub const FIRST_VERSION: u8 = 4;
 
 /// The highest version that this build reads. It rises by one in the first change after a release that adds a kind of record or message, or a variant inside
 /// one, at the end of its list. Kinds that the same release adds share a version.
-pub const NEWEST_VERSION: u8 = 6;
+pub const NEWEST_VERSION: u8 = 7;
 
 /// What a node is told that runs an older version than the cluster has finalised.
 pub const TOO_OLD: &str =
