@@ -120,7 +120,10 @@ def test_an_empty_bucket_is_not_used_until_it_is_claimed(folder):
         cold.until_evicted(300)
         site.start_again()
         warm.check(range(100))
-        same(cold.offset(EARLIEST), 200)
+        # Only a person gives records up.
+        same(cold.offset(EARLIEST), 0)
+        cold.until_unreadable(0)
+        site.delete_records(cold, 200)
         cold.check(range(200, 300), 200)
         site.bucket("check", "--read-all")
 

@@ -94,13 +94,15 @@ def test_a_compacted_topic_stays_on_disk_and_its_archive_shrinks(store):
         site.bucket("check")
 
 
-def test_a_topic_that_has_left_the_disk_cannot_become_compacted(store):
+def test_a_topic_that_has_left_the_disk_comes_back_to_be_compacted(store):
     with Site(store) as site:
         topic = site.create("letters", COLD)
-        written = topic.fill_cold(1)
+        topic.fill_cold(1)
         says(site.alter(topic, "cleanup.policy=compact", check=False), "InvalidConfigurationException", "compact")
         # The broker's default is another way to the same policy.
         site.start_again({"log.cleanup.policy": "compact", "log.roll.ms": 1})
         topic.write([100])
         topic.until_archived(101)
-        topic.check([*written, 100])
+        eventually("the last value of each key is left", lambda: topic.read()[0] >= 90)
+        with store.away():
+            same(topic.read()[-10:], list(range(91, 101)))

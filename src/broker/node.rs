@@ -414,6 +414,7 @@ impl Node {
             Archiver {
                 replicas: Arc::clone(&replicas),
                 cluster: Arc::clone(&cluster),
+                leaders: leaders.clone(),
                 config: broker.shared_config(),
                 clock: Arc::clone(&broker.clock),
             }

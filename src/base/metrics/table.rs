@@ -569,6 +569,8 @@ metrics! {
         "Bytes of records that were written again, to free disk space or by compaction.";
     STORE_USED_BYTES, "ottla_store_used_bytes", Gauge, ["log_dir"], CLOSED,
         "Disk space of all records, including deleted ones that are still on the disk.";
+    LOG_DROPPED_OFFSETS, "ottla_log_dropped_offsets_total", Counter, ["reason"], CLOSED,
+        "Offsets of committed records that this broker has dropped from its disks, by reason: delete_records, retention, full_disk, log_start, diverged, tiering_disabled, evicted or evicted_in_outage.";
     BUCKET_REQUESTS, "ottla_bucket_requests_total", Counter, ["request"], CLOSED,
         "Requests to the bucket: put, get, list or delete. Only a node with a bucket shows this and the next ones.";
     BUCKET_ERRORS, "ottla_bucket_errors_total", Counter, ["request"], CLOSED,

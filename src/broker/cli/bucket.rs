@@ -178,7 +178,7 @@ fn claim_text(report: &ClaimReport) -> String {
     if report.lost_archive_count > 0 {
         let _ = writeln!(
             out,
-            "The bucket has no segment of these partitions ({}). They {will} keep only what their leaders' disks have, and upload that again. The other replicas {will} delete older records, so the largest replica (`ottla log-dirs`) must lead before a claim:",
+            "The bucket has no segment of these partitions ({}). Check ottla.bucket.url. Their leaders {will} upload again what any replica has. Readers of the rest get errors until its objects are back, or until you give it up with `ottla delete-records`:",
             report.lost_archive_count
         );
         for archive in &report.lost_archives {

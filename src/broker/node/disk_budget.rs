@@ -22,6 +22,7 @@ use tracing::{info, warn};
 use crate::api::Broker;
 use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
+use crate::log::removal::Reason;
 use crate::metrics::table;
 use crate::replica::Partition;
 use crate::status::losses::{Danger, Loss, Losses};
@@ -353,7 +354,7 @@ impl Budget {
         if needed == Needed::OnlyInBucket {
             return partition.evict(retention).await;
         }
-        let Some(after) = log.retain(retention).await? else { return Ok(0) };
+        let Some(after) = log.retain(retention, Reason::FullDisk).await? else { return Ok(0) };
         if needed == Needed::BySomebody {
             self.tell_losses(partition, before, after);
         }

@@ -393,7 +393,7 @@ impl World {
         let mut defaults = (*config.topic_defaults).clone();
         (defaults.flush_messages, defaults.min_insync_replicas) = (flush_messages, MIN_IN_SYNC);
         if let Some(remote) = &self.remote {
-            remote.configure(&mut defaults);
+            remote.configure(id, &mut defaults);
         }
         let (config, defaults) = (Arc::new(ArcSwap::from_pointee(config)), Arc::new(defaults));
         let (found, stores) = {
@@ -406,7 +406,9 @@ impl World {
             broker_id: id,
             incarnation_id,
             stores,
-            resolve_config: Arc::new(move |image, _| late_brokers::topic_config(image, &defaults)),
+            resolve_config: Arc::new(move |image, _| {
+                archives::with_overrides(image, late_brokers::topic_config(image, &defaults))
+            }),
             config: Arc::clone(&config),
             sync_sole_replica: true,
             lag_time_max: Duration::from_secs(30),

@@ -15,6 +15,7 @@ use crate::log::LogError;
 use crate::log::append::BatchInfo;
 use crate::log::producers::{AppendOrigin, ProducerError};
 use crate::log::read::ReadRange;
+use crate::log::removal::Reason;
 use crate::peers::leader::LeaderChannel;
 use crate::protocol::record_batch::BatchView;
 use crate::replica::partition::{Acks, ReplicaError};
@@ -111,7 +112,7 @@ impl CoordinatorLog for ReplicaLog {
     fn delete_before(&self, partition: i32, offset: i64) -> BoxFuture<Result<(), AppendError>> {
         let found = self.partition(partition, ANY_EPOCH);
         Box::pin(async move {
-            let moved = found?.log().advance_start_offset(offset).await;
+            let moved = found?.log().advance_start_offset(offset, Reason::DeleteRecords).await;
             moved.map(drop).map_err(|error| AppendError::Storage(error.to_string()))
         })
     }
@@ -211,7 +212,7 @@ async fn load_chunk(
             }
             Err(LogError::Store(error @ StoreError::BrokenRun { run, .. })) => {
                 // Without these records some groups lack their last commits, and would read again what they have read.
-                if partition.leadership().replicas > 1 && !partition.is_lost(run.last_offset) {
+                if partition.has_other_copy(run.base_offset) && !partition.is_lost(run.last_offset) {
                     partition.read_failed(&LogError::Store(error.clone()));
                     return Err(LoadError::Damaged(error.to_string()));
                 }
@@ -270,6 +271,7 @@ mod tests {
             absent: Arc::default(),
             metrics: registry.topic(&"topic".into()),
             isr: IsrMetrics { shrinks: counter.clone(), expands: counter },
+            removals: Arc::default(),
             throttles: Arc::default(),
         };
         let dynamic: Arc<dyn LogStore> = Arc::<MemoryStore>::clone(&store);

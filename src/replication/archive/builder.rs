@@ -1,4 +1,4 @@
-//! Makes segments from the stable records of a leader's log.
+//! Makes segments from stable records.
 
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
@@ -11,6 +11,7 @@ use crate::bucket::Bucket;
 use crate::bucket::segment::{Aborted, Block, Earlier, Footer, Link, Segment};
 use crate::cluster::metadata::archive::Chain;
 use crate::log::append::BatchInfo;
+use crate::log::epochs::Epochs;
 use crate::log::producers::ProducerEntry;
 use crate::log::read::ReadRange;
 use crate::log::transactions::AbortedTransaction;
@@ -35,6 +36,8 @@ pub(super) struct Builder<'a> {
     /// The next segment, as far as it is made.
     segment: Segment,
     earlier: Earlier,
+    blocks: Vec<Block>,
+    parts: Vec<Bytes>,
     producers: BTreeMap<i64, ProducerEntry>,
     pub newest: Option<Link>,
     /// As [`Chain::end_epoch`].
@@ -52,6 +55,8 @@ impl<'a> Builder<'a> {
             bucket,
             segment: Segment { number, leader_epoch, end_offset: offset, ..Segment::default() },
             earlier: Earlier::default(),
+            blocks: Vec::new(),
+            parts: Vec::new(),
             producers: BTreeMap::new(),
             newest: None,
             end_epoch: None,
@@ -66,13 +71,19 @@ impl<'a> Builder<'a> {
         self.earlier = self.bucket.earlier(id, &chain.newest, start_offset).await?;
         self.earlier.push(last);
         self.earlier.trim(start_offset);
-        match self.bucket.footer(id, &last).await {
+        self.take_producers(&last).await?;
+        (self.segment.end_offset, self.segment.bytes_before) = (last.end_offset, last.bytes_to_end());
+        self.newest = Some(chain.newest);
+        Ok(())
+    }
+
+    /// Begins with the producers at the end of this segment.
+    pub async fn take_producers(&mut self, before: &Segment) -> Result<(), ArchiveError> {
+        match self.bucket.footer(self.log.id(), before).await {
             Ok(footer) => self.producers = producers_of(&footer)?.into_iter().collect(),
             Err(error) if error.is_loss() => warn!(%error, "the archive goes on after an object that is lost"),
             Err(error) => return Err(error.into()),
         }
-        (self.segment.end_offset, self.segment.bytes_before) = (last.end_offset, last.bytes_to_end());
-        self.newest = Some(chain.newest);
         Ok(())
     }
 
@@ -80,34 +91,50 @@ impl<'a> Builder<'a> {
         self.segment.end_offset
     }
 
-    /// The next segment. It has `target_bytes` and at most a batch more, or ends at `stable_offset`.
+    /// The next segment, from the log. It has `target_bytes` and at most a batch more, or ends at `stable_offset`.
     pub async fn build(&mut self, stable_offset: i64, target_bytes: u64, now_ms: i64) -> Result<Built, ArchiveError> {
-        let (high, low) = Uuid::new_v4().as_u64_pair();
-        let (base_offset, bytes_before) = (self.end_offset(), self.segment.bytes_to_end());
-        self.segment = Segment { base_offset, bytes_before, bytes: 0, random: high ^ low, ..self.segment };
-        let local_start = self.log.start_offset();
-        if base_offset < local_start && self.newest.is_some() {
-            warn!(partition = %self.log.id(), from = base_offset, to = local_start, "records were deleted from this replica before they were in the bucket");
-        }
-        let (mut blocks, mut parts) = (Vec::new(), Vec::new());
-        while self.end_offset() < stable_offset && self.segment.bytes < target_bytes {
+        self.begin();
+        while self.wants_more(stable_offset, target_bytes) {
             let range = ReadRange {
-                from_offset: self.end_offset().max(local_start),
+                from_offset: self.end_offset(),
                 end_offset: stable_offset,
                 max_bytes: (target_bytes - self.segment.bytes).min(BLOCK_BYTES as u64) as usize,
                 at_least_one: true,
                 most_bytes: usize::MAX,
             };
             let batches = self.read(&range).await?;
-            blocks.push(self.add_block(&batches)?);
-            parts.push(batches);
+            self.add_block(batches)?;
             // Reads from memory do not wait, and requests need this thread.
             tokio::task::yield_now().await;
         }
-        let max_ms = blocks.iter().map(|block| block.max_timestamp_ms).max();
+
+        // This fails if the local start has passed the segment's first offset, so no segment hides a hole.
+        let aborted = self.log.aborted_in_read(self.segment.base_offset, self.end_offset())?;
+        self.seal(aborted, &self.log.epochs()?, now_ms)
+    }
+
+    /// Begins the next segment.
+    pub fn begin(&mut self) {
+        let base_offset = self.end_offset();
+        let bytes_before = self.segment.bytes_to_end();
+        self.segment = Segment { base_offset, bytes_before, bytes: 0, random: random_name(), ..self.segment };
+    }
+
+    pub fn wants_more(&self, end_offset: i64, target_bytes: u64) -> bool {
+        self.end_offset() < end_offset && self.segment.bytes < target_bytes
+    }
+
+    /// Ends the segment. `aborted` has every aborted transaction that touches it.
+    pub fn seal(
+        &mut self,
+        aborted: Vec<AbortedTransaction>,
+        epochs: &Epochs,
+        now_ms: i64,
+    ) -> Result<Built, ArchiveError> {
+        let max_ms = self.blocks.iter().map(|block| block.max_timestamp_ms).max();
         self.segment.max_timestamp_ms = max_ms.filter(|ms| *ms >= 0).unwrap_or(now_ms);
-        let footer = self.footer(blocks, base_offset.max(local_start))?;
-        let parts = footer.seal(&mut self.segment, parts)?;
+        let footer = self.footer(aborted, epochs);
+        let parts = footer.seal(&mut self.segment, std::mem::take(&mut self.parts))?;
         self.earlier.push(self.segment);
         self.newest = Some(Link { segment: self.segment, previous: self.newest.map(|link| link.segment) });
         Ok(Built { segment: self.segment, footer, parts })
@@ -127,17 +154,19 @@ impl<'a> Builder<'a> {
         Ok(batches.freeze())
     }
 
-    fn add_block(&mut self, batches: &[u8]) -> Result<Block, LogError> {
+    pub fn add_block(&mut self, batches: Bytes) -> Result<(), LogError> {
         let (base_offset, position, mut max_timestamp_ms) = (self.end_offset(), self.segment.bytes, -1);
-        for batch in Batches::new(batches) {
+        for batch in Batches::new(&batches) {
             let batch = batch?;
             max_timestamp_ms = max_timestamp_ms.max(batch.header.max_timestamp_ms);
             self.add_batch(&batch);
         }
         self.segment.bytes += batches.len() as u64;
         // A batch's own length has 31 bits.
-        let (bytes, crc) = (batches.len() as u32, crc32c(batches));
-        Ok(Block { base_offset, end_offset: self.end_offset(), max_timestamp_ms, position, bytes, crc })
+        let (bytes, crc) = (batches.len() as u32, crc32c(&batches));
+        self.blocks.push(Block { base_offset, end_offset: self.end_offset(), max_timestamp_ms, position, bytes, crc });
+        self.parts.push(batches);
+        Ok(())
     }
 
     fn add_batch(&mut self, batch: &BatchView<'_>) {
@@ -159,28 +188,34 @@ impl<'a> Builder<'a> {
         self.producers.insert(header.producer_id, ProducerEntry { current_txn_first_offset: None, ..entry });
     }
 
-    fn footer(&mut self, blocks: Vec<Block>, from_offset: i64) -> Result<Footer, LogError> {
+    fn footer(&mut self, aborted: Vec<AbortedTransaction>, epochs: &Epochs) -> Footer {
         let (log, end_offset) = (self.log, self.end_offset());
         // The log forgets idle producers.
         self.producers.retain(|id, _| log.producer(*id) != Ok(None));
-        let aborted = log.aborted_in_read(from_offset, end_offset)?.into_iter().map(|one| {
+        let aborted = aborted.into_iter().map(|one| {
             let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } = one;
             Aborted { producer_id, first_offset, last_offset, last_stable_offset }
         });
         #[cfg(any(test, feature = "testing"))]
         let aborted = aborted
             .filter(|one| one.last_offset < end_offset || !crate::sim::old_bugs::OldBug::AbortedAtTheSeam.is_back());
-        let epochs = log.epochs()?.into_iter().filter(|entry| entry.start_offset < end_offset);
-        Ok(Footer {
+        let epochs = epochs.entries().iter().filter(|entry| entry.start_offset < end_offset);
+        Footer {
             cluster_id: Arc::clone(self.bucket.cluster_id()),
             id: log.id(),
-            blocks,
+            blocks: std::mem::take(&mut self.blocks),
             aborted: aborted.collect(),
             epochs: epochs.map(|entry| (entry.epoch, entry.start_offset)).collect(),
             producers: self.producers.iter().map(|(id, entry)| (*id, entry.encode().into())).collect(),
             earlier: self.earlier.clone(),
-        })
+        }
     }
+}
+
+/// For [`Segment::random`].
+pub(super) fn random_name() -> u64 {
+    let (high, low) = Uuid::new_v4().as_u64_pair();
+    high ^ low
 }
 
 pub(super) fn producers_of(footer: &Footer) -> Result<Vec<(i64, ProducerEntry)>, LogError> {

@@ -11,9 +11,9 @@
 mod bases;
 pub mod check;
 pub mod claim;
-mod delete;
 mod fate;
 mod freed;
+mod garbage_collector;
 pub mod jobs;
 pub mod problems;
 mod sight;
@@ -34,8 +34,8 @@ use crate::cluster::{Cluster, ClusterError};
 use crate::metrics::Registry;
 use crate::replica::manager::SharedConfig;
 use bases::Bases;
-use delete::DeleteMetrics;
 use freed::Freed;
+use garbage_collector::DeleteMetrics;
 use jobs::Jobs;
 use problems::{Duty, Failures};
 
@@ -81,6 +81,8 @@ struct Term {
     /// Set while the bucket is ours alone, and has a base of this term.
     deletes_from: Option<Instant>,
     swept_at: Option<Instant>,
+    /// Set while the bucket is ours alone, but has refused every base of this term. It may be full.
+    refused_since: Option<Instant>,
     freed: Freed,
 }
 
@@ -182,7 +184,9 @@ impl Keeper {
         let is_news = bases.standing != bases.owner.standing;
         // A copy may know all our bases. So we answer it with a new one.
         if bases.standing.keeps_segments() && (wants_base || is_news || !bases.has_own()) {
-            self.renew_base(bases).await?;
+            let renewed = self.renew_base(bases).await;
+            self.note_refusal(is_own && bases.has_own() && matches!(renewed, Err(KeeperError::Bucket(_))));
+            renewed?;
             if is_own {
                 self.term.lock().deletes_from.get_or_insert(Instant::now() + self.grace());
             }
@@ -192,6 +196,7 @@ impl Keeper {
         if !is_own {
             let mut term = self.term.lock();
             (term.deletes_from, term.swept_at) = (None, None);
+            term.refused_since = None;
         }
         let outdated = bases.outdated();
         let failure = match self.may_delete() && !outdated.is_empty() {
@@ -205,6 +210,18 @@ impl Keeper {
 
     fn may_delete(&self) -> bool {
         self.term.lock().deletes_from.is_some_and(|from| from <= Instant::now())
+    }
+
+    fn note_refusal(&self, is_refused: bool) {
+        let mut term = self.term.lock();
+        let lacks_base = is_refused && term.deletes_from.is_none();
+        term.refused_since = lacks_base.then(|| term.refused_since.unwrap_or_else(Instant::now));
+    }
+
+    /// The way out of a full bucket: without a base, the keeper still deletes what it has seen people or retention
+    /// delete. It does not sweep, because it cannot rule out that it is a copy.
+    fn may_delete_freed(&self) -> bool {
+        self.may_delete() || self.term.lock().refused_since.is_some_and(|since| since.elapsed() >= self.grace())
     }
 
     /// How long a new keeper deletes nothing. It cannot tell a restart from a copy. But an original that still runs

@@ -1,14 +1,23 @@
 //! Moves records to the bucket, and deletes them there. See `README.md`.
 
 mod builder;
+mod copies;
 mod eviction;
 pub mod keeper;
+mod maintenance;
+mod peers;
+mod rebuild;
 mod recovery;
+mod repair;
 mod retention;
 mod tails;
+mod untiering;
 mod upload;
 
+use futures_util::FutureExt;
 use kafka_protocol::ResponseError;
+use std::ops::Range;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use thiserror::Error;
@@ -22,6 +31,7 @@ use crate::bucket::BucketError;
 use crate::cluster::{Cluster, ClusterError};
 use crate::log::LogError;
 use crate::replica::archiving::{Problem, Work};
+use crate::replica::leaders::Leaders;
 use crate::replica::manager::SharedConfig;
 use crate::replica::partition::ReplicaError;
 use crate::replica::{Partition, ReplicaManager};
@@ -34,6 +44,8 @@ const MOST_LOGGED: usize = 10;
 pub struct Archiver {
     pub replicas: Arc<ReplicaManager>,
     pub cluster: Arc<Cluster>,
+    /// The way to other replicas.
+    pub leaders: Arc<dyn Leaders>,
     pub config: SharedConfig,
     pub clock: SharedClock,
 }
@@ -48,13 +60,20 @@ pub enum ArchiveError {
     Replica(#[from] ReplicaError),
     #[error(transparent)]
     Cluster(#[from] ClusterError),
+    #[error("neither the bucket nor a replica that answers has offsets {} to {}", .0.start, .0.end - 1)]
+    NoCopy(Range<i64>),
+    /// The work cannot go on yet. The text tells people why.
+    #[error("{0}")]
+    Waits(String),
+    #[error("the work has panicked, which is a bug: please report it with the log")]
+    Panicked,
 }
 
 impl ArchiveError {
     /// Whether the leader, the archive or the log start has changed meanwhile, which is no fault.
     fn is_outdated(&self) -> bool {
         match self {
-            Self::Bucket(_) => false,
+            Self::Bucket(_) | Self::NoCopy(_) | Self::Waits(_) | Self::Panicked => false,
             Self::Log(error) | Self::Replica(ReplicaError::Log(error)) => {
                 matches!(error, LogError::OffsetOutOfRange { .. } | LogError::Truncating(_))
             }
@@ -81,7 +100,9 @@ impl Archiver {
             tails::upload_when_due(&archiver),
             retention::keep(&archiver),
             eviction::keep(&archiver),
-            recovery::keep(&archiver)
+            recovery::keep(&archiver),
+            maintenance::keep(&archiver),
+            maintenance::report_losses(&archiver)
         );
     }
 
@@ -115,6 +136,8 @@ impl Archiver {
                             "cannot copy records to the bucket; they stay on the disk, and when that is full, producers are refused"
                         }
                         Work::Retention => "cannot delete old records in the bucket; trying again",
+                        Work::Repair => "the bucket lacks records; disks that have them keep them. See `ottla why`",
+                        Work::Untiering => "the partition cannot leave the bucket yet; trying again",
                         Work::Recovery => {
                             "this replica lacks records that are in the bucket, and waits for them; check this node's ottla.bucket.url and the bucket. To give them up, set the topic's remote.storage.enable=false and remote.log.delete.on.disable=true"
                         }
@@ -126,6 +149,11 @@ impl Archiver {
             }
         }
     }
+}
+
+/// A panic must not leave its partition marked as busy for good.
+async fn catching_panics<T>(work: impl Future<Output = Result<T, ArchiveError>>) -> Result<T, ArchiveError> {
+    AssertUnwindSafe(Box::pin(work)).catch_unwind().await.unwrap_or(Err(ArchiveError::Panicked))
 }
 
 fn millis(ms: i64) -> Duration {

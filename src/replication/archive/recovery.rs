@@ -2,7 +2,9 @@
 //! is downloaded, but only by a leader: followers copy it from there.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -10,8 +12,11 @@ use tokio::time::sleep;
 use tracing::{info, warn};
 
 use super::builder::producers_of;
-use super::{ArchiveError, Archiver, retention};
+use super::copies::Copies;
+use super::peers::Peers;
+use super::{ArchiveError, Archiver, catching_panics, repair, retention};
 use crate::bucket::Bucket;
+use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::Footer;
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::config::topic::RemoteStorage;
@@ -19,6 +24,7 @@ use crate::log::LogError;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::History;
 use crate::log::read::ReadRange;
+use crate::log::removal::Reason;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
 use crate::replica::Partition;
@@ -27,6 +33,8 @@ use crate::types::LeaderEpoch;
 use crate::types::task::JoinSet;
 
 const PARTITIONS_AT_ONCE: usize = 32;
+/// For more segments than this, a list is cheaper than a request for each.
+const SEGMENTS_AT_ONCE: usize = 16;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 pub(super) async fn keep(archiver: &Arc<Archiver>) {
@@ -55,8 +63,8 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
             tasks.spawn(async move {
                 let turn = turns.acquire().await;
                 let result = match partition.elected_in() {
-                    Some(leader_epoch) => prepare_leader(&archiver, &partition, leader_epoch).await,
-                    None => skip_archive(&archiver, &partition).await,
+                    Some(leader_epoch) => catching_panics(prepare_leader(&archiver, &partition, leader_epoch)).await,
+                    None => catching_panics(skip_archive(&archiver, &partition)).await,
                 };
                 drop(turn);
                 // After an error too: the leader may still have the records on its disk.
@@ -73,15 +81,114 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
 
 async fn skip_archive(archiver: &Archiver, partition: &Partition) -> Result<(), ArchiveError> {
     let leader_epoch = partition.leadership().leader_epoch;
-    let Some(chain) = partition.archive().and_then(|archive| archive.tiered().copied()) else { return Ok(()) };
-    let history = history_at_end(archiver.replicas.archiving().bucket()?, partition, &chain).await?;
+    let archive = partition.archive().unwrap_or_default();
+    let Some(chain) = archive.tiered() else { return Ok(()) };
+    let history = async { history_at_end(archiver.replicas.archiving().bucket()?, partition, chain).await }.await;
     let (from, to) = (partition.log().next_offset(), chain.end_offset());
+
+    let (history, reason) = if partition.config().remote == RemoteStorage::Delete {
+        // This must work without the bucket: the partition leaves it only when all replicas are in sync.
+        (history.unwrap_or_else(|_| history_without_footer(chain)), Reason::TieringDisabled)
+    } else {
+        let history = history?;
+        // Also what it never had: once it is in sync, a reassignment may remove the replica with the last copy.
+        let skipped = partition.log().start_offset()..to;
+        if let Some(offset) = only_on_disks(archiver, partition, &archive, skipped, &history.epochs).await? {
+            Peers::new(archiver, partition.id()).report_lost(offset).await;
+            return Err(awaits_upload(offset));
+        }
+        (history, Reason::Evicted { seen_end: to })
+    };
+
     // A fast leader may have evicted more meanwhile. Then it says so, and the replica skips again.
     if from < to && partition.is_tiered() {
-        partition.start_over(leader_epoch, to, history).await?;
+        partition.start_over(leader_epoch, to, history, reason).await?;
         info!(topic = %partition.topic(), partition = partition.id().partition, from, to, "the bucket has these records; copying only those after them");
     }
     Ok(())
+}
+
+fn awaits_upload(offset: i64) -> ArchiveError {
+    ArchiveError::Waits(format!("only a disk has offset {offset}, so the leader must first upload it again"))
+}
+
+/// The first of these offsets that the bucket has lost, and that some replica still has.
+async fn only_on_disks(
+    archiver: &Archiver,
+    partition: &Partition,
+    archive: &Archive,
+    offsets: Range<i64>,
+    epochs: &Epochs,
+) -> Result<Option<i64>, ArchiveError> {
+    #[cfg(any(test, feature = "testing"))]
+    if crate::sim::old_bugs::OldBug::SkippedUnseen.is_back() {
+        return Ok(None);
+    }
+    let bucket = archiver.replicas.archiving().bucket()?;
+    let offsets = offsets.start.max(archive.start_offset)..offsets.end.min(archive.end_offset());
+    let Some(chain) = archive.chain.filter(|_| !offsets.is_empty()) else { return Ok(None) };
+    if has_all_footers(bucket, partition, &chain, &offsets).await? {
+        return Ok(None);
+    }
+
+    let inventory = repair::verified_inventory(bucket, partition, archive, offsets.start).await?;
+    let mut copies = Copies::new(archiver, partition, epochs.clone());
+    for lost in inventory.uncovered(offsets) {
+        let first_copy = copies.first_copy(lost.clone()).await?;
+        if first_copy < lost.end {
+            return Ok(Some(first_copy));
+        }
+    }
+    Ok(None)
+}
+
+/// Looks at the segments whose records this replica would drop, and at the others if they are few. Returns whether that
+/// has shown all of these offsets.
+async fn has_all_footers(
+    bucket: &Bucket,
+    partition: &Partition,
+    chain: &Chain,
+    offsets: &Range<i64>,
+) -> Result<bool, ArchiveError> {
+    let id = partition.id();
+    let Some(mut segments) = unless_lost(bucket.segments(id, &chain.newest, offsets.start).await)? else {
+        return Ok(false);
+    };
+    segments.retain(|segment| segment.base_offset < offsets.end);
+    let own = segments.partition_point(|segment| segment.base_offset < partition.log().end_offset());
+    let mut has_all = segments.len() <= own + SEGMENTS_AT_ONCE;
+    if !has_all {
+        segments.truncate(own);
+    }
+
+    for some in segments.chunks(SEGMENTS_AT_ONCE) {
+        let footers = join_all(some.iter().map(|segment| bucket.download_footer(id, segment))).await;
+        for (segment, footer) in some.iter().zip(footers) {
+            if unless_lost(footer)?.is_none() {
+                partition.suspect(segment.base_offset.max(offsets.start));
+                has_all = false;
+            }
+        }
+    }
+    Ok(has_all && !partition.is_suspect(offsets.clone()))
+}
+
+/// For a new leader that lacks the end of a tiered chain. It first uploads what only its disk has.
+async fn start_at_end(
+    archiver: &Archiver,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+    archive: &Archive,
+    history: History,
+) -> Result<(), ArchiveError> {
+    let own = partition.log().start_offset()..partition.log().end_offset();
+    if let Some(offset) = only_on_disks(archiver, partition, archive, own, &history.epochs).await? {
+        repair::audit(archiver, partition, leader_epoch, history.epochs).await?;
+        return Err(awaits_upload(offset));
+    }
+
+    let seen_end = archive.end_offset();
+    Ok(partition.start_over(leader_epoch, seen_end, history, Reason::Evicted { seen_end }).await?)
 }
 
 async fn prepare_leader(
@@ -93,20 +200,21 @@ async fn prepare_leader(
     // What it has queued as a follower must be done.
     log.flush().await?;
     if partition.config().remote == RemoteStorage::Delete {
-        retention::clear(&archiver.cluster, partition, leader_epoch).await?;
+        retention::clear(&archiver.cluster, partition, leader_epoch, partition.start_offset()).await?;
     }
     let archive = partition.archive().unwrap_or_default();
     let (log_end, archive_end) = (log.end_offset(), archive.end_offset());
     match &archive.chain {
-        None if log_end < archive_end => partition.start_over(leader_epoch, archive_end, History::default()).await?,
+        None if log_end < archive_end => {
+            partition.start_over(leader_epoch, archive_end, History::default(), Reason::LogStart).await?
+        }
         Some(chain) if log_end < archive_end || diverges(partition, chain).await? => {
             let bucket = archiver.replicas.archiving().bucket()?;
             if chain.whole.is_some() {
                 download(bucket, partition, leader_epoch, chain, archive.start_offset).await?;
             } else {
-                partition
-                    .start_over(leader_epoch, archive_end, history_at_end(bucket, partition, chain).await?)
-                    .await?;
+                let history = history_at_end(bucket, partition, chain).await?;
+                start_at_end(archiver, partition, leader_epoch, &archive, history).await?;
             }
             warn!(topic = %partition.topic(), partition = partition.id().partition, log_end, archive_end, "this new leader lacked records that the bucket has; it goes on after them");
         }
@@ -140,15 +248,19 @@ async fn history_at_end(bucket: &Bucket, partition: &Partition, chain: &Chain) -
         Ok(footer) => Ok(History { epochs: epochs_of(&footer), producers: producers_of(&footer)? }),
         Err(error) if error.is_loss() => {
             warn!(%error, "a replica starts without knowing the earlier producers of its partition");
-            let mut epochs = Epochs::default();
-            epochs.assign(chain.end_epoch.unwrap_or(-1), chain.end_offset() - 1);
-            Ok(History { epochs, producers: Vec::new() })
+            Ok(history_without_footer(chain))
         }
         Err(error) => Err(error.into()),
     }
 }
 
-fn epochs_of(footer: &Footer) -> Epochs {
+fn history_without_footer(chain: &Chain) -> History {
+    let mut epochs = Epochs::default();
+    epochs.assign(chain.end_epoch.unwrap_or(-1), chain.end_offset() - 1);
+    History { epochs, producers: Vec::new() }
+}
+
+pub(super) fn epochs_of(footer: &Footer) -> Epochs {
     let mut epochs = Epochs::default();
     for (epoch, start_offset) in &footer.epochs {
         epochs.assign(*epoch, *start_offset);
@@ -174,7 +286,11 @@ async fn download(
         // Removes epochs without records.
         log.truncate(log.end_offset()).await?;
     } else {
-        partition.start_over(leader_epoch, start_offset, History::default()).await?;
+        // The download must not fail after the log has dropped its own copy.
+        for segment in segments.iter().filter(|segment| segment.base_offset <= last_offset) {
+            bucket.verify(id, segment).await?;
+        }
+        partition.start_over(leader_epoch, start_offset, History::default(), Reason::LogStart).await?;
     }
     for segment in segments {
         if segment.end_offset <= log.end_offset() {

@@ -13,6 +13,7 @@ use crate::cluster::Cluster;
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Chain};
 use crate::config::topic::RemoteStorage;
+use crate::log::removal::Reason;
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
 use crate::types::LeaderEpoch;
@@ -26,13 +27,13 @@ pub async fn delete_records(cluster: &Cluster, partition: &Partition, offset: i6
     // The first segments may be on their way, and must not bring the records back.
     let may_upload =
         partition.config().remote == RemoteStorage::Copy && cluster.image().format_version() >= ARCHIVES_SINCE;
-    if (archive.chain.is_some() || may_upload) && offset > archive.start_offset {
+    if (archive.chain.is_some() || partition.is_tiered() || may_upload) && offset > archive.start_offset {
         let change = ArchiveChange::Trim(None);
         cluster
             .change_archive(ArchiveRequest { id: partition.id(), leader_epoch, start_offset: offset, change })
             .await?;
     }
-    partition.log().advance_start_offset(offset).await?;
+    partition.log().advance_start_offset(offset, Reason::DeleteRecords).await?;
     Ok(())
 }
 
@@ -57,25 +58,31 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
     }
 }
 
-/// Gives up all segments (KIP-950). The log then starts where it does on this disk.
+/// Gives up all segments (KIP-950). The log then starts at `start_offset` on all replicas.
 pub(super) async fn clear(
     cluster: &Cluster,
     partition: &Partition,
     leader_epoch: LeaderEpoch,
+    start_offset: i64,
 ) -> Result<(), ArchiveError> {
-    let (id, start_offset) = (partition.id(), partition.log().start_offset());
+    let id = partition.id();
     cluster.change_archive(ArchiveRequest { id, leader_epoch, start_offset, change: ArchiveChange::Clear }).await?;
     info!(topic = %partition.topic(), partition = id.partition, start_offset, "gave up the records in the bucket");
     Ok(())
 }
 
 async fn retain(archiver: &Archiver, partition: &Partition, checks_age: bool) -> Result<(), ArchiveError> {
+    let Ok(_no_repair) = partition.chain_lock().try_read() else { return Ok(()) };
     let (id, config) = (partition.id(), partition.config());
     let leader_epoch = partition.check_leader(-1)?.leader_epoch;
     let archive = partition.archive().unwrap_or_default();
     let Some(chain) = archive.chain else { return Ok(()) };
-    if config.remote == RemoteStorage::Delete {
-        return clear(&archiver.cluster, partition, leader_epoch).await;
+    if config.remote == RemoteStorage::Delete && chain.whole.is_some() {
+        return clear(&archiver.cluster, partition, leader_epoch, partition.start_offset()).await;
+    }
+    if !partition.unarchived_gap().is_empty() {
+        // A repair comes first. If the chain expired, the objects after it would look like those of a deleted one.
+        return Ok(());
     }
     // A whole log has its retention on the disk, and its archive follows.
     let (start_offset, expires) = (partition.start_offset(), config.cleanup_delete && chain.whole.is_none());
@@ -91,13 +98,19 @@ async fn retain(archiver: &Archiver, partition: &Partition, checks_age: bool) ->
     let is_kept = |segment: &Segment| {
         segment.end_offset > start_offset
             && segment.max_timestamp_ms >= from_ms
-            && newest.bytes_to_end() - segment.bytes_to_end() < needed_bytes
+            && newest.bytes_to_end().saturating_sub(segment.bytes_to_end()) < needed_bytes
     };
     let oldest = if is_kept(&chain.oldest) {
         Some(chain.oldest)
     } else if is_kept(&Segment { max_timestamp_ms: chain.max_timestamp_ms, ..newest }) {
         let from_offset = start_offset.max(chain.oldest.end_offset);
-        archiver.replicas.archiving().bucket()?.find(id, &chain.newest, from_offset, is_kept).await?
+        archiver.replicas.archiving().bucket()?.find(id, &chain.newest, from_offset, is_kept).await.inspect_err(
+            |error| {
+                if error.is_loss() {
+                    partition.suspect(from_offset);
+                }
+            },
+        )?
     } else {
         None
     };
@@ -113,7 +126,8 @@ async fn retain(archiver: &Archiver, partition: &Partition, checks_age: bool) ->
 
 /// How much of the chain is needed to keep so many bytes, with the committed part of the tail.
 async fn needed_bytes(partition: &Partition, chain: &Chain, keep_bytes: u64) -> Result<u64, ArchiveError> {
-    let (log, later_bytes) = (partition.log(), chain.newest.segment.bytes_to_end() - chain.oldest.bytes_to_end());
+    let (log, later_bytes) =
+        (partition.log(), chain.newest.segment.bytes_to_end().saturating_sub(chain.oldest.bytes_to_end()));
     if later_bytes + log.size_bytes() < keep_bytes {
         return Ok(keep_bytes);
     }

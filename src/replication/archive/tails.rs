@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::upload::{Extent, Paces, Upload};
-use super::{ArchiveError, Archiver};
+use super::{ArchiveError, Archiver, catching_panics};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::Archive;
 use crate::config::TopicConfig;
@@ -21,7 +21,7 @@ use crate::replica::{Chosen, Partition};
 use crate::types::task::JoinSet;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
-const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
+pub(super) const SEGMENT_BYTES: u64 = 16 * 1024 * 1024;
 const SEGMENT_MS: i64 = 24 * 3600 * 1000;
 /// One connection to a cloud is slower than one producer, so a commit has up to this many segments.
 const COMMIT_SEGMENTS: u64 = 4;
@@ -187,9 +187,12 @@ impl Tails {
             known.is_busy = true;
             self.running.spawn(async move {
                 let began = Instant::now();
-                let result = tail.work(&archiver, &paces, &partition, due).await;
-                if let Err(ArchiveError::Log(error)) = &result {
-                    partition.read_failed(error);
+                let result = catching_panics(tail.work(&archiver, &paces, &partition, due)).await;
+                match &result {
+                    Err(ArchiveError::Log(error)) => drop(partition.read_failed(error)),
+                    Err(ArchiveError::Bucket(error)) if error.is_loss() => partition.request_audit(),
+                    Ok(1..) => archiver.replicas.archiving().end_outage(),
+                    _ => {}
                 }
                 archiver.note(&partition, Work::Upload, &result);
                 tail.lacks_quorum = matches!(result, Err(ArchiveError::Cluster(_)));
@@ -258,7 +261,7 @@ impl Tail {
         let (bytes, segment_bytes) = (self.bytes(partition), segment_bytes(&config));
         let is_over = config.local_retention_bytes.is_some_and(|most| most < segment_bytes && bytes >= most);
         let is_over = is_over && !partition.stays_whole();
-        if age_ms >= segment_ms(&config) || is_over || offsets.start < partition.log().start_offset() {
+        if age_ms >= segment_ms(&config) || is_over {
             return Some(Due::Everything);
         }
         (bytes >= segment_bytes).then_some(Due::FullSegments)
@@ -272,6 +275,7 @@ impl Tail {
         partition: &Partition,
         due: Due,
     ) -> Result<u64, ArchiveError> {
+        let Ok(_no_repair) = partition.chain_lock().try_read() else { return Ok(0) };
         if self.lacks_quorum {
             // This changes nothing. Without it, each try would leave segments that nobody commits.
             let (id, leader_epoch, change) = (partition.id(), self.leader_epoch, ArchiveChange::Trim(None));
@@ -280,7 +284,8 @@ impl Tail {
         let (log, archive) = (partition.log(), partition.archive().unwrap_or_default());
         let mut bytes = 0;
         // A replica with a gap would upload it. One that has just begun to lead does not know yet what is stable.
-        if due != Due::Measure && partition.gap().is_none() && partition.high_watermark() >= archive.end_offset() {
+        let is_complete = partition.gap().is_none() && partition.unarchived_gap().is_empty();
+        if due != Due::Measure && is_complete && partition.high_watermark() >= archive.end_offset() {
             let (stable_offset, segment_bytes) = (partition.last_stable_offset(), segment_bytes(&partition.config()));
             let stable = tail_offsets(partition, &archive).start..stable_offset;
             let extent = match due {
@@ -326,7 +331,7 @@ fn tail_offsets(partition: &Partition, archive: &Archive) -> Range<i64> {
     archive.end_offset().max(partition.start_offset())..partition.log().end_offset()
 }
 
-fn segment_bytes(config: &TopicConfig) -> u64 {
+pub(super) fn segment_bytes(config: &TopicConfig) -> u64 {
     u64::from(config.segment_bytes.unsigned_abs()).clamp(1, SEGMENT_BYTES)
 }
 

@@ -1,10 +1,14 @@
 //! One commit: a leader makes some segments, uploads them side by side, and asks the quorum to add them to the archive.
 
+use bytes::Bytes;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 use super::builder::{BLOCK_BYTES, Builder, Built};
 use super::{ArchiveError, Archiver};
+use crate::bucket::segment::{Footer, Segment};
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::{Archive, Chain, Whole};
@@ -12,6 +16,9 @@ use crate::replica::Partition;
 use crate::types::LeaderEpoch;
 use crate::types::pace::Pace;
 use crate::types::task::JoinSet;
+
+const LEAST_PATIENCE: Duration = Duration::from_secs(10);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The limits that all uploads of a broker share.
 #[derive(Default)]
@@ -51,6 +58,34 @@ struct Sent {
     has_transactions: bool,
 }
 
+/// How far the upload of a whole log has come. One failed request must not waste all earlier ones.
+struct Progress {
+    began: Instant,
+    has_objects: AtomicBool,
+}
+
+impl Progress {
+    /// Repeats the request for as long as the upload has taken so far. Not for longer, because compaction waits.
+    async fn put(
+        &self,
+        bucket: &Bucket,
+        segment: Segment,
+        footer: Footer,
+        parts: Vec<Bytes>,
+    ) -> Result<(), BucketError> {
+        let deadline = Instant::now() + self.began.elapsed().max(LEAST_PATIENCE);
+        while let Err(error) = bucket.upload(&segment, footer.clone(), parts.clone()).await {
+            if !self.has_objects.load(Ordering::Relaxed) || Instant::now() >= deadline {
+                return Err(error);
+            }
+            sleep(RETRY_AFTER).await;
+        }
+
+        self.has_objects.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
 impl Upload<'_> {
     /// Returns how many bytes the archive has got.
     pub async fn run(&self, extent: Extent) -> Result<u64, ArchiveError> {
@@ -87,7 +122,8 @@ impl Upload<'_> {
         let (log, number, now_ms) = (self.partition.log(), self.archive.number, self.archiver.clock.wall_ms());
         let mut builder = Builder::new(log, self.bucket, number, self.leader_epoch, self.partition.start_offset());
         let mut chain = Chain { first_number: number, max_timestamp_ms: -1, committed_ms: now_ms, ..Chain::default() };
-        let followed = self.archive.chain.filter(|_| extent != Extent::Rewrite);
+        let is_live = |chain: &Chain| chain.end_offset() >= self.partition.start_offset();
+        let followed = self.archive.chain.filter(|chain| extent != Extent::Rewrite && is_live(chain));
         if let Some(followed) = &followed {
             builder.follow(followed, self.archive.start_offset).await?;
             (chain.first_number, chain.whole) = (followed.first_number, followed.whole);
@@ -98,6 +134,8 @@ impl Upload<'_> {
             Extent::Tail(most) if followed.is_some() || chain.whole.is_none() => most,
             _ => u64::MAX,
         };
+        let new_progress = || Arc::new(Progress { began: Instant::now(), has_objects: AtomicBool::new(false) });
+        let progress = (most == u64::MAX).then(new_progress);
         let (mut puts, mut count) = (Puts::new(), 0);
         while count < most && builder.end_offset() < self.stable_offset {
             let expected_bytes = self.segment_bytes.min(log.size_bytes()) as usize + BLOCK_BYTES;
@@ -118,9 +156,13 @@ impl Upload<'_> {
             chain.max_timestamp_ms = chain.max_timestamp_ms.max(segment.max_timestamp_ms);
             self.wait_for_rate(segment.bytes, segment.end_offset).await;
             let bucket = Arc::clone(self.bucket);
+            let progress = progress.clone();
             puts.spawn(async move {
                 let _memory = memory;
-                bucket.upload(&segment, footer, parts).await
+                match progress {
+                    Some(progress) => progress.put(&bucket, segment, footer, parts).await,
+                    None => bucket.upload(&segment, footer, parts).await,
+                }
             });
             count += 1;
         }

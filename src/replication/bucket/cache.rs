@@ -181,6 +181,12 @@ impl Bucket {
         lost.iter().map(|(key, (error, _))| (key.clone(), error.clone())).collect()
     }
 
+    /// The partition's archive is whole again.
+    pub fn forget_lost(&self, id: TopicIdPartition) {
+        let folder = super::segment::folder(id);
+        self.cache.state.lock().lost.retain(|key, _| !key.starts_with(&folder));
+    }
+
     /// A reader has taken the batches before `end_offset`, and will probably want those up to `wanted_end`.
     pub fn consumed(self: &Arc<Self>, source: &Source, end_offset: i64, wanted_end: i64) {
         let mut state = self.cache.state.lock();
@@ -257,9 +263,11 @@ impl Bucket {
     ) -> bool {
         let (key, budget) = (source.key(block.base_offset), &self.cache.memory);
         let mut state = self.cache.state.lock();
-        if state.blocks.contains_key(&key) {
+        if state.blocks.get(&key).is_some_and(|slot| slot.end_offset == block.end_offset) {
             return true;
         }
+        // A rebuilt chain divides the same records into other blocks. The old ones would hide this one.
+        state.blocks.extract_if(key..source.key(block.end_offset), |_, _| true).for_each(drop);
         let bytes = (block.bytes as usize).max(LEAST_BLOCK_BYTES);
         let is_plentiful = || budget.available_bytes() >= bytes + budget.total_bytes() / 4;
         if !is_plentiful() {
@@ -292,7 +300,7 @@ impl Bucket {
                 state.lost.retain(|_, (error, _)| *error != BucketError::Missing { key: segment.key(id) });
             }
             let batches = batches.inspect_err(|error| state.log(id, error));
-            if let Some(slot) = state.blocks.get_mut(&key) {
+            if let Some(slot) = state.blocks.get_mut(&key).filter(|slot| slot.end_offset == end_offset) {
                 let loaded = batches.map(|batches| (Arc::new(Loaded { batches, end_offset, aborted }), memory));
                 (slot.content, slot.used_at) = (Cold::Ready(loaded), Instant::now());
             }

@@ -5,6 +5,7 @@
 pub mod cache;
 pub mod cloud;
 mod footers;
+pub mod inventory;
 pub mod objects;
 pub mod segment;
 #[cfg(test)]
@@ -96,6 +97,9 @@ impl Bucket {
 
     /// Always from the bucket.
     pub async fn download_footer(&self, id: TopicIdPartition, segment: &Segment) -> Result<Footer, BucketError> {
+        if segment.is_hole() {
+            return Err(BucketError::Missing { key: segment.key(id) });
+        }
         Footer::decode(id, segment, &self.objects.get(&segment.key(id), segment.footer_range()).await?)
     }
 

@@ -21,10 +21,10 @@ pub const SEGMENTS: &str = "segments/";
 /// Ottla's magic word, and the letter for this kind of object.
 const MAGIC: &[u8] = b"OTTLA\0S";
 const VERSION: u8 = 1;
-const HEADER_BYTES: u64 = MAGIC.len() as u64 + 1;
-const TRAILER_BYTES: u64 = 8;
+pub(super) const HEADER_BYTES: u64 = MAGIC.len() as u64 + 1;
+pub(super) const TRAILER_BYTES: u64 = 8;
 
-/// A footer names fewer earlier segments than this directly.
+/// A footer names fewer earlier segments than this directly, unless it ends a rebuilt chain.
 pub(super) const PAGE_SEGMENTS: usize = 256;
 
 /// Names a segment, and says what is in it.
@@ -127,6 +127,15 @@ impl Segment {
 
     pub fn key(&self, id: TopicIdPartition) -> String {
         self.name(id).key()
+    }
+
+    pub fn offsets(&self) -> Range<i64> {
+        self.base_offset..self.end_offset
+    }
+
+    /// Whether it only stands for offsets of which no copy is known. It has no object, and readers get an error.
+    pub fn is_hole(&self) -> bool {
+        self.footer_bytes == 0
     }
 
     /// [`Self::bytes_before`] of the next segment.

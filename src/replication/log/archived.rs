@@ -150,10 +150,13 @@ impl Archived {
         let is_small = slice.len().saturating_mul(MOST_PINNED) < block.batches.len();
         self.records.pieces.push(if is_small { Bytes::copy_from_slice(&slice) } else { slice });
         (self.records.bytes, self.records.end_offset) = (length_bytes, end_offset);
-        self.aborted.extend(block.aborted.iter().map(|one| {
-            let Aborted { producer_id, first_offset, last_offset, last_stable_offset } = *one;
-            AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset }
-        }));
+        self.aborted.extend(block.aborted.iter().copied().map(AbortedTransaction::from));
         Ok(())
+    }
+}
+
+impl From<Aborted> for AbortedTransaction {
+    fn from(Aborted { producer_id, first_offset, last_offset, last_stable_offset }: Aborted) -> Self {
+        Self { producer_id, first_offset, last_offset, last_stable_offset }
     }
 }

@@ -16,6 +16,7 @@ pub mod patch;
 pub mod producers;
 pub mod read;
 mod refused;
+pub mod removal;
 pub mod repair;
 #[cfg(test)]
 pub(crate) mod tests;

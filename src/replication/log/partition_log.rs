@@ -16,14 +16,17 @@ mod evicted;
 mod future;
 mod place;
 mod replicated;
+mod start;
 
 pub use evicted::History;
 pub(super) use future::Unheard;
+pub use future::backfill::{Backfill, abort_markers};
 pub use future::{Content, FutureLog};
 pub use place::{Place, Standing};
 
 use arc_swap::ArcSwap;
 use bytes::{Bytes, BytesMut};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use thiserror::Error;
@@ -32,14 +35,14 @@ use super::append::BatchInfo;
 use super::compaction;
 use super::epochs::{self, EpochEntry, Epochs};
 use super::producers::{self, AppendOrigin, BatchMetadata, Checked, ProducerEntry, ProducerError, Producers};
+use super::removal::Reason;
 use super::transactions::LastAborted;
 use super::unstable::Unstable;
 use crate::bucket::BucketError;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::stamp;
 use crate::store::{
-    Append, Done, Durability, LogStore, PartitionRow, Retention, RunInfo, StateKind, StateRow, StoreError, StoreStatus,
-    Write,
+    Append, Done, Durability, LogStore, PartitionRow, RunInfo, StateKind, StateRow, StoreError, StoreStatus, Write,
 };
 use crate::types::blocking::SlowMutex;
 use crate::types::budget::Reservation;
@@ -52,6 +55,8 @@ pub trait LogListener: Send + Sync + 'static {
     fn written(&self, end_offset: i64, bytes: usize);
     /// The log was truncated to `end_offset`.
     fn truncated(&self, end_offset: i64);
+    /// The log drops these offsets. Unlike the other news, this comes on the thread that has asked for it.
+    fn removed(&self, _reason: Reason, _offsets: Range<i64>) {}
     /// An append failed after it had got its offsets. The store accepts no more.
     fn failed(&self, error: &StoreError);
     /// Where the log notes transactions. The listener knows the high watermark.
@@ -165,14 +170,6 @@ enum Course {
     Ended,
 }
 
-/// Why the local start moves.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum StartMove {
-    Deleted,
-    Expired,
-    Evicted,
-}
-
 struct Held {
     write: Write,
     durability: Durability,
@@ -213,6 +210,8 @@ pub struct PartitionLog {
     start_offset: AtomicI64,
     /// See [`Self::set_tiered_from`].
     tiered_from: AtomicI64,
+    /// See [`Self::undeleted_from`].
+    evicted_from: AtomicI64,
     end_offset: AtomicI64,
     /// A truncation is queued. No append is accepted until it is done, because earlier appends can still move the end offset.
     truncating: AtomicBool,
@@ -243,6 +242,7 @@ impl PartitionLog {
             }),
             start_offset: AtomicI64::new(row.log_start_offset),
             tiered_from: AtomicI64::new(evicted::NOT_TIERED),
+            evicted_from: AtomicI64::new(evicted::NOT_TIERED),
             end_offset: AtomicI64::new(row.log_end_offset),
             truncating: AtomicBool::new(false),
             truncated_to: AtomicI64::new(i64::MAX),
@@ -416,71 +416,6 @@ impl PartitionLog {
                 }
             }),
         )
-    }
-
-    /// Moves the log start offset up to `offset` (DeleteRecords, KIP-107). Returns when this is durable. Does nothing
-    /// if the start is already there.
-    pub async fn advance_start_offset(self: &Arc<Self>, offset: i64) -> Result<i64, LogError> {
-        self.move_start_offset(offset, StartMove::Deleted).await
-    }
-
-    /// Moves the log start offset over the records that `retention` removes. Returns the new start if it has moved.
-    /// After a crash of the machine, the next check may have to repeat this.
-    pub async fn retain(self: &Arc<Self>, retention: Retention) -> Result<Option<i64>, LogError> {
-        let start = self.start_offset();
-        if start >= self.end_offset() {
-            return Ok(None);
-        }
-        let place = self.place();
-        let retained_from = place.store.retained_from(place.local_id, retention).await?;
-        if retained_from <= start {
-            return Ok(None);
-        }
-        self.move_start_offset(retained_from, StartMove::Expired).await.map(Some)
-    }
-
-    async fn move_start_offset(self: &Arc<Self>, offset: i64, why: StartMove) -> Result<i64, LogError> {
-        let durability = if why == StartMove::Deleted { Durability::Synced } else { Durability::Written };
-        let (sender, receiver) = tokio::sync::oneshot::channel();
-        {
-            let mut state = self.state.lock();
-            let (start, end) = (self.start_offset(), self.end_offset());
-            if offset > end || offset < 0 {
-                return Err(LogError::OffsetOutOfRange { offset, start, end });
-            }
-            if offset <= start {
-                return Ok(start);
-            }
-            let mut epochs = self.loaded(&mut state)?.epochs.clone();
-            if why == StartMove::Evicted {
-                if self.truncating.load(Ordering::Acquire) || offset > state.next_offset {
-                    return Err(LogError::Truncating(self.id));
-                }
-                // Before the store drops anything, for `check_not_evicted`.
-                self.start_offset.fetch_max(offset, Ordering::AcqRel);
-            }
-            let rows = epochs.trim_start(self.epochs_from(offset));
-            let local_id = self.place.load().local_id;
-            let write = Write::SetLogStart { local_id, log_start_offset: offset, state: state_rows(rows) };
-            let log = Arc::clone(self);
-            self.write(
-                &mut state,
-                write,
-                durability,
-                Box::new(move |result| {
-                    if result.is_ok() {
-                        log.start_offset.fetch_max(offset, Ordering::AcqRel);
-                    }
-                    let _ = sender.send(result);
-                }),
-            )?;
-            if let Some(loaded) = state.loaded.as_mut() {
-                loaded.epochs = epochs;
-            }
-        }
-        receiver.await.unwrap_or(Err(StoreError::Closed))?;
-        self.forget_aborted()?;
-        Ok(self.start_offset())
     }
 
     /// Syncs everything that was appended.

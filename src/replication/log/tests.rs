@@ -15,6 +15,7 @@ use super::producers::{AppendOrigin, ProducerError};
 use super::read::{ReadRange, SearchMemory};
 use super::unstable::Unstable;
 use super::{LogError, LogListener, PartitionLog};
+use crate::log::removal::Reason;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
 use crate::protocol::record_batch::{BatchView, Batches};
@@ -253,9 +254,9 @@ async fn timestamps_are_found_to_the_record() {
 async fn the_start_offset_moves_up_only_and_stays_after_a_restart() {
     let Fixture { store, log, .. } = fixture();
     append(&log, &plain(&[1, 2, 3, 4])).expect("appended");
-    assert_eq!(log.advance_start_offset(3).await, Ok(3));
-    assert_eq!(log.advance_start_offset(1).await, Ok(3));
-    assert!(matches!(log.advance_start_offset(5).await, Err(LogError::OffsetOutOfRange { .. })));
+    assert_eq!(log.advance_start_offset(3, Reason::DeleteRecords).await, Ok(3));
+    assert_eq!(log.advance_start_offset(1, Reason::DeleteRecords).await, Ok(3));
+    assert!(matches!(log.advance_start_offset(5, Reason::DeleteRecords).await, Err(LogError::OffsetOutOfRange { .. })));
     assert!(matches!(offsets_read(&log, 2, 10).await, Err(LogError::OffsetOutOfRange { start: 3, .. })));
     let Fixture { log, .. } = reopened(store);
     assert_eq!(log.start_offset(), 3);
@@ -364,7 +365,7 @@ async fn a_follower_copies_a_log_that_starts_in_the_middle_of_a_batch() {
     let leader = fixture().log;
     append(&leader, &plain(&[1, 2, 3, 4])).expect("appended");
     append(&leader, &plain(&[5])).expect("appended");
-    assert_eq!(leader.advance_start_offset(3).await, Ok(3));
+    assert_eq!(leader.advance_start_offset(3, Reason::DeleteRecords).await, Ok(3));
     let range =
         ReadRange { from_offset: 3, end_offset: 5, max_bytes: 1 << 20, at_least_one: true, most_bytes: 1 << 20 };
     let records = leader.read(&range).await.expect("read").pieces.concat().into();
@@ -375,7 +376,7 @@ async fn a_follower_copies_a_log_that_starts_in_the_middle_of_a_batch() {
     assert_eq!(log.append_replicated(&records, row(), i64::MAX), Ok(5));
     assert_eq!(log.append_replicated(&records, row(), i64::MAX), Ok(5), "the log has them");
     settle(store.as_ref());
-    assert_eq!(log.advance_start_offset(3).await, Ok(3));
+    assert_eq!(log.advance_start_offset(3, Reason::DeleteRecords).await, Ok(3));
     for log in [log, reopened(store).log] {
         assert_eq!((log.start_offset(), log.end_offset()), (3, 5));
         assert_eq!(offsets_read(&log, 3, 1 << 20).await, Ok(vec![(0, 3), (4, 4)]));

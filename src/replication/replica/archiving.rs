@@ -4,11 +4,17 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use tokio::time::Instant;
 
 use super::gathered::Gathered;
 use crate::bucket::{Bucket, BucketError, Sight};
 use crate::types::TopicIdPartition;
+
+/// The bucket must have given evictions no answer for so long before that counts as an outage.
+const OUTAGE_AFTER: Duration = Duration::from_secs(2);
+/// In an outage, evictions ask again after this time.
+const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Archiving {
@@ -26,6 +32,16 @@ pub struct Archiving {
     /// Whether a log directory is full, and has nothing left to evict.
     pub(crate) is_full: AtomicBool,
     pub(crate) report: Mutex<Report>,
+    /// Offsets whose objects `ottla bucket check` has found missing or damaged, in any partition of the cluster.
+    pub(crate) found_lost: Gathered<(TopicIdPartition, i64)>,
+    silence: Mutex<Option<Silence>>,
+}
+
+/// Looks at the bucket that have failed in a row.
+#[derive(Clone, Copy)]
+struct Silence {
+    since: Instant,
+    last: Instant,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -45,6 +61,10 @@ pub enum Work {
     Retention,
     /// The replica neither leads nor follows until this has worked.
     Recovery,
+    /// Objects are lost, and their records are uploaded again.
+    Repair,
+    /// The partition leaves the bucket.
+    Untiering,
 }
 
 #[derive(Clone, Debug)]
@@ -76,6 +96,40 @@ impl Archiving {
     pub fn may_evict(&self) -> bool {
         let is_in_sight = self.bucket.get().is_some_and(|bucket| bucket.sight.lock().allows_eviction());
         self.may_evict.load(Ordering::Acquire) && is_in_sight
+    }
+
+    /// The space for records in all log directories, once it is known.
+    pub(crate) fn space_bytes(&self) -> Option<u64> {
+        Some(self.space_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
+    }
+
+    /// Tells the partition's replicas that the object with this offset is missing or damaged.
+    pub fn report_lost(&self, id: TopicIdPartition, offset: i64) {
+        if self.bucket.get().is_some() {
+            self.found_lost.add((id, offset));
+        }
+    }
+
+    /// An eviction has looked for objects.
+    pub(super) fn note_look(&self, began: Instant, is_answered: bool) {
+        let mut silence = self.silence.lock();
+        let ongoing = silence.filter(|silence| began < silence.last + 2 * ASKED_AGAIN_AFTER);
+        let since = ongoing.map_or(began, |silence| silence.since);
+        *silence = (!is_answered).then(|| Silence { since, last: Instant::now() });
+    }
+
+    /// Whether the bucket only does not answer. One that is gone, or is not mounted, may have lost everything.
+    pub(super) fn is_in_outage(&self) -> bool {
+        let lasts = |silence: Silence| {
+            silence.last - silence.since >= OUTAGE_AFTER && silence.last.elapsed() < ASKED_AGAIN_AFTER
+        };
+        let exists = self.bucket.get().is_some_and(|bucket| !bucket.objects().has_vanished());
+        exists && self.silence.lock().is_some_and(lasts)
+    }
+
+    /// An upload has succeeded, so evictions must look again.
+    pub(crate) fn end_outage(&self) {
+        *self.silence.lock() = None;
     }
 
     /// Whether tails go to the bucket now, so that a full disk will soon have space.

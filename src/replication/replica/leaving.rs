@@ -61,7 +61,10 @@ pub(super) async fn confess(replicator: &Replicator) {
     loop {
         pending.some().await;
         sleep(GATHER).await;
-        let damaged = pending.take();
+        let mut damaged = pending.take();
+        // An only replica gets its records from the bucket, and nobody else could lead.
+        let image = replicator.cluster.image();
+        damaged.retain(|id| image.partition(id).is_none_or(|state| state.replicas.len() > 1));
         match replicator.cluster.report_losses(Losses { damaged: damaged.clone(), ..Losses::default() }).await {
             Ok(0) => {}
             Ok(partitions) => {

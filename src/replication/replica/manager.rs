@@ -27,6 +27,7 @@ use super::followers::AbsentBrokers;
 use super::gathered::Gathered;
 use super::partition::{IsrMetrics, Partition, PartitionParts, ReplicaError};
 use super::pending_changes::PendingChanges;
+use super::removals::Removals;
 use super::rows;
 use super::throttle::Throttles;
 use crate::bucket::Bucket;
@@ -88,6 +89,7 @@ pub struct ReplicaManager {
     pub(super) pending_changes: Arc<PendingChanges>,
     absent: Arc<AbsentBrokers>,
     isr: IsrMetrics,
+    removals: Arc<Removals>,
     throttles: Arc<Throttles>,
     archiving: Arc<Archiving>,
     moves: Moves,
@@ -131,6 +133,7 @@ impl ReplicaManager {
         let isr = IsrMetrics { shrinks: counter(&table::ISR_SHRINKS), expands: counter(&table::ISR_EXPANDS) };
         let failures = options.metrics.gauge(&table::METADATA_ERROR_COUNT, &[]);
         Ok(Self {
+            removals: Arc::new(Removals::new(Arc::clone(&options.metrics))),
             options,
             partitions: RwLock::default(),
             changes: AtomicU64::new(0),
@@ -375,22 +378,29 @@ impl ReplicaManager {
             absent: Arc::clone(&self.absent),
             metrics: wanted.metrics,
             isr: self.isr.clone(),
+            removals: Arc::clone(&self.removals),
             throttles: Arc::clone(&self.throttles),
             lease: Arc::clone(&self.options.lease),
         };
         let partition = Arc::new(Partition::open(store.clone(), row, parts));
-        if let Some(archive) = &wanted.archive {
+        if let Err(error) = partition.log().load_evicted() {
+            warn!(partition = %row.id, %error, "cannot read which records have left the disk");
+        }
+        // Metadata from a backup may not know the archive.
+        let archive = wanted.archive.or_else(|| partition.log().has_evicted().then(Arc::default));
+        if let Some(archive) = &archive {
             partition.set_archive(archive, &self.archiving);
             // If the bucket is lost or another cluster's, the leader's disk may have the last copy.
             let may_skip = self.options.config.load().follower_fetch_last_tiered_offset_enable
-                && self.archiving.may_evict.load(Ordering::Acquire);
+                && self.archiving.may_evict.load(Ordering::Acquire)
+                && partition.config().remote.is_enabled();
             if row.log_end_offset == 0 && may_skip {
                 partition.skip_archive();
             }
         }
         partition.set_leadership(&wanted.state);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
-        if wanted.archive.is_some() {
+        if archive.is_some() {
             // The archiver finds the partition only now.
             self.archiving.to_recover.add(row.id);
             self.archiving.to_evict.add(row.id);

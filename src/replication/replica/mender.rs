@@ -1,22 +1,25 @@
-//! Gets damaged records from other replicas, and puts them into their place in the log ([`crate::log::patch`]).
+//! Gets damaged records from other replicas or the bucket, and puts them into their place in the log ([`crate::log::patch`]).
 //!
 //! Any replica may have them, also one that does not lead, is not in sync, or has damage of its own. So replicas that are
 //! damaged in different places mend each other, even while nobody leads. A replica is asked with a Fetch from
 //! [`MENDER_ID`]. An older version answers that as it answers a consumer, which is enough for committed records.
 
+mod archive;
+mod connections;
+
+pub use connections::Connections;
+
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
+use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use kafka_protocol::messages::{BrokerId as WireBrokerId, FetchRequest};
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
-use tracing::{debug, error, info, warn};
+use tokio::time::{Instant, sleep};
+use tracing::{error, info, warn};
 
-use super::leaders::LeaderConnection;
 use super::partition::{LeaderLog, Location, Outcome, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::rows;
@@ -31,6 +34,9 @@ use crate::types::{BrokerId, LeaderEpoch};
 /// The replica id in a mender's Fetch. Kafka's tools use it to read from any replica; they send no broker epoch.
 pub const MENDER_ID: BrokerId = -2;
 
+/// As the most bytes of a mender's Fetch: it wants no records, but says that the bucket has lost the one at its offset.
+pub const REPORTS_LOST_OBJECT: i32 = 0;
+
 /// So many partitions are mended at the same time.
 const AT_ONCE: usize = 4;
 /// The pause between two attempts. It doubles, up to the second value.
@@ -38,8 +44,6 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after an attempt that has failed, or that was only about records that nobody had.
 const LONG_PAUSE: Duration = Duration::from_secs(5);
-/// A replica that is silent for so long is not asked again before the next attempt.
-const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// A long hole is filled in steps of this size.
 const STEP_BYTES: usize = 8 * PATCH_BYTES;
 /// A damaged run is replaced in one step. If it was compacted, a replica that is not compacted yet may have far more.
@@ -74,7 +78,7 @@ fn own_epoch(replicator: &Replicator) -> Option<i64> {
 /// Nobody may read a follower's old records for a long time. Meanwhile the cluster would count on them.
 async fn find_missing_files(replicator: &Replicator) {
     let mut replicated = replicator.replicas.partitions();
-    replicated.retain(|partition| partition.leadership().replicas > 1);
+    replicated.retain(|partition| partition.has_other_copy(0));
     for store in replicator.replicas.stores() {
         let here = replicated.iter().filter(|partition| partition.log().is_in(store));
         let here: HashMap<_, _> = here.map(|partition| (partition.log().place().local_id, partition)).collect();
@@ -146,11 +150,9 @@ struct Attempt<'a> {
     replicator: &'a Replicator,
     partition: &'a Partition,
     state: PartitionState,
-    own_epoch: i64,
     /// The other replicas, the leader first.
     others: Vec<BrokerId>,
-    /// `None` for a replica that has not answered.
-    connections: HashMap<BrokerId, Option<Box<dyn LeaderConnection>>>,
+    connections: Connections<'a>,
     /// Whether the leader has confirmed that this log is a beginning of its own.
     follows_leader: bool,
     /// Whether offsets without records are normal in this log.
@@ -161,26 +163,18 @@ struct Attempt<'a> {
 
 impl<'a> Attempt<'a> {
     fn new(replicator: &'a Replicator, partition: &'a Partition) -> Option<Self> {
-        let (image, own_epoch) = (replicator.cluster.image(), own_epoch(replicator)?);
+        let image = replicator.cluster.image();
+        own_epoch(replicator)?;
         let state = image.partition(&partition.id())?.clone();
         let mut others: Vec<BrokerId> = state.replicas.to_vec();
         // A broker that people have unregistered does not come back.
         others.retain(|id| *id != replicator.replicas.broker_id() && image.broker(*id).is_some());
         others.sort_by_key(|id| *id != state.leader);
-        let connections = others.iter().filter(|id| !image.is_active(**id)).map(|id| (*id, None)).collect();
+        let connections =
+            Connections::new(&*replicator.leaders, &image, replicator.replicas.broker_id(), partition.id());
         let is_compacted = partition.config().cleanup_compact;
         let (follows_leader, singly_below) = (false, 0);
-        Some(Self {
-            replicator,
-            partition,
-            state,
-            own_epoch,
-            others,
-            connections,
-            follows_leader,
-            is_compacted,
-            singly_below,
-        })
+        Some(Self { replicator, partition, state, others, connections, follows_leader, is_compacted, singly_below })
     }
 
     async fn run(mut self) -> Result<(), ReplicaError> {
@@ -228,8 +222,7 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    /// Deals with the first of these offsets. Returns where to go on, or `None` if the store has changed the runs meanwhile
-    /// or an eviction must come first.
+    /// Deals with the first of these offsets. Returns where to go on, or `None` if the store has changed the runs meanwhile.
     async fn step(&mut self, offsets: Range<i64>) -> Result<Option<i64>, ReplicaError> {
         let (partition, log) = (self.partition, self.partition.log());
         let live = offsets.start.max(log.start_offset())..offsets.end.min(log.end_offset());
@@ -241,11 +234,6 @@ impl<'a> Attempt<'a> {
         let mut patch = log.begin_patch(live, most_runs).await?;
         let outcome = self.fill(&mut patch).await?;
         let (end, damage) = (patch.offsets.end, patch.damage.clone());
-        let missing =
-            patch.first_missing(patch.offsets.start).filter(|_| damage.is_some() || partition.damage().has_holes);
-        if missing.is_some_and(|offset| partition.leave_to_bucket(offset)) {
-            return Ok(None);
-        }
         if outcome != Outcome::Done && damage.is_some() {
             // The runs stay, so that readers get an error and do not skip the records.
             if patch.run_count() > 1 {
@@ -281,6 +269,20 @@ impl<'a> Attempt<'a> {
         for source in self.others.clone() {
             if patch.first_missing(patch.offsets.start).is_some() || (self.is_compacted && answers.is_empty()) {
                 answers.push((source, self.copy(source, patch).await?));
+            }
+        }
+        // Of a compacted log, the archive has more old values than a replica.
+        let wants_archive = match self.is_compacted {
+            true => answers.iter().all(|(_, answer)| *answer != Answer::Whole),
+            false => patch.first_missing(patch.offsets.start).is_some(),
+        };
+        if wants_archive {
+            match archive::copy(&self.replicator.replicas, self.partition, patch).await? {
+                Some(Answer::Whole) => return Ok(Outcome::Done),
+                Some(Answer::Silent) if patch.first_missing(patch.offsets.start).is_some() => {
+                    return Ok(Outcome::Awaited);
+                }
+                _ => {}
             }
         }
         if patch.first_missing(patch.offsets.start).is_none() || (!is_damaged && !has_holes) {
@@ -319,6 +321,17 @@ impl<'a> Attempt<'a> {
                 None => {}
                 Some(ResponseError::CorruptMessage) => answer = Answer::Partial,
                 Some(ResponseError::OffsetOutOfRange) => return Ok(Answer::Partial),
+                // The rest of the patch may be on its disk. If our metadata lacks the segment, it counts as silent.
+                Some(ResponseError::OffsetMovedToTieredStorage)
+                    if self
+                        .partition
+                        .archive()
+                        .is_some_and(|archive| archive.end_offset() >= data.log_start_offset) =>
+                {
+                    answer = Answer::Partial;
+                    at = data.log_start_offset.max(from + 1);
+                    continue;
+                }
                 Some(_) => return Ok(Answer::Silent),
             }
             let aborted = data.aborted_transactions.iter().flatten().map(|one| (one.producer_id.0, one.first_offset));
@@ -363,40 +376,13 @@ impl<'a> Attempt<'a> {
 
     /// `None` if the replica does not answer.
     async fn fetch(&mut self, source: BrokerId, offset: i64, last_epoch: LeaderEpoch) -> Option<PartitionData> {
-        let (request, leaders) = (self.request(source, offset, last_epoch), &self.replicator.leaders);
-        let known = match self.connections.insert(source, None) {
-            Some(None) => return None,
-            known => known.flatten(),
-        };
-        let ask = async move {
-            let connection = match known {
-                Some(connection) => connection,
-                None => leaders.connect(source).await?,
-            };
-            let answer = connection.fetch(&request).await;
-            answer.map(|answer| (connection, answer))
-        };
-        let answered = timeout(ANSWER_WITHIN, ask).await.ok()?;
-        let (connection, answer) = answered.inspect_err(|error| debug!(source, %error, "cannot ask a replica")).ok()?;
-        self.connections.insert(source, Some(connection));
-        answer.responses.into_iter().next()?.partitions.into_iter().next()
-    }
-
-    fn request(&self, source: BrokerId, offset: i64, last_epoch: LeaderEpoch) -> FetchRequest {
-        let id = self.partition.id();
         // The leader's answer counts more, so it must still lead.
         let leader_epoch = if source == self.state.leader { self.state.leader_epoch } else { -1 };
         let wanted = FetchPartition::default()
-            .with_partition(id.partition)
             .with_current_leader_epoch(leader_epoch)
             .with_fetch_offset(offset)
             .with_last_fetched_epoch(last_epoch)
             .with_partition_max_bytes(PATCH_BYTES as i32);
-        let mender = ReplicaState::default().with_replica_id(WireBrokerId(MENDER_ID));
-        FetchRequest::default()
-            .with_replica_state(mender.with_replica_epoch(self.own_epoch))
-            .with_isolation_level(1)
-            .with_session_epoch(-1)
-            .with_topics(vec![FetchTopic::default().with_topic_id(id.topic_id).with_partitions(vec![wanted])])
+        self.connections.fetch(source, wanted).await
     }
 }

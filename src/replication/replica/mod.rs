@@ -17,6 +17,7 @@ mod orphans;
 pub mod partition;
 pub mod pending_changes;
 pub mod produced;
+pub mod removals;
 pub mod replicator;
 pub mod rows;
 pub mod throttle;

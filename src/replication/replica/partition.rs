@@ -9,6 +9,7 @@
 
 mod archive;
 mod damage;
+mod eviction;
 mod lease;
 mod listeners;
 mod recovery;
@@ -25,6 +26,7 @@ use arc_swap::ArcSwap;
 use bytes::BytesMut;
 use metrics::Counter;
 use parking_lot::{Mutex, RwLock};
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -36,6 +38,7 @@ use super::cut_off::SILENCE;
 use super::followers::AbsentBrokers;
 use super::followers::Followers;
 use super::pending_changes::PendingChanges;
+use super::removals::Removals;
 use super::rows;
 use super::throttle::{Listed, Throttles};
 use super::waiters::{FetchWaiters, OffsetWait, OffsetWaiters, Subscribers};
@@ -45,6 +48,7 @@ use crate::config::TopicConfig;
 use crate::log::append::BatchInfo;
 use crate::log::partition_log::AppendRequest;
 use crate::log::producers::AppendOrigin;
+use crate::log::removal::Reason;
 use crate::log::unstable::Unstable;
 use crate::log::{Appended, LogError, LogListener, PartitionLog};
 use crate::metrics::TopicMetrics;
@@ -131,6 +135,9 @@ struct Progress {
     subscribers: Subscribers,
     /// Another replica may have deleted the same records as this leader.
     low_watermark: Notify,
+    removals: Arc<Removals>,
+    /// Topic and partition, for `removals`.
+    name: (Arc<str>, i32),
 }
 
 impl Progress {
@@ -197,6 +204,11 @@ impl LogListener for Progress {
         self.interrupt_fetches();
     }
 
+    fn removed(&self, reason: Reason, offsets: Range<i64>) {
+        let (topic, partition) = &self.name;
+        self.removals.note(topic, *partition, reason, offsets.start..offsets.end.min(self.committed.reached()));
+    }
+
     fn failed(&self, error: &StoreError) {
         self.fail(&ReplicaError::Store(error.clone()));
     }
@@ -249,6 +261,7 @@ pub struct PartitionParts {
     pub absent: Arc<AbsentBrokers>,
     pub metrics: Arc<TopicMetrics>,
     pub isr: IsrMetrics,
+    pub removals: Arc<Removals>,
     pub throttles: Arc<Throttles>,
     pub lease: Arc<Lease>,
 }
@@ -272,6 +285,7 @@ impl Partition {
             absent,
             metrics,
             isr,
+            removals,
             throttles,
             lease,
         } = parts;
@@ -285,6 +299,8 @@ impl Partition {
             fetches: FetchWaiters::default(),
             subscribers: Subscribers::default(),
             low_watermark: Notify::new(),
+            removals,
+            name: (Arc::clone(&topic), row.id.partition),
         });
         let listener: Arc<dyn LogListener> = Arc::<Progress>::clone(&progress);
         let log = Arc::new(PartitionLog::open(store, row, listener));
@@ -604,6 +620,6 @@ impl Partition {
         if retention.older_than_ms.is_none() && retention.keep_bytes.is_none() {
             return Ok(None);
         }
-        Ok(self.log.retain(retention).await?)
+        Ok(self.log.retain(retention, Reason::Retention).await?)
     }
 }

@@ -15,6 +15,7 @@ use crate::log::compaction::pass::{CompactionError, Order, compact};
 use crate::log::partition_log::AppendRequest;
 use crate::log::producers::AppendOrigin;
 use crate::log::read::ReadRange;
+use crate::log::removal::Reason;
 use crate::log::unstable::Unstable;
 use crate::log::{LogListener, PartitionLog};
 use crate::protocol::batch_builder::BatchBuilder;
@@ -365,7 +366,9 @@ impl History {
                 8 if self.random.once_in(4) => {
                     let (start, end) = (self.log().start_offset(), self.log().end_offset());
                     let offset = start + self.random.below((end - start + 1) as u64) as i64;
-                    self.runtime.block_on(self.log().advance_start_offset(offset)).expect("moved");
+                    self.runtime
+                        .block_on(self.log().advance_start_offset(offset, Reason::DeleteRecords))
+                        .expect("moved");
                 }
                 9 => {
                     let by_power_cut = self.random.once_in(2);

@@ -19,6 +19,7 @@ use crate::log::Appended;
 use crate::log::append::BatchInfo;
 use crate::log::producers::AppendOrigin;
 use crate::log::read::ReadRange;
+use crate::log::removal::Reason;
 use crate::metrics::Registry;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
@@ -148,7 +149,7 @@ impl Machine {
                 let offset = log.start_offset() + self.random.below(8) as i64;
                 let offset = offset.min(log.end_offset());
                 self.acknowledged.retain(|base_offset, _| *base_offset >= offset);
-                process.runtime.block_on(log.advance_start_offset(offset))?;
+                process.runtime.block_on(log.advance_start_offset(offset, Reason::DeleteRecords))?;
                 self.deleted_to = self.deleted_to.max(offset);
             }
             4 => {

@@ -26,6 +26,16 @@ pub enum OldBug {
     AbortedAtTheSeam,
     /// An object was deleted between its upload and its commit, because no metadata named it (SlateDB's RFC 29).
     DeletedBeforeCommit,
+    /// A replica evicted records because they had been uploaded once, although their object was lost.
+    EvictedUnseen,
+    /// A returning or new replica started at the archive's end, although only disks had some earlier records.
+    SkippedUnseen,
+    /// When a topic left the bucket, the leader's local start became the log start of all replicas.
+    StartFromOneDisk,
+    /// A replica gave damaged records up, although the bucket had them.
+    MendedWithoutBucket,
+    /// The garbage collector deleted objects that the metadata did not name, although no other object had their records.
+    OrphansDeleted,
 }
 
 thread_local!(static PRESENT: Cell<Option<OldBug>> = const { Cell::new(None) });

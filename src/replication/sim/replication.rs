@@ -27,6 +27,7 @@ use crate::log::append::BatchInfo;
 use crate::log::fixtures::{build, plain, settle};
 use crate::log::producers::AppendOrigin;
 use crate::log::read::ReadRange;
+use crate::log::removal::Reason;
 use crate::metrics::Registry;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::Partition;
@@ -105,6 +106,7 @@ fn open(store: &Arc<MemoryStore>, id: BrokerId) -> Arc<Partition> {
         absent: Arc::default(),
         metrics: registry.topic(&"records".into()),
         isr: IsrMetrics { shrinks: counter.clone(), expands: counter },
+        removals: Arc::default(),
         throttles: Arc::default(),
     };
     let row = store.partitions().expect("rows").remove(0);
@@ -262,7 +264,7 @@ impl World {
             return;
         }
         let before = start + 1 + i64::try_from(self.random.below((end - start).unsigned_abs())).expect("small");
-        partition.log().advance_start_offset(before).await.expect("deleted");
+        partition.log().advance_start_offset(before, Reason::DeleteRecords).await.expect("deleted");
         self.deleted = self.deleted.max(before);
         self.note(format!("{id} deletes all records before {before}"));
     }
@@ -271,7 +273,7 @@ impl World {
     async fn delete_again(&mut self, id: BrokerId) {
         let Some(partition) = self.nodes[&id].partition.clone() else { return };
         if partition.check_leader(-1).is_ok() && partition.high_watermark() >= self.deleted {
-            partition.log().advance_start_offset(self.deleted).await.expect("deleted");
+            partition.log().advance_start_offset(self.deleted, Reason::DeleteRecords).await.expect("deleted");
         }
     }
 

@@ -9,10 +9,11 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::code_and_message;
 use crate::api::request::passed_on::by_leader;
-use crate::archive::keeper::jobs::{Question, Task};
+use crate::archive::keeper::jobs::{Answer, Question, Task};
 use crate::cluster::metadata::archive::ARCHIVES_SINCE;
 use crate::cluster::{ApiError, ClusterError};
 use crate::security::acl::Operation;
+use crate::types::TopicIdPartition;
 
 pub const TAG: i32 = 20_030;
 
@@ -23,10 +24,26 @@ pub async fn handle(
     request: &DescribeClusterRequest,
     question: &[u8],
 ) -> DescribeClusterResponse {
-    answer(broker, context, request, question).await.unwrap_or_else(|error| {
+    let answered = answer(broker, context, request, question).await;
+    answered.inspect(|response| report_faults(broker, response)).unwrap_or_else(|error| {
         let (code, message) = code_and_message(Some(error));
         response(Bytes::new()).with_error_code(code).with_error_message(message)
     })
+}
+
+/// The replicas must keep the records of a lost object, and upload them again. A node that passes the answer on tells
+/// them too, because a mere controller cannot.
+fn report_faults(broker: &Broker, response: &DescribeClusterResponse) {
+    let answer = response.unknown_tagged_fields.get(&TAG).and_then(|json| serde_json::from_slice(json).ok());
+    let Some(Answer::Checked(report)) = answer else { return };
+
+    let image = broker.cluster.image();
+    for fault in &report.faults {
+        if let Some(topic_id) = image.topic_id(&fault.topic) {
+            let id = TopicIdPartition { topic_id, partition: fault.partition };
+            broker.replicas.archiving().report_lost(id, fault.end_offset - 1);
+        }
+    }
 }
 
 fn response(answer: Bytes) -> DescribeClusterResponse {

@@ -77,7 +77,7 @@ impl ErrorCode for LogError {
 impl ErrorCode for ArchiveError {
     fn error(&self) -> ResponseError {
         match self {
-            Self::Bucket(_) => ResponseError::KafkaStorageError,
+            Self::Bucket(_) | Self::NoCopy(_) | Self::Waits(_) | Self::Panicked => ResponseError::KafkaStorageError,
             Self::Log(error) => error.error(),
             Self::Replica(error) => error.error(),
             // Clients look for the leader, and ask again.

@@ -3,12 +3,18 @@
 //! repeats one.
 //!
 //! `archives/ledger.rs` has what always holds for readers, and `archives/audit.rs` what holds for the bucket and at rest.
-//! Each history ends with lost disks (`archives/losses.rs`).
+//! Each history ends with lost disks (`archives/losses.rs`). `archives/last_copies.rs` has histories of its own, in
+//! which the bucket loses objects.
 
 mod audit;
 mod clients;
+mod last_copies;
 mod ledger;
 mod losses;
+
+pub use last_copies::with_overrides;
+
+use std::ops::Range;
 
 use super::transactions::RunningClock;
 use super::*;
@@ -44,6 +50,7 @@ impl Policy {
 #[derive(Clone)]
 pub struct Remote {
     policy: Policy,
+    loses_objects: bool,
     /// Without faults.
     objects: Arc<MemoryBucket>,
     /// Each machine's way to it.
@@ -55,7 +62,7 @@ impl Remote {
         let objects = Arc::new(MemoryBucket::default());
         let way = |id: BrokerId| (id, Arc::new(objects.another_client(seed * 10 + id as u64)));
         let ways = BROKERS.into_iter().chain([LATECOMER]).map(way).collect();
-        let remote = Self { policy: Policy::of(seed), objects, ways };
+        let remote = Self { policy: Policy::of(seed), loses_objects: false, objects, ways };
         remote.set_faults(delays(40));
         remote
     }
@@ -73,10 +80,11 @@ impl Remote {
         settings
     }
 
-    pub fn configure(&self, topic: &mut TopicConfig) {
+    pub fn configure(&self, id: BrokerId, topic: &mut TopicConfig) {
         (topic.remote, topic.retention_ms) = (RemoteStorage::Copy, -1);
         (topic.segment_bytes, topic.local_retention_bytes) = (SEGMENT_BYTES as i32, Some(LOCAL_BYTES));
         match self.policy {
+            Policy::Kept if self.loses_objects => topic.local_retention_bytes = last_copies::local_bytes(id),
             Policy::Kept => {}
             Policy::Deleted => topic.retention_bytes = RETENTION_BYTES as i64,
             Policy::Compacted => (topic.cleanup_compact, topic.cleanup_delete) = (true, false),
@@ -89,10 +97,12 @@ impl Remote {
         let bucket = Bucket::new(self.ways[&cluster.node_id()].clone(), "simulated".into(), Arc::clone(&config));
         replicas.set_bucket(Arc::clone(&bucket));
         let clock = Arc::new(RunningClock(Arc::clone(&world.clocks[&cluster.node_id()]), world.began));
+        let wires = Arc::clone(&world.quorum.wires);
+        let leaders = Arc::new(Network { own: Arc::clone(&cluster), wires, processes: Arc::clone(&world.processes) });
         let work = async move {
             if cluster.joined().await.is_ok() {
                 let keeper = Keeper::new(Arc::clone(&cluster), bucket, Arc::clone(&config), &Registry::new());
-                tokio::join!(keeper.run(), Archiver { replicas, cluster, config, clock }.run());
+                tokio::join!(keeper.run(), Archiver { replicas, cluster, leaders, config, clock }.run());
             }
         };
         process.tasks.lock().spawn(process.life.run(work));
@@ -115,6 +125,8 @@ struct History {
     config: SharedConfig,
     /// The keys of the segments that the audit has read.
     audited: BTreeSet<String>,
+    /// The offsets of objects by their keys. `None` for a damaged one.
+    described: BTreeMap<String, Option<Range<i64>>>,
     archives: BTreeMap<i32, Arc<Archive>>,
 }
 
@@ -147,7 +159,15 @@ impl History {
         let remote = world.remote.clone().expect("a bucket");
         let clients = Arc::new(Clients::new(&world, remote.policy));
         let config = Arc::new(ArcSwap::from_pointee(BrokerConfig::new(Settings::default()).expect("defaults")));
-        Self { world, remote, clients, config, audited: BTreeSet::new(), archives: BTreeMap::new() }
+        Self {
+            world,
+            remote,
+            clients,
+            config,
+            audited: BTreeSet::new(),
+            described: BTreeMap::new(),
+            archives: BTreeMap::new(),
+        }
     }
 
     fn id(&self, partition: i32) -> TopicIdPartition {
@@ -263,22 +283,29 @@ async fn run(seed: u64) {
     }
 }
 
-/// Runs a history in a runtime of its own. Returns what it has found.
 fn finding(seed: u64) -> Option<String> {
+    finding_in(seed, run(seed))
+}
+
+/// Runs a history in a runtime of its own. Returns what it has found.
+fn finding_in(seed: u64, history: impl Future<Output = ()>) -> Option<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
-    let history = || runtime.expect("runtime").block_on(Box::pin(run(seed)));
+    let history = || runtime.expect("runtime").block_on(Box::pin(history));
     let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(history)).err()?;
     let message = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-    Some(format!("{seed} ({:?}): {}", Policy::of(seed), message.and_then(|all| all.lines().next()).unwrap_or("?")))
+    Some(format!("{seed}: {}", message.and_then(|all| all.lines().next()).unwrap_or("?")))
+}
+
+fn seeds(default_count: u64) -> Range<u64> {
+    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
+    let first = number("CLUSTER_FIRST_SEED").unwrap_or(0);
+    let all = first..first + number("CLUSTER_BUCKET_SEEDS").unwrap_or(default_count);
+    number("CLUSTER_SEED").map_or(all, |seed| seed..seed + 1)
 }
 
 #[test]
 fn archives_survive_anything() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let first = number("CLUSTER_FIRST_SEED").unwrap_or(0);
-    let all = first..first + number("CLUSTER_BUCKET_SEEDS").unwrap_or(12);
-    let seeds = number("CLUSTER_SEED").map_or(all, |seed| seed..seed + 1);
-    let found: Vec<String> = seeds.filter_map(finding).collect();
+    let found: Vec<String> = seeds(12).filter_map(finding).collect();
     assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N cargo test --lib archives_survive: {found:#?}");
 }
 

@@ -21,7 +21,7 @@ use crate::log::read::ReadRange;
 use crate::protocol::record_batch::empty_batch;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
-use crate::replica::mender::MENDER_ID;
+use crate::replica::mender::{MENDER_ID, REPORTS_LOST_OBJECT};
 use crate::replica::partition::{Location, ReplicaError};
 use crate::types::BrokerId;
 
@@ -222,15 +222,20 @@ impl Link {
 /// As `api/records/fetch/mending.rs`.
 async fn offer(process: &Process, topic_id: Uuid, wanted: &FetchPartition) -> Result<PartitionData, ReplicaError> {
     let partition = process.replicas.hosted(topic_id, wanted.partition)?;
+    if wanted.partition_max_bytes == REPORTS_LOST_OBJECT {
+        partition.suspect(wanted.fetch_offset);
+        return Ok(PartitionData::default());
+    }
     let offer = partition.offer(wanted.fetch_offset, wanted.last_fetched_epoch, wanted.current_leader_epoch).await?;
     let (epoch, end_offset) = offer.diverging.unwrap_or((-1, -1));
     let aborted = offer.aborted.iter().map(|(producer_id, first_offset)| {
         AbortedTransaction::default().with_producer_id((*producer_id).into()).with_first_offset(*first_offset)
     });
     Ok(PartitionData::default()
-        .with_error_code(if offer.is_partial { ResponseError::CorruptMessage.code() } else { 0 })
+        .with_error_code(offer.error().map_or(0, |error| error.code()))
         .with_high_watermark(partition.high_watermark())
-        .with_log_start_offset(partition.start_offset())
+        .with_last_stable_offset(partition.known_stable_offset())
+        .with_log_start_offset(offer.evicted_below.unwrap_or(partition.start_offset()))
         .with_diverging_epoch(EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset))
         .with_aborted_transactions(Some(aborted.collect()))
         .with_records(Some(offer.batches.concat().into())))

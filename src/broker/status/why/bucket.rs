@@ -27,6 +27,8 @@ pub(super) fn findings(broker: &Broker, cloud: Option<&Cloud>) -> Vec<Finding> {
         None => findings.extend(not_set(broker)),
     }
     findings.extend(recovery(&report));
+    findings.extend(repair(&report));
+    findings.extend(untiering(&report));
     findings.extend(lost(broker));
     findings
 }
@@ -108,6 +110,18 @@ fn recovery(report: &Report) -> Option<Finding> {
         format!("this broker waits for the bucket before it serves partition {}", oldest(report, Work::Recovery)?);
     let advice = "bring the bucket or the object back. To give up what the topic has there, set its remote.storage.enable=false and remote.log.delete.on.disable=true";
     Some(Finding::new("bucket_recovery", sentence, advice))
+}
+
+fn repair(report: &Report) -> Option<Finding> {
+    let sentence = format!("the bucket lacks records of partition {}", oldest(report, Work::Repair)?);
+    let advice = "disks that have them keep them, and the leader uploads them again. If no replica has them, start the brokers that are offline, or put the objects back. `ottla bucket check` says how to give them up";
+    Some(Finding::new("bucket_repair", sentence, advice))
+}
+
+fn untiering(report: &Report) -> Option<Finding> {
+    let sentence = format!("records must return to the disks first, of partition {}", oldest(report, Work::Untiering)?);
+    let advice = "until then the partition stays in the bucket, and is not compacted. Bring all its replicas in sync and give them room, delete old records with `ottla delete-records`, or take the change of the topic's settings back";
+    Some(Finding::new("bucket_untiering", sentence, advice))
 }
 
 fn lost(broker: &Broker) -> Vec<Finding> {

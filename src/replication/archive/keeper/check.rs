@@ -1,4 +1,4 @@
-//! `ottla bucket check`: whether the bucket has every segment that the metadata names. It changes nothing.
+//! `ottla bucket check`: whether the bucket has every segment that the metadata names. Leaders then repair what it finds.
 
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::bases::Bases;
 use super::fate::{PARALLEL_REQUESTS, Rest};
 use super::{Keeper, KeeperError};
-use crate::bucket::segment::{Link, Segment};
+use crate::bucket::segment::Segment;
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::metadata::owner::Standing;
 use crate::cluster::{Decision, MetadataImage};
@@ -69,9 +69,16 @@ impl CheckReport {
         if self.faults.len() == MAX_SHOWN {
             return;
         }
-        let other_way = match chain.whole {
-            Some(_) => "upload the topic again from the disks: set remote.storage.enable=false with remote.log.delete.on.disable=true, wait until its objects are gone, and remove both".to_owned(),
-            None => format!("copy its records with a consumer at once, if a disk still has them (`ottla get-offsets --time earliest-local`). The last way out is to give up all records below offset {} with `ottla delete-records`", offsets.end),
+        let advice = match chain.whole {
+            Some(_) => "the leader now uploads the partition again; repeat the check in a minute".to_owned(),
+            None => format!(
+                "the leader now uploads again what any replica has; repeat the check in a minute. If these offsets are still missing then, start the brokers that are offline, or put the object back. The last way out is to give up all records below offset {} with `ottla delete-records`",
+                offsets.end
+            ),
+        };
+        let sentence = match segment.is_hole() {
+            true => "these records are missing in the bucket, and no replica has delivered them".to_owned(),
+            false => error.to_string(),
         };
         self.faults.push(Fault {
             what: if matches!(error, BucketError::Missing { .. }) { "missing" } else { "damaged" }.to_owned(),
@@ -80,8 +87,8 @@ impl CheckReport {
             partition: id.partition,
             first_offset: offsets.start.max(archive.start_offset),
             end_offset: offsets.end,
-            sentence: error.to_string(),
-            advice: format!("put the object back, or {other_way}"),
+            sentence,
+            advice,
         });
     }
 }
@@ -94,9 +101,7 @@ impl Keeper {
         let ids: Vec<TopicIdPartition> = self.cluster.image().archives().map(|(id, _)| *id).collect();
         for ids in ids.chunks(PARALLEL_REQUESTS) {
             let image = self.cluster.image();
-            // Footers in memory would hide what a restart loses.
-            let (objects, config) = (Arc::clone(self.bucket.objects()), Arc::clone(&self.config));
-            let bucket = Bucket::new(objects, Arc::clone(image.cluster_id()), config);
+            let bucket = self.bucket.uncached();
             let expected = try_join_all(ids.iter().map(|id| expected(&bucket, &image, *id))).await?;
             let expected: Vec<Expected> = expected.into_iter().flatten().collect();
             for some in expected.chunks(PARALLEL_REQUESTS) {
@@ -123,26 +128,10 @@ impl Keeper {
     }
 }
 
-/// As [`Bucket::segments`], but it goes on after lost footers.
 async fn expected(bucket: &Bucket, image: &MetadataImage, id: TopicIdPartition) -> Result<Vec<Expected>, BucketError> {
     let Some(archive) = image.archive(&id) else { return Ok(Vec::new()) };
     let Some(chain) = &archive.chain else { return Ok(Vec::new()) };
-    let (mut links, mut segments): (Vec<Link>, Vec<Segment>) = (vec![chain.newest], Vec::new());
-    while let Some(link) = links.pop() {
-        segments.push(link.segment);
-        match bucket.earlier(id, &link, archive.start_offset).await {
-            Ok(earlier) => {
-                segments.extend(earlier.segments);
-                if link == chain.newest {
-                    links.extend(earlier.pages.iter().map(|page| page.last).filter(|last| *last != link));
-                }
-            }
-            Err(error) if error.is_loss() => segments.extend(link.previous),
-            Err(error) => return Err(error),
-        }
-    }
-    segments.retain(|segment| segment.end_offset > archive.start_offset);
-    segments.sort_by_key(|segment| segment.base_offset);
+    let segments = bucket.reachable_segments(id, &chain.newest, archive.start_offset).await?;
     let mut end_offset = archive.start_offset;
     let expected = segments.into_iter().map(|segment| {
         let needed_from = std::mem::replace(&mut end_offset, segment.end_offset);

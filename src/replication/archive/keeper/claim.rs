@@ -1,7 +1,7 @@
-//! `ottla bucket claim`: a base of a higher generation makes this cluster the only owner.
+//! `ottla bucket claim`: a base of a higher generation makes this cluster the only owner. It changes no archive: this
+//! node's URL may be the wrong one. Afterwards each leader compares its archives with the bucket (`../repair.rs`).
 
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tokio::time::Instant;
 use tracing::warn;
 
@@ -9,10 +9,10 @@ use super::bases::Bases;
 use super::check::MAX_SHOWN;
 use super::fate::Rest;
 use super::{Keeper, KeeperError};
+use crate::cluster::Decision;
 use crate::cluster::metadata::archive::Archive;
 use crate::cluster::metadata::owner::{OwnerChange, Standing};
 use crate::cluster::metadata::record::Record;
-use crate::cluster::{Decision, MetadataImage};
 use crate::types::TopicIdPartition;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -24,27 +24,20 @@ pub struct ClaimReport {
     pub deletes_after_seconds: u64,
     #[serde(flatten)]
     pub rest: Rest,
+    /// Archives of which the bucket has no segment.
     pub lost_archive_count: usize,
     /// The first of them, with their offsets.
     pub lost_archives: Vec<String>,
 }
-
-/// Archives of which the bucket has no segment.
-type Lost = Vec<(TopicIdPartition, Arc<Archive>)>;
 
 fn next_generation(bases: &Bases) -> u64 {
     bases.listed.iter().map(|base| base.generation).fold(bases.generation(), u64::max).saturating_add(1)
 }
 
 impl Keeper {
-    pub(super) async fn preview_claim(&self) -> Result<ClaimReport, KeeperError> {
-        Ok(self.plan_claim().await?.0)
-    }
-
-    /// Only for the quorum's leader. It forgets lost archives in the same commit. Otherwise brokers would drop the last
-    /// copies of their records from the disks.
+    /// Only for the quorum's leader.
     pub async fn claim(&self) -> Result<ClaimReport, KeeperError> {
-        let (report, lost) = self.plan_claim().await?;
+        let report = self.preview_claim().await?;
         let _turn = self.turn.lock().await;
         let bases = self.list_bases().await?;
         let generation = next_generation(&bases);
@@ -54,18 +47,9 @@ impl Keeper {
             let mut term = self.term.lock();
             (term.deletes_from, term.swept_at) = (Some(Instant::now() + self.grace()), None);
         }
-        let confirm = move |image: &MetadataImage| {
-            let changes = [OwnerChange::Confirmed { base, is_first: true }, OwnerChange::Found(Standing::Own)];
-            let mut records = Vec::from(changes.map(Record::OwnerChanged));
-            for (id, lost) in lost {
-                if let Some(archive) = image.archive(&id).filter(|archive| archive.number == lost.number) {
-                    let empty = Archive { number: archive.number + 1, chain: None, ..Archive::clone(archive) };
-                    records.push(Record::ArchiveChanged { id, archive: Arc::new(empty) });
-                }
-            }
-            Some(Decision { records, reply: () })
-        };
-        self.decide(&owner, confirm).await?;
+        let changes = [OwnerChange::Confirmed { base, is_first: true }, OwnerChange::Found(Standing::Own)];
+        let records = Vec::from(changes.map(Record::OwnerChanged));
+        self.decide(&owner, |_| Some(Decision { records, reply: () })).await?;
         warn!(
             generation,
             unneeded_objects = report.rest.unneeded_objects,
@@ -75,7 +59,7 @@ impl Keeper {
         Ok(ClaimReport { claimed: true, generation, ..report })
     }
 
-    async fn plan_claim(&self) -> Result<(ClaimReport, Lost), KeeperError> {
+    pub(super) async fn preview_claim(&self) -> Result<ClaimReport, KeeperError> {
         let bases = self.current_bases().await?;
         let (before, generation) = (self.cluster.image(), next_generation(&bases));
         let (rest, present) = self.survey(generation).await?;
@@ -85,13 +69,12 @@ impl Keeper {
             let is_same = before.archive(id).is_some_and(|before| before.number == archive.number);
             is_same && archive.chain.is_some() && !present.contains(id)
         };
-        let lost = image.archives().filter(|(id, archive)| is_lost(id, archive));
-        let lost: Lost = lost.map(|(id, archive)| (*id, Arc::clone(archive))).collect();
+        let lost: Vec<_> = image.archives().filter(|(id, archive)| is_lost(id, archive)).collect();
         let described = lost.iter().take(MAX_SHOWN).map(|(id, archive)| {
             let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
             format!("{topic}-{}, offsets {} to {}", id.partition, archive.start_offset, archive.end_offset() - 1)
         });
-        let report = ClaimReport {
+        Ok(ClaimReport {
             claimed: false,
             standing: bases.standing,
             generation,
@@ -99,7 +82,6 @@ impl Keeper {
             rest,
             lost_archive_count: lost.len(),
             lost_archives: described.collect(),
-        };
-        Ok((report, lost))
+        })
     }
 }

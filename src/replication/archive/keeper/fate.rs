@@ -1,4 +1,7 @@
 //! Which objects the cluster needs. Age never decides.
+//!
+//! An object goes only if its records are deleted, or if the bucket has them in the chain's segments. An orphan may be
+//! the last copy: the metadata may come from a backup, or the chain may have lost an object.
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
@@ -7,7 +10,8 @@ use std::collections::BTreeSet;
 
 use super::Keeper;
 use super::bases::FIRST_GENERATION;
-use crate::bucket::segment::{SEGMENTS, SegmentName};
+use crate::bucket::inventory::{Object, unless_lost};
+use crate::bucket::segment::{SEGMENTS, Segment, SegmentName};
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::MetadataImage;
 use crate::types::TopicIdPartition;
@@ -18,9 +22,19 @@ pub(super) const BATCH_OBJECTS: usize = 10_000;
 pub(super) const PARALLEL_REQUESTS: usize = 16;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Object {
-    pub name: SegmentName,
-    pub size_bytes: u64,
+pub(super) struct Garbage {
+    pub object: Object,
+    pub reason: Unneeded,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Unneeded {
+    TopicDeleted,
+    /// All records of its chain are deleted, its topic has left the bucket, or a whole log was uploaded again.
+    ChainEnded,
+    BelowLogStart,
+    /// The keeper has seen the segments that have its offsets.
+    Superseded,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,14 +42,14 @@ enum Fate {
     Needed,
     /// The quorum may still take it.
     Uncommitted,
-    Unneeded,
+    Unneeded(Unneeded),
     /// Only the footers tell.
     Open,
 }
 
 #[derive(Default)]
 pub(super) struct Judged {
-    pub unneeded: Vec<Object>,
+    pub unneeded: Vec<Garbage>,
     /// The partitions that need one of the objects, or might.
     pub needing: Vec<TopicIdPartition>,
     pub unreadable: Vec<(TopicIdPartition, BucketError)>,
@@ -51,7 +65,7 @@ pub struct Rest {
 }
 
 fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName) -> Fate {
-    let Some(partition) = image.partition(&name.id) else { return Fate::Unneeded };
+    let Some(partition) = image.partition(&name.id) else { return Fate::Unneeded(Unneeded::TopicDeleted) };
     let archive = image.archive(&name.id);
     let number = archive.map_or(0, |archive| archive.number);
     if name.number >= number {
@@ -61,17 +75,14 @@ fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName) -> Fate {
             _ => (name.number, name.leader_epoch) == (number, partition.leader_epoch),
         };
         #[cfg(any(test, feature = "testing"))]
-        let may_be_committed = may_be_committed && !crate::sim::old_bugs::OldBug::DeletedBeforeCommit.is_back();
-        return if may_be_committed { Fate::Uncommitted } else { Fate::Unneeded };
+        if crate::sim::old_bugs::OldBug::DeletedBeforeCommit.is_back() {
+            return Fate::Unneeded(Unneeded::Superseded);
+        }
+        return if may_be_committed { Fate::Uncommitted } else { Fate::Open };
     }
-    let Some(chain) = archive.and_then(|archive| archive.chain.as_ref()) else { return Fate::Unneeded };
-    if name.number < chain.first_number || name.base_offset < chain.oldest.base_offset {
-        Fate::Unneeded
-    } else if *name == chain.newest.segment.name(name.id) {
-        Fate::Needed
-    } else {
-        Fate::Open
-    }
+    let chain = archive.and_then(|archive| archive.chain.as_ref()).filter(|chain| name.number >= chain.first_number);
+    let Some(chain) = chain else { return Fate::Unneeded(Unneeded::ChainEnded) };
+    if *name == chain.newest.segment.name(name.id) { Fate::Needed } else { Fate::Open }
 }
 
 /// `image` must be newer than the list that has named the objects.
@@ -81,7 +92,7 @@ pub(super) async fn judge(bucket: &Bucket, image: &MetadataImage, generation: u6
         match by_name(image, generation, &object.name) {
             Fate::Needed => judged.needing.push(object.name.id),
             Fate::Uncommitted => {}
-            Fate::Unneeded => judged.unneeded.push(object),
+            Fate::Unneeded(reason) => judged.unneeded.push(Garbage { object, reason }),
             Fate::Open => open.push(object),
         }
     }
@@ -100,20 +111,63 @@ pub(super) async fn judge(bucket: &Bucket, image: &MetadataImage, generation: u6
 /// For objects of one partition.
 async fn by_footers(bucket: &Bucket, image: &MetadataImage, objects: &[Object]) -> Judged {
     let Some(id) = objects.first().map(|object| object.name.id) else { return Judged::default() };
-    let Some(archive) = image.archive(&id) else { return Judged::default() };
-    let Some(chain) = &archive.chain else { return Judged::default() };
-    let segments = match bucket.segments(id, &chain.newest, archive.start_offset).await {
-        Ok(segments) => segments,
-        Err(error) => return Judged { unneeded: Vec::new(), needing: vec![id], unreadable: vec![(id, error)] },
+    let archive = image.archive(&id).cloned().unwrap_or_default();
+    let judge_all = async {
+        let segments = match &archive.chain {
+            Some(chain) => bucket.segments(id, &chain.newest, archive.start_offset).await?,
+            None => Vec::new(),
+        };
+
+        let mut judged = Judged::default();
+        for &object in objects {
+            let place = segments.binary_search_by_key(&object.name.base_offset, |segment| segment.base_offset);
+            if place.is_ok_and(|place| segments[place].name(id) == object.name) {
+                judged.needing = vec![id];
+            } else if let Some(reason) = judge_orphan(bucket, &segments, archive.start_offset, object).await? {
+                judged.unneeded.push(Garbage { object, reason });
+            }
+        }
+        Ok(judged)
     };
-    let is_needed = |name: &SegmentName| {
-        let first = segments.partition_point(|segment| segment.base_offset < name.base_offset);
-        let mut same_offset = segments.iter().skip(first).take_while(|one| one.base_offset == name.base_offset);
-        same_offset.any(|segment| segment.name(id) == *name)
-    };
-    let unneeded: Vec<Object> = objects.iter().filter(|object| !is_needed(&object.name)).copied().collect();
-    let needing = if unneeded.len() < objects.len() { vec![id] } else { Vec::new() };
-    Judged { unneeded, needing, unreadable: Vec::new() }
+    judge_all.await.unwrap_or_else(|error| Judged {
+        unneeded: Vec::new(),
+        needing: vec![id],
+        unreadable: vec![(id, error)],
+    })
+}
+
+/// For an object that is none of the chain's `segments`. `None` if it stays.
+async fn judge_orphan(
+    bucket: &Bucket,
+    segments: &[Segment],
+    start_offset: i64,
+    object: Object,
+) -> Result<Option<Unneeded>, BucketError> {
+    #[cfg(any(test, feature = "testing"))]
+    if crate::sim::old_bugs::OldBug::OrphansDeleted.is_back() {
+        return Ok(Some(Unneeded::Superseded));
+    }
+    let SegmentName { id, base_offset, .. } = object.name;
+    // This is what retention leaves, so it must cost no request.
+    if segments.first().is_some_and(|first| base_offset < first.base_offset && !first.is_hole()) {
+        return Ok(Some(Unneeded::BelowLogStart));
+    }
+
+    let described = unless_lost(bucket.describe(object).await)?;
+    let end_offset = described.map_or(base_offset.saturating_add(1), |(segment, _)| segment.end_offset);
+    if end_offset <= start_offset {
+        return Ok(Some(Unneeded::BelowLogStart));
+    }
+    if segments.last().is_none_or(|newest| newest.end_offset < end_offset) {
+        return Ok(None);
+    }
+
+    for segment in segments.iter().filter(|one| one.end_offset > base_offset && one.base_offset < end_offset) {
+        if unless_lost(bucket.download_footer(id, segment).await)?.is_none() {
+            return Ok(None);
+        }
+    }
+    Ok(Some(Unneeded::Superseded))
 }
 
 impl Keeper {
@@ -135,7 +189,7 @@ impl Keeper {
                     return Err(error);
                 }
                 rest.unneeded_objects += judged.unneeded.len() as u64;
-                rest.unneeded_bytes += judged.unneeded.iter().map(|object| object.size_bytes).sum::<u64>();
+                rest.unneeded_bytes += judged.unneeded.iter().map(|one| one.object.size_bytes).sum::<u64>();
                 needing.extend(judged.needing);
             }
             if next.is_none() {

@@ -210,7 +210,7 @@ async fn what_the_metadata_frees_is_deleted_without_a_sweep() {
     let stray = Segment { random: 0, ..segments[0] }.key(ID);
     bucket.put(&stray, Vec::new()).await.unwrap();
     let before = node.objects.requests();
-    for (oldest, gets) in [(1, 0), (270, 2)] {
+    for (oldest, gets) in [(1, 2), (270, 2)] {
         node.trim_to(segments[oldest]).await;
         sleep(2 * INTERVAL).await;
         assert_eq!(within(&bucket, SEGMENTS), [vec![stray.clone()], keys(&segments[oldest..])].concat());
@@ -259,9 +259,10 @@ async fn a_sweep_leaves_what_may_be_committed_and_unknown_names() {
     node.upload().await;
     node.register().await;
     assert_eq!(node.rights(), (false, true), "no base is newer than the registration");
+    segments.extend(node.add(1).await);
     segments.push(node.upload().await.oldest);
     rest().await;
-    let unknown = format!("{}.copy", segments[3].key(ID));
+    let unknown = format!("{}.copy", segments[4].key(ID));
     let of_no_topic = TopicIdPartition { topic_id: Uuid::from_u128(5), partition: 0 };
     let many = (0..=fate::BATCH_OBJECTS as u64).map(|random| Segment { random, ..segments[0] }.key(of_no_topic));
     for key in many.chain([unknown.clone(), old_base]) {
@@ -305,12 +306,12 @@ async fn a_second_cluster_touches_nothing_until_it_claims() {
     let (bucket, first, _) = with_segments(3).await;
     let before = bucket.keys();
     let second = Node::new(&bucket).await;
-    assert_eq!(second.keeper.preview_claim().await.unwrap().rest.unneeded_objects, 2);
+    assert_eq!(second.keeper.preview_claim().await.unwrap().rest.unneeded_objects, 0, "no segment has their offsets");
     rest().await;
     assert_eq!((second.problems(), second.rights()), (vec!["bucket_foreign"], (false, false)));
     assert_eq!((first.problems(), bucket.keys()), (vec![], before));
     second.keeper.claim().await.unwrap();
-    let own = second.add(1).await;
+    let own = second.add(3).await;
     rest().await;
     assert_eq!((first.problems(), first.rights()), (vec!["bucket_ousted"], (false, false)));
     assert_eq!((second.problems(), second.rights()), (vec![], (true, true)));
@@ -385,7 +386,12 @@ async fn a_backup_that_knows_the_last_base_deletes_nothing_until_a_claim() {
     node.kill().await;
     let node = start(Vec::new()).await;
     rest().await;
-    assert_eq!((node.problems(), within(&bucket, SEGMENTS)), (vec![], keys(&known)));
+    assert_eq!((node.problems(), within(&bucket, SEGMENTS)), (vec![], keys(&[known[0], later])));
+
+    // Until now, a leader could have needed it.
+    let next = node.add(1).await;
+    sleep(SWEEP_INTERVAL).await;
+    assert_eq!(within(&bucket, SEGMENTS), keys(&[known[0], next[0]]));
 }
 
 #[tokio::test(start_paused = true)]
@@ -402,7 +408,7 @@ async fn an_empty_bucket_stops_uploads_and_evictions_until_it_is_filled_or_claim
     for node in [&waits, &claims] {
         assert_eq!((node.problems(), node.rights()), (vec![], (true, true)));
     }
-    assert!(waits.archive().chain.is_some() && claims.archive().chain.is_none());
+    assert_eq!(claims.archive(), waits.archive(), "a claim forgets no archive");
     assert_eq!(node.problems(), ["bucket_missing"], "its bucket was emptied while it ran");
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::brokers::check_epoch;
 use super::{ApiError, Decision};
 use crate::bucket::segment::Segment;
-use crate::cluster::metadata::archive::{Archive, Chain};
+use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Archive, Chain, REBUILDS_SINCE};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
 use crate::cluster::metadata::record::{ConfigResource, Record, ResourceKind};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -31,6 +31,19 @@ pub enum ArchiveChange {
     Trim(Option<Segment>),
     /// No segment is needed any more.
     Clear,
+    /// A tiered chain with the same records or more, in the place of one that has lost objects. It may take in segments
+    /// that only later metadata knew, so their numbers must not come again.
+    Rebuild { chain: Box<Chain>, highest_number: u64 },
+}
+
+impl ArchiveChange {
+    /// The format version that first had it.
+    pub fn since(&self) -> u8 {
+        match self {
+            Self::Commit(_) | Self::Trim(_) | Self::Clear => ARCHIVES_SINCE,
+            Self::Rebuild { .. } => REBUILDS_SINCE,
+        }
+    }
 }
 
 pub fn change(
@@ -43,6 +56,7 @@ pub fn change(
     let before = image.archive(&id).map(|archive| Archive::clone(archive)).unwrap_or_default();
     match check_leader(image, broker_id, broker_epoch, request).and_then(|()| changed(image, &before, request)) {
         Ok(after) if after != before => {
+            after.invariants(&before);
             Decision { records: vec![Record::ArchiveChanged { id, archive: Arc::new(after) }], reply: Ok(()) }
         }
         other => Decision::unchanged(other.map(drop)),
@@ -79,6 +93,16 @@ fn changed(image: &MetadataImage, before: &Archive, request: &ArchiveRequest) ->
             }
         }
         ArchiveChange::Clear => after.chain = None,
+        ArchiveChange::Rebuild { chain, highest_number } => {
+            let newest = chain.newest.segment;
+            let is_current = (newest.number, newest.leader_epoch) == (before.number, request.leader_epoch);
+            let covers_all = chain.oldest.base_offset <= after.start_offset && newest.end_offset >= before.end_offset();
+            if !is_current || !covers_all {
+                return Err(outdated());
+            }
+            after.chain = Some(**chain);
+            after.number = before.number.max(*highest_number).saturating_add(1);
+        }
     }
     after.chain.take_if(|chain| chain.end_offset() <= after.start_offset);
     if after.chain.is_none() && after != *before {
@@ -88,13 +112,16 @@ fn changed(image: &MetadataImage, before: &Archive, request: &ArchiveRequest) ->
     Ok(after)
 }
 
+fn outdated() -> ApiError {
+    ApiError::new(ResponseError::InvalidUpdateVersion, "the archive has changed meanwhile")
+}
+
 fn committed(
     image: &MetadataImage,
     before: &Archive,
     request: &ArchiveRequest,
     new: &Chain,
 ) -> Result<Chain, ApiError> {
-    let outdated = || ApiError::new(ResponseError::InvalidUpdateVersion, "the archive has changed meanwhile");
     if (new.oldest.number, new.oldest.leader_epoch) != (before.number, request.leader_epoch) {
         return Err(outdated());
     }
@@ -115,9 +142,21 @@ fn compacts(configs: &Configs) -> bool {
     configs.get("cleanup.policy").is_some_and(|policy| policy.split(',').any(|one| one.trim() == "compact"))
 }
 
-/// Compaction needs all records on the disk, and the quorum does not know what each replica has dropped.
+fn asks_for_tiering(configs: &Configs) -> bool {
+    let is_limited = |key: &str| configs.get(key).is_some_and(|limit| !limit.trim().starts_with('-'));
+    let is_enabled =
+        configs.get("remote.storage.enable").is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    is_enabled || is_limited("local.retention.ms") || is_limited("local.retention.bytes")
+}
+
+/// Compaction needs all records on the disk, so the replicas download the archive. As in Kafka, a topic that has asked
+/// for tiered storage is refused: it is probably too large for that.
 pub(super) fn check_policy(image: &MetadataImage, resource: &ConfigResource, after: &Configs) -> Result<(), ApiError> {
     if resource.kind != ResourceKind::Topic || !compacts(after) {
+        return Ok(());
+    }
+    let was_compacted = image.configs(resource).is_some_and(|before| compacts(before));
+    if was_compacted || (image.format_version() >= REBUILDS_SINCE && !asks_for_tiering(after)) {
         return Ok(());
     }
     let Some(topic) = image.topic(&resource.name) else { return Ok(()) };
@@ -127,8 +166,8 @@ pub(super) fn check_policy(image: &MetadataImage, resource: &ConfigResource, aft
     }
     Err(ApiError::new(
         ResponseError::InvalidConfig,
-        "The topic cannot become compacted, because some of its records may be only in the bucket. Copy them to a new \
-         topic. Or first set remote.storage.enable=false and remote.log.delete.on.disable=true, which deletes them \
-         within some seconds, and try again then.",
+        "The topic cannot become compacted, because some of its records may be only in the bucket. If they fit on the \
+         disks, remove the topic's own remote.storage.enable and local.retention.* settings, and try again. An upgrade \
+         must be finalised for that.",
     ))
 }

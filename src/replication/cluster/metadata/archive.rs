@@ -11,6 +11,9 @@ use crate::types::{LeaderEpoch, TopicIdPartition};
 /// The format version that first had archives.
 pub const ARCHIVES_SINCE: u8 = 6;
 
+/// The format version since which a leader can replace a tiered chain, and replicas can bring evicted records back.
+pub const REBUILDS_SINCE: u8 = 7;
+
 /// It stays until its topic is deleted, so that no number comes twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Archive {
@@ -46,6 +49,15 @@ pub struct Whole {
 }
 
 impl Archive {
+    /// What holds after each change. Debug builds check it.
+    pub fn invariants(&self, before: &Self) {
+        debug_assert!(self.number >= before.number && self.start_offset >= before.start_offset, "{before:?} {self:?}");
+        let Some(chain) = &self.chain else { return };
+        debug_assert!((chain.oldest.base_offset..chain.end_offset()).contains(&self.start_offset), "{self:?}");
+        debug_assert!((chain.first_number..self.number).contains(&chain.newest.segment.number), "{self:?}");
+        debug_assert!(before.tiered().is_none_or(|old| old.end_offset() <= chain.end_offset()), "{before:?} {self:?}");
+    }
+
     /// Where the tail begins.
     pub fn end_offset(&self) -> i64 {
         self.chain.as_ref().map_or(self.start_offset, Chain::end_offset)

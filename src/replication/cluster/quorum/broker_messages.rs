@@ -7,7 +7,6 @@ use crate::cluster::decide::archives::ArchiveRequest;
 use crate::cluster::decide::isr::IsrChange;
 use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
-use crate::cluster::metadata::archive::ARCHIVES_SINCE;
 use crate::cluster::metadata::format::FIRST_VERSION;
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::{ApiError, ClusterError};
@@ -73,7 +72,7 @@ impl BrokerRequest {
             | Self::RegisterUnreliable(_)
             | Self::LeaveIsr { .. } => FIRST_VERSION,
             Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
-            Self::ChangeArchive { .. } => ARCHIVES_SINCE,
+            Self::ChangeArchive { request, .. } => request.change.since(),
         }
     }
 }

@@ -1,14 +1,21 @@
 //! A log whose first records are only in the bucket. The store's log start is then the local start.
+//!
+//! A state row says which offsets were evicted. So the log does not take its local start for the partition's log start,
+//! even if the metadata comes from a backup and knows no archive.
 
-use std::sync::Arc;
+use bytes::{Buf, Bytes};
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 
-use super::{LogError, PartitionLog, StartMove, state_rows};
+use super::{LogError, LogState, PartitionLog, state_rows};
 use crate::log::epochs::{EpochEntry, Epochs};
 use crate::log::producers::ProducerEntry;
-use crate::store::{Durability, Write};
+use crate::log::removal::Reason;
+use crate::store::{Durability, StateKind, StateRow, StoreError, Write};
 
-/// In `tiered_from`: the log starts where its records on the disk do.
+const EVICTED: &[u8] = b"evicted";
+
+/// In `tiered_from` and `evicted_from`: the log starts where its records on the disk do.
 pub(super) const NOT_TIERED: i64 = i64::MAX;
 
 /// What a log must know of the records before its local start.
@@ -17,6 +24,16 @@ pub struct History {
     pub epochs: Epochs,
     /// None has an open transaction.
     pub producers: Vec<(i64, ProducerEntry)>,
+}
+
+/// It counts only while the local start is the end of these offsets. So a deletion need not remove it.
+pub(super) fn row(evicted: Range<i64>) -> StateRow {
+    let value = [evicted.start.to_be_bytes(), evicted.end.to_be_bytes()].concat();
+    StateRow { kind: StateKind::Partition, key: Bytes::from_static(EVICTED), value: Some(value.into()) }
+}
+
+fn parse(mut value: &[u8]) -> Option<Range<i64>> {
+    Some(value.try_get_i64().ok()?..value.try_get_i64().ok()?)
 }
 
 impl PartitionLog {
@@ -28,18 +45,71 @@ impl PartitionLog {
 
     /// The first offset whose leader epoch is kept, if the local start is `local_start`.
     pub(super) fn epochs_from(&self, local_start: i64) -> i64 {
-        local_start.min(self.tiered_from.load(Ordering::Acquire))
+        local_start.min(self.tiered_from.load(Ordering::Acquire)).min(self.evicted_from.load(Ordering::Acquire))
     }
 
-    /// Drops the records below `offset` from the disk. The bucket must have them.
-    pub async fn evict(self: &Arc<Self>, offset: i64) -> Result<(), LogError> {
-        self.move_start_offset(offset, StartMove::Evicted).await.map(drop)
+    /// The first offset that nobody has deleted, as far as this log knows. At most the local start.
+    pub fn undeleted_from(&self) -> i64 {
+        // In this order: an eviction in between sets the second one first.
+        self.start_offset().min(self.evicted_from.load(Ordering::Acquire))
+    }
+
+    /// Whether records have left this disk that nobody has deleted.
+    pub fn has_evicted(&self) -> bool {
+        self.evicted_from.load(Ordering::Acquire) < self.start_offset()
+    }
+
+    /// Whether the partition may have records that are not on this disk.
+    pub fn is_tiered(&self) -> bool {
+        self.tiered_from.load(Ordering::Acquire) != NOT_TIERED || self.has_evicted()
+    }
+
+    /// Reads which offsets were evicted before the log was opened. Blocks.
+    pub fn load_evicted(&self) -> Result<(), StoreError> {
+        if self.start_offset() == 0 {
+            return Ok(());
+        }
+        let place = self.place();
+        let rows = place.store.state_from(place.local_id, StateKind::Partition, EVICTED, 1)?;
+        let evicted = rows.iter().find(|(key, _)| key == EVICTED).and_then(|(_, value)| parse(value));
+
+        if let Some(evicted) = evicted.filter(|evicted| evicted.end == self.start_offset()) {
+            self.evicted_from.store(evicted.start, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Notes that the archive has the records from `offset` to the local start. Version 0.2.0 did not store that.
+    pub fn set_evicted_from(&self, offset: i64) -> Result<(), StoreError> {
+        self.store_evicted_from(&mut self.state.lock(), offset)
+    }
+
+    /// The partition's log start has moved to `offset`, which is at most the local start.
+    pub(super) fn delete_evicted(&self, state: &mut LogState, offset: i64) -> Result<(), StoreError> {
+        if offset <= self.evicted_from.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        self.store_evicted_from(state, offset)
+    }
+
+    fn store_evicted_from(&self, state: &mut LogState, offset: i64) -> Result<(), StoreError> {
+        self.evicted_from.store(offset, Ordering::Release);
+        let write =
+            Write::State { local_id: self.place.load().local_id, state: vec![row(offset..self.start_offset())] };
+        self.write(state, write, Durability::Written, Box::new(|_| {}))
+    }
+
+    /// The local start moves to `offset`. Returns the row to store with that. The caller has locked the state.
+    pub(super) fn note_local_start(&self, offset: i64, reason: Reason) -> Option<StateRow> {
+        let evicted_from = reason.is_local().then(|| self.epochs_from(self.start_offset()));
+        self.evicted_from.store(evicted_from.unwrap_or(NOT_TIERED), Ordering::Release);
+        evicted_from.map(|from| row(from..offset))
     }
 
     /// For the end of a read. The store skips runs that were evicted meanwhile, but a reader must not.
     pub(in crate::log) fn check_not_evicted(&self, offset: i64) -> Result<(), LogError> {
         let start = self.start_offset();
-        if offset < start && self.tiered_from.load(Ordering::Acquire) != NOT_TIERED {
+        if offset < start && self.is_tiered() {
             return Err(LogError::OffsetOutOfRange { offset, start, end: self.end_offset() });
         }
         Ok(())
@@ -60,7 +130,7 @@ impl PartitionLog {
         Ok(())
     }
 
-    pub fn epochs(&self) -> Result<Vec<EpochEntry>, LogError> {
-        Ok(self.loaded(&mut self.state.lock())?.epochs.entries().to_vec())
+    pub fn epochs(&self) -> Result<Epochs, LogError> {
+        Ok(self.loaded(&mut self.state.lock())?.epochs.clone())
     }
 }

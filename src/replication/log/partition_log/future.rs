@@ -5,6 +5,8 @@
 //!
 //! Two stores cannot change together. So each replica says how often it has moved ([`Standing`]). After a crash, the one with more moves counts.
 
+pub(super) mod backfill;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -39,6 +41,8 @@ pub struct FutureLog {
     place: Arc<Place>,
     start_offset: AtomicI64,
     end_offset: AtomicI64,
+    /// Set if the copy begins before the log does.
+    prefix: Option<backfill::Prefix>,
 }
 
 impl Drop for FutureLog {
@@ -95,6 +99,7 @@ impl FutureLog {
             place: Arc::new(Place::new(store, row.local_id)),
             start_offset: AtomicI64::new(row.log_start_offset),
             end_offset: AtomicI64::new(row.log_end_offset),
+            prefix: None,
         }
     }
 
@@ -157,7 +162,7 @@ impl FutureLog {
             hold.is_decided_on_disk = false;
             return Err(error.into());
         }
-        hold.move_to(&self.place)
+        hold.move_to(&self.place, self.prefix.as_ref())
     }
 
     /// Makes sure that the log still has what was copied before a restart. A power failure can take records from one of the two log directories.
@@ -241,6 +246,10 @@ impl FutureLog {
     async fn follow_ends(&self) -> Result<(), LogError> {
         self.truncate(self.log.truncated_to.swap(i64::MAX, Ordering::AcqRel)).await?;
         let (start, end) = (self.log.start_offset(), self.end_offset());
+        if let Some(prefix) = &self.prefix {
+            let still_fits = start == prefix.end_offset && end >= start;
+            return if still_fits { Ok(()) } else { Err(LogError::Truncating(self.log.id)) };
+        }
         // A start behind the copy's end moves the end, too. Then the batch that holds the start could not be copied.
         let is_reached = start <= end || start == self.log.end_offset();
         if start > self.start_offset.load(Ordering::Acquire) && is_reached {
@@ -276,6 +285,7 @@ impl FutureLog {
             let all = all.filter(|(key, _)| !is_of_standing(kind, key));
             changed.extend(all.map(|(key, value)| StateRow { kind, key, value }));
         }
+        changed.extend(self.prefix.iter().flat_map(|prefix| prefix.rows.clone()));
         Ok(changed)
     }
 }
@@ -298,13 +308,18 @@ impl<'a> Hold<'a> {
     }
 
     /// The log continues at its new place, with the writes that were held back.
-    fn move_to(mut self, place: &Arc<Place>) -> Result<(), LogError> {
+    fn move_to(mut self, place: &Arc<Place>, prefix: Option<&backfill::Prefix>) -> Result<(), LogError> {
         let mut state = self.log.state.lock();
         self.is_decided_on_disk = false;
         if matches!(state.course, Course::Ended) {
             return Err(self.log.ended().into());
         }
         self.log.place.swap(Arc::clone(place)).leave();
+        if let Some(prefix) = prefix {
+            // This fails if an eviction is among the held writes. That one then drops the prefix again.
+            let start = &self.log.start_offset;
+            let _ = start.compare_exchange(prefix.end_offset, prefix.start_offset, Ordering::AcqRel, Ordering::Acquire);
+        }
         let refused = self.log.release(&mut state.course);
         drop(state);
         refused.into_iter().for_each(|(done, error)| done(Err(error)));

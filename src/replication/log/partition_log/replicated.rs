@@ -11,6 +11,7 @@ use super::changes::Changes;
 use super::{History, LogError, LogState, PartitionLog, compaction, producer_row, state_rows};
 use crate::log::append::BatchInfo;
 use crate::log::epochs::EpochEntry;
+use crate::log::removal::{Reason, removable_end};
 use crate::log::transactions;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::{ATTRIBUTES_AT, BatchHeader, Batches};
@@ -200,6 +201,7 @@ impl PartitionLog {
     /// `end_offset` must be the beginning of a batch. Epochs, producers and transactions go back, too. When this returns, the truncation is queued; the future ends when it is
     /// done.
     pub fn truncate(self: &Arc<Self>, end_offset: i64) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
+        self.listener.removed(Reason::Diverged, end_offset.max(self.start_offset())..self.end_offset());
         let begun = self.begin_truncation(end_offset, false);
         Self::truncated(begun)
     }
@@ -274,18 +276,26 @@ impl PartitionLog {
 
     /// Removes all records and continues at `offset`: the leader no longer has the records that this log lacks. As [`Self::truncate`], queues the change at once.
     pub fn start_over_at(self: &Arc<Self>, offset: i64) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
-        self.start_over_with(offset, History::default())
+        self.start_over_with(offset, History::default(), Reason::LogStart)
     }
 
-    /// As [`Self::start_over_at`], with what the archive says of the records before `offset`.
+    /// As [`Self::start_over_at`], with what the archive says of the records before `offset`. The reason is for
+    /// those records. Later ones count as diverged.
     pub fn start_over_with(
         self: &Arc<Self>,
         offset: i64,
         history: History,
+        reason: Reason,
     ) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
+        let earlier = self.start_offset()..offset.min(self.end_offset());
+        let removable = removable_end(reason, earlier.clone(), self.is_tiered());
+        assert!(removable >= earlier.end, "{}: {reason:?} is no reason to drop {earlier:?}", self.id);
+        self.listener.removed(Reason::Diverged, offset.max(earlier.start)..self.end_offset());
+        self.listener.removed(reason, earlier);
+
         // Producers and transactions may have gone on in the records that this log never gets.
         let truncated = self.begin_truncation(self.start_offset().min(offset), true);
-        let begun = truncated.as_ref().map_err(LogError::clone).and_then(|_| self.begin_at(offset, history));
+        let begun = truncated.as_ref().map_err(LogError::clone).and_then(|_| self.begin_at(offset, history, reason));
         let truncated = Self::truncated(truncated);
         async move {
             truncated.await?;
@@ -294,7 +304,7 @@ impl PartitionLog {
     }
 
     /// Moves the start and the end of an empty log to `offset`.
-    fn begin_at(self: &Arc<Self>, offset: i64, history: History) -> Result<Pending, LogError> {
+    fn begin_at(self: &Arc<Self>, offset: i64, history: History, reason: Reason) -> Result<Pending, LogError> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         let log = Arc::clone(self);
@@ -302,6 +312,7 @@ impl PartitionLog {
         let epochs = history.epochs.entries().iter().map(EpochEntry::row).map(|(key, value)| (key, Some(value)));
         let mut rows = state_rows(epochs.collect());
         rows.extend(history.producers.iter().map(|(id, entry)| producer_row(*id, Some(entry))));
+        rows.extend(self.note_local_start(offset, reason));
         self.write(
             &mut state,
             Write::SetLogStart { local_id, log_start_offset: offset, state: rows },

@@ -4,6 +4,7 @@ use super::transactions::{end, produce, produce_value};
 use super::*;
 use crate::log::compaction::dirt::{Dirt, Rules};
 use crate::log::compaction::pass::{CompactionError, Order, compact};
+use crate::log::removal::Reason;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 const RETENTION_MS: i64 = 100;
@@ -45,7 +46,7 @@ async fn committed_records_stay_if_retention_removes_an_earlier_abort_meanwhile(
         let reads = std::cell::Cell::new(0);
         let go_on = async |_| {
             if reads.replace(reads.get() + 1) == moment {
-                log.advance_start_offset(committed).await.expect("moved");
+                log.advance_start_offset(committed, Reason::DeleteRecords).await.expect("moved");
             }
             true
         };

@@ -3,6 +3,7 @@
 use super::*;
 use crate::log::append::TransactionEnd;
 use crate::log::producers::ProducerEntry;
+use crate::log::removal::Reason;
 use crate::log::transactions::AbortedTransaction;
 use crate::protocol::end_marker::EndMarker;
 
@@ -134,9 +135,9 @@ async fn a_reader_learns_that_the_log_start_has_passed_it() {
         ReadRange { from_offset: 1, end_offset: 8, max_bytes: 1 << 20, at_least_one: true, most_bytes: 1 << 20 };
     let end_offset = log.read(&range).await.expect("read").end_offset;
     assert_eq!(log.aborted_in_read(1, end_offset), Ok(vec![ABORTED]));
-    log.advance_start_offset(1).await.expect("moved");
+    log.advance_start_offset(1, Reason::DeleteRecords).await.expect("moved");
     assert_eq!(log.aborted_in_read(1, end_offset), Ok(vec![ABORTED]), "in the middle of a batch");
-    log.advance_start_offset(7).await.expect("moved");
+    log.advance_start_offset(7, Reason::DeleteRecords).await.expect("moved");
     assert_eq!(log.aborted_in_read(1, end_offset), Err(LogError::OffsetOutOfRange { offset: 1, start: 7, end: 8 }));
 }
 
@@ -144,9 +145,9 @@ async fn a_reader_learns_that_the_log_start_has_passed_it() {
 async fn what_a_log_start_passes_is_forgotten() {
     let Fixture { log, store, .. } = with_transactions();
     assert_eq!(produce(&log, 9, 0, 0), 8);
-    log.advance_start_offset(6).await.expect("moved");
+    log.advance_start_offset(6, Reason::DeleteRecords).await.expect("moved");
     assert_eq!(aborted(&log), [ABORTED], "its marker is still there");
-    log.advance_start_offset(9).await.expect("moved");
+    log.advance_start_offset(9, Reason::DeleteRecords).await.expect("moved");
     settle(&*store);
     assert_eq!((aborted(&log), log.last_stable_offset(10)), (vec![], Ok(9)), "in the middle of an open transaction");
     // The leader has nothing below 20, where the transaction may have ended.

@@ -65,7 +65,7 @@ impl ReplicaManager {
                 losses.back.push(id);
             } else if was_repaired && state.replicas.len() > 1 && partition.find_gap()?.is_some() {
                 losses.damaged.push(id);
-            } else if was_repaired && state.replicas.len() == 1 && partition.is_tiered() {
+            } else if was_repaired && state.replicas.len() == 1 && partition.has_other_copy(0) {
                 // No other replica has what the repair has cut out, but the bucket may.
                 partition.find_gap()?;
             }

@@ -1,4 +1,4 @@
-//! A partition with records in the bucket: its two starts, reads below the local one, and eviction.
+//! A partition with records in the bucket: its two starts, and reads below the local one.
 //!
 //! ```text
 //!   log start            local start           archive's end          log end
@@ -7,21 +7,23 @@
 //! ```
 
 use arc_swap::ArcSwapOption;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::RwLock;
+use tracing::debug;
 
 use super::Partition;
+use super::eviction::Evidence;
 use crate::bucket::BucketError;
 use crate::bucket::cache::{Cold, Source};
 use crate::bucket::segment::Block;
 use crate::cluster::metadata::archive::Archive;
-use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::log::archived::{Archived, ArchivedLog};
 use crate::log::read::{ReadRange, Records, SearchMemory};
 use crate::protocol::records::TimestampOffset;
 use crate::replica::archiving::Archiving;
-use crate::store::Retention;
 use crate::types::topic_name::{SCHEMAS_TOPIC, is_internal};
 
 #[derive(Default)]
@@ -29,8 +31,8 @@ pub(super) struct ArchiveState {
     /// Whether `known` is set. Without a bucket, requests look at nothing else.
     is_known: AtomicBool,
     known: ArcSwapOption<Known>,
-    /// The disk has damaged records that the bucket has too.
-    has_damage: AtomicBool,
+    pub evidence: Evidence,
+    chain_lock: RwLock<()>,
 }
 
 pub(super) struct Known {
@@ -42,6 +44,16 @@ impl Partition {
     /// Applies the archive from the image, before the leadership from the same image.
     pub(in crate::replica) fn set_archive(&self, archive: &Arc<Archive>, archiving: &Arc<Archiving>) {
         self.log.set_tiered_from(archive.tiered().map(|_| archive.start_offset));
+        let local_start = self.log.start_offset();
+        let starts_within = archive.start_offset < local_start && local_start <= archive.end_offset();
+        if starts_within
+            && archive.tiered().is_some()
+            && !self.log.has_evicted()
+            && let Err(error) = self.log.set_evicted_from(archive.start_offset)
+        {
+            debug!(partition = %self.id(), %error, "cannot store which records have left the disk");
+        }
+
         let known = Known { archive: Arc::clone(archive), archiving: Arc::clone(archiving) };
         self.archive.known.store(Some(Arc::new(known)));
         self.archive.is_known.store(true, Ordering::Release);
@@ -58,11 +70,34 @@ impl Partition {
 
     /// Whether some records may be only in the bucket. Then only the quorum moves the log start.
     pub fn is_tiered(&self) -> bool {
-        self.known_archive().is_some_and(|known| known.archive.tiered().is_some())
+        self.log.is_tiered()
+    }
+
+    /// Evicted offsets that the archive does not reach. The metadata is older than this disk, or the partition has left
+    /// the bucket while this replica was offline.
+    pub fn unarchived_gap(&self) -> Range<i64> {
+        let local_start = self.log.start_offset();
+        self.start_offset().max(self.archive().map_or(0, |archive| archive.end_offset()))..local_start
+    }
+
+    /// Uploads and retention share it. A repair takes it alone, because it replaces the chain that they build on.
+    pub(crate) fn chain_lock(&self) -> &RwLock<()> {
+        &self.archive.chain_lock
+    }
+
+    /// Whether another replica or the bucket may have the record at this offset.
+    pub fn has_other_copy(&self, offset: i64) -> bool {
+        let chain = self.archive().and_then(|archive| archive.chain);
+        self.leadership().replicas > 1 || chain.is_some_and(|chain| offset < chain.end_offset())
+    }
+
+    /// Whether all records are on the disk, and stay there.
+    pub fn stays_whole(&self) -> bool {
+        self.belongs_on_disk() && self.archive().is_none_or(|archive| archive.tiered().is_none())
     }
 
     /// Whether all records belong on the disk: compaction and coordinators read only there.
-    pub fn stays_whole(&self) -> bool {
+    pub fn belongs_on_disk(&self) -> bool {
         self.config.load().cleanup_compact || is_internal(&self.topic) || *self.topic == *SCHEMAS_TOPIC
     }
 
@@ -74,7 +109,7 @@ impl Partition {
         match self.known_archive() {
             None => local_start,
             Some(known) if known.archive.tiered().is_some() => known.archive.start_offset,
-            Some(known) => known.archive.start_offset.max(local_start),
+            Some(known) => known.archive.start_offset.max(self.log.undeleted_from()),
         }
     }
 
@@ -96,15 +131,12 @@ impl Partition {
             let (start, end) = (known.archive.start_offset, self.log.end_offset());
             return Some(Cold::Ready(Err(LogError::OffsetOutOfRange { offset, start, end })));
         }
-        if offset >= self.log.start_offset() {
+        if !self.is_evicted(offset) {
             return None;
         }
-        Some(match self.archived_log(i64::MIN).transpose()? {
-            Ok(archived) if archived.offsets.contains(&offset) => archived.try_read(range),
-            Ok(_) => {
-                let why = format!("this broker's metadata does not say yet where offset {offset} is in the bucket");
-                Cold::Ready(Err(BucketError::Unavailable(why).into()))
-            }
+        Some(match self.archived_log(i64::MIN) {
+            Ok(Some(archived)) if archived.offsets.contains(&offset) => archived.try_read(range),
+            Ok(_) => Cold::Ready(Err(not_located(offset))),
             Err(error) => Cold::Ready(Err(error)),
         })
     }
@@ -180,9 +212,18 @@ impl Partition {
     ) -> Result<Option<TimestampOffset>, LogError> {
         // The disk comes first, so that the second search has what is evicted meanwhile.
         let local = self.log.offset_for_timestamp(timestamp_ms, end_offset, memory).await?;
-        let Some(archived) = self.archived_log(timestamp_ms)? else { return Ok(local) };
-        let found = Box::pin(archived.offset_for_timestamp(timestamp_ms, memory)).await?;
-        Ok(found.filter(|found| found.offset < end_offset).or(local))
+        if let Some(archived) = self.archived_log(timestamp_ms)?
+            && let Some(found) = Box::pin(archived.offset_for_timestamp(timestamp_ms, memory)).await?
+            && found.offset < end_offset
+        {
+            return Ok(Some(found));
+        }
+
+        let gap = self.unarchived_gap();
+        if !gap.is_empty() && local.map_or(end_offset, |local| local.offset) <= gap.end {
+            return Err(not_located(gap.start));
+        }
+        Ok(local)
     }
 
     /// The first record with the largest timestamp.
@@ -196,53 +237,9 @@ impl Partition {
         let max_ms = Box::pin(archived.max_timestamp_ms()).await?.max(local_ms);
         Ok(Box::pin(archived.offset_for_timestamp(max_ms, memory)).await?.or(local))
     }
+}
 
-    /// Records below this offset may be dropped from the disk. May block for an index read.
-    pub fn evictable_end(&self) -> i64 {
-        let is_on = matches!(self.config.load().remote, RemoteStorage::Copy | RemoteStorage::ReadOnly);
-        let Some(known) = self.known_archive().filter(|_| is_on) else { return 0 };
-        let Some(chain) = known.archive.tiered().filter(|_| known.archiving.may_evict()) else {
-            return 0;
-        };
-        // A log that may differ from the archive keeps the record that shows it.
-        let end_offset = chain.end_offset() - i64::from(self.may_diverge_from(chain));
-        end_offset.min(self.high_watermark())
-    }
-
-    /// Drops the runs from the disk that `retention` allows, if the bucket has them. Returns about their size.
-    pub async fn evict(&self, retention: Retention) -> Result<u64, LogError> {
-        let end_offset = retention.end_offset.min(self.evictable_end());
-        if end_offset <= self.log.start_offset() {
-            return Ok(0);
-        }
-        let place = self.log.place();
-        let offset = place.store.retained_from(place.local_id, Retention { end_offset, ..retention }).await?;
-        let (size_bytes, written_bytes) = (self.log.size_bytes(), self.written_bytes());
-        if offset <= self.log.start_offset() {
-            return Ok(0);
-        }
-        self.log.evict(offset.min(end_offset)).await?;
-        Ok((size_bytes + self.written_bytes() - written_bytes).saturating_sub(self.log.size_bytes()))
-    }
-
-    /// The record at this offset is damaged on the disk. Returns whether readers will soon get it from the bucket.
-    pub(super) fn evict_damaged(&self, offset: i64) -> bool {
-        offset < self.evictable_end() && self.leave_to_bucket(offset)
-    }
-
-    /// The disk lacks the record at this offset. Returns whether the bucket has it. Then it is not lost, and is evicted as
-    /// soon as that is allowed.
-    pub(in crate::replica) fn leave_to_bucket(&self, offset: i64) -> bool {
-        let has_it = |known: &Arc<Known>| known.archive.tiered().is_some_and(|chain| offset < chain.end_offset());
-        let Some(known) = self.known_archive().filter(has_it) else { return false };
-        self.archive.has_damage.store(true, Ordering::Release);
-        known.archiving.to_evict.add(self.id());
-        true
-    }
-
-    /// Whether the disk lacks records that the bucket has. Says it once for each failed read.
-    pub(crate) fn take_archived_damage(&self) -> bool {
-        self.archive.has_damage.swap(false, Ordering::AcqRel)
-            || self.gap().is_some_and(|gap| gap < self.evictable_end())
-    }
+fn not_located(offset: i64) -> LogError {
+    BucketError::Unavailable(format!("this broker's metadata does not say yet where offset {offset} is in the bucket"))
+        .into()
 }

@@ -3,13 +3,13 @@
 //! until [`crate::replica::mender`] has got these records from other replicas. It keeps all that it has.
 
 use bytes::Bytes;
+use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tracing::{error, warn};
 
 use super::{Partition, ReplicaError, rows};
-use crate::bucket::BucketError;
 use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
@@ -64,6 +64,18 @@ pub struct Offer {
     pub is_partial: bool,
     /// As [`super::Location::Diverges`].
     pub diverging: Option<(LeaderEpoch, i64)>,
+    /// The local start, if the first of the offsets is evicted. The answer has it in the place of the log start.
+    pub evicted_below: Option<i64>,
+}
+
+impl Offer {
+    /// Unlike other errors, `CorruptMessage` comes with records.
+    pub fn error(&self) -> Option<ResponseError> {
+        match self.evicted_below {
+            Some(_) => Some(ResponseError::OffsetMovedToTieredStorage),
+            None => self.is_partial.then_some(ResponseError::CorruptMessage),
+        }
+    }
 }
 
 impl Default for Gap {
@@ -135,7 +147,6 @@ impl Partition {
                 damage.check_from(offset);
                 (damage.has_holes, damage.was_repaired) = (true, true);
             });
-            self.evict_damaged(offset);
             self.pending_changes.mend.add(self.id());
         }
         Ok(self.gap())
@@ -153,12 +164,7 @@ impl Partition {
             LogError::DamagedRecords { offset, .. } => Some(*offset),
             _ => error.failed_run().map(|run| run.base_offset),
         };
-        let last_offset = error.failed_run().map(|run| run.last_offset).or(offset);
-        if last_offset.is_some_and(|offset| self.evict_damaged(offset)) {
-            warn!(topic = %self.topic, partition = self.id().partition, %error, "records are damaged on the disk; this broker reads them from the bucket");
-            return true;
-        }
-        let Some(offset) = offset.filter(|_| self.leadership().replicas > 1) else { return false };
+        let Some(offset) = offset.filter(|offset| self.has_other_copy(*offset)) else { return false };
         let offset = offset.max(self.log.start_offset());
         if self.is_lost(offset) {
             self.change_damage(|damage| damage.wants_lost = true);
@@ -176,7 +182,7 @@ impl Partition {
                 warn!(partition = %self.id(), %error, "cannot read where records are missing");
             }
             self.change_damage(|damage| damage.check_from(offset));
-            error!(topic = %self.topic, partition = self.id().partition, offset, %error, "records are damaged; this broker copies them from another replica");
+            error!(topic = %self.topic, partition = self.id().partition, offset, %error, "records are damaged; this broker copies them from another replica or the bucket");
             self.pending_changes.lost.add(self.id());
             self.pending_changes.mend.add(self.id());
         }
@@ -271,8 +277,7 @@ impl Partition {
         }
         if self.is_evicted(from_offset) {
             // Not "out of range": the other replica may not know of the segment yet, and would give the records up.
-            let why = format!("offset {from_offset} is only in the bucket");
-            return Err(LogError::from(BucketError::Unavailable(why)).into());
+            return Ok(Offer { evicted_below: Some(self.log.start_offset()), ..Offer::default() });
         }
         let (start, end) = (self.log.start_offset(), self.log.end_offset());
         if from_offset.max(start) >= end {
@@ -286,7 +291,7 @@ impl Partition {
         let is_partial = has_holes || patch.damage.is_some() || from_offset < self.log.start_offset();
         let (batches, aborted) = patch.offer(&self.log)?;
         let aborted = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
-        Ok(Offer { batches, aborted, is_partial, diverging: None })
+        Ok(Offer { batches, aborted, is_partial, ..Offer::default() })
     }
 
     /// This replica leads, and others are in sync or let in again. Until now, nobody could take over.

@@ -11,6 +11,7 @@ use crate::cluster::{NO_LEADER, PartitionState};
 use crate::log::LogError;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::History;
+use crate::log::removal::Reason;
 use crate::protocol::end_marker::EndMarker;
 use crate::types::LeaderEpoch;
 
@@ -69,6 +70,11 @@ impl Partition {
         Ok(open.collect())
     }
 
+    /// The high watermark, also of an only replica that does not lead yet.
+    pub(crate) fn committed_end(&self) -> i64 {
+        if self.leadership().replicas == 1 { self.log.end_offset() } else { self.high_watermark() }
+    }
+
     /// The epoch in which this broker will lead when its log agrees with the archive.
     pub fn elected_in(&self) -> Option<LeaderEpoch> {
         self.recovery.elected.lock().as_ref().map(|state| state.leader_epoch)
@@ -115,10 +121,11 @@ impl Partition {
         leader_epoch: LeaderEpoch,
         offset: i64,
         history: History,
+        reason: Reason,
     ) -> Result<(), ReplicaError> {
         let queued = {
             let _unchanged = self.check_follower(leader_epoch)?;
-            self.log.start_over_with(offset, history)
+            self.log.start_over_with(offset, history, reason)
         };
         queued.await?;
         self.commit_archived(offset);

@@ -10,6 +10,7 @@ use tracing::info;
 use super::recovery::RECOVERY_CHECK;
 use super::{Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
+use crate::log::removal::Reason;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::followers::{Awaited, FollowerFetch, Followers};
 use crate::replica::waiters::OffsetWait;
@@ -275,8 +276,8 @@ impl Partition {
         if let Some(changed) = changed {
             changed.await?;
         }
-        if leader.log_start_offset > log.start_offset() {
-            log.advance_start_offset(leader.log_start_offset.min(log.end_offset())).await?;
+        if leader.log_start_offset > log.undeleted_from() {
+            log.advance_start_offset(leader.log_start_offset.min(log.end_offset()), Reason::LogStart).await?;
         }
         Ok(())
     }

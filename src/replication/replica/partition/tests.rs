@@ -37,6 +37,7 @@ pub(super) fn open(store: &Arc<MemoryStore>) -> Partition {
         absent: Arc::default(),
         metrics: registry.topic(&"topic".into()),
         isr: IsrMetrics { shrinks: counter.clone(), expands: counter },
+        removals: Arc::default(),
         throttles: Arc::default(),
         lease: Arc::new(Lease::new(Duration::from_secs(9))),
     };

@@ -12,6 +12,7 @@ use crate::log::read::Records;
 use crate::protocol::fetch_request::FetchRequest;
 use crate::protocol::fetch_response::{FetchReply, TopicReply};
 use crate::replica::Partition;
+use crate::replica::mender::REPORTS_LOST_OBJECT;
 use crate::replica::partition::Offer;
 
 /// A mender asks for one partition at a time.
@@ -28,6 +29,10 @@ pub(super) async fn handle(
     let memory = broker.read_memory.reserve(2 * PATCH_BYTES).await;
     let found = find(broker, &broker.cluster.image(), wanted, true);
     let read = match found {
+        Ok(partition) if wanted.max_bytes == REPORTS_LOST_OBJECT => {
+            partition.suspect(wanted.fetch_offset);
+            read_of(&partition, Offer::default())
+        }
         Ok(partition) => {
             match partition.offer(wanted.fetch_offset, wanted.last_fetched_epoch, wanted.current_leader_epoch).await {
                 Ok(offer) => read_of(&partition, offer),
@@ -48,14 +53,14 @@ pub(super) async fn handle(
 }
 
 fn read_of(partition: &Partition, offer: Offer) -> Read {
+    let error = offer.error().map_or(NONE, |error| error.code());
     let bytes = offer.batches.iter().map(|batch| batch.len()).sum();
     let records: Records = Records { pieces: offer.batches, bytes, ..Records::default() };
     Read {
-        // Unlike other errors, this one comes with records.
-        error: if offer.is_partial { ResponseError::CorruptMessage.code() } else { NONE },
+        error,
         high_watermark: partition.high_watermark(),
         last_stable_offset: partition.known_stable_offset(),
-        log_start_offset: partition.start_offset(),
+        log_start_offset: offer.evicted_below.unwrap_or(partition.start_offset()),
         records: records.into(),
         aborted: offer.aborted,
         diverging: offer.diverging,

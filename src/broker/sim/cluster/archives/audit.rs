@@ -18,6 +18,10 @@ impl History {
         self.clients.are_running();
         self.world.processes.lock().values().for_each(|process| pass_on_panics(&mut process.tasks.lock()));
         assert_eq!(self.remote.objects.overwritten(), Vec::<String>::new(), "objects have changed");
+        if self.remote.loses_objects {
+            self.check_copies();
+            return BTreeSet::new();
+        }
         // Nothing else runs meanwhile, so metadata and objects are of one moment.
         let all = (0..PARTITIONS).flat_map(|number| now(tokio::task::unconstrained(self.audit_archive(number))));
         all.collect()
@@ -81,9 +85,18 @@ impl History {
         self.check_replicas().await;
     }
 
-    fn unneeded(&self, needed: &BTreeSet<String>) -> Option<String> {
+    fn unneeded(&mut self, needed: &BTreeSet<String>) -> Option<String> {
         let mut keys = self.remote.objects.keys();
         keys.retain(|key| !needed.contains(key));
+        for number in 0..PARTITIONS {
+            // An upload that was never committed stays until the archive has its offsets.
+            let end_offset = self.archive(number).end_offset();
+            let exists = self.image().partition(&self.id(number)).is_some();
+            let objects = self.objects_of(number);
+            keys.retain(|key| {
+                !objects.iter().any(|(other, offsets)| exists && other == key && offsets.end > end_offset)
+            });
+        }
         let is_one_base = matches!(&keys[..], [base] if !base.starts_with(SEGMENTS));
         (!is_one_base).then(|| format!("beside the needed segments, the bucket has {keys:?}"))
     }

@@ -9,7 +9,7 @@ use crate::sim::memory_store::Fault;
 use crate::store::{LogStore, RunInfo};
 
 impl History {
-    fn empty(&mut self, id: BrokerId) {
+    pub(super) fn empty(&mut self, id: BrokerId) {
         self.world.note(format!("{id} gets new disks"));
         self.world.machines.lock().get_mut(&id).expect("a machine").empty(&mut self.world.random);
     }
@@ -19,7 +19,9 @@ impl History {
         let id = self.world.in_any_order()[0];
         self.world.stop(id).await;
         for (.., replica) in self.world.hosted() {
-            replica.log().evict(replica.evictable_end()).await.expect("a healthy disk");
+            while replica.evict_below(i64::MAX).await.is_err() {
+                sleep(Duration::from_secs(1)).await;
+            }
         }
         self.cut_out(id, |run, archive_end| run.base_offset < archive_end).await;
         self.world.heal().await;
@@ -27,7 +29,7 @@ impl History {
     }
 
     /// A repair removes the last run of each log that is chosen. The second argument is the archive's end.
-    async fn cut_out(&mut self, id: BrokerId, is_chosen: fn(&RunInfo, i64) -> bool) {
+    pub(super) async fn cut_out(&mut self, id: BrokerId, is_chosen: fn(&RunInfo, i64) -> bool) {
         let disks = self.world.machines.lock()[&id].disks();
         for disk in disks {
             for row in disk.partitions().expect("rows") {
@@ -119,7 +121,7 @@ impl History {
         self.start_alone().await;
     }
 
-    async fn start_alone(&mut self) {
+    pub(super) async fn start_alone(&mut self) {
         self.world.start(1).await;
         self.wait(async |history| {
             let serves = history.world.processes.lock()[&1].serves_clients.load(Ordering::Relaxed);

@@ -1,14 +1,17 @@
-//! Deletes segments: in each delete interval those that the metadata has freed, and in a sweep all unneeded ones.
+//! The garbage collector deletes segments: in each delete interval those that the metadata has freed, and in a sweep
+//! all unneeded ones.
 
 use futures_util::TryStreamExt;
 use metrics::Gauge;
 use tokio::time::{Instant, sleep};
-use tracing::{debug, warn};
+use tracing::{info, warn};
 
-use super::fate::{BATCH_OBJECTS, Object, judge};
+use super::fate::{BATCH_OBJECTS, Garbage, judge};
 use super::freed::{self, Places};
 use super::{Duty, Keeper, KeeperError, TICK, milliseconds};
+use crate::bucket::inventory::Object;
 use crate::bucket::segment::{self, SEGMENTS, SegmentName};
+use crate::cluster::metadata::owner::Standing;
 use crate::metrics::{Registry, table};
 
 /// The most that S3 deletes in one request.
@@ -28,9 +31,9 @@ impl DeleteMetrics {
         }
     }
 
-    pub fn set_lag(&self, left: &[Object]) {
+    pub fn set_lag(&self, left: &[Garbage]) {
         self.lag_segments.set(left.len() as f64);
-        self.lag_bytes.set(left.iter().map(|object| object.size_bytes as f64).fold(0.0, |sum, bytes| sum + bytes));
+        self.lag_bytes.set(left.iter().map(|one| one.object.size_bytes as f64).fold(0.0, |sum, bytes| sum + bytes));
     }
 }
 
@@ -39,9 +42,11 @@ impl Keeper {
         let mut last: Option<Instant> = None;
         loop {
             sleep(TICK).await;
-            if !self.may_delete() {
-                // Deleting begins with a sweep.
-                self.term.lock().freed.places = Places::default();
+            if !self.may_delete_freed() {
+                if self.cluster.image().owner().standing != Standing::Own {
+                    // After a claim, deleting begins with a sweep.
+                    self.term.lock().freed.places = Places::default();
+                }
                 self.failures.note(Duty::Segments, None);
             } else if last.is_none_or(|at| at.elapsed() >= self.delete_interval()) {
                 last = Some(Instant::now());
@@ -54,7 +59,7 @@ impl Keeper {
         let sweep_interval = milliseconds(self.config.load().bucket_sweep_interval_ms);
         let places = std::mem::take(&mut self.term.lock().freed.places);
         let mut round = Round { keeper: self, batch: Vec::new() };
-        if self.term.lock().swept_at.is_some_and(|at| at.elapsed() < sweep_interval) {
+        if !self.may_delete() || self.term.lock().swept_at.is_some_and(|at| at.elapsed() < sweep_interval) {
             let deleted = round.delete_freed(&places).await;
             return deleted.inspect_err(|_| self.term.lock().freed.places.add_earlier(places));
         }
@@ -124,7 +129,7 @@ impl Round<'_> {
         let turn = keeper.turn.lock().await;
         let bases = keeper.list_bases().await?;
         keeper.settle(&bases, false).await?;
-        if !keeper.may_delete() {
+        if !keeper.may_delete_freed() {
             return Err(KeeperError::NotOwner);
         }
         let image = keeper.commit_standing(&bases).await?;
@@ -141,14 +146,21 @@ impl Round<'_> {
         self.delete(&judged.unneeded).await
     }
 
-    async fn delete(&self, mut left: &[Object]) -> Result<(), KeeperError> {
+    async fn delete(&self, mut left: &[Garbage]) -> Result<(), KeeperError> {
         let Keeper { bucket, metrics, .. } = self.keeper;
         metrics.set_lag(left);
         while !left.is_empty() {
             let (now, later) = left.split_at(left.len().min(KEYS_PER_REQUEST));
-            let keys = now.iter().map(|object| object.name.key()).collect();
+            let keys = now.iter().map(|one| one.object.name.key()).collect();
             bucket.objects().delete(keys).await?;
-            debug!(segments = now.len(), "deleted unneeded segments in the bucket");
+            for Garbage { object, reason } in now {
+                info!(
+                    key = object.name.key(),
+                    size_bytes = object.size_bytes,
+                    ?reason,
+                    "deleted an object in the bucket"
+                );
+            }
             left = later;
             metrics.set_lag(left);
         }

@@ -1,0 +1,195 @@
+"""The bucket loses objects, or the metadata forgets them. Every record that has a copy somewhere stays readable."""
+
+import contextlib
+import time
+
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, LIMIT_S, MIB, Site, Topic, metric, ottla, same, says, value_of, why
+from nodes import eventually
+from proxy import Fault
+from runner import Schedule
+from stores import FolderStore
+from test_commands import with_separate_controller
+from test_faults import write_until_refused
+from test_replicas import until_in_sync
+
+WARM = {"segment.ms": 1}
+
+
+def fill(topic, segments, keys=10):
+    for end in range(100, 100 * segments + 1, 100):
+        topic.write(range(end - 100, end), keys=keys)
+        topic.until_archived(end)
+
+
+def until_intact(site):
+    eventually("the bucket has all records", lambda: "missing or damaged: 0" in site.bucket("check", "--read-all", code=None))
+
+
+def spoil_record(content, number):
+    return content.replace(b"record%09d" % number, b"Record%09d" % number)
+
+
+def with_tail_only_leader(site):
+    """Broker 2 leads, and only broker 1 has the first records on its disk. Returns the topic and its committed records."""
+    topic = site.create("letters", WARM, replicas="1")
+    fill(topic, 1)
+    producer = topic.transactional("aborts")
+    for numbers, end in (range(100, 400), producer.abort_transaction), (range(400, 500), producer.commit_transaction):
+        producer.begin_transaction()
+        topic.write(numbers, producer)
+        end(LIMIT_S)
+    topic.until_archived(502)
+
+    site.reassign(topic, [2, 1])
+    until_in_sync(topic, {1, 2})
+    site.tool("leader-election", "--election-type", "preferred", "--topic", "letters", "--partition", 0)
+    topic.until_evicted(502)
+    return topic, [*range(100), *range(400, 500)]
+
+
+def test_an_eviction_finds_a_lost_object_and_uploads_it_again(store):
+    with Site(store) as site:
+        topic = site.create("letters", WARM)
+        fill(topic, 4)
+        store.delete(topic.segments(store)[1])
+        site.alter(topic, "local.retention.ms=1")
+        topic.until_evicted(400)
+        eventually("a metric says why they went", lambda: metric(site.node, "ottla_log_dropped_offsets_total", '"evicted"') == 400)
+        site.start_again()
+        topic.check(range(400))
+
+
+def test_a_check_has_damaged_objects_uploaded_again(folder):
+    site, _, broker = with_separate_controller(folder)
+    with site:
+        for policy in ("delete", "compact"):
+            site.tool("topics", "--create", "--topic", policy, "--config", "segment.ms=1", "--config", f"cleanup.policy={policy}")
+            topic = Topic(broker.bootstrap, policy)
+            fill(topic, 3, keys=300)
+            key = topic.segments(folder)[0]
+            folder.put(key, spoil_record(folder.get(key), 0))
+            says(site.bucket("check", "--read-all", code=1), key)
+            until_intact(site)
+
+
+def test_older_objects_are_found_without_the_two_newest(folder):
+    with Site(folder) as site:
+        topic = site.create("letters", COLD)
+        topic.fill_cold(4)
+        lost = {key: folder.get(key) for key in topic.segments(folder)[-2:]}
+        site.node.kill()
+        for key in lost:
+            folder.delete(key)
+        site.start_again()
+
+        topic.write(range(400, 500), topic.producer())
+        topic.until_evicted(500)
+        eventually("the first records are readable", lambda: topic.fetch_error(0) == 0)
+        topic.until_unreadable(399)
+        eventually("/why names the hole", lambda: "bucket_repair" in why(site.node))
+
+        for key, content in lost.items():
+            folder.put(key, content)
+        topic.check(range(500))
+
+
+@Schedule(seconds=15)
+def test_a_lost_bucket_is_filled_from_a_followers_disk(folder):
+    with Site(folder, outside=1) as site, contextlib.closing(FolderStore()) as empty:
+        topic, committed = with_tail_only_leader(site)
+        for key in topic.segments(folder):
+            folder.delete(key)
+        site.bucket("claim", "--yes")
+        topic.check(committed)
+        until_intact(site)
+
+        # A claim under a mistyped URL forgets nothing.
+        site.alter(topic, "local.retention.ms=1")
+        eventually("no disk has the records", lambda: metric(site.node, "kafka_log_log_size", '"letters"') == 0)
+        for store in (empty, folder):
+            site.start_again(store.settings)
+            site.bucket("claim", "--yes")
+            if store is empty:
+                eventually("a leader misses them", lambda: any("nor a replica" in why(node) for node in site.running()))
+        topic.check(committed)
+
+
+@Schedule(seconds=10)
+def test_a_topic_that_leaves_the_bucket_keeps_what_any_replica_has(folder):
+    with Site(folder, outside=1) as site:
+        topic, committed = with_tail_only_leader(site)
+        site.alter(topic, "remote.storage.enable=false,remote.log.delete.on.disable=true")
+        eventually("the topic has left the bucket", lambda: not topic.segments(folder))
+        site.reassign(topic, [2])
+        until_in_sync(topic, {2})
+        site.start_again()
+        same((topic.offset(EARLIEST), topic.offset(EARLIEST_LOCAL)), (0, 0))
+        topic.check(committed)
+
+
+@Schedule(seconds=12)
+def test_metadata_from_before_the_first_upload_hides_no_records(folder):
+    site, controller, broker = with_separate_controller(folder)
+    with site:
+        site.tool("topics", "--create", "--topic", "letters", "--config", "local.retention.ms=1")
+        topic = Topic(broker.bootstrap, "letters")
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        written = topic.fill_cold(3)
+
+        same(broker.stop(), 0)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        site.start_again()
+        same(topic.offset(EARLIEST), 0)
+        site.bucket("claim", "--yes")
+        topic.check(written)
+
+
+def test_a_repaired_compacted_log_takes_its_records_from_the_bucket(folder):
+    with Site(folder) as site:
+        topic = site.create("table", WARM | {"cleanup.policy": "compact"})
+        fill(topic, 3, keys=300)
+        same(site.node.stop(), 0)
+        for path in (site.node.folder / "data" / "records").iterdir():
+            if path.suffix in (".rec", ".moved"):
+                path.write_bytes(spoil_record(path.read_bytes(), 150))
+        ottla("store", "check", "--config", site.node.write_properties(), code=1)
+        ottla("store", "repair", "--yes", "--config", site.node.write_properties())
+        site.start_again()
+        topic.check(range(300))
+
+
+@Schedule(seconds=15)
+def test_a_full_disk_keeps_the_last_copy_while_the_folder_has_vanished(folder):
+    with Site(folder, {"ottla.disk.budget.bytes": 64 * MIB}) as site:
+        topic = site.create("letters", WARM)
+        fill(topic, 10)
+        moved = folder.root.rename(folder.root.with_name(f"{folder.root.name}-moved"))
+        end = write_until_refused(topic, 1000, 13_000)
+        failed = metric(site.node, "ottla_bucket_errors_total", "list")
+        eventually("many rounds pass", lambda: metric(site.node, "ottla_bucket_errors_total", "list") > failed + 30)
+        topic.check(range(end))
+        moved.rename(folder.root)
+
+
+@Schedule(seconds=12)
+def test_a_deleted_topic_frees_a_bucket_that_takes_no_writes(minio):
+    with Site(minio) as site:
+        topic = site.create("letters", COLD)
+        topic.fill_cold(1)
+        assert topic.segments(minio)
+        with minio.proxy.failing(lambda request: Fault.BUSY if request.method == "PUT" else None):
+            site.start_again()
+            site.tool("topics", "--delete", "--topic", "letters")
+            eventually("its objects are deleted", lambda: not topic.segments(minio))
+        eventually("the log names them", lambda: "TopicDeleted" in site.node.log)
+
+
+def test_a_timestamp_in_the_future_keeps_nothing_on_the_disk(folder):
+    with Site(folder) as site:
+        topic = site.create("letters", COLD)
+        topic.writer.produce(topic.name, value_of(0), partition=0, timestamp=int(time.time() + 3000) * 1000)
+        topic.write(range(1, 100))
+        topic.until_evicted(100)
+        topic.check(range(100))

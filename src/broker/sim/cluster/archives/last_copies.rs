@@ -1,0 +1,281 @@
+//! The rule of `log/removal.rs`, with unequal disks and a bucket that loses objects. After every step, each acknowledged
+//! record has a copy somewhere. In the end, every replica delivers all of them.
+//!
+//! The bucket loses only what the largest disk has. That one evicts when the history says so, as a full disk would.
+
+use std::ops::Range;
+
+use super::clients::batch_of;
+use super::*;
+use crate::bucket::Objects;
+use crate::bucket::inventory::Object;
+use crate::bucket::segment::{self, SegmentName};
+use crate::cluster::metadata::record::Record;
+use crate::cluster::{ConfigResource, Decision};
+use crate::protocol::batch_builder::BatchBuilder;
+use crate::store::LogStore;
+
+const LARGEST: BrokerId = 2;
+const STEPS: usize = 4;
+const DELETE_ON_DISABLE: &str = "remote.log.delete.on.disable";
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
+/// How much of each partition stays on a broker's disk.
+pub(super) fn local_bytes(id: BrokerId) -> Option<u64> {
+    (id != LARGEST).then_some(LOCAL_BYTES / id as u64)
+}
+
+/// Applies the settings that take the topic out of the bucket.
+pub fn with_overrides(image: &MetadataImage, mut config: Arc<TopicConfig>) -> Arc<TopicConfig> {
+    let is_set = |key: &str| image.configs(&ConfigResource::topic(TOPIC)).is_some_and(|all| all.contains_key(key));
+    if is_set(DELETE_ON_DISABLE) {
+        Arc::make_mut(&mut config).remote = RemoteStorage::Delete;
+    }
+    if is_set(CLEANUP_POLICY) {
+        Arc::make_mut(&mut config).cleanup_compact = true;
+    }
+    config
+}
+
+impl History {
+    /// The keys and offsets of a partition's intact objects, the oldest first.
+    pub(super) fn objects_of(&mut self, number: i32) -> Vec<(String, Range<i64>)> {
+        let bucket = Bucket::new(self.remote.objects.clone(), "simulated".into(), Arc::clone(&self.config));
+        let mut objects = Vec::new();
+        for listed in now(self.remote.objects.list(&segment::folder(self.id(number)))).expect("a list") {
+            let offsets = self.described.entry(listed.key.clone()).or_insert_with(|| {
+                let name = SegmentName::parse(&listed.key).expect("a segment");
+                let described = now(bucket.describe(Object { name, size_bytes: listed.size_bytes }));
+                described.ok().map(|(segment, _)| segment.offsets())
+            });
+            objects.extend(offsets.clone().map(|offsets| (listed.key, offsets)));
+        }
+        objects.sort_by_key(|(_, offsets)| offsets.start);
+        objects
+    }
+
+    /// Also while no process runs there.
+    fn offsets_on(&self, id: BrokerId, number: i32) -> Range<i64> {
+        let disks = self.world.machines.lock()[&id].disks();
+        let rows = disks.iter().flat_map(|disk| disk.partitions().expect("rows"));
+        let longest = rows.filter(|row| row.id.partition == number).max_by_key(|row| row.log_end_offset);
+        longest.map_or(0..0, |row| row.log_start_offset..row.log_end_offset)
+    }
+
+    pub(super) fn check_copies(&mut self) {
+        for number in 0..PARTITIONS {
+            let mut copies: Vec<_> = self.objects_of(number).into_iter().map(|(_, offsets)| offsets).collect();
+            copies.extend(BROKERS.map(|id| self.offsets_on(id, number)));
+            copies.sort_by_key(|offsets| offsets.start);
+
+            let start_offset = self.archive(number).start_offset;
+            let covered_end =
+                copies.iter().fold(start_offset, |end, next| if next.start <= end { end.max(next.end) } else { end });
+            let ledger = self.clients.ledger(number);
+            ledger.check_start(start_offset, &format!("partition {number}"));
+            ledger.check_end(covered_end, &format!("the last copy of a record of partition {number} is gone"));
+        }
+    }
+
+    /// Some objects of those that the largest disk has, the newest ones of them, or all.
+    /// `stable_ends`: below these offsets, its replicas know how each transaction has ended, also after a restart.
+    fn lose_objects(&mut self, stable_ends: &[i64]) {
+        for number in 0..PARTITIONS {
+            let kept = self.offsets_on(LARGEST, number);
+            let mut objects = self.objects_of(number);
+            objects.retain(|(_, offsets)| kept.start <= offsets.start && offsets.end <= stable_ends[number as usize]);
+            match self.world.random.below(3) {
+                0 => objects.retain(|_| self.world.random.once_in(2)),
+                1 => drop(objects.drain(..objects.len().saturating_sub(2))),
+                _ => {}
+            }
+
+            for (key, offsets) in objects {
+                self.world.note(format!("the bucket loses {offsets:?} of partition {number}"));
+                self.described.remove(&key);
+                match self.world.random.once_in(3) {
+                    true => self.remote.objects.damage(&key),
+                    false => drop(self.remote.objects.remove(&key)),
+                }
+            }
+        }
+    }
+
+    /// It forgets the footers in its memory, and another broker leads.
+    async fn restart(&mut self, id: BrokerId) {
+        self.world.stop(id).await;
+        self.world.heal().await;
+    }
+
+    /// The largest disk evicts all that is archived now. So the lost objects must be replaced first.
+    async fn empty_largest_disk(&mut self) {
+        let ends: Vec<i64> = (0..PARTITIONS).map(|number| self.archive(number).end_offset()).collect();
+        self.wait(async |history| {
+            let mut kept = None;
+            for (_, number, replica) in history.world.hosted().into_iter().filter(|(id, ..)| *id == LARGEST) {
+                let result = replica.evict_below(ends[number as usize]).await;
+                if replica.log().start_offset() < ends[number as usize] {
+                    kept = Some(format!("partition {number} stays on the largest disk: {result:?}"));
+                }
+            }
+            kept
+        })
+        .await;
+    }
+
+    async fn produce(&mut self, offsets: i64) {
+        self.clients.start(&mut self.world.random);
+        self.grow(offsets).await;
+        self.finish_clients().await;
+    }
+
+    /// As if the controllers were restored from a backup, while the brokers kept their disks.
+    async fn forget_uploads(&mut self) {
+        let backup = |number| Record::ArchiveChanged { id: self.id(number), archive: self.archive(number) };
+        let records: Vec<Record> = (0..PARTITIONS).map(backup).collect();
+        self.produce(60).await;
+        self.empty_largest_disk().await;
+        for id in BROKERS {
+            self.restart(id).await;
+        }
+
+        // The garbage collector comes first, unless its node leads the partition.
+        sleep(Duration::from_secs(8)).await;
+        let keeper = self.world.quorum.leader().await;
+        self.remote.set_faults(Faults::OUTAGE);
+        self.remote.ways[&keeper.node_id()].set_faults(delays(10));
+        self.world.note("the metadata forgets uploads".to_owned());
+        keeper.propose(move |_| Decision { records, reply: () }).await.expect("a quorum");
+        sleep(Duration::from_secs(3)).await;
+        self.remote.set_faults(delays(40));
+        self.produce(120).await;
+    }
+
+    async fn step(&mut self) {
+        let kind = self.world.random.below(5);
+        if kind == 0 {
+            return self.forget_uploads().await;
+        }
+        self.produce(60).await;
+        self.world.heal().await;
+        let stable_ends: Vec<i64> = (0..PARTITIONS).map(|number| self.offsets_on(LARGEST, number).end).collect();
+        // A replica stores its high watermark with the next append.
+        self.clients.send_to_each(batch_of(BatchBuilder::default(), self.clients.value(false))).await;
+
+        let other = self.world.in_any_order().into_iter().find(|id| *id != LARGEST).expect("a broker");
+        let away = match kind {
+            1 => LARGEST,
+            _ => other,
+        };
+        self.world.stop(away).await;
+        match kind {
+            1 => self.produce(60).await,
+            2 => self.empty(other),
+            _ => {}
+        }
+        self.lose_objects(&stable_ends);
+
+        self.clients.start(&mut self.world.random);
+        self.world.heal().await;
+        self.remote.set_faults(Faults { longest_delay_ms: 60, refused_in: 60, unanswered_in: 60, late_in: 60 });
+        let id = self.world.in_any_order()[0];
+        self.world.kill(id).await;
+        self.world.start(id).await;
+        self.world.heal().await;
+        self.empty_largest_disk().await;
+        self.calm_down().await;
+    }
+
+    /// With `cleanup.policy`, every replica gets all records. Otherwise those of the largest disk stay.
+    async fn leave_bucket(&mut self, key: &'static str, value: &'static str) {
+        self.produce(60).await;
+        self.restart(LARGEST).await;
+        for number in (0..PARTITIONS).filter(|_| key == DELETE_ON_DISABLE) {
+            let lowest_start = BROKERS.map(|id| self.offsets_on(id, number).start).into_iter().min();
+            self.clients.ledger(number).may_delete(lowest_start.expect("a broker"));
+        }
+
+        self.clients.start(&mut self.world.random);
+        self.decide(move |_| {
+            Some(Record::ConfigChanged {
+                resource: ConfigResource::topic(TOPIC),
+                key: key.into(),
+                value: Some(value.into()),
+            })
+        })
+        .await;
+        sleep(Duration::from_millis(self.world.random.below(800))).await;
+        let id = self.world.in_any_order()[0];
+        self.world.kill(id).await;
+        self.world.heal().await;
+
+        self.wait(async |history| {
+            let tiered = history.world.hosted().into_iter().find(|(.., replica)| replica.is_tiered());
+            tiered.map(|(id, number, _)| format!("partition {number} on {id} is still tiered"))
+        })
+        .await;
+        self.calm_down().await;
+    }
+}
+
+async fn run(seed: u64) {
+    let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(seed) };
+    let mut history = History::of(World { remote: Some(remote), ..World::switched_off(seed) }.switch_on().await);
+    for _ in 0..STEPS {
+        history.step().await;
+    }
+    history.calm_down().await;
+    history.check_replicas().await;
+
+    let (key, value) = if seed.is_multiple_of(2) { (DELETE_ON_DISABLE, "true") } else { (CLEANUP_POLICY, "compact") };
+    history.leave_bucket(key, value).await;
+    history.check_replicas().await;
+    for id in BROKERS {
+        history.world.kill(id).await;
+    }
+}
+
+/// `ottla store repair` cuts archived records out of the only replica of a compacted log.
+async fn run_with_damage(seed: u64) {
+    let remote = Remote { policy: Policy::Compacted, ..Remote::new(seed) };
+    let mut history = History::of(World::with_one_broker(seed, Some(remote)).await);
+    history.produce(60).await;
+
+    history.world.kill(1).await;
+    history.cut_out(1, |run, archive_end| run.last_offset < archive_end).await;
+    history.start_alone().await;
+    history.produce(60).await;
+    history.check_replicas().await;
+    history.world.kill(1).await;
+}
+
+#[test]
+fn no_last_copy_is_dropped() {
+    let found: Vec<String> = seeds(4).filter_map(|seed| finding_in(seed, run(seed))).collect();
+    assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N cargo test --lib no_last_copy: {found:#?}");
+}
+
+#[test]
+fn a_damaged_compacted_log_takes_its_records_from_the_bucket() {
+    let finding = |seed| finding_in(seed, run_with_damage(seed));
+    assert_eq!(seeds(4).find_map(finding), None);
+
+    let found =
+        OldBug::MendedWithoutBucket.put_back(|| (0..100).filter_map(finding).find(|what| what.contains("skips")));
+    assert!(found.is_some(), "no history needs the bucket");
+}
+
+#[test]
+fn old_losses_of_the_last_copy_are_found() {
+    for (bug, symptom) in [
+        (OldBug::EvictedUnseen, "the last copy"),
+        (OldBug::SkippedUnseen, "the last copy"),
+        (OldBug::OrphansDeleted, "the last copy"),
+        (OldBug::StartFromOneDisk, "young records are deleted"),
+    ] {
+        let mut findings = (0..40).filter_map(|seed| bug.put_back(|| finding_in(seed, run(seed))));
+        let found = findings.find(|what| what.contains(symptom));
+        eprintln!("{bug:?} is found with the seed {found:?}");
+        assert!(found.is_some(), "no history shows {bug:?}");
+    }
+}

@@ -1,0 +1,219 @@
+//! Reads a partition's stable records from wherever a copy is: this disk, the disks of other replicas, or objects.
+
+use bytes::Bytes;
+use std::ops::Range;
+
+use super::builder::BLOCK_BYTES;
+use super::peers::{Peers, Reply};
+use super::{ArchiveError, Archiver};
+use crate::bucket::inventory::unless_lost;
+use crate::bucket::segment::Segment;
+use crate::log::epochs::Epochs;
+use crate::log::read::ReadRange;
+use crate::log::transactions::AbortedTransaction;
+use crate::protocol::record_batch::{BatchHeader, Batches, NO_TIMESTAMP, empty_batch};
+use crate::replica::Partition;
+use crate::types::BrokerId;
+
+pub(super) struct Copies<'a> {
+    archiver: &'a Archiver,
+    partition: &'a Partition,
+    peers: Peers<'a>,
+    /// The partition's leader epochs, as far as they are known. They tell committed batches from those of a deposed leader.
+    pub epochs: Epochs,
+    /// Objects with records of this partition. They may be damaged.
+    pub objects: Vec<Segment>,
+}
+
+/// Adjacent batches.
+pub(super) struct Chunk {
+    pub batches: Bytes,
+    pub end_offset: i64,
+    /// The aborted transactions that touch them.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+pub(super) enum Found {
+    Records(Chunk),
+    /// There is no copy of the records below this offset.
+    NothingBelow(i64),
+}
+
+const NOTHING: Found = Found::NothingBelow(i64::MAX);
+
+/// How far the batches of one source can be believed.
+#[derive(Clone, Copy)]
+struct Trust {
+    /// It knows below this offset which records are committed, and which are aborted.
+    stable_end: i64,
+    /// Whether it may have the records of a deposed leader.
+    may_diverge: bool,
+    /// Whether offsets without a batch may be damage. Otherwise compaction has removed their records.
+    is_partial: bool,
+}
+
+#[derive(Clone, Copy)]
+enum Source {
+    Disk,
+    Peer(BrokerId),
+    Object(Segment),
+}
+
+impl<'a> Copies<'a> {
+    pub fn new(archiver: &'a Archiver, partition: &'a Partition, epochs: Epochs) -> Self {
+        Self { archiver, partition, peers: Peers::new(archiver, partition.id()), epochs, objects: Vec::new() }
+    }
+
+    /// The first of these offsets, and some after it.
+    pub async fn read(&mut self, offsets: Range<i64>) -> Result<Found, ArchiveError> {
+        let mut sources = vec![Source::Disk];
+        sources.extend(self.peers.ids.iter().copied().map(Source::Peer));
+        let holding = self.objects.iter().filter(|object| object.offsets().contains(&offsets.start));
+        sources.extend(holding.copied().map(Source::Object));
+
+        let later = self.objects.iter().map(|object| object.base_offset).filter(|base| *base > offsets.start);
+        let mut next = later.fold(offsets.end, i64::min);
+        for source in sources {
+            let found = match source {
+                Source::Disk => self.read_disk(offsets.clone()).await?,
+                Source::Peer(peer) => self.read_peer(peer, offsets.clone()).await,
+                Source::Object(segment) => self.read_object(&segment, offsets.clone()).await?,
+            };
+            match found {
+                Found::Records(_) => return Ok(found),
+                Found::NothingBelow(offset) => next = next.min(offset.max(offsets.start + 1)),
+            }
+        }
+        Ok(Found::NothingBelow(next))
+    }
+
+    /// The first of these offsets that has a copy, or their end.
+    pub async fn first_copy(&mut self, mut offsets: Range<i64>) -> Result<i64, ArchiveError> {
+        while !offsets.is_empty()
+            && let Found::NothingBelow(next) = self.read(offsets.clone()).await?
+        {
+            offsets.start = next;
+        }
+        Ok(offsets.start)
+    }
+
+    async fn read_disk(&self, offsets: Range<i64>) -> Result<Found, ArchiveError> {
+        let log = self.partition.log();
+        if offsets.start < log.start_offset() {
+            return Ok(Found::NothingBelow(log.start_offset()));
+        }
+        let from_offset = offsets.start;
+        let end_offset = offsets.end.min(log.end_offset());
+        if from_offset >= end_offset {
+            return Ok(NOTHING);
+        }
+
+        let trust = Trust {
+            stable_end: log.last_stable_offset(self.partition.committed_end())?,
+            may_diverge: self.partition.check_leader(-1).is_err(),
+            is_partial: self.partition.gap().is_some(),
+        };
+        let range =
+            ReadRange { from_offset, end_offset, max_bytes: BLOCK_BYTES, at_least_one: true, most_bytes: usize::MAX };
+        let records = match log.read_once(&range).await {
+            Ok(records) => records,
+            Err(error) => {
+                self.partition.read_failed(&error);
+                return Ok(Found::NothingBelow(error.failed_run().ok_or(error)?.last_offset + 1));
+            }
+        };
+
+        let mut found = select(&records.pieces.concat().into(), from_offset..end_offset, trust, &self.epochs);
+        if let Found::Records(chunk) = &mut found {
+            chunk.aborted = log.aborted_in_read(from_offset, chunk.end_offset)?;
+        }
+        Ok(found)
+    }
+
+    async fn read_peer(&mut self, peer: BrokerId, offsets: Range<i64>) -> Found {
+        let offered = match self.peers.read(peer, offsets.start).await {
+            Reply::Has(offered) => offered,
+            Reply::StartsAt(offset) => return Found::NothingBelow(offset),
+            Reply::Lacks | Reply::Silent => return NOTHING,
+        };
+
+        let trust = Trust { stable_end: offered.last_stable_offset, may_diverge: true, is_partial: offered.is_partial };
+        match select(&offered.batches, offsets, trust, &self.epochs) {
+            Found::Records(chunk) => match self.peers.aborted(peer, offered, chunk.end_offset).await {
+                Some(aborted) => Found::Records(Chunk { aborted, ..chunk }),
+                None => NOTHING,
+            },
+            nothing => nothing,
+        }
+    }
+
+    async fn read_object(&self, segment: &Segment, offsets: Range<i64>) -> Result<Found, ArchiveError> {
+        let id = self.partition.id();
+        let bucket = self.archiver.replicas.archiving().bucket()?;
+        let Some(footer) = unless_lost(bucket.footer(id, segment).await)? else { return Ok(NOTHING) };
+        let Some(block) = footer.blocks.iter().find(|block| block.end_offset > offsets.start) else {
+            return Ok(NOTHING);
+        };
+        let Some(batches) = unless_lost(bucket.block(id, segment, block).await)? else {
+            return Ok(Found::NothingBelow(block.end_offset));
+        };
+
+        let trust = Trust { stable_end: i64::MAX, may_diverge: false, is_partial: false };
+        let mut found = select(&batches, offsets.start..offsets.end.min(block.end_offset), trust, &self.epochs);
+        if let Found::Records(chunk) = &mut found {
+            chunk.aborted = footer.aborted.iter().copied().map(AbortedTransaction::from).collect();
+            chunk.aborted.retain(|one| one.first_offset < chunk.end_offset && one.last_offset >= offsets.start);
+        }
+        Ok(found)
+    }
+}
+
+impl Trust {
+    fn covers(self, header: &BatchHeader, epochs: &Epochs) -> bool {
+        let is_stable = header.last_offset() < self.stable_end;
+        let known_epoch = epochs.epoch_at(header.last_offset()).filter(|_| header.leader_epoch >= 0);
+        // One leader writes each offset only once. So the same epoch means the same batch.
+        let is_committed = !self.may_diverge || known_epoch.map_or(is_stable, |epoch| epoch == header.leader_epoch);
+        let is_stand_in = self.is_partial && header.record_count == 0 && header.max_timestamp_ms == NO_TIMESTAMP;
+
+        is_committed && !is_stand_in && (is_stable || !header.attributes.is_transactional())
+    }
+}
+
+/// The batches from the first of these offsets on, as far as they can be believed.
+fn select(batches: &Bytes, offsets: Range<i64>, trust: Trust, epochs: &Epochs) -> Found {
+    let mut taken: Option<Range<usize>> = None;
+    let mut end_offset = offsets.start;
+    for batch in Batches::new(batches) {
+        let Ok(batch) = batch else { return NOTHING };
+        let header = &batch.header;
+        if header.last_offset() < offsets.start {
+            continue;
+        }
+        if header.base_offset >= offsets.end {
+            break;
+        }
+
+        let follows_hole = trust.is_partial && header.base_offset > end_offset;
+        if follows_hole || !trust.covers(header, epochs) || batch.check_crc().is_err() {
+            match taken {
+                Some(_) => break,
+                None if follows_hole => return Found::NothingBelow(header.base_offset),
+                None => return Found::NothingBelow(header.last_offset() + 1),
+            }
+        }
+        taken.get_or_insert(batch.position..batch.position).end += batch.bytes.len();
+        end_offset = header.last_offset() + 1;
+    }
+
+    match taken {
+        Some(bytes) => Found::Records(Chunk { batches: batches.slice(bytes), end_offset, aborted: Vec::new() }),
+        None if trust.is_partial || trust.stable_end < offsets.end => NOTHING,
+        None => {
+            // Compaction has left nothing. Readers need a batch that takes them to the end.
+            let last_offset = offsets.end - 1;
+            let batches = empty_batch(last_offset, last_offset, epochs.epoch_at(last_offset).unwrap_or(0));
+            Found::Records(Chunk { batches, end_offset: offsets.end, aborted: Vec::new() })
+        }
+    }
+}

@@ -1,0 +1,332 @@
+//! Makes a new chain for an archive that has lost objects, or whose metadata are older than the leader's disk.
+//!
+//! Intact segments stay. Between them it takes orphans that fit, and uploads what any copy still has. The rest becomes
+//! a hole, at which readers get an error. A later rebuild fills that if a replica or an object returns.
+
+use futures_util::future::join_all;
+use std::ops::Range;
+use tracing::warn;
+
+use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
+use super::copies::{Copies, Found};
+use super::recovery::epochs_of;
+use super::tails::SEGMENT_BYTES;
+use super::{ArchiveError, Archiver};
+use crate::bucket::Bucket;
+use crate::bucket::inventory::{Inventory, Object, unless_lost};
+use crate::bucket::segment::{Earlier, Footer, Link, Segment};
+use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
+use crate::cluster::metadata::archive::{Archive, Chain};
+use crate::log::epochs::Epochs;
+use crate::replica::Partition;
+use crate::types::LeaderEpoch;
+
+const OBJECTS_AT_ONCE: usize = 16;
+
+/// The footers of so many of the newest segments lead to all others: see [`Link`].
+const LINKED_SEGMENTS: usize = 2;
+
+pub(super) struct Rebuild<'a> {
+    pub archiver: &'a Archiver,
+    pub bucket: &'a Bucket,
+    pub partition: &'a Partition,
+    pub leader_epoch: LeaderEpoch,
+    pub archive: &'a Archive,
+    /// What the new chain must cover.
+    pub offsets: Range<i64>,
+    pub copies: Copies<'a>,
+}
+
+/// A segment of the new chain.
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    segment: Segment,
+    is_lost: bool,
+}
+
+impl Entry {
+    fn intact(segment: Segment) -> Self {
+        Self { segment, is_lost: false }
+    }
+}
+
+impl Rebuild<'_> {
+    /// Returns the offsets of which it has found no copy.
+    pub async fn run(mut self, inventory: &Inventory) -> Result<Vec<Range<i64>>, ArchiveError> {
+        let orphans = self.usable_orphans(&inventory.orphans).await?;
+        let lost = inventory.lost.iter().map(|segment| Entry { segment: *segment, is_lost: true });
+        let mut named: Vec<Entry> = inventory.intact.iter().copied().map(Entry::intact).chain(lost).collect();
+        named.sort_by_key(|entry| entry.segment.base_offset);
+
+        let mut entries = Vec::new();
+        for entry in named {
+            self.fill_unnamed(&mut entries, entry.segment.base_offset, &orphans).await?;
+            if entry.is_lost {
+                self.replace(&mut entries, entry.segment, &orphans).await?;
+            } else {
+                entries.push(entry);
+            }
+        }
+        self.fill_unnamed(&mut entries, self.offsets.end, &orphans).await?;
+
+        let recovered_segments = entries.iter().filter(|entry| !entry.is_lost).count() - inventory.intact.len();
+        let holes: Vec<_> = entries.iter().filter(|entry| entry.is_lost).map(|entry| entry.segment.offsets()).collect();
+        if recovered_segments > 0 || !self.old_chain_works().await? {
+            self.commit(entries).await?;
+            let partition = self.partition.id().partition;
+            warn!(topic = %self.partition.topic(), partition, recovered_segments, holes = holes.len(), "rebuilt the partition's archive in the bucket");
+        }
+        Ok(holes)
+    }
+
+    fn next_offset(&self, entries: &[Entry]) -> i64 {
+        entries.last().map_or(self.offsets.start, |last| last.segment.end_offset)
+    }
+
+    /// Whether readers find every segment through the old chain, and uploads can follow it.
+    async fn old_chain_works(&self) -> Result<bool, ArchiveError> {
+        let Some(chain) = self.archive.chain.filter(|chain| chain.end_offset() >= self.offsets.end) else {
+            return Ok(false);
+        };
+        let segments = self.bucket.uncached().segments(self.partition.id(), &chain.newest, self.offsets.start).await;
+        Ok(unless_lost(segments)?.is_some())
+    }
+
+    /// Leaves out those of another history: from before an unclean election, or from a copy of this cluster.
+    async fn usable_orphans(&self, objects: &[Object]) -> Result<Vec<Segment>, ArchiveError> {
+        let mut objects = objects.to_vec();
+        let first_number = self.archive.chain.map_or(0, |chain| chain.first_number);
+        objects.retain(|one| one.name.number >= first_number && one.name.base_offset < self.offsets.end);
+
+        let mut usable = Vec::new();
+        for some in objects.chunks(OBJECTS_AT_ONCE) {
+            for described in join_all(some.iter().map(|object| self.bucket.describe(*object))).await {
+                let Some((mut segment, footer)) = unless_lost(described)? else { continue };
+                if segment.max_timestamp_ms < 0 {
+                    segment.max_timestamp_ms = self.archiver.clock.wall_ms();
+                }
+                if have_same_history(&self.copies.epochs, &epochs_of(&footer), segment.offsets()) {
+                    usable.push(segment);
+                }
+            }
+        }
+        Ok(usable)
+    }
+
+    /// Covers the offsets of a lost segment.
+    async fn replace(
+        &mut self,
+        entries: &mut Vec<Entry>,
+        lost: Segment,
+        orphans: &[Segment],
+    ) -> Result<(), ArchiveError> {
+        let content = |segment: &Segment| (segment.offsets(), segment.bytes, segment.max_timestamp_ms);
+        let equal: Vec<Segment> = orphans.iter().filter(|orphan| content(orphan) == content(&lost)).copied().collect();
+        if let Some(orphan) = self.first_intact(equal).await? {
+            entries.push(Entry::intact(orphan));
+            return Ok(());
+        }
+
+        // A restored cluster may use the epochs of its original again. So other orphans count only if they are older.
+        self.copies.objects = orphans.iter().filter(|one| one.leader_epoch < lost.leader_epoch).copied().collect();
+        if self.copies.first_copy(self.next_offset(entries)..lost.end_offset).await? == lost.end_offset {
+            // It keeps its name, so that people know what to put back.
+            entries.push(Entry { segment: lost, is_lost: true });
+            return Ok(());
+        }
+
+        // Some of its blocks may be intact.
+        self.copies.objects.push(lost);
+        while self.next_offset(entries) < lost.end_offset {
+            self.upload_next(entries, lost.end_offset).await?;
+        }
+        Ok(())
+    }
+
+    /// Covers the offsets up to `end_offset`, for which the old chain names no segment.
+    async fn fill_unnamed(
+        &mut self,
+        entries: &mut Vec<Entry>,
+        end_offset: i64,
+        orphans: &[Segment],
+    ) -> Result<(), ArchiveError> {
+        while self.next_offset(entries) < end_offset {
+            let offset = self.next_offset(entries);
+            let holding = orphans.iter().filter(|orphan| orphan.offsets().contains(&offset));
+            self.copies.objects = holding.copied().collect();
+
+            let mut fitting = self.copies.objects.clone();
+            fitting.retain(|one| one.end_offset <= end_offset && (one.base_offset == offset || entries.is_empty()));
+            if let Some(orphan) = self.first_intact(fitting).await? {
+                entries.push(Entry::intact(orphan));
+                continue;
+            }
+
+            let later = orphans.iter().map(|orphan| orphan.base_offset).filter(|base_offset| *base_offset > offset);
+            let until = later.fold(end_offset, i64::min);
+            self.upload_next(entries, until).await?;
+        }
+        Ok(())
+    }
+
+    /// An orphan may be the very object whose damage began an earlier rebuild.
+    async fn first_intact(&self, orphans: Vec<Segment>) -> Result<Option<Segment>, ArchiveError> {
+        for orphan in orphans {
+            let is_suspect = self.partition.is_suspect(orphan.offsets());
+            if !is_suspect || unless_lost(self.bucket.verify(self.partition.id(), &orphan).await)?.is_some() {
+                return Ok(Some(orphan));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Adds one segment or one hole.
+    async fn upload_next(&mut self, entries: &mut Vec<Entry>, end_offset: i64) -> Result<(), ArchiveError> {
+        if self.partition.elected_in() != Some(self.leader_epoch) {
+            self.partition.check_leader(self.leader_epoch)?;
+        }
+        let base_offset = self.next_offset(entries);
+        let first_copy = self.copies.first_copy(base_offset..end_offset).await?;
+        if first_copy > base_offset {
+            entries.push(self.hole(base_offset..first_copy));
+            return Ok(());
+        }
+
+        let _memory = self.bucket.upload_memory.reserve(SEGMENT_BYTES as usize + BLOCK_BYTES).await;
+        let log = self.partition.log();
+        let mut builder = Builder::new(log, self.bucket, self.archive.number, self.leader_epoch, base_offset);
+        if let Some(before) = entries.last().filter(|before| !before.is_lost) {
+            builder.take_producers(&before.segment).await?;
+        }
+
+        let mut aborted = Vec::new();
+        builder.begin();
+        while builder.wants_more(end_offset, SEGMENT_BYTES)
+            && let Found::Records(chunk) = self.copies.read(builder.end_offset()..end_offset).await?
+        {
+            builder.add_block(chunk.batches)?;
+            aborted.extend(chunk.aborted);
+        }
+        if builder.end_offset() == base_offset {
+            // The replica with the copy has stopped answering.
+            return Ok(());
+        }
+        aborted.sort_by_key(|one| (one.last_offset, one.first_offset));
+        aborted.dedup_by_key(|one| one.last_offset);
+
+        let Built { segment, footer, parts } =
+            builder.seal(aborted, &self.copies.epochs, self.archiver.clock.wall_ms())?;
+        self.bucket.upload(&segment, footer, parts).await?;
+        entries.push(Entry::intact(segment));
+        Ok(())
+    }
+
+    fn hole(&self, offsets: Range<i64>) -> Entry {
+        // Retention must not take a hole before it would have taken its records.
+        let is_newer = offsets.end > self.archive.end_offset() && self.partition.log().has_evicted();
+        let known_ms = self.archive.chain.filter(|_| !is_newer).map(|chain| chain.max_timestamp_ms);
+        let segment = Segment {
+            number: self.archive.number,
+            leader_epoch: self.leader_epoch,
+            base_offset: offsets.start,
+            end_offset: offsets.end,
+            max_timestamp_ms: known_ms.unwrap_or_else(|| self.archiver.clock.wall_ms()),
+            ..Segment::default()
+        };
+        Entry { segment, is_lost: true }
+    }
+
+    /// Turns each row of lost segments among the linked ones into one hole. Readers must not follow their footers,
+    /// which would name the old chain if somebody put them back.
+    fn merge_last_holes(&self, entries: &mut Vec<Entry>) {
+        let mut linked = Vec::new();
+        while linked.len() < LINKED_SEGMENTS
+            && let Some(last) = entries.pop()
+        {
+            let mut offsets = last.segment.offsets();
+            while let Some(before) = entries.pop_if(|before| before.is_lost && last.is_lost) {
+                offsets.start = before.segment.base_offset;
+            }
+            linked.push(if last.is_lost { self.hole(offsets) } else { last });
+        }
+        entries.extend(linked.into_iter().rev());
+    }
+
+    async fn commit(&self, mut entries: Vec<Entry>) -> Result<(), ArchiveError> {
+        self.merge_last_holes(&mut entries);
+        let mut segments: Vec<Segment> = Vec::new();
+        for entry in &entries {
+            let bytes_before = segments.last().map_or(0, Segment::bytes_to_end);
+            let mut segment = Segment { bytes_before, ..entry.segment };
+            if !entry.is_lost && segments.len() + LINKED_SEGMENTS >= entries.len() {
+                segment = self.relink(segment, &segments).await?;
+            }
+            segments.push(segment);
+        }
+        invariants(&segments, &self.offsets);
+
+        let (Some(&oldest), Some((&newest, earlier))) = (segments.first(), segments.split_last()) else {
+            return Ok(());
+        };
+        let same_end = self.archive.chain.filter(|chain| chain.end_offset() == newest.end_offset);
+        let lowest_number = segments.iter().map(|segment| segment.number).fold(newest.number, u64::min);
+        let chain = Chain {
+            first_number: self.archive.chain.map_or(lowest_number, |chain| chain.first_number),
+            oldest,
+            newest: Link { segment: newest, previous: earlier.last().copied() },
+            end_epoch: same_end.map_or(self.copies.epochs.epoch_at(newest.end_offset - 1), |chain| chain.end_epoch),
+            max_timestamp_ms: segments.iter().map(|segment| segment.max_timestamp_ms).fold(-1, i64::max),
+            committed_ms: self.archiver.clock.wall_ms(),
+            whole: None,
+        };
+        let highest_number = segments.iter().map(|segment| segment.number).fold(0, u64::max);
+        let request = ArchiveRequest {
+            id: self.partition.id(),
+            leader_epoch: self.leader_epoch,
+            start_offset: self.offsets.start,
+            change: ArchiveChange::Rebuild { chain: Box::new(chain), highest_number },
+        };
+        Ok(self.archiver.cluster.change_archive(request).await?)
+    }
+
+    /// Copies a segment under a new name, with a footer that names these earlier ones.
+    async fn relink(&self, old: Segment, earlier: &[Segment]) -> Result<Segment, ArchiveError> {
+        let id = self.partition.id();
+        let _memory = self.bucket.upload_memory.reserve(old.object_bytes() as usize).await;
+        let download = async {
+            let footer = self.bucket.download_footer(id, &old).await?;
+            let mut blocks = Vec::new();
+            for block in &footer.blocks {
+                blocks.push(self.bucket.block(id, &old, block).await?);
+            }
+            Ok((footer, blocks))
+        };
+        let Some((footer, blocks)) = unless_lost(download.await)? else {
+            self.partition.suspect(old.end_offset - 1);
+            return Err(ArchiveError::Waits(format!("the object {} is damaged too", old.key(id))));
+        };
+
+        let footer = Footer { earlier: Earlier { pages: Vec::new(), segments: earlier.to_vec() }, ..footer };
+        let mut new =
+            Segment { number: self.archive.number, leader_epoch: self.leader_epoch, random: random_name(), ..old };
+        let parts = footer.seal(&mut new, blocks)?;
+        self.bucket.upload(&new, footer, parts).await?;
+        Ok(new)
+    }
+}
+
+/// The garbage collector deletes what a chain leaves out, so every build checks this.
+fn invariants(segments: &[Segment], offsets: &Range<i64>) {
+    for (one, next) in segments.iter().zip(segments.iter().skip(1)) {
+        assert_eq!(one.end_offset, next.base_offset, "{next:?} does not follow {one:?}");
+    }
+    assert!(segments.first().is_some_and(|first| first.base_offset <= offsets.start), "the start of {offsets:?}");
+    assert!(segments.last().is_some_and(|last| last.end_offset >= offsets.end), "the end of {offsets:?}");
+}
+
+/// Whether both have the same leader epoch at each of these offsets, as far as they know it.
+fn have_same_history(one: &Epochs, other: &Epochs, offsets: Range<i64>) -> bool {
+    let changes = one.entries().iter().chain(other.entries()).map(|entry| entry.start_offset);
+    let mut places = changes.chain([offsets.start]).filter(|offset| offsets.contains(offset));
+    places.all(|offset| one.epoch_at(offset).zip(other.epoch_at(offset)).is_none_or(|(one, other)| one == other))
+}

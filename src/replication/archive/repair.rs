@@ -1,0 +1,156 @@
+//! Deals with suspect objects. A follower reports them. The leader compares the archive with the bucket, and uploads
+//! again what is lost (`rebuild.rs`).
+
+use std::ops::Range;
+
+use super::copies::Copies;
+use super::peers::Peers;
+use super::rebuild::Rebuild;
+use super::upload::{Extent, Paces, Upload};
+use super::{ArchiveError, Archiver};
+use crate::bucket::Bucket;
+use crate::bucket::inventory::{Inventory, unless_lost};
+use crate::cluster::metadata::archive::{Archive, REBUILDS_SINCE};
+use crate::cluster::quorum::versions::FINALISE;
+use crate::log::epochs::Epochs;
+use crate::replica::Partition;
+use crate::types::LeaderEpoch;
+
+pub(super) fn is_due(partition: &Partition) -> bool {
+    let leads = partition.check_leader(-1).is_ok();
+    let has_old_metadata = leads && !partition.unarchived_gap().is_empty() && !partition.stays_whole();
+    partition.config().remote.is_enabled() && (has_old_metadata || partition.is_suspect(0..i64::MAX))
+}
+
+pub(super) async fn run(archiver: &Archiver, partition: &Partition) -> Result<(), ArchiveError> {
+    if !partition.config().remote.is_enabled() {
+        return Ok(());
+    }
+    let Ok(leadership) = partition.check_leader(-1) else { return check_suspects(archiver, partition).await };
+
+    let holes = audit(archiver, partition, leadership.leader_epoch, partition.log().epochs()?).await?;
+    holes.into_iter().next().map_or(Ok(()), |hole| Err(ArchiveError::NoCopy(hole)))
+}
+
+/// For a follower. It keeps a suspect only while its own disk has the records.
+async fn check_suspects(archiver: &Archiver, partition: &Partition) -> Result<(), ArchiveError> {
+    let id = partition.id();
+    let bucket = archiver.replicas.archiving().bucket()?;
+    let archive = partition.archive().unwrap_or_default();
+    let log = partition.log();
+    let own = archive.start_offset.max(log.start_offset())..archive.end_offset().min(log.end_offset());
+
+    let mut verified_end = 0;
+    for offset in partition.suspects() {
+        if let Some(chain) = archive.tiered().filter(|_| own.contains(&offset) && offset >= verified_end) {
+            let verify = async {
+                let segment = bucket.find(id, &chain.newest, offset, |_| true).await?.unwrap_or(chain.newest.segment);
+                bucket.verify(id, &segment).await.map(|()| segment.end_offset)
+            };
+            let verified = verify.await;
+            if verified.as_ref().is_err_and(|error| error.is_loss()) {
+                Peers::new(archiver, id).report_lost(offset).await;
+            }
+            verified_end = verified?;
+        }
+        partition.clear_suspect(offset);
+        archiver.replicas.archiving().to_evict.add(id);
+    }
+    Ok(())
+}
+
+/// For the broker that the metadata names as leader. Returns the offsets of which it has found no copy.
+pub(super) async fn audit(
+    archiver: &Archiver,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+    epochs: Epochs,
+) -> Result<Vec<Range<i64>>, ArchiveError> {
+    let _alone = partition.chain_lock().write().await;
+    let bucket = archiver.replicas.archiving().bucket()?;
+    let archive = &*partition.archive().unwrap_or_default();
+    let suspects = partition.suspects();
+    let is_whole = archive.chain.map_or(partition.stays_whole(), |chain| chain.whole.is_some());
+    let mut offsets = partition.start_offset()..archive.end_offset();
+    if !is_whole && partition.is_tiered() {
+        offsets.end = offsets.end.max(partition.log().start_offset());
+    }
+
+    let inventory = verified_inventory(bucket, partition, archive, offsets.start).await?;
+    let mut holes = inventory.uncovered(offsets.clone());
+    if let Some(first) = holes.first() {
+        check_may_upload(archiver, first, is_whole)?;
+        holes = if is_whole {
+            upload_anew(archiver, partition, leader_epoch, archive).await?;
+            Vec::new()
+        } else {
+            let copies = Copies::new(archiver, partition, epochs);
+            Rebuild { archiver, bucket, partition, leader_epoch, archive, offsets, copies }.run(&inventory).await?
+        };
+    }
+
+    let is_lost = |offset: i64| holes.iter().any(|hole| hole.contains(&offset));
+    suspects.into_iter().filter(|offset| !is_lost(*offset)).for_each(|offset| partition.clear_suspect(offset));
+    if holes.is_empty() {
+        bucket.forget_lost(partition.id());
+    }
+    archiver.replicas.archiving().to_evict.add(partition.id());
+    Ok(holes)
+}
+
+/// A list does not show damage, so suspect segments are downloaded.
+pub(super) async fn verified_inventory(
+    bucket: &Bucket,
+    partition: &Partition,
+    archive: &Archive,
+    start_offset: i64,
+) -> Result<Inventory, ArchiveError> {
+    let id = partition.id();
+    let mut inventory = bucket.inventory(id, archive.chain.map(|chain| chain.newest), start_offset).await?;
+
+    for segment in std::mem::take(&mut inventory.intact) {
+        if partition.is_suspect(segment.offsets()) && unless_lost(bucket.verify(id, &segment).await)?.is_none() {
+            inventory.lost.push(segment);
+        } else {
+            inventory.intact.push(segment);
+        }
+    }
+    Ok(inventory)
+}
+
+fn check_may_upload(archiver: &Archiver, lost: &Range<i64>, is_whole: bool) -> Result<(), ArchiveError> {
+    let obstacle = if !archiver.may_upload() {
+        "this broker may not upload now".to_owned()
+    } else if !is_whole && archiver.cluster.image().format_version() < REBUILDS_SINCE {
+        format!("the repair needs a finalised upgrade: run `{FINALISE}`")
+    } else {
+        return Ok(());
+    };
+    Err(ArchiveError::Waits(format!("the archive lacks offsets {} to {}, and {obstacle}", lost.start, lost.end - 1)))
+}
+
+/// For a log that is whole on the disk.
+async fn upload_anew(
+    archiver: &Archiver,
+    partition: &Partition,
+    leader_epoch: LeaderEpoch,
+    archive: &Archive,
+) -> Result<(), ArchiveError> {
+    let upload = Upload {
+        archiver,
+        bucket: archiver.replicas.archiving().bucket()?,
+        paces: &Paces::default(),
+        partition,
+        leader_epoch,
+        archive,
+        stable_offset: partition.last_stable_offset(),
+        segment_bytes: super::tails::segment_bytes(&partition.config()),
+        backlog_end: i64::MAX,
+    };
+
+    let is_complete = partition.gap().is_none() && upload.stable_offset >= archive.end_offset();
+    if !is_complete || upload.run(Extent::Rewrite).await? == 0 {
+        return Err(ArchiveError::Waits("an object is lost, and the log cannot be uploaded again yet".to_owned()));
+    }
+    Ok(())
+}

@@ -1,0 +1,146 @@
+//! What the bucket really has of a partition. The metadata only says what was uploaded once.
+
+use bytes::Buf;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::segment::{self, Footer, HEADER_BYTES, Link, Segment, SegmentName, TRAILER_BYTES};
+use super::{Bucket, BucketError};
+use crate::types::TopicIdPartition;
+
+/// An object in a list of segments.
+#[derive(Clone, Copy, Debug)]
+pub struct Object {
+    pub name: SegmentName,
+    pub size_bytes: u64,
+}
+
+#[derive(Debug, Default)]
+pub struct Inventory {
+    /// The chain's segments that are listed with their size, the oldest first.
+    pub intact: Vec<Segment>,
+    /// Its other segments, as far as a footer still names them. Without holes.
+    pub lost: Vec<Segment>,
+    /// Objects that no readable footer of the chain names.
+    pub orphans: Vec<Object>,
+}
+
+impl Inventory {
+    /// The parts of these offsets that no intact segment has.
+    pub fn uncovered(&self, offsets: Range<i64>) -> Vec<Range<i64>> {
+        let mut uncovered = Vec::new();
+        let mut next = offsets.start;
+        for segment in &self.intact {
+            uncovered.push(next..segment.base_offset.min(offsets.end));
+            next = next.max(segment.end_offset);
+        }
+        uncovered.push(next..offsets.end);
+
+        uncovered.retain(|offsets| !offsets.is_empty());
+        uncovered
+    }
+}
+
+impl Bucket {
+    /// The same bucket without footers in memory, which would hide what a restart loses.
+    pub fn uncached(&self) -> Arc<Self> {
+        Self::new(Arc::clone(&self.objects), Arc::clone(&self.cluster_id), Arc::clone(&self.config))
+    }
+
+    /// Compares a chain with a list of its folder. The chain must be committed before this call.
+    pub async fn inventory(
+        &self,
+        id: TopicIdPartition,
+        newest: Option<Link>,
+        start_offset: i64,
+    ) -> Result<Inventory, BucketError> {
+        let listed = self.objects.list(&segment::folder(id)).await?;
+        let mut sizes: BTreeMap<String, u64> = listed.into_iter().map(|one| (one.key, one.size_bytes)).collect();
+        let named = match newest {
+            Some(newest) => self.reachable_segments(id, &newest, start_offset).await?,
+            None => Vec::new(),
+        };
+
+        let mut inventory = Inventory::default();
+        for segment in named.into_iter().filter(|segment| !segment.is_hole()) {
+            if sizes.remove(&segment.key(id)) == Some(segment.object_bytes()) {
+                inventory.intact.push(segment);
+            } else {
+                inventory.lost.push(segment);
+            }
+        }
+        for (key, size_bytes) in sizes {
+            inventory.orphans.extend(SegmentName::parse(&key).map(|name| Object { name, size_bytes }));
+        }
+        Ok(inventory)
+    }
+
+    /// As [`Self::segments`], but it leaves out what only lost footers name.
+    pub async fn reachable_segments(
+        &self,
+        id: TopicIdPartition,
+        newest: &Link,
+        start_offset: i64,
+    ) -> Result<Vec<Segment>, BucketError> {
+        let mut links = vec![*newest];
+        let mut segments = Vec::new();
+        while let Some(link) = links.pop() {
+            segments.push(link.segment);
+            match self.earlier(id, &link, start_offset).await {
+                Ok(earlier) => {
+                    segments.extend(earlier.segments);
+                    if link == *newest {
+                        links.extend(earlier.pages.iter().map(|page| page.last).filter(|last| *last != link));
+                    }
+                }
+                Err(error) if error.is_loss() => segments.extend(link.previous),
+                Err(error) => return Err(error),
+            }
+        }
+
+        segments.retain(|segment| segment.end_offset > start_offset);
+        segments.sort_by_key(|segment| segment.base_offset);
+        Ok(segments)
+    }
+
+    /// Downloads the whole segment, and compares its checksums.
+    pub async fn verify(&self, id: TopicIdPartition, segment: &Segment) -> Result<(), BucketError> {
+        for block in &self.download_footer(id, segment).await?.blocks {
+            self.block(id, segment, block).await?;
+        }
+        Ok(())
+    }
+
+    /// What an object says of itself. [`Segment::bytes_before`] is 0.
+    pub async fn describe(&self, object: Object) -> Result<(Segment, Footer), BucketError> {
+        let SegmentName { id, number, leader_epoch, base_offset, random } = object.name;
+        let named = Segment { number, leader_epoch, base_offset, random, ..Segment::default() };
+        let malformed = || named.damaged(id, "it has no footer of this partition");
+
+        let trailer_at = object.size_bytes.checked_sub(TRAILER_BYTES).ok_or_else(malformed)?;
+        let mut trailer = self.objects.get(&named.key(id), trailer_at..object.size_bytes).await?;
+        let footer_bytes = trailer.try_get_u32().map_err(|_| malformed())?;
+        let footer_crc = trailer.try_get_u32().map_err(|_| malformed())?;
+        let bytes = trailer_at.checked_sub(HEADER_BYTES + u64::from(footer_bytes)).ok_or_else(malformed)?;
+        let mut segment = Segment { bytes, footer_bytes, footer_crc, ..named };
+
+        let footer = self.download_footer(id, &segment).await?;
+        let (Some(first), Some(last)) = (footer.blocks.first(), footer.blocks.last()) else { return Err(malformed()) };
+        if footer.id != id || first.base_offset != base_offset || last.end_offset <= base_offset {
+            return Err(malformed());
+        }
+        segment.end_offset = last.end_offset;
+        segment.max_timestamp_ms = footer.blocks.iter().map(|block| block.max_timestamp_ms).fold(-1, i64::max);
+        Ok((segment, footer))
+    }
+}
+
+/// `None` if the object is missing or damaged. A bucket that does not answer stays an error.
+pub fn unless_lost<T>(result: Result<T, BucketError>) -> Result<Option<T>, BucketError> {
+    match result {
+        Ok(value) => Ok(Some(value)),
+        Err(error) if error.is_loss() => Ok(None),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,122 @@
+//! Brings evicted records back to the disk. A store only appends, so they go into a copy of the log in the same log
+//! directory. The log's own records follow, and then the copy takes over, as at the end of a move.
+//!
+//! After a crash, the copy counts as an ordinary move. That drops the evicted records again, and a new backfill follows.
+
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::{Content, FutureLog, last_batch, parts, submit};
+use crate::log::transactions::AbortedTransaction;
+use crate::log::{LogError, PartitionLog};
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::Batches;
+use crate::store::{Durability, StateKind, StateRow, Write};
+use crate::types::budget::Budget;
+
+/// What a copy has before the log's local start.
+pub(super) struct Prefix {
+    pub start_offset: i64,
+    /// The log's local start. If that moves, the two no longer fit together.
+    pub end_offset: i64,
+    /// They take the place of the log's rows with the same keys.
+    pub rows: Vec<StateRow>,
+}
+
+/// Dropping it deletes the copy.
+pub struct Backfill {
+    copy: FutureLog,
+    unchanged: Content,
+    prefix: Prefix,
+    /// By the offset of the marker.
+    aborted: BTreeMap<i64, AbortedTransaction>,
+    /// Producer and offset.
+    abort_markers: BTreeSet<(i64, i64)>,
+}
+
+/// The producer and the offset of each abort marker.
+pub fn abort_markers(batches: &[u8]) -> impl Iterator<Item = (i64, i64)> {
+    Batches::new(batches).map_while(Result::ok).filter_map(|batch| {
+        let aborts = EndMarker::parse(&batch).is_some_and(|marker| !marker.committed);
+        aborts.then_some((batch.header.producer_id, batch.header.base_offset))
+    })
+}
+
+impl Backfill {
+    /// `None` while the log is being moved, mended or uploaded.
+    pub async fn begin(log: &Arc<PartitionLog>, start_offset: i64) -> Result<Option<Self>, LogError> {
+        let Some(unchanged) = log.keep_content() else { return Ok(None) };
+        log.truncated_to.store(i64::MAX, Ordering::Release);
+        let prefix = Prefix { start_offset, end_offset: log.start_offset(), rows: Vec::new() };
+
+        let copy = FutureLog::create(Arc::clone(log), Arc::clone(&log.place().store)).await?;
+        copy.discard();
+        Ok(Some(Self { copy, unchanged, prefix, aborted: BTreeMap::new(), abort_markers: BTreeSet::new() }))
+    }
+
+    /// The offsets that it still needs.
+    pub fn missing(&self) -> std::ops::Range<i64> {
+        self.copy.end_offset().max(self.prefix.start_offset)..self.prefix.end_offset
+    }
+
+    /// Adds the next batches, with the aborted transactions that touch them.
+    pub async fn append(&mut self, batches: &Bytes, aborted: &[AbortedTransaction]) -> Result<(), LogError> {
+        for part in parts(batches)? {
+            let append = self.copy.append_of(batches, &part);
+            let end_offset = append.last_offset + 1;
+            submit(self.copy.store(), vec![Write::Append(append)], Durability::Written).await?;
+            self.copy.end_offset.store(end_offset, Ordering::Release);
+        }
+
+        self.abort_markers.extend(abort_markers(batches));
+        for transaction in aborted {
+            // A replica that began within a transaction has a later first offset for it.
+            self.aborted.entry(transaction.last_offset).or_insert(*transaction);
+        }
+        Ok(())
+    }
+
+    /// Copies the log's own records, and takes its place.
+    pub async fn finish(self, memory: &Budget) -> Result<(), LogError> {
+        assert!(self.missing().is_empty(), "a backfill must not leave a hole at {:?}", self.missing());
+        self.check_markers(memory).await?;
+        let Self { mut copy, unchanged, mut prefix, aborted, .. } = self;
+
+        for transaction in aborted.values() {
+            copy.log.last_aborted.append(transaction.last_offset);
+            let (key, value) = transaction.row();
+            prefix.rows.push(StateRow { kind: StateKind::AbortedTransaction, key, value: Some(value) });
+        }
+        prefix.rows.push(super::super::evicted::row(copy.log.undeleted_from()..prefix.start_offset));
+
+        let local_id = copy.place.local_id;
+        let start = Write::SetLogStart { local_id, log_start_offset: prefix.start_offset, state: Vec::new() };
+        submit(copy.store(), vec![start], Durability::Written).await?;
+        copy.prefix = Some(prefix);
+
+        while copy.copy_some(memory).await?.more {}
+        copy.sync().await?;
+        copy.place.stay();
+        copy.take_over(unchanged, memory).await.inspect_err(|_| copy.discard())
+    }
+
+    /// Without its marker, an aborted transaction would hide the later records of its producer from consumers.
+    async fn check_markers(&self, memory: &Budget) -> Result<(), LogError> {
+        let log = &self.copy.log;
+        for (&offset, transaction) in &self.aborted {
+            let marker = (transaction.producer_id, offset);
+            if self.abort_markers.contains(&marker) {
+                continue;
+            }
+
+            let batch = last_batch(log, offset + 1, memory).await?.unwrap_or_default();
+            if !abort_markers(&batch).any(|found| found == marker) {
+                let what = "the marker of an aborted transaction is not there".to_owned();
+                return Err(LogError::DamagedRecords { id: log.id, offset, what });
+            }
+        }
+        Ok(())
+    }
+}

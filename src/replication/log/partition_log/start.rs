@@ -1,0 +1,96 @@
+//! Moves the start of a log, as far as [`removable_end`] allows.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::oneshot;
+
+use super::{LogError, LogState, PartitionLog, state_rows};
+use crate::log::removal::{Reason, removable_end};
+use crate::store::{Done, Durability, Retention, StoreError, Write};
+
+impl PartitionLog {
+    /// Drops the records below `offset`, as far as the reason allows. Returns the local start.
+    pub async fn advance_start_offset(self: &Arc<Self>, offset: i64, reason: Reason) -> Result<i64, LogError> {
+        let (sender, receiver) = oneshot::channel();
+        let removed = {
+            let mut state = self.state.lock();
+            let start = self.start_offset();
+            let end = self.end_offset();
+            if offset > end || offset < 0 {
+                return Err(LogError::OffsetOutOfRange { offset, start, end });
+            }
+            if offset <= start && matches!(reason, Reason::DeleteRecords | Reason::LogStart) {
+                self.delete_evicted(&mut state, offset)?;
+            }
+
+            let removed = start..removable_end(reason, start..offset, self.is_tiered());
+            if removed.is_empty() {
+                return Ok(start);
+            }
+            self.queue_start(&mut state, removed.end, reason, Box::new(move |result| drop(sender.send(result))))?;
+            removed
+        };
+
+        receiver.await.unwrap_or(Err(StoreError::Closed))?;
+        self.listener.removed(reason, removed);
+        self.forget_aborted()?;
+        Ok(self.start_offset())
+    }
+
+    /// Moves the log start offset over the records that `retention` removes. Returns the new start if it has moved.
+    /// After a crash of the machine, the next check may have to repeat this.
+    pub async fn retain(self: &Arc<Self>, retention: Retention, reason: Reason) -> Result<Option<i64>, LogError> {
+        let before = self.start_offset();
+        if before >= self.end_offset() {
+            return Ok(None);
+        }
+
+        let place = self.place();
+        let retained_from = place.store.retained_from(place.local_id, retention).await?;
+        if retained_from <= before {
+            return Ok(None);
+        }
+        let after = self.advance_start_offset(retained_from, reason).await?;
+        Ok((after > before).then_some(after))
+    }
+
+    fn queue_start(
+        self: &Arc<Self>,
+        state: &mut LogState,
+        offset: i64,
+        reason: Reason,
+        done: Done,
+    ) -> Result<(), LogError> {
+        let mut epochs = self.loaded(state)?.epochs.clone();
+        let is_tiered = self.is_tiered();
+        if is_tiered && (self.truncating.load(Ordering::Acquire) || offset > state.next_offset) {
+            return Err(LogError::Truncating(self.id));
+        }
+
+        let evicted_row = self.note_local_start(offset, reason);
+        if reason.is_local() {
+            // Before the store drops anything, for `check_not_evicted`.
+            self.start_offset.fetch_max(offset, Ordering::AcqRel);
+        }
+        let mut rows = state_rows(epochs.trim_start(self.epochs_from(offset)));
+        rows.extend(evicted_row);
+
+        // DeleteRecords promises that the records stay deleted (KIP-107). A tiered log has that in the metadata.
+        let must_last = matches!(reason, Reason::DeleteRecords | Reason::LogStart) && !is_tiered;
+        let durability = if must_last { Durability::Synced } else { Durability::Written };
+        let write = Write::SetLogStart { local_id: self.place.load().local_id, log_start_offset: offset, state: rows };
+        let log = Arc::clone(self);
+        let publish = move |result: Result<(), StoreError>| {
+            if result.is_ok() {
+                log.start_offset.fetch_max(offset, Ordering::AcqRel);
+            }
+            done(result);
+        };
+        self.write(state, write, durability, Box::new(publish))?;
+
+        if let Some(loaded) = state.loaded.as_mut() {
+            loaded.epochs = epochs;
+        }
+        Ok(())
+    }
+}

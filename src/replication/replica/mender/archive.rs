@@ -1,0 +1,70 @@
+//! The bucket as one more source of a patch.
+
+use super::{Answer, STEP_BYTES};
+use crate::bucket::Bucket;
+use crate::bucket::inventory::unless_lost;
+use crate::cluster::metadata::archive::Chain;
+use crate::log::LogError;
+use crate::log::patch::Patch;
+use crate::replica::{Partition, ReplicaManager};
+
+/// Adds what the archive has to the patch. `None` if it has none of these offsets.
+pub(super) async fn copy(
+    replicas: &ReplicaManager,
+    partition: &Partition,
+    patch: &mut Patch,
+) -> Result<Option<Answer>, LogError> {
+    #[cfg(any(test, feature = "testing"))]
+    if crate::sim::old_bugs::OldBug::MendedWithoutBucket.is_back() {
+        return Ok(None);
+    }
+    let chain = partition.archive().and_then(|archive| archive.chain);
+    let Some(chain) = chain.filter(|chain| patch.offsets.start < chain.end_offset()) else { return Ok(None) };
+    let Some(bucket) = replicas.bucket() else { return Ok(Some(Answer::Silent)) };
+
+    match copy_blocks(bucket, &chain, partition, patch).await {
+        Err(LogError::Bucket(_)) => Ok(Some(Answer::Silent)),
+        // Under a wrong URL, every object is missing.
+        Ok(Answer::Partial) if !replicas.archiving().may_evict() => Ok(Some(Answer::Silent)),
+        other => other.map(Some),
+    }
+}
+
+async fn copy_blocks(
+    bucket: &Bucket,
+    chain: &Chain,
+    partition: &Partition,
+    patch: &mut Patch,
+) -> Result<Answer, LogError> {
+    let id = partition.id();
+    let mut is_whole = true;
+    let mut offset = patch.offsets.start.max(partition.start_offset());
+    while offset < patch.offsets.end.min(chain.end_offset()) {
+        let Some(segment) = unless_lost(bucket.find(id, &chain.newest, offset, |_| true).await)?.flatten() else {
+            partition.suspect(offset);
+            return Ok(Answer::Partial);
+        };
+        let footer = unless_lost(bucket.footer(id, &segment).await)?;
+        let block = footer.iter().flat_map(|footer| &footer.blocks).find(|block| block.end_offset > offset).copied();
+        let batches = match &block {
+            Some(block) => unless_lost(bucket.block(id, &segment, block).await)?,
+            None => None,
+        };
+
+        if let (Some(footer), Some(block), Some(batches)) = (&footer, &block, &batches) {
+            let touching = footer.aborted.iter().filter(|one| one.last_offset >= block.base_offset);
+            let aborted: Vec<_> = touching.map(|one| (one.producer_id, one.first_offset)).collect();
+            is_whole &= !patch.add(partition.log(), batches, &aborted)?.differs;
+        } else {
+            partition.suspect(offset);
+            is_whole = false;
+        }
+
+        offset = block.map_or(segment.end_offset, |block| block.end_offset);
+        if patch.damage.is_none() && patch.added_bytes() >= STEP_BYTES {
+            patch.offsets.end = patch.offsets.end.min(offset);
+        }
+    }
+
+    Ok(if is_whole && offset >= patch.offsets.end { Answer::Whole } else { Answer::Partial })
+}

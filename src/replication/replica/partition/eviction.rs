@@ -1,0 +1,197 @@
+//! A replica evicts records only after it has seen their objects in the bucket.
+//!
+//! An offset is **suspect** if its object may be missing or damaged. Eviction stops there until `archive/repair.rs` has
+//! found the object intact, or has replaced it.
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+use super::Partition;
+use crate::bucket::inventory::unless_lost;
+use crate::bucket::{Bucket, BucketError};
+use crate::cluster::metadata::archive::Chain;
+use crate::log::LogError;
+use crate::log::removal::Reason;
+use crate::store::Retention;
+
+const SEGMENTS_AT_ONCE: usize = 16;
+/// A full disk cannot wait longer for the bucket.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// The disk budget evicts in small steps. They share one look at a segment.
+const SEEN_FOR: Duration = Duration::from_millis(200);
+const MOST_SUSPECTS: usize = 4096;
+
+#[derive(Default)]
+pub(super) struct Evidence(Mutex<Findings>);
+
+#[derive(Default)]
+struct Findings {
+    suspects: BTreeSet<i64>,
+    /// Whether the archive should be compared with the bucket at once.
+    wants_audit: bool,
+    /// The offsets whose objects were seen last, and when.
+    seen: Option<(Range<i64>, Instant)>,
+}
+
+impl Partition {
+    /// The object with this offset may be missing or damaged.
+    pub fn suspect(&self, offset: i64) {
+        let mut findings = self.archive.evidence.0.lock();
+        findings.seen = None;
+        findings.wants_audit |= findings.suspects.insert(offset);
+        if findings.suspects.len() > MOST_SUSPECTS {
+            findings.suspects.pop_last();
+        }
+    }
+
+    /// In ascending order.
+    pub(crate) fn suspects(&self) -> Vec<i64> {
+        self.archive.evidence.0.lock().suspects.iter().copied().collect()
+    }
+
+    pub(crate) fn is_suspect(&self, offsets: Range<i64>) -> bool {
+        let findings = self.archive.evidence.0.lock();
+        findings.suspects.range(offsets.start..).next().is_some_and(|first| *first < offsets.end)
+    }
+
+    pub(crate) fn clear_suspect(&self, offset: i64) {
+        self.archive.evidence.0.lock().suspects.remove(&offset);
+    }
+
+    pub(crate) fn request_audit(&self) {
+        self.archive.evidence.0.lock().wants_audit = true;
+    }
+
+    pub(crate) fn take_audit_request(&self) -> bool {
+        std::mem::take(&mut self.archive.evidence.0.lock().wants_audit)
+    }
+
+    /// No eviction goes beyond this offset. May block for an index read.
+    pub fn evictable_end(&self) -> i64 {
+        let Some(known) = self.known_archive().filter(|_| self.config.load().remote.is_enabled()) else { return 0 };
+        let Some(chain) = known.archive.tiered().filter(|_| known.archiving.may_evict()) else {
+            return 0;
+        };
+
+        // A log that may differ from the archive keeps the record that shows it.
+        let end_offset = chain.end_offset() - i64::from(self.may_diverge_from(chain));
+        let findings = self.archive.evidence.0.lock();
+        let first_suspect = findings.suspects.range(self.log.start_offset()..).next().copied();
+        end_offset.min(self.high_watermark()).min(first_suspect.unwrap_or(i64::MAX))
+    }
+
+    /// For a full disk: drops the runs that `retention` allows, if the bucket has them. Returns about their size.
+    pub async fn evict(&self, retention: Retention) -> Result<u64, LogError> {
+        let Some(known) = self.known_archive() else { return Ok(0) };
+        let offset = self.eviction_target(retention).await?;
+        let size_bytes = self.log.size_bytes();
+        let written_bytes = self.written_bytes();
+
+        match self.evict_below(offset).await {
+            Err(LogError::Bucket(_)) if known.archiving.is_in_outage() => {
+                let reason = Reason::EvictedInOutage { archive_end: self.evictable_end() };
+                self.log.advance_start_offset(offset, reason).await?;
+            }
+            Err(LogError::Bucket(_)) | Ok(()) => {}
+            Err(error) => return Err(error),
+        }
+        Ok((size_bytes + self.written_bytes() - written_bytes).saturating_sub(self.log.size_bytes()))
+    }
+
+    /// The local start after an eviction by `retention`.
+    pub(crate) async fn eviction_target(&self, retention: Retention) -> Result<i64, LogError> {
+        let end_offset = retention.end_offset.min(self.evictable_end());
+        if end_offset <= self.log.start_offset() {
+            return Ok(0);
+        }
+
+        let place = self.log.place();
+        let offset = place.store.retained_from(place.local_id, Retention { end_offset, ..retention }).await?;
+        Ok(offset.min(end_offset))
+    }
+
+    /// Drops the records below `offset` from the disk, up to the first one whose object is lost.
+    ///
+    /// # Errors
+    /// [`LogError::Bucket`] if the bucket does not answer.
+    pub async fn evict_below(&self, offset: i64) -> Result<(), LogError> {
+        loop {
+            let wanted = self.log.start_offset()..offset.min(self.evictable_end());
+            if wanted.is_empty() {
+                return Ok(());
+            }
+
+            let seen_end = self.seen_end(wanted.clone()).await?;
+            // The bucket may have taken long, and the topic may have left it meanwhile.
+            let end_offset = wanted.end.min(self.evictable_end());
+            if self.log.advance_start_offset(end_offset, Reason::Evicted { seen_end }).await? <= wanted.start {
+                return Ok(());
+            }
+        }
+    }
+
+    /// How far the bucket has the first of these offsets now.
+    async fn seen_end(&self, offsets: Range<i64>) -> Result<i64, BucketError> {
+        let Some(known) = self.known_archive() else { return Ok(0) };
+        let Some(chain) = known.archive.tiered() else { return Ok(0) };
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::EvictedUnseen.is_back() {
+            return Ok(chain.end_offset());
+        }
+        if offsets.start < known.archive.start_offset {
+            // These are deleted, so they need no other copy.
+            return Ok(known.archive.start_offset);
+        }
+        let last = self.archive.evidence.0.lock().seen.clone();
+        if let Some((seen, _)) = last.filter(|(seen, at)| seen.contains(&offsets.start) && at.elapsed() < SEEN_FOR) {
+            return Ok(seen.end);
+        }
+
+        let no_answer = || Err(BucketError::Unavailable("the bucket does not answer".to_owned()));
+        if known.archiving.is_in_outage() {
+            return no_answer();
+        }
+        let began = Instant::now();
+        let look = self.look_at_segments(known.archiving.bucket()?, chain, offsets.clone());
+        let result = timeout(ANSWER_WITHIN, look).await.unwrap_or_else(|_| no_answer());
+        known.archiving.note_look(began, result.is_ok());
+
+        let end_offset = result?;
+        self.archive.evidence.0.lock().seen = Some((offsets.start..end_offset, Instant::now()));
+        Ok(end_offset)
+    }
+
+    /// One request for each segment.
+    async fn look_at_segments(&self, bucket: &Bucket, chain: &Chain, offsets: Range<i64>) -> Result<i64, BucketError> {
+        let mut segments = Vec::new();
+        let mut next = offsets.start;
+        while next < offsets.end && segments.len() < SEGMENTS_AT_ONCE {
+            let found = unless_lost(bucket.find(self.id(), &chain.newest, next, |_| true).await)?.flatten();
+            let Some(segment) = found.filter(|segment| segment.base_offset <= next) else {
+                self.suspect(next);
+                break;
+            };
+            next = segment.end_offset;
+            segments.push(segment);
+        }
+
+        let footers = join_all(segments.iter().map(|segment| bucket.download_footer(self.id(), segment))).await;
+        let mut seen_end = offsets.start;
+        for (segment, footer) in segments.iter().zip(footers) {
+            match footer {
+                Ok(_) if !self.is_suspect(segment.offsets()) => seen_end = segment.end_offset,
+                Err(error) if !error.is_loss() && seen_end == offsets.start => return Err(error),
+                Err(error) if !error.is_loss() => break,
+                Ok(_) | Err(_) => {
+                    self.suspect(seen_end);
+                    break;
+                }
+            }
+        }
+        Ok(seen_end)
+    }
+}
