@@ -30,6 +30,8 @@ const LONG_ABSENCE: Duration = Duration::from_secs(600);
 #[derive(Default)]
 pub struct Rounds {
     wanted: Notify,
+    /// A round has succeeded. Waiting for this asks for no further one.
+    pub(super) ended: Notify,
     begun: AtomicU64,
     /// The number of the last round that succeeded.
     done: watch::Sender<u64>,
@@ -72,6 +74,10 @@ impl SchemaRegistry {
         if self.check_enabled().is_err() {
             return;
         }
+        tokio::join!(self.read_in_rounds(), self.keep_foreign_ids());
+    }
+
+    async fn read_in_rounds(&self) {
         let (rounds, mut succeeded_at) = (&self.rounds, Instant::now());
         loop {
             let is_awaited = || rounds.done.receiver_count() > 0;
@@ -93,6 +99,7 @@ impl SchemaRegistry {
                 } else {
                     succeeded_at = Instant::now();
                     rounds.done.send_replace(round);
+                    rounds.ended.notify_one();
                 }
             }
             let _ = timeout(INTERVAL, rounds.wanted.notified()).await;

@@ -107,7 +107,7 @@ impl SchemaRegistry {
         led.partition.all_committed().await.map_err(RegistryError::no_leader)?;
         self.catch_up().await?;
         let decided = self.work(move |rules| Ok((rules.decide(&change)?, rules.state.position))).await;
-        let (Decision { records, answer }, position) = decided?;
+        let (Decision { records, answer, used_id }, position) = decided?;
         if records.is_empty() {
             return Ok(answer);
         }
@@ -119,6 +119,13 @@ impl SchemaRegistry {
         // The log would take the records, into the space that it keeps for groups and transactions.
         if matches!(led.partition.log().place().store.health(), Health::LowSpace { .. }) {
             return Err(RegistryError::store("the disk of its leader is full. Delete topics or add space"));
+        }
+        if let Some(used) = used_id {
+            self.reserve(used).await?;
+            // The wait may have been long enough for the topic to be created anew, with the same leader epoch.
+            if self.led()?.partition.id().topic_id != position.topic_id {
+                return Err(RegistryError::no_leader("the topic was deleted"));
+            }
         }
         if !led.ends_at(position) || led.partition.log().next_offset() != position.offset {
             return Err(RegistryError::no_leader("another program writes to the topic"));
@@ -188,7 +195,7 @@ impl SchemaRegistry {
 }
 
 fn timed_out() -> RegistryError {
-    let message = "The leader of the topic _schemas waits for its disk, its replicas or other changes. A change may \
-        still take effect. Try again";
+    let message = "The leader of the topic _schemas waits for its disk, its replicas, the metadata quorum or other \
+        changes. A change may still take effect. Try again";
     RegistryError::new(code::TIMEOUT, message)
 }

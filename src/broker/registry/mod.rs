@@ -1,8 +1,9 @@
-//! The schema registry. Its only store is the topic `_schemas`. It knows no HTTP and no rights: see `web/registry`.
+//! The schema registry. Its schemas are in the topic `_schemas`. It knows no HTTP and no rights: see `web/registry`.
 //!
 //! ```text
 //! a change -> leader.rs   on the leader of `_schemas`; other nodes pass it on (message.rs)
 //!          -> rules.rs    state + change -> records (record.rs), which the leader appends
+//!          -> ids.rs      a new id goes into the cluster's metadata first
 //! a read   -> follow.rs   on every node: gets the committed records from the leader
 //!          -> state.rs    answers from memory
 //! ```
@@ -11,6 +12,7 @@ pub mod content;
 mod contract;
 pub mod error;
 mod follow;
+mod ids;
 mod leader;
 pub mod message;
 mod others;
@@ -184,8 +186,10 @@ impl SchemaRegistry {
         job: impl FnOnce(Rules<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let registry = Arc::clone(self);
-        on_thread(&self.threads_for_requests, move || job(Rules { state: &registry.state(), parser: &registry.parser }))
-            .await
+        on_thread(&self.threads_for_requests, move || {
+            job(Rules { state: &registry.state(), parser: &registry.parser, used_ids: &registry.used_ids() })
+        })
+        .await
     }
 
     /// Returns when the change is committed. Call [`Self::catch_up`] first: it fails quickly if the leader is silent.

@@ -16,6 +16,7 @@ use super::record::{self, Key};
 use super::settings::Mode;
 use super::state::{State, Version};
 use super::subject;
+use crate::cluster::metadata::schema_ids::{SchemaIds, UsedId};
 use crate::coordinator::records::CoordinatorRecord;
 
 /// A schema that a client sends for a subject.
@@ -63,12 +64,21 @@ pub enum Change {
 pub struct Decision {
     pub records: Vec<CoordinatorRecord>,
     pub answer: Value,
+    /// The metadata must have it before the records are written.
+    pub used_id: Option<UsedId>,
+}
+
+impl Decision {
+    fn new(records: Vec<CoordinatorRecord>, answer: Value) -> Self {
+        Self { records, answer, used_id: None }
+    }
 }
 
 #[derive(Clone, Copy)]
 pub struct Rules<'a> {
     pub state: &'a State,
     pub parser: &'a Parser,
+    pub used_ids: &'a SchemaIds,
 }
 
 impl Rules<'_> {
@@ -83,13 +93,13 @@ impl Rules<'_> {
                 let config = self.state.shown_config(scope).ok_or_else(|| RegistryError::no_subject(scope))?;
                 self.check_writable(scope)?;
                 let records = self.state.tombstones(&Key::Config(scope.as_str().into()));
-                Ok(Decision { records, answer: config.fields().into() })
+                Ok(Decision::new(records, config.fields().into()))
             }
             Change::SetMode { scope, mode, force } => self.set_mode(scope, *mode, *force),
             Change::DeleteMode { scope } => {
                 let mode = self.state.shown_mode(scope).ok_or_else(|| RegistryError::no_subject(scope))?;
                 let records = self.state.tombstones(&Key::Mode(scope.as_str().into()));
-                Ok(Decision { records, answer: json!({ "mode": mode }) })
+                Ok(Decision::new(records, json!({ "mode": mode })))
             }
         }
     }
@@ -112,13 +122,13 @@ impl Rules<'_> {
             answer.insert("compatibility".to_owned(), level);
         }
         let record = (own != Some(&config)).then(|| record::config(scope, &config));
-        Ok(Decision { records: record.into_iter().collect(), answer: answer.into() })
+        Ok(Decision::new(record.into_iter().collect(), answer.into()))
     }
 
     fn set_mode(self, scope: &str, mode: Option<Mode>, force: bool) -> Result<Decision> {
         subject::check_scope(scope)?;
         let Some(mode) = mode else {
-            return Ok(Decision { records: self.state.tombstones(&Key::Mode(scope.into())), answer: json!({}) });
+            return Ok(Decision::new(self.state.tombstones(&Key::Mode(scope.into())), json!({})));
         };
         if mode == Mode::Forward && scope != subject::GLOBAL {
             return Err(RegistryError::new(code::INVALID_MODE, "Invalid mode. FORWARD is only for :.__GLOBAL:"));
@@ -135,6 +145,6 @@ impl Rules<'_> {
             records = self.removal(&versions)?;
         }
         records.push(record::mode(scope, mode));
-        Ok(Decision { records, answer: json!({ "mode": mode }) })
+        Ok(Decision::new(records, json!({ "mode": mode })))
     }
 }

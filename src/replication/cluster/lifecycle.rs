@@ -13,7 +13,7 @@ use super::decide::archives::{self, ArchiveRequest};
 use super::decide::brokers::{self, Newcomer};
 use super::decide::isr::{self, IsrChange};
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
-use super::decide::producer_ids;
+use super::decide::{producer_ids, schemas};
 use super::metadata::record::BrokerState;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
 use super::quorum::raft::message::{Refusal, Request, Response};
@@ -113,6 +113,10 @@ impl Voter {
                 decided.map(|(done, offset)| {
                     done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::ArchiveChanged(offset))
                 })
+            }
+            BrokerRequest::UseSchemaIds(ids) => {
+                let decided = self.propose(move |image| schemas::use_ids(image, &ids)).await;
+                decided.map(|((), offset)| BrokerAnswer::SchemaIdsUsed(offset))
             }
             BrokerRequest::ChangeIsr { id, epoch, changes } => {
                 let decided = self.propose(move |image| isr::change(image, id, epoch, &changes)).await;

@@ -27,6 +27,7 @@ mod liveness_tests;
 pub mod metadata;
 mod producer_ids;
 pub mod quorum;
+mod schema_ids;
 #[cfg(test)]
 mod tests;
 mod voter;

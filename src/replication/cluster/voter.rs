@@ -145,6 +145,7 @@ impl Voter {
             network.addresses.set_own(own);
         }
         let (member, floor, resumed_at) = (network.member, restored::floor(&*store)?, restored::resumed_at(&*store)?);
+        let forgotten_after = restored::forgotten_after(&*store)?;
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
         let was_second = is_alone && was_second(&*store);
@@ -167,6 +168,8 @@ impl Voter {
             commit_latency_ms: commit_latency_ms.clone(),
             inheritance: inheritance.clone(),
             resumed_at,
+            forgotten_after,
+            clock: clock.clone(),
             caught_up_in: None,
         };
         // Not among the tasks: it ends when the last proposal is answered.

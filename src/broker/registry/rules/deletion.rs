@@ -27,7 +27,7 @@ impl Rules<'_> {
             (true, false) => return refused(code::VERSION_NOT_SOFT_DELETED, IS_NOT_SOFT_DELETED),
             (true, true) => self.removal_from(subject, &[version])?,
         };
-        Ok(Decision { records, answer: version.number.into() })
+        Ok(Decision::new(records, version.number.into()))
     }
 
     pub(super) fn delete_subject(self, subject: &str, permanent: bool) -> Result<Decision> {
@@ -47,7 +47,7 @@ impl Rules<'_> {
             (true, false) => return refused(code::SUBJECT_NOT_SOFT_DELETED, IS_NOT_SOFT_DELETED),
             (true, true) => self.removal_from(subject, &versions)?,
         };
-        Ok(Decision { records, answer: versions.iter().map(|version| version.number).collect() })
+        Ok(Decision::new(records, versions.iter().map(|version| version.number).collect()))
     }
 
     pub(super) fn delete_context(self, context: &str) -> Result<Decision> {
@@ -56,7 +56,7 @@ impl Rules<'_> {
             let message = format!("The context '{name}' is not empty. Delete its subjects permanently first");
             return Err(RegistryError::new(code::CONTEXT_NOT_EMPTY, message));
         }
-        Ok(Decision { records: self.state.tombstones(&Key::Context(context.into())), answer: Value::Null })
+        Ok(Decision::new(self.state.tombstones(&Key::Context(context.into())), Value::Null))
     }
 
     /// A subject's settings go with its last version.

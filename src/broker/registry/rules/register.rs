@@ -4,6 +4,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 use super::{Decision, Offer, Rules};
+use crate::cluster::metadata::schema_ids::UsedId;
 use crate::coordinator::records::CoordinatorRecord;
 use crate::registry::content::{Content, LATEST, Stored};
 use crate::registry::contract::{Metadata, RuleSet, VERSION_PROPERTY};
@@ -93,14 +94,17 @@ impl<'a> Rules<'a> {
             return Err(RegistryError::new(code::INVALID_SCHEMA, message));
         }
         let context = subject::context(subject);
-        let id =
-            self.state.id_of(context, &candidate.content).or_else(|| self.state.highest_id(context).checked_add(1));
-        let id = id.ok_or_else(|| {
+        if let Some(id) = self.state.id_of(context, &candidate.content) {
+            return Ok(self.add(subject, number, id, candidate.content));
+        }
+
+        let next = self.used_ids.next(context, self.state.highest_id(context)).ok_or_else(|| {
             RegistryError::not_permitted(
                 "The highest id is used. Import the schema with a free id, or use another context",
             )
         })?;
-        Ok(self.add(subject, number, id, candidate.content))
+        let added = self.add(subject, number, next.id, candidate.content);
+        Ok(Decision { used_id: Some(next), ..added })
     }
 
     /// Takes the schema as it is: it inherits nothing, and need not be compatible.
@@ -146,12 +150,14 @@ impl<'a> Rules<'a> {
                 records.extend(self.state.tombstones(&Key::Schema(Arc::clone(&old.subject), old.number)));
             }
         }
-        decision(records, id, number)
+
+        let used = UsedId { context: context.to_owned(), id, after_restore_offset: None };
+        Decision { used_id: Some(used), ..decision(records, id, number) }
     }
 }
 
 fn decision(records: Vec<CoordinatorRecord>, id: i32, version: i32) -> Decision {
-    Decision { records, answer: json!([id, version]) }
+    Decision::new(records, json!([id, version]))
 }
 
 /// A schema without metadata or rules gets those of the latest version. The configuration adds its own.

@@ -18,6 +18,7 @@ use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::owner::OwnerChange;
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::{Command, Record};
+use crate::cluster::metadata::schema_ids::SchemaIds;
 use crate::cluster::quorum::elect::LeaderWatch;
 use crate::cluster::quorum::feed::weight;
 use crate::cluster::quorum::inheritance::{self, Inheritance};
@@ -25,6 +26,7 @@ use crate::cluster::quorum::majority::Majority;
 use crate::cluster::quorum::raft::{Applied, MemberId, Raft};
 use crate::cluster::quorum::versions;
 use crate::metrics::sampled::Sampled;
+use crate::types::time::SharedClock;
 
 /// Decisions stop joining an entry when it holds about this many partitions and other records: an entry is kept in memory whole.
 const ENTRY_WEIGHT_LIMIT: usize = 20_000;
@@ -53,6 +55,9 @@ pub(crate) struct Proposer {
     pub inheritance: Option<Arc<Inheritance>>,
     /// If the metadata still end at this offset, the cluster goes on from a backup.
     pub resumed_at: Option<i64>,
+    /// The offset of the last backup from which this voter has let the cluster go on.
+    pub forgotten_after: Option<i64>,
+    pub clock: SharedClock,
     pub commit_latency_ms: Arc<Sampled>,
     /// The term in which this leader has seen all that came before.
     pub caught_up_in: Option<u64>,
@@ -192,6 +197,12 @@ impl Proposer {
             // The next leader may be a node that was not restored, so the metadata must say it.
             let records = vec![Record::OwnerChanged(OwnerChange::Restored)];
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
+        }
+        if let Some(offset) = self.forgotten_after {
+            let records = SchemaIds::of(&batch.image).records_for_restore(offset, self.clock.wall_ms());
+            if !records.is_empty() {
+                batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
+            }
         }
         batch
     }

@@ -30,6 +30,7 @@ pub mod quotas;
 #[cfg(test)]
 mod reassignment_tests;
 pub mod reassignments;
+pub mod schemas;
 pub mod scram;
 #[cfg(test)]
 mod tests;

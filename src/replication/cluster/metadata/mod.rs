@@ -12,3 +12,4 @@ pub mod owner;
 pub(super) mod publish;
 pub mod quota;
 pub mod record;
+pub mod schema_ids;

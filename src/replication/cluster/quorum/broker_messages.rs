@@ -9,6 +9,7 @@ use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
 use crate::cluster::metadata::format::FIRST_VERSION;
 use crate::cluster::metadata::record::BrokerState;
+use crate::cluster::metadata::schema_ids::UsedId;
 use crate::cluster::{ApiError, ClusterError};
 use crate::types::{BrokerId, TopicIdPartition};
 
@@ -59,6 +60,8 @@ pub enum BrokerRequest {
         epoch: i64,
         request: ArchiveRequest,
     },
+    /// Ids that the schema registry must never give to another schema.
+    UseSchemaIds(Vec<UsedId>),
 }
 
 impl BrokerRequest {
@@ -73,6 +76,7 @@ impl BrokerRequest {
             | Self::LeaveIsr { .. } => FIRST_VERSION,
             Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
             Self::ChangeArchive { request, .. } => request.change.since(),
+            Self::UseSchemaIds(_) => 7,
         }
     }
 }
@@ -120,6 +124,8 @@ pub enum BrokerAnswer {
     EndsNoted,
     /// The offset of an image that has the change.
     ArchiveChanged(i64),
+    /// The offset of an image that has the ids.
+    SchemaIdsUsed(i64),
 }
 
 impl From<ApiError> for BrokerAnswer {

@@ -49,6 +49,12 @@ pub(crate) fn resumed_at(store: &dyn QuorumStorage) -> Result<Option<i64>, Clust
     stored.map(|bytes| decode("the offset of a restored log", &bytes).map_err(failed)).transpose()
 }
 
+/// See [`QuorumSlot::ForgottenAfter`].
+pub(crate) fn forgotten_after(store: &dyn QuorumStorage) -> Result<Option<i64>, ClusterError> {
+    let stored = store.slot(QuorumSlot::ForgottenAfter).map_err(failed)?;
+    stored.map(|bytes| decode("the offset of a restored log", &bytes).map_err(failed)).transpose()
+}
+
 /// What a store has, read without Raft.
 pub struct Backup {
     pub(crate) last: Option<LogId>,
@@ -127,6 +133,10 @@ pub(crate) fn conclude(
         writes.extend(birth.map(|birth| QuorumWrite::Slot(QuorumSlot::Birth, birth)));
     } else if !has_leader && backup.image.owner().confirmed.is_some() {
         writes.push(QuorumWrite::Slot(QuorumSlot::ResumedAt, encode(&backup.image.offset()).map_err(failed)?));
+    }
+    let goes_on_from_backup = floor.is_some() && backup.last == floor && !has_leader;
+    if goes_on_from_backup {
+        writes.push(QuorumWrite::Slot(QuorumSlot::ForgottenAfter, encode(&backup.image.offset()).map_err(failed)?));
     }
     if let (Some(voters), Some(last)) = (voters, floor) {
         let membership = openraft::Membership::new(vec![voters.keys().copied().collect()], voters);

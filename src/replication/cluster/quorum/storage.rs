@@ -64,6 +64,8 @@ pub enum QuorumSlot {
     Birth = 7,
     /// The metadata offset of the backup, if a cluster with a bucket has gone on from it.
     ResumedAt = 8,
+    /// The same for any cluster. Schema ids that were given after that offset are forgotten.
+    ForgottenAfter = 9,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.

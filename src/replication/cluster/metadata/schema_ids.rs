@@ -1,0 +1,105 @@
+//! The schema ids that are used up. Records and clients keep an id longer than the topic `_schemas` may.
+//!
+//! They are stored as the configuration of a name that no topic can have. No request reaches that, and older nodes keep
+//! it without knowing it. So the ids are also safe before an upgrade is finalised, and after a way back.
+
+use serde::{Deserialize, Serialize};
+use std::str::FromStr;
+use std::sync::Arc;
+
+use super::image::{Configs, MetadataImage};
+use super::record::{ConfigResource, Record};
+
+const RESOURCE_NAME: &str = "schema ids";
+
+/// The metadata offset of the last backup from which the cluster has gone on.
+const RESTORE_OFFSET: &str = "restore.offset";
+/// How many ids each context skips after that restore.
+const RESTORE_GAP: &str = "restore.gap";
+/// Before a context's prefix: its highest id.
+const HIGHEST: &str = "highest/";
+/// Before a context's prefix: the [`RESTORE_OFFSET`] whose gap it has skipped.
+const SKIPPED: &str = "skipped/";
+
+/// More ids than a registry gives between a backup and its restore.
+const MIN_GAP: i64 = 1_000_000;
+
+/// One backup can be restored twice, and nothing remembers the first time. So the gap grows by one id in each
+/// millisecond, which is faster than ids are given, and begins again after so many.
+const GAP_SPREAD: i64 = 10_000_000;
+
+/// No new schema of the context may get this id, or a lower one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UsedId {
+    pub context: String,
+    pub id: i32,
+    /// The restore whose gap lies below this id.
+    pub after_restore_offset: Option<i64>,
+}
+
+/// What one image knows of the ids.
+#[derive(Clone, Default)]
+pub struct SchemaIds(Option<Arc<Configs>>);
+
+impl SchemaIds {
+    pub fn of(image: &MetadataImage) -> Self {
+        Self(image.configs(&ConfigResource::topic(RESOURCE_NAME)).cloned())
+    }
+
+    fn number<T: FromStr>(&self, key: &str) -> Option<T> {
+        self.0.as_ref()?.get(key)?.parse().ok()
+    }
+
+    pub fn highest(&self, context: &str) -> i32 {
+        self.number(&format!("{HIGHEST}{context}")).unwrap_or(0)
+    }
+
+    fn skipped(&self, context: &str) -> Option<i64> {
+        self.number(&format!("{SKIPPED}{context}"))
+    }
+
+    /// The id for a new schema. `None` if none is left.
+    pub fn next(&self, context: &str, highest_in_topic: i32) -> Option<UsedId> {
+        let highest = i64::from(self.highest(context).max(highest_in_topic));
+        let after_restore_offset = self.number(RESTORE_OFFSET);
+        let must_skip = self.skipped(context) < after_restore_offset;
+        let full_gap: i64 = if must_skip { self.number(RESTORE_GAP).unwrap_or(MIN_GAP) } else { 0 };
+
+        // Each copy of a data folder counts as a restore. The gap shrinks with the ids that are left, so that
+        // thousands of copies do not use them up.
+        let all = i64::from(i32::MAX);
+        let gap = full_gap.saturating_mul(all - highest) / all;
+
+        let id = i32::try_from(highest + gap + 1).ok()?;
+        Some(UsedId { context: context.to_owned(), id, after_restore_offset })
+    }
+
+    /// The records that store what is new about `used`. No number ever falls.
+    pub fn records_for(&self, used: &UsedId) -> Vec<Record> {
+        let context = &used.context;
+        let mut records = Vec::new();
+
+        if used.id > self.highest(context) {
+            records.push(record(&format!("{HIGHEST}{context}"), used.id.into()));
+        }
+        if let Some(offset) = used.after_restore_offset
+            && Some(offset) > self.skipped(context)
+        {
+            records.push(record(&format!("{SKIPPED}{context}"), offset));
+        }
+        records
+    }
+
+    /// The records which say that the cluster goes on from a backup. Empty if the metadata know it.
+    pub fn records_for_restore(&self, backup_offset: i64, now_ms: i64) -> Vec<Record> {
+        if self.number::<i64>(RESTORE_OFFSET) >= Some(backup_offset) {
+            return Vec::new();
+        }
+        vec![record(RESTORE_OFFSET, backup_offset), record(RESTORE_GAP, MIN_GAP + now_ms.rem_euclid(GAP_SPREAD))]
+    }
+}
+
+fn record(key: &str, value: i64) -> Record {
+    let resource = ConfigResource::topic(RESOURCE_NAME);
+    Record::ConfigChanged { resource, key: key.into(), value: Some(value.to_string().into()) }
+}
