@@ -24,6 +24,7 @@ use crate::metrics::table;
 use crate::net::limits::ConnectionLimits;
 use crate::net::settings::{AddressRates, ConnectionQuotas};
 use crate::replica::manager::ResolveConfig;
+use crate::types::topic_name::SCHEMAS_TOPIC;
 
 /// The longest time that an image waits for a log directory. Creating a partition takes milliseconds.
 const EFFECTS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -143,10 +144,16 @@ pub(super) fn resolver(config: Arc<ArcSwap<BrokerConfig>>) -> ResolveConfig {
     Arc::new(move |image, topic| {
         let config = config.load_full();
         let overrides = overrides(image, &ConfigResource::topic(topic));
-        TopicConfig::resolve(&config, &overrides).unwrap_or_else(|error| {
+        let mut resolved = TopicConfig::resolve(&config, &overrides).unwrap_or_else(|error| {
             warn!(topic, %error, "the topic's configuration is invalid; using the broker's defaults");
             Arc::clone(&config.topic_defaults)
-        })
+        });
+
+        // People and tools create this topic with the default policy, which would delete the schemas after a week.
+        if topic == SCHEMAS_TOPIC && config.registry_enable {
+            Arc::make_mut(&mut resolved).cleanup_delete = false;
+        }
+        resolved
     })
 }
 

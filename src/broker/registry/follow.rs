@@ -47,7 +47,8 @@ impl SchemaRegistry {
     /// Within a second, if there is no leader or it does not answer.
     pub async fn catch_up(&self) -> Result<()> {
         self.check_enabled()?;
-        if self.led().is_ok_and(|led| led.ends_at(self.state.load().position)) {
+        let has_own_log = self.led().is_ok_and(|led| led.ends_at(self.state.load().position));
+        if has_own_log && self.spare_partitions().is_empty() {
             return Ok(());
         }
         let (rounds, began) = (&self.rounds, Instant::now());
@@ -114,6 +115,7 @@ impl SchemaRegistry {
             self.state.store(Arc::default());
             return Ok(());
         };
+        self.check_spare_partitions().await?;
         let before = self.state();
         let mut state = if starts_over { State::default() } else { State::clone(&before) };
         let mut after_last_record = state.position.offset;

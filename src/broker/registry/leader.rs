@@ -113,7 +113,8 @@ impl SchemaRegistry {
         }
         self.check_no_other_registry(&mut last_search).await?;
         let batches = self.batches(&records)?;
-        if led.partition.config().cleanup_delete {
+        let own_configs = self.brokers.cluster.image().configs(&ConfigResource::topic(SCHEMAS_TOPIC)).cloned();
+        if !own_configs.as_deref().is_some_and(decide::schemas::is_only_compacted) {
             self.stop_retention().await?;
         }
         // The log would take the records, into the space that it keeps for groups and transactions.
@@ -165,7 +166,7 @@ impl SchemaRegistry {
         Ok(batches)
     }
 
-    /// Somebody else has created the topic, with a policy that would delete schemas after a week.
+    /// Somebody else has created the topic, with a policy by which Kafka or an older node would delete schemas.
     async fn stop_retention(&self) -> Result<()> {
         let (key, value) = ("cleanup.policy", "compact");
         let resource = AlterConfigsResource::default()

@@ -40,6 +40,8 @@ pub enum Question {
     Change(Arc<Change>),
     /// To a group coordinator. The answer is the group of another registry, or null.
     OtherRegistry,
+    /// To the leader of these partitions. The answer is a boolean.
+    AreEmpty(Vec<i32>),
 }
 
 /// Describes the committed batches that come with it.
@@ -68,6 +70,7 @@ impl SchemaRegistry {
         match question {
             Question::Read(from) => self.read_as_leader(from).await.map(|(chunk, batches)| (json!(chunk), batches)),
             Question::Change(change) => Ok((self.change_as_leader(change).await?, Bytes::new())),
+            Question::AreEmpty(partitions) => Ok((json!(self.are_empty_here(&partitions)?), Bytes::new())),
             Question::OtherRegistry => Ok((json!(self.other_registry_here().await?), Bytes::new())),
         }
     }

@@ -17,6 +17,7 @@ mod leader;
 pub mod message;
 mod others;
 mod parser;
+mod partitions;
 mod record;
 pub mod rules;
 pub mod settings;
@@ -231,11 +232,8 @@ impl SchemaRegistry {
         let image = self.brokers.cluster.image();
         match image.topic(SCHEMAS_TOPIC).map(|topic| topic.partitions.as_slice()) {
             None => Ok(None),
-            Some([only]) if only.leader >= 0 => Ok(Some(only.leader)),
-            Some([_]) => Err(RegistryError::no_leader("no replica that is in sync is running")),
-            Some(_) => Err(RegistryError::store(
-                "it has several partitions, so its records have no order. Copy them, and create it again with one",
-            )),
+            Some([first, ..]) if first.leader >= 0 => Ok(Some(first.leader)),
+            Some(_) => Err(RegistryError::no_leader("no replica that is in sync is running")),
         }
     }
 

@@ -73,7 +73,8 @@ async fn delete_one(
     let partition = broker.replicas.hosted(known.id, partition).map_err(|error| error.error())?;
     partition.check_leader(-1).map_err(|error| error.error())?;
     let config = partition.config();
-    if config.cleanup_compact && !config.cleanup_delete {
+    let holds_state = config.cleanup_compact || topic == topic_name::SCHEMAS_TOPIC;
+    if holds_state && !config.cleanup_delete {
         return Err(ResponseError::PolicyViolation);
     }
     let high_watermark = partition.high_watermark();

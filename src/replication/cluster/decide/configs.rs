@@ -267,6 +267,7 @@ fn validate(
         after.remove(key);
     }
     validate_resource_name(resource)?;
+    super::schemas::check_policy(resource, existing, &after)?;
     check_min_in_sync(image, resource, values, removed)?;
     let exists = resource.kind != ResourceKind::Topic || image.topic(&resource.name).is_some();
     rules.validate(resource, &after, exists.then_some(existing))?;

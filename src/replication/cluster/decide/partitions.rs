@@ -89,6 +89,7 @@ fn add(
             ),
         ));
     }
+    super::schemas::check_more_partitions(&topic.name)?;
     let additional = request.count - present;
     let partitions = added_partitions(image, request, topic, additional, random)?;
     quota(partitions.len())?;
