@@ -60,12 +60,19 @@ pub struct Stored {
     pub(super) parsed: Mutex<Weak<Schema>>,
     /// See `rules/lookup.rs`.
     pub(super) fingerprint: OnceLock<Option<u64>>,
+    pub(super) loose_fingerprint: OnceLock<Option<u64>>,
 }
 
 impl Stored {
     pub fn new(content: Content, guid: Option<Uuid>) -> Arc<Self> {
         let guid = guid.unwrap_or_else(|| content.guid());
-        Arc::new(Self { content, guid, parsed: Mutex::default(), fingerprint: OnceLock::new() })
+        Arc::new(Self {
+            content,
+            guid,
+            parsed: Mutex::default(),
+            fingerprint: OnceLock::new(),
+            loose_fingerprint: OnceLock::new(),
+        })
     }
 }
 

@@ -5,6 +5,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use memchr::memmem;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
@@ -88,7 +89,21 @@ pub struct ModeValue {
 
 #[derive(Deserialize)]
 pub struct DeleteSubjectValue {
-    pub version: i32,
+    /// Redpanda names none, and means all.
+    pub version: Option<i32>,
+}
+
+/// The offset for which Redpanda has written this key.
+pub fn redpanda_seq(key: &[u8]) -> Option<i64> {
+    memmem::find(key, br#""seq""#)?;
+    serde_json::from_slice::<Value>(key).ok()?.get("seq")?.as_i64()
+}
+
+/// Karapace can write Confluent's keys. Then only the order of a value's fields gives it away.
+pub fn is_from_karapace(value: &[u8]) -> bool {
+    let place = |field: &str| memmem::find(value, field.as_bytes());
+    value.starts_with(br#"{"subject":"#)
+        && place(r#""deleted":"#).is_some_and(|deleted| place(r#""schemaType":"#) > Some(deleted))
 }
 
 /// By context. After a hard deletion and compaction, no other record shows that these ids were used.

@@ -1,6 +1,7 @@
 //! All subjects, schemas and settings at one offset of `_schemas`. A copy is cheap, so readers need no lock.
 
 mod apply;
+mod races;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -25,6 +26,8 @@ pub struct Version {
     pub id: i32,
     /// Soft-deleted: consumers still get the schema by its id.
     pub is_deleted: bool,
+    /// Karapace or Redpanda has stored it, so its text may be in another order than the one that clients send.
+    pub is_rewritten: bool,
     pub timestamp_ms: i64,
     pub schema: Arc<Stored>,
 }
@@ -72,6 +75,7 @@ pub struct State {
     modes: OrdMap<Arc<str>, Mode>,
     /// Keys that other registries have written with other bytes than Confluent's.
     spellings: OrdMap<Key, Vec<Bytes>>,
+    races: races::Races,
     id_counts: HashMap<Format, usize>,
 }
 

@@ -13,6 +13,8 @@ use crate::registry::parser::Candidate;
 use crate::registry::state::{Filter, Version};
 use crate::schema::{Format, Origin, Schema};
 
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
 impl<'a> Rules<'a> {
     pub fn lookup(self, offer: &Offer, filter: Filter) -> Result<&'a Version> {
         let content = offer.schema.clone().into_content()?;
@@ -66,7 +68,24 @@ impl<'a> Rules<'a> {
             let mut similar = latest_first().filter(|version| differs_only_in_text(new, version)).peekable();
             similar.peek()?;
             let wanted = fingerprint(&candidate.parsed, &new.text)?;
-            similar.find(|version| self.fingerprint_of(version) == Some(wanted))
+            let same = similar.clone().find(|version| self.fingerprint_of(version) == Some(wanted));
+            same.or_else(|| self.matching_rewritten(candidate, similar))
+        })
+    }
+
+    /// Clients go on sending the text that Karapace or Redpanda has rewritten, and expect its id.
+    fn matching_rewritten(
+        self,
+        candidate: &Candidate,
+        versions: impl Iterator<Item = &'a Version>,
+    ) -> Option<&'a Version> {
+        let mut rewritten = versions.filter(|version| version.is_rewritten).peekable();
+        rewritten.peek()?;
+
+        let wanted = loose_fingerprint(&candidate.parsed)?;
+        rewritten.find(|version| {
+            let compute = || loose_fingerprint(&*self.parser.stored(self.state, version).ok()?);
+            *version.schema.loose_fingerprint.get_or_init(compute) == Some(wanted)
         })
     }
 
@@ -81,12 +100,17 @@ impl<'a> Rules<'a> {
 /// Equal for texts that count as one schema. Another registry may have stored a text that is not canonical. And an
 /// Avro schema is the same with its references inlined, or with its properties in another order.
 fn fingerprint(parsed: &Schema, text: &str) -> Option<u64> {
-    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     if parsed.format() != Format::Avro {
         return Some(HASHER.hash_one(text));
     }
     let resolved = parsed.formatted("resolved").ok()?;
     Some(HASHER.hash_one(serde_json::from_str::<Value>(&resolved).map_or(resolved, |sorted| sorted.to_string())))
+}
+
+/// Equal for texts that `normalize=true` makes equal. In JSON, `1.50` is also `1.5`, as Karapace stores it.
+fn loose_fingerprint(parsed: &Schema) -> Option<u64> {
+    let normalized = parsed.normalized().ok()?;
+    Some(HASHER.hash_one(serde_json::from_str::<Value>(&normalized).map_or(normalized, |json| json.to_string())))
 }
 
 fn differs_only_in_text(new: &Content, version: &Version) -> bool {

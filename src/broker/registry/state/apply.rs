@@ -18,14 +18,20 @@ impl State {
         let Some(key) = Key::decode(key_bytes)? else { return Ok(()) };
         let value = value.filter(|value| !value.is_empty());
         self.note_spelling(&key, key_bytes, value.is_some());
+
+        let seq = record::redpanda_seq(key_bytes);
+        if seq.is_some_and(|seq| !self.races.admit(key_bytes, seq, value.is_none())) {
+            if let (Key::Schema(subject, _), Some(value)) = (&key, value) {
+                self.note_skipped_id(subject, value)?;
+            }
+            return Err("it has lost a race in Redpanda, which ignored it too".into());
+        }
+
         match (key, value) {
             (Key::Schema(subject, number), Some(value)) => {
-                let applied = self.apply_schema((Arc::clone(&subject), number), value, timestamp_ms);
-                // Records may carry the id of a schema that cannot be read here.
-                if applied.is_err()
-                    && let Some(id) = from_slice::<Value>(value)?.get("id").and_then(Value::as_i64)
-                {
-                    self.note_id(subject::context(&subject), i32::try_from(id)?);
+                let applied = self.apply_schema((Arc::clone(&subject), number), key_bytes, value, timestamp_ms);
+                if applied.is_err() {
+                    self.note_skipped_id(&subject, value)?;
                 }
                 applied?;
             }
@@ -35,7 +41,7 @@ impl State {
             (Key::Mode(scope), Some(value)) => _ = self.modes.insert(scope, from_slice::<ModeValue>(value)?.mode),
             (Key::Mode(scope), None) => _ = self.modes.remove(&scope),
             (Key::DeleteSubject(subject), Some(value)) => {
-                let last = from_slice::<DeleteSubjectValue>(value)?.version;
+                let last = from_slice::<DeleteSubjectValue>(value)?.version.unwrap_or(i32::MAX);
                 let live = self.versions(&subject, Filter::Live).filter(|version| version.number <= last);
                 let deleted: Vec<_> = live.map(|version| Version { is_deleted: true, ..version.clone() }).collect();
                 deleted.into_iter().for_each(|version| self.insert(version));
@@ -52,6 +58,14 @@ impl State {
                     .for_each(|(context, id)| self.note_id(context, *id));
             }
             (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::Noop, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Records may carry the id of a schema that is skipped here.
+    fn note_skipped_id(&mut self, subject: &str, value: &[u8]) -> Applied {
+        if let Some(id) = from_slice::<Value>(value)?.get("id").and_then(Value::as_i64) {
+            self.note_id(subject::context(subject), i32::try_from(id)?);
         }
         Ok(())
     }
@@ -87,20 +101,38 @@ impl State {
         }
     }
 
-    fn apply_schema(&mut self, (subject, number): Place, value: &[u8], timestamp_ms: i64) -> Applied {
+    fn apply_schema(&mut self, (subject, number): Place, key: &[u8], value: &[u8], timestamp_ms: i64) -> Applied {
+        let has_own_spelling = self.spellings.contains_key(&Key::Schema(Arc::clone(&subject), number));
+        let is_rewritten = has_own_spelling || record::is_from_karapace(value);
         let value: SchemaJson = from_slice(value)?;
         let id =
             value.id.filter(|_| number > 0 && value.schema.is_some()).ok_or("it lacks an id, a version or a schema")?;
         let (is_deleted, guid) = (value.deleted.unwrap_or(false), record::stored_guid(&value));
         let content = value.into_content()?;
+        if self.races.has_won(key) {
+            self.remove_late_losers(subject::context(&subject), id, &content.text);
+        }
         let schema = match self.uses(subject::context(&subject), id).next().map(|used| &used.schema) {
             Some(known) if is_same_text(&known.content.text, &content.text) => Arc::clone(known),
             Some(_) => return Err(format!("an earlier schema has the id {id}").into()),
             None => Stored::new(content, guid),
         };
         let subject = self.all_versions(&subject).first().map_or(subject, |first| Arc::clone(&first.subject));
-        self.insert(Version { subject, number, id, is_deleted, timestamp_ms, schema });
+        self.insert(Version { subject, number, id, is_deleted, is_rewritten, timestamp_ms, schema });
         Ok(())
+    }
+
+    /// After compaction has removed the winner of a race, the loser looks valid. It shows only when Redpanda gives its
+    /// id to another schema.
+    fn remove_late_losers(&mut self, context: &str, id: i32, text: &str) {
+        let is_from_redpanda = |version: &&Version| {
+            let spellings = self.spellings.get(&Key::Schema(Arc::clone(&version.subject), version.number));
+            spellings.into_iter().flatten().any(|key| self.races.has_won(key))
+        };
+        let others = self.uses(context, id).take_while(|used| !is_same_text(&used.schema.content.text, text));
+
+        let losers: Vec<Place> = others.filter(is_from_redpanda).map(place_of).collect();
+        losers.iter().for_each(|(subject, number)| self.remove(subject, *number));
     }
 
     fn insert(&mut self, version: Version) {
