@@ -80,6 +80,11 @@ impl fmt::Display for Rule<'_> {
 }
 
 impl Applied<'_> {
+    /// Whether the ACL is for the name `*`.
+    pub fn is_wildcard(&self) -> bool {
+        self.pattern_type == PatternType::Literal && self.resource == ANY
+    }
+
     fn acl(&self) -> Acl {
         Acl {
             resource_type: self.resource_type,

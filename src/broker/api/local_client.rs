@@ -148,9 +148,8 @@ impl LocalClient {
         self.is_unlimited() || Access::of(&self.clients.broker, &self.context()).allows_in("HTTP", operation, resource)
     }
 
-    /// As [`Self::allows`], without a line in the audit log: for the items of a list.
-    pub fn shows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.is_unlimited() || Access::of(&self.clients.broker, &self.context()).shows(operation, resource)
+    pub fn broker(&self) -> &Arc<Broker> {
+        &self.clients.broker
     }
 
     /// Whether the broker has no ACLs.

@@ -1,43 +1,122 @@
 //! A subject has the ACLs of a topic: `T-key` and `T-value` those of `T`, every other subject those of a topic with its
 //! own name. The subject's context does not count. The settings of a whole context belong to the cluster.
 
+use crate::api::Broker;
 use crate::api::local_client::LocalClient;
-use crate::api::request::access::Resource;
+use crate::api::request::access::{Access, Grant, Resource};
+use crate::api::request::context::RequestContext;
+use crate::cluster::{ConfigResource, MetadataImage};
 use crate::registry::error::{RegistryError, Result, code};
+use crate::registry::state::{State, Version};
 use crate::registry::subject;
-use crate::security::acl::Operation;
+use crate::security::acl::{Operation, ResourceType};
 use crate::types::topic_name::SCHEMAS_TOPIC;
 
 /// Read, Write and Delete include it. So producers and consumers need no further ACL to get their schemas.
 pub const READ: Operation = Operation::Describe;
 
+const STORE: Resource<'static> = Resource::Topic(SCHEMAS_TOPIC);
+
+/// The format version of the first release with a registry.
+const REGISTRY_SINCE: u8 = 6;
+
 /// For lists: it writes nothing to the audit log.
 pub fn may_read(client: &LocalClient, subject: &str) -> bool {
-    client.shows(READ, resource(subject)) || has_store(client, READ)
+    client.is_unlimited() || SubjectRights::of(client.broker(), &client.context()).may_read(subject)
 }
 
-pub fn check(client: &LocalClient, operation: Operation, scope: &str) -> Result<()> {
-    let resource = resource(scope);
-    // Every client needs the settings that its subjects inherit.
-    if operation == READ && resource == Resource::Cluster {
-        return Ok(());
-    }
-    // The audit log gets the decision that counts.
-    let is_allowed = match !client.shows(operation, resource) && has_store(client, operation) {
-        true => client.allows(on_store(operation), Resource::Topic(SCHEMAS_TOPIC)),
-        false => client.allows(operation, resource),
-    };
-    if is_allowed {
-        return Ok(());
-    }
-    let what =
-        if let Resource::Topic(name) = resource { format!("the topic '{name}'") } else { "the cluster".to_owned() };
-    Err(RegistryError::new(code::FORBIDDEN, format!("You need an ACL that allows {operation:?} on {what}")))
+/// The rights of one request's caller. Only [`Self::check`] writes to the audit log.
+pub struct SubjectRights<'a> {
+    access: Access<'a>,
+    /// See [`waits_for_finalising`].
+    needs_store: bool,
 }
 
-/// Who reads or writes `_schemas` could do the same with a Kafka client.
-fn has_store(client: &LocalClient, operation: Operation) -> bool {
-    client.shows(on_store(operation), Resource::Topic(SCHEMAS_TOPIC))
+impl<'a> SubjectRights<'a> {
+    pub fn of(broker: &'a Broker, context: &'a RequestContext) -> Self {
+        let access = Access::of(broker, context);
+        let needs_store = !access.is_unlimited() && waits_for_finalising(&broker.cluster.image());
+        Self { access, needs_store }
+    }
+
+    pub fn may_read(&self, subject: &str) -> bool {
+        let (operation, resource) = self.deciding(READ, resource(subject));
+        self.access.shows(operation, resource)
+    }
+
+    pub fn check(&self, operation: Operation, scope: &str) -> Result<()> {
+        let own = resource(scope);
+        // Every client needs the settings that its subjects inherit.
+        if operation == READ && own == Resource::Cluster && !self.needs_store {
+            return Ok(());
+        }
+
+        let (needed, resource) = self.deciding(operation, own);
+        if self.access.allows_in("HTTP", needed, resource) {
+            return Ok(());
+        }
+
+        let message = match own {
+            _ if self.needs_store && resource == STORE => {
+                format!(
+                    "Until the upgrade is finalised, you need an ACL that allows {needed:?} on the topic '_schemas'"
+                )
+            }
+            Resource::Topic(name) => format!("You need an ACL that allows {operation:?} on the topic '{name}'"),
+            _ => format!("You need an ACL that allows {operation:?} on the cluster"),
+        };
+        Err(RegistryError::new(code::FORBIDDEN, message))
+    }
+
+    /// Whether the caller may read a schema that cannot be used without this version.
+    pub fn may_read_as_reference(&self, state: &State, version: &Version) -> bool {
+        !self.is_denied(&version.subject) && state.dependents(version).any(|from| self.may_read(&from.subject))
+    }
+
+    /// Whether an answer about this version could show a schema that an ACL denies to the caller.
+    pub fn has_denied_reference(&self, state: &State, version: &Version) -> bool {
+        !self.access.is_unlimited() && state.dependencies(version).any(|to| self.is_denied(&to.subject))
+    }
+
+    fn is_denied(&self, subject: &str) -> bool {
+        let denies = |operation| self.access.grant(operation, resource(subject)) == Grant::Denied;
+        (denies(READ) || denies(Operation::Read)) && !self.may_read(subject)
+    }
+
+    /// The question to the ACLs whose answer counts: about the subject's own resource, or about `_schemas`.
+    fn deciding<'r>(&self, operation: Operation, own: Resource<'r>) -> (Operation, Resource<'r>) {
+        let asks_store = match self.access.grant(operation, own) {
+            Grant::Denied => false,
+            Grant::Explicit | Grant::Wildcard => self.needs_store,
+            // Most subjects have no topic, and so no ACL. They must not be open while `_schemas` is locked.
+            Grant::ByDefault => true,
+            Grant::Missing => self.has_store(operation, own),
+        };
+        if asks_store { (on_store(operation), STORE) } else { (operation, own) }
+    }
+
+    /// Who reads or writes `_schemas` could do the same with a Kafka client.
+    fn has_store(&self, operation: Operation, own: Resource<'_>) -> bool {
+        let grant = self.access.grant(on_store(operation), STORE);
+        let is_denied = self.access.grant(on_store(operation), own) == Grant::Denied;
+        // Write on all topics is given to producers, and not to those who look after the registry.
+        let is_accidental = operation == Operation::Delete && grant != Grant::Explicit;
+
+        grant.allows() && !is_denied && !is_accidental
+    }
+}
+
+/// An upgrade from a release without a registry must not open another registry's schemas to the users of the topics.
+fn waits_for_finalising(image: &MetadataImage) -> bool {
+    if image.format_version() >= REGISTRY_SINCE || image.topic(SCHEMAS_TOPIC).is_none() {
+        return false;
+    }
+
+    // Clients may depend on Ottla's registry already. It creates the topic with this key, and the others do not.
+    let configs = image.configs(&ConfigResource::topic(SCHEMAS_TOPIC));
+    let is_own = configs.is_some_and(|configs| configs.contains_key("unclean.leader.election.enable"));
+    !is_own
+        || image.acls().iter().any(|acl| acl.resource_type == ResourceType::Topic && *acl.resource == *SCHEMAS_TOPIC)
 }
 
 fn on_store(operation: Operation) -> Operation {

@@ -2,6 +2,7 @@
 
 mod apply;
 mod races;
+mod references;
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
@@ -69,7 +70,7 @@ pub struct State {
     /// Sorted by number, and never empty.
     subjects: OrdMap<Arc<str>, Arc<Vec<Version>>>,
     contexts: OrdMap<Arc<str>, Context>,
-    /// A version, and a live one that refers to it.
+    /// A version, and one that refers to it.
     references: OrdSet<(Place, Place)>,
     configs: OrdMap<Arc<str>, Arc<Config>>,
     modes: OrdMap<Arc<str>, Mode>,
@@ -198,13 +199,6 @@ impl State {
 
     pub fn live_subject_count(&self) -> usize {
         self.subjects.values().filter(|versions| versions.iter().rev().any(|version| !version.is_deleted)).count()
-    }
-
-    /// The live versions that refer to this one.
-    pub fn referrers<'a>(&'a self, version: &Version) -> impl Iterator<Item = &'a Version> + use<'a> {
-        let place = (Arc::clone(&version.subject), version.number);
-        let pairs = self.references.range((place.clone(), first_place())..).take_while(move |(to, _)| *to == place);
-        pairs.filter_map(|(_, (subject, number))| self.version(subject, *number, Filter::All))
     }
 
     pub fn own_config(&self, scope: &str) -> Option<&Config> {

@@ -85,6 +85,27 @@ pub fn shown_topics(broker: &Arc<Broker>, context: &RequestContext) -> Option<Sh
     Some(Shown(Arc::new(move |name| Access::of(&broker, &context).shows(Operation::Describe, Resource::Topic(name)))))
 }
 
+/// Why a caller may do something, or may not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Grant {
+    /// By an ACL for the name or a prefix, as a super user, or because there is no authorizer.
+    Explicit,
+    /// By an ACL for `*`.
+    Wildcard,
+    /// Only by `allow.everyone.if.no.acl.found`.
+    ByDefault,
+    /// Nothing allows it.
+    Missing,
+    /// An ACL denies it.
+    Denied,
+}
+
+impl Grant {
+    pub fn allows(self) -> bool {
+        !matches!(self, Self::Missing | Self::Denied)
+    }
+}
+
 /// The rights of one request's caller, as the metadata has them now.
 pub struct Access<'a> {
     context: &'a RequestContext,
@@ -145,6 +166,18 @@ impl<'a> Access<'a> {
     /// As [`Self::allows`], without a line in the audit log: for an item that the caller has not named, and for a right in whose place another one is enough.
     pub fn shows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.decide(operation, resource, |_, _| {})
+    }
+
+    /// As [`Self::shows`], with the reason.
+    pub fn grant(&self, operation: Operation, resource: Resource<'_>) -> Grant {
+        let mut grant = Grant::Explicit;
+        let is_allowed = self.decide(operation, resource, |_, rule| match rule {
+            Rule::Acl(_) if !rule.allows() => grant = Grant::Denied,
+            Rule::Acl(acl) if acl.is_wildcard() => grant = Grant::Wildcard,
+            Rule::NoAcl { .. } => grant = Grant::ByDefault,
+            _ => {}
+        });
+        if is_allowed || grant == Grant::Denied { grant } else { Grant::Missing }
     }
 
     /// Whether the caller may do this with any resource of the type, existing or not.

@@ -143,9 +143,7 @@ impl State {
         if context.ids.insert((version.schema.guid, version.id)).is_none() {
             *self.id_counts.entry(version.schema.content.format).or_default() += 1;
         }
-        if !version.is_deleted {
-            self.references.extend(references_of(&version));
-        }
+        self.references.extend(references_of(&version));
         // Most subjects have one version.
         let versions =
             self.subjects.entry(Arc::clone(&version.subject)).or_insert_with(|| Vec::with_capacity(1).into());

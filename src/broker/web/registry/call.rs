@@ -11,11 +11,12 @@ use super::paths::CONTEXT_PARAMETER;
 use super::{Answer, media};
 use crate::api::Broker;
 use crate::api::local_client::LocalClient;
-use crate::api::subject_rights;
+use crate::api::request::context::RequestContext;
+use crate::api::subject_rights::{READ, SubjectRights};
 use crate::registry::content::LATEST;
 use crate::registry::error::{RegistryError, Result, code};
 use crate::registry::rules::Rules;
-use crate::registry::state::{Filter, State};
+use crate::registry::state::{Filter, State, Version};
 use crate::registry::{SchemaRegistry, subject};
 use crate::security::acl::Operation;
 use crate::web::Web;
@@ -28,7 +29,7 @@ const BODY_MAX_BYTES: usize = 4 * 1024 * 1024;
 
 pub struct Call {
     pub broker: Arc<Broker>,
-    client: LocalClient,
+    context: RequestContext,
     path: RawPathParams,
     query: Vec<(String, String)>,
     body: Bytes,
@@ -63,7 +64,14 @@ impl Call {
             Method::POST | Method::PUT => return Err(refusal(StatusCode::UNSUPPORTED_MEDIA_TYPE)),
             _ => Bytes::new(),
         };
-        Ok(Self { broker: Arc::clone(clients.broker()), client, path, query, body, takes_new_fields })
+        Ok(Self {
+            broker: Arc::clone(clients.broker()),
+            context: client.context(),
+            path,
+            query,
+            body,
+            takes_new_fields,
+        })
     }
 
     pub fn registry(&self) -> &Arc<SchemaRegistry> {
@@ -94,12 +102,30 @@ impl Call {
         self.fresh(async { read(&self.registry().state()) }).await
     }
 
+    pub fn rights(&self) -> SubjectRights<'_> {
+        SubjectRights::of(&self.broker, &self.context)
+    }
+
     pub fn check(&self, operation: Operation, scope: &str) -> Result<()> {
-        subject_rights::check(&self.client, operation, scope)
+        self.rights().check(operation, scope)
     }
 
     pub fn may_read(&self, subject: &str) -> bool {
-        subject_rights::may_read(&self.client, subject)
+        self.rights().may_read(subject)
+    }
+
+    /// Whether the caller may read this version only because a schema that it may read refers to it.
+    pub fn reads_as_reference(&self, state: &State, version: &Version) -> bool {
+        !self.may_read(&version.subject) && self.rights().may_read_as_reference(state, version)
+    }
+
+    /// For answers that show what the version refers to.
+    pub fn check_references(&self, state: &State, version: &Version) -> Result<()> {
+        if self.rights().has_denied_reference(state, version) {
+            let message = format!("An ACL denies you {READ:?} on a subject that the schema {} refers to", version.id);
+            return Err(RegistryError::new(code::FORBIDDEN, message));
+        }
+        Ok(())
     }
 
     pub fn segment(&self, name: &str) -> Option<&str> {
@@ -144,6 +170,12 @@ impl Call {
         let named = self.scope(operation)?;
         let Some(target) = state.alias_target(&named) else { return Ok(named) };
         self.check(operation, &target).map(|()| target)
+    }
+
+    /// As [`Self::subject`], but it checks no right.
+    pub fn unchecked_subject(&self, state: &State) -> String {
+        let named = self.in_context(self.segment("subject").unwrap_or_default());
+        state.alias_target(&named).unwrap_or(named)
     }
 
     /// The subject or context in which to look for an id.

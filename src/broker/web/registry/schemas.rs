@@ -118,7 +118,7 @@ fn with_id(call: &Call, state: &State) -> Result<Version> {
     let id: i32 = call.segment("id").and_then(|id| id.parse().ok()).ok_or_else(|| refusal(StatusCode::NOT_FOUND))?;
     let found = state.by_id(id, &call.hint(state));
     let others = found.into_iter().flat_map(|found| state.uses(subject::context(&found.subject), id));
-    first_readable(call, found.into_iter().chain(others), id)
+    first_readable(call, state, found.into_iter().chain(others), id)
 }
 
 fn guid(call: &Call) -> Option<Uuid> {
@@ -127,14 +127,31 @@ fn guid(call: &Call) -> Option<Uuid> {
 
 fn with_guid(call: &Call, state: &State) -> Result<Version> {
     let uses = guid(call).into_iter().flat_map(|guid| state.uses_of_guid(guid));
-    first_readable(call, uses, call.segment("guid").unwrap_or_default())
+    first_readable(call, state, uses, call.segment("guid").unwrap_or_default())
 }
 
-fn first_readable<'a>(call: &Call, uses: impl Iterator<Item = &'a Version>, id: impl Display) -> Result<Version> {
+fn first_readable<'a>(
+    call: &Call,
+    state: &State,
+    uses: impl Iterator<Item = &'a Version>,
+    id: impl Display,
+) -> Result<Version> {
     let mut uses = uses.peekable();
     let first =
         *uses.peek().ok_or_else(|| RegistryError::new(code::SCHEMA_NOT_FOUND, format!("Schema {id} not found")))?;
-    let version = uses.find(|version| call.may_read(&version.subject)).unwrap_or(first);
+
+    let mut unreadable = Vec::new();
+    while let Some(version) = uses.next_if(|version| !call.may_read(&version.subject)) {
+        unreadable.push(version);
+    }
+    let readable = uses.next();
+    if readable.is_none()
+        && let Some(version) = unreadable.into_iter().find(|version| call.reads_as_reference(state, version))
+    {
+        return Ok(version.clone());
+    }
+
+    let version = readable.unwrap_or(first);
     // The usual message would name the topic.
     call.check(READ, &version.subject).map_err(|_| {
         let message = format!("You need an ACL that allows Describe on a topic whose subject has the schema {id}");

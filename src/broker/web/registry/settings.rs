@@ -1,14 +1,16 @@
 //! `/config`, `/mode` and `/contexts`.
 
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Answer;
 use super::call::{Call, json};
 use crate::api::subject_rights::READ;
-use crate::registry::error::{RegistryError, code};
+use crate::registry::error::{RegistryError, Result, code};
 use crate::registry::rules::{Change, Rules};
-use crate::registry::settings::from_name;
+use crate::registry::settings::{Mode, from_name};
+use crate::registry::state::State;
 use crate::registry::subject;
 use crate::security::acl::Operation;
 
@@ -47,7 +49,28 @@ pub async fn set_mode(call: Arc<Call>) -> Answer {
     let name = body.get("mode").filter(|name| !name.is_null());
     let mode =
         name.map(|name| from_name(name).ok_or_else(|| RegistryError::new(code::INVALID_MODE, MODES))).transpose()?;
-    change(&call, Change::SetMode { scope, mode, force: call.flag("force") }).await
+    let force = call.flag("force");
+
+    if mode == Some(Mode::Import) && !force {
+        call.registry().catch_up().await?;
+        let scope = scope.clone();
+        call.work(move |call, rules| check_clearing(call, rules.state, &scope)).await?;
+    }
+    change(&call, Change::SetMode { scope, mode, force }).await
+}
+
+/// The mode IMPORT removes the scope's soft-deleted versions for good. Live ones may be such by the time of the change.
+fn check_clearing(call: &Call, state: &State, scope: &str) -> Result<()> {
+    if state.mode(scope) == Mode::Import {
+        return Ok(());
+    }
+
+    let subjects: BTreeSet<&str> = state.versions_in(scope).map(|version| &*version.subject).collect();
+    subjects.into_iter().try_for_each(|subject| call.check(Operation::Delete, subject)).map_err(|_| {
+        let message = "The mode IMPORT removes soft-deleted schemas, so you need an ACL that allows Delete on their \
+            topics. With force=true it removes nothing";
+        RegistryError::new(code::FORBIDDEN, message)
+    })
 }
 
 pub async fn delete_mode(call: Arc<Call>) -> Answer {

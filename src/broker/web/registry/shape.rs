@@ -38,7 +38,10 @@ pub async fn formatted(call: &Arc<Call>, version: Version) -> Result<SchemaJson>
         (version.schema.content.format, call.parameter("format"))
     {
         let format = format.to_owned();
-        let text = call.work(move |_, rules| Ok(rules.parser.stored(rules.state, &version)?.formatted(&format)?));
+        let text = call.work(move |call, rules| {
+            call.check_references(rules.state, &version)?;
+            Ok(rules.parser.stored(rules.state, &version)?.formatted(&format)?)
+        });
         shown.schema = Some(text.await?);
     }
     Ok(shown)

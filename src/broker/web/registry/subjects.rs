@@ -9,12 +9,14 @@ use std::sync::Arc;
 use super::call::{Call, json};
 use super::{Answer, shape};
 use crate::api::subject_rights::READ;
-use crate::registry::content::SchemaJson;
+use crate::registry::content::{LATEST, SchemaJson};
 use crate::registry::error::{RegistryError, Result, code};
 use crate::registry::rules::{Change, Offer, Rules};
 use crate::registry::state::{Filter, State, Version};
 use crate::registry::subject::{self, ANY_CONTEXT};
 use crate::security::acl::Operation;
+
+const NO_DETAILS: &str = "For the details, you need Describe on the topics of this subject and of its references";
 
 pub async fn list(call: Arc<Call>) -> Answer {
     let listed = call.work(|call, Rules { state, .. }| {
@@ -69,8 +71,22 @@ pub async fn with_metadata(call: Arc<Call>) -> Answer {
 }
 
 pub async fn lookup(call: Arc<Call>) -> Answer {
-    let found = call.work(|call, rules| rules.lookup(&offer(call, rules.state, READ)?, call.filter()).cloned());
+    let found = call.work(|call, rules| match looked_up_as_reference(call, rules) {
+        Some(version) => Ok(version),
+        None => rules.lookup(&offer(call, rules.state, READ)?, call.filter()).cloned(),
+    });
     json(&shape::formatted(&call, call.fresh(found).await?).await?)
+}
+
+/// Protobuf serializers look up each import of their schema.
+fn looked_up_as_reference(call: &Call, rules: Rules<'_>) -> Option<Version> {
+    let subject = call.unchecked_subject(rules.state);
+    if call.may_read(&subject) {
+        return None;
+    }
+
+    let found = rules.lookup(&offer_for(call, rules.state, subject).ok()?, call.filter()).ok()?;
+    call.reads_as_reference(rules.state, found).then(|| found.clone())
 }
 
 pub async fn register(call: Arc<Call>) -> Answer {
@@ -89,8 +105,14 @@ pub async fn register(call: Arc<Call>) -> Answer {
             if offer.schema.wanted_id().is_some() {
                 call.check(Operation::AlterConfigs, subject::context(&subject))?;
             }
+            if replaces_a_version(&call.registry().state(), &offer) {
+                call.check(Operation::Delete, &subject)?;
+            }
             caught_up?;
-            let answer = call.registry().change(Change::Register(Box::new(offer))).await?;
+            let answer = match call.registry().change(Change::Register(Box::new(offer))).await {
+                Ok(answer) => answer,
+                Err(error) => return call.work(|call, rules| Err(without_secrets(call, rules.state, error))).await,
+            };
             serde_json::from_value(answer).map_err(RegistryError::store)?
         }
     };
@@ -99,6 +121,8 @@ pub async fn register(call: Arc<Call>) -> Answer {
     // Clients that know data contracts run the rules that the schema has inherited.
     let has_contract =
         |version: &Version| version.schema.content.metadata.is_some() || version.schema.content.rule_set.is_some();
+    // A request without a text would get that of the latest version.
+    let version = version.filter(|_| call.may_read(&subject));
     match version.filter(|version| call.takes_new_fields || has_contract(version)) {
         Some(version) => {
             json(&SchemaJson { subject: None, ts: None, deleted: None, ..shape::formatted(&call, version).await? })
@@ -107,12 +131,44 @@ pub async fn register(call: Arc<Call>) -> Answer {
     }
 }
 
+fn replaces_a_version(state: &State, Offer { subject, schema, .. }: &Offer) -> bool {
+    let number = schema.wanted_version().filter(|number| *number > 0);
+    let old = number.and_then(|number| state.version(subject, number, Filter::All));
+    state.mode(subject).imports() && old.zip(schema.wanted_id()).is_some_and(|(old, id)| old.id != id)
+}
+
+/// A comparison quotes the subject's versions, and what they refer to.
+fn may_see_details(call: &Call, state: &State) -> bool {
+    let subject = call.unchecked_subject(state);
+    let rights = call.rights();
+    rights.may_read(&subject)
+        && !state.versions(&subject, Filter::Live).any(|old| rights.has_denied_reference(state, old))
+}
+
+fn without_secrets(call: &Call, state: &State, error: RegistryError) -> RegistryError {
+    let what = match error.error_code {
+        code::INCOMPATIBLE => "Schema being registered is incompatible with an earlier schema",
+        code::INVALID_SCHEMA => "Invalid schema",
+        code::TOO_LARGE => "The schema is too large",
+        _ => return error,
+    };
+    if may_see_details(call, state) {
+        error
+    } else {
+        RegistryError::new(error.error_code, format!("{what}. {NO_DETAILS}"))
+    }
+}
+
 pub async fn test(call: Arc<Call>) -> Answer {
     let number = call.segment("version").map(|_| call.version()).transpose()?;
     // An old state could call a schema compatible that is not.
     call.registry().catch_up().await?;
-    let tested = call.work(move |call, rules| rules.test(&offer(call, rules.state, READ)?, number)).await;
-    json(&match (tested, call.flag("verbose")) {
+    let tested = call.work(move |call, rules| {
+        let tested = rules.test(&offer(call, rules.state, READ)?, number);
+        let breaks = tested.map_err(|error| without_secrets(call, rules.state, error))?;
+        Ok(if breaks.is_empty() || may_see_details(call, rules.state) { breaks } else { vec![NO_DETAILS.to_owned()] })
+    });
+    json(&match (tested.await, call.flag("verbose")) {
         (Ok(breaks), true) => json!({ "is_compatible": breaks.is_empty(), "messages": breaks }),
         (Ok(breaks), false) => json!({ "is_compatible": breaks.is_empty() }),
         (Err(error), true) if error.error_code == code::INVALID_SCHEMA => {
@@ -137,15 +193,39 @@ pub async fn delete_version(call: Arc<Call>) -> Answer {
 }
 
 fn named_version(call: &Call, state: &State, filter: Filter) -> Result<Version> {
+    if let Ok(number @ 1..) = call.version() {
+        let subject = call.unchecked_subject(state);
+        let found = state.candidates(&subject).find_map(|subject| state.version(&subject, number, filter));
+        if let Some(version) = found.filter(|version| call.reads_as_reference(state, version)) {
+            return Ok(version.clone());
+        }
+    }
+
     let (subject, number) = (call.subject(state, READ)?, call.version()?);
     let found = state.candidates(&subject).find_map(|subject| state.version(&subject, number, filter));
     found.cloned().ok_or_else(|| state.not_found(&subject, filter, RegistryError::no_version(number)))
 }
 
 fn offer(call: &Call, state: &State, operation: Operation) -> Result<Offer> {
-    let (subject, schema) = (call.subject(state, operation)?, call.body::<SchemaJson>()?);
-    // `format=resolved` and error messages show what a schema refers to.
-    schema.references.iter().try_for_each(|to| call.check(READ, &subject::beside(&subject, &to.subject)))?;
+    offer_for(call, state, call.subject(state, operation)?)
+}
+
+fn offer_for(call: &Call, state: &State, subject: String) -> Result<Offer> {
+    let schema: SchemaJson = call.body()?;
+
+    // Who may read a schema may read its references. So nobody may refer to more than they can read already.
+    let mut checked = BTreeSet::new();
+    for to in schema.references.iter().filter(|to| checked.insert((&to.subject, to.version))) {
+        let name = subject::beside(&subject, &to.subject);
+        let target = state.version(&name, to.version, Filter::All);
+        // The leader may know a later version than this node.
+        let is_known = to.version != LATEST && target.is_some_and(|target| call.reads_as_reference(state, target));
+        if !is_known {
+            call.check(READ, &name)?;
+        }
+        target.map_or(Ok(()), |target| call.check_references(state, target))?;
+    }
+
     Ok(Offer { subject, schema, normalize: call.flag("normalize") })
 }
 
