@@ -78,6 +78,10 @@ impl Found {
     pub fn schema_type(&self) -> Format {
         self.version.schema.content.format
     }
+
+    pub fn version(&self) -> &Version {
+        &self.version
+    }
 }
 
 pub struct SchemaRegistry {
@@ -138,6 +142,23 @@ impl SchemaRegistry {
                 .or_else(|| state.uses_of_guid(guid).next()),
         }?;
         Some(Found { id: version.id, is_in_subject: is_in_subject(version), version: version.clone() })
+    }
+
+    /// As [`Self::find`], but only in the context of the subject, or of its target if it is an alias. Any producer can
+    /// create a subject of the same name in another context, where no earlier version limits it.
+    pub fn find_in_own_context(&self, id: SchemaId, subject: &str) -> Option<Found> {
+        let state = self.state.load();
+        let target = state.alias_target(subject);
+        let subject = target.as_deref().unwrap_or(subject);
+        let context = subject::context(subject);
+
+        let ids: Vec<i32> = match id {
+            SchemaId::Number(id) => vec![id],
+            SchemaId::Guid(guid) => state.ids_of_guid(context, guid).collect(),
+        };
+        let in_subject = ids.iter().find_map(|id| state.use_in(subject, *id));
+        let version = in_subject.or_else(|| state.uses(context, *ids.first()?).next())?;
+        Some(Found { id: version.id, is_in_subject: in_subject.is_some(), version: version.clone() })
     }
 
     pub fn latest(&self, subject: &str) -> Option<Found> {

@@ -350,7 +350,7 @@ async fn append_valid(
     let schema_rules = partition.config().schema_validation;
     if let Some(rules) = schema_rules {
         // In a box, so that the requests of other topics need no space for it.
-        let checked = Box::pin(schema_validation::check(&broker.schemas, rules, target.topic, &records)).await;
+        let checked = Box::pin(schema_validation::check(broker, context, rules, target.topic, &records)).await;
         checked.map_err(registry_failure)?.map_err(|error| batch_failure(&error, partition.start_offset()))?;
     }
     let guard = target.confirmed.guard(partition).map_err(|error| {

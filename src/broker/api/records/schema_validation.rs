@@ -1,9 +1,13 @@
 //! Checks a produced batch against the schema registry, for topics with `confluent.*.schema.validation`.
 
 use bytes::Bytes;
+use std::collections::HashMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
+use crate::api::Broker;
+use crate::api::request::context::RequestContext;
+use crate::api::subject_rights::SubjectRights;
 use crate::config::schema_validation::{SchemaValidation, SubjectStrategy};
 use crate::protocol::batch_error::{BatchError, RecordError, RecordsRefused};
 use crate::protocol::record_batch::BatchView;
@@ -15,25 +19,49 @@ use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
 /// The response names at most so many records of a batch.
 const MAX_RECORD_ERRORS: usize = 100;
 
+const NO_DETAILS: &str =
+    "the record fails the topic's schema validation; for the details, you need the right to read its schema";
+
 /// The outer error says that the registry cannot tell now. Then the producer should try again.
 pub async fn check(
-    registry: &Arc<SchemaRegistry>,
+    broker: &Broker,
+    context: &RequestContext,
     rules: SchemaValidation,
     topic: &str,
     batch: &[u8],
 ) -> Result<Result<(), BatchError>, RegistryError> {
-    let first = attempt(registry, rules, topic, batch).await?;
-    if !first.has_unknown_schema {
-        return Ok(first.result);
+    let registry = &broker.schemas;
+    let mut verdict = attempt(registry, rules, topic, batch).await?;
+    if verdict.has_unknown_schema {
+        // The producer may have registered the schema through another node a moment ago.
+        registry.catch_up().await?;
+        verdict = attempt(registry, rules, topic, batch).await?;
     }
-    // The producer may have registered the schema through another node a moment ago.
-    registry.catch_up().await?;
-    Ok(attempt(registry, rules, topic, batch).await?.result)
+
+    if let Err(BatchError::Refused { errors, .. }) = &mut verdict.result
+        && !may_read_all(broker, context, &verdict.quoted)
+    {
+        errors.iter_mut().for_each(|error| NO_DETAILS.clone_into(&mut error.message));
+    }
+    Ok(verdict.result)
+}
+
+/// A record can name any schema, also one that its producer may not read.
+fn may_read_all(broker: &Broker, context: &RequestContext, schemas: &[Found]) -> bool {
+    let rights = SubjectRights::of(broker, context);
+    let state = broker.schemas.state();
+
+    schemas.iter().all(|found| {
+        let is_readable = broker.schemas.subjects_of(found).iter().any(|subject| rights.may_read(subject));
+        is_readable && !rights.has_denied_reference(&state, found.version())
+    })
 }
 
 struct Verdict {
     result: Result<(), BatchError>,
     has_unknown_schema: bool,
+    /// The schemas whose names and fields the errors may show.
+    quoted: Vec<Found>,
 }
 
 async fn attempt(
@@ -54,11 +82,23 @@ async fn attempt(
 fn judge(registry: &SchemaRegistry, rules: SchemaValidation, topic: &str, batch: &[u8]) -> Verdict {
     let checker = |part, strategy: Option<_>| {
         let (strategy, checks_data) = (strategy?, rules.checks_data);
-        Some(Checker { registry, topic, part, strategy, checks_data, last: None, has_unknown_schema: false })
+        Some(Checker {
+            registry,
+            topic,
+            part,
+            strategy,
+            checks_data,
+            last: None,
+            has_unknown_schema: false,
+            parsed: HashMap::new(),
+        })
     };
     let mut checkers = [checker(Part::Key, rules.key), checker(Part::Value, rules.value)];
     let result = check_records(batch, &mut checkers);
-    Verdict { result, has_unknown_schema: checkers.iter().flatten().any(|checker| checker.has_unknown_schema) }
+
+    let has_unknown_schema = checkers.iter().flatten().any(|checker| checker.has_unknown_schema);
+    let quoted = checkers.into_iter().flatten().flat_map(|checker| checker.parsed.into_values()).collect();
+    Verdict { result, has_unknown_schema, quoted }
 }
 
 fn check_records(batch: &[u8], checkers: &mut [Option<Checker<'_>>]) -> Result<(), BatchError> {
@@ -102,6 +142,7 @@ struct Checker<'a> {
     /// The last id that was right, with its schema if the data is checked. Most batches have only one.
     last: Option<(SchemaId, Option<Arc<Schema>>)>,
     has_unknown_schema: bool,
+    parsed: HashMap<i32, Found>,
 }
 
 impl Checker<'_> {
@@ -125,9 +166,9 @@ impl Checker<'_> {
         checked.map_err(|error| error.to_string())
     }
 
-    fn find(&self, id: SchemaId) -> Result<Found, String> {
+    fn find(&mut self, id: SchemaId) -> Result<Found, String> {
         let of_topic = format!("{}-{}", self.topic, self.part.name());
-        let found = self.registry.find(id, &of_topic).ok_or_else(|| match id {
+        let found = self.registry.find_in_own_context(id, &of_topic).ok_or_else(|| match id {
             SchemaId::Number(number) => format!("the registry has no schema with the id {number}"),
             SchemaId::Guid(guid) => format!("the registry has no schema with the guid {guid}"),
         })?;
@@ -147,7 +188,8 @@ impl Checker<'_> {
         }
     }
 
-    fn parse(&self, found: &Found) -> Result<Arc<Schema>, String> {
+    fn parse(&mut self, found: &Found) -> Result<Arc<Schema>, String> {
+        self.parsed.entry(found.id).or_insert_with(|| found.clone());
         self.registry.parse(found).map_err(|error| format!("schema {} cannot be used: {error}", found.id))
     }
 }
