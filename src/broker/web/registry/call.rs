@@ -1,6 +1,7 @@
 //! One request to the registry: its caller, its parameters and its body.
 
 use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::http::header::USER_AGENT;
 use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use serde::Serialize;
@@ -24,6 +25,10 @@ use crate::web::Web;
 /// Older clients fail on a field that they do not know. Newer ones send this header.
 const NEW_FIELDS_HEADER: &str = "confluent-accept-unknown-properties";
 
+/// The HTTP libraries of Confluent's clients for Python, Go and JavaScript. Some of their releases need a schema's guid,
+/// but do not send that header. All of them ignore unknown fields.
+const AGENTS_WITH_GUID: [&str; 3] = ["python-httpx/", "Go-http-client/", "axios/"];
+
 /// Parsed JSON can take many times the memory of its text.
 const BODY_MAX_BYTES: usize = 4 * 1024 * 1024;
 
@@ -35,6 +40,7 @@ pub struct Call {
     body: Bytes,
     /// Whether the response has the fields that Confluent's version 8 has added.
     pub takes_new_fields: bool,
+    pub takes_guid: bool,
 }
 
 /// An error that has no code of the registry's own.
@@ -55,6 +61,8 @@ impl Call {
         let query = form_urlencoded::parse(head.uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
         let takes_new_fields =
             head.headers.get(NEW_FIELDS_HEADER).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"true"));
+        let agent = head.headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
+        let takes_guid = takes_new_fields || AGENTS_WITH_GUID.iter().any(|known| agent.starts_with(known));
         let body = match head.method {
             Method::POST | Method::PUT if media::is_readable(&head.headers) => {
                 Bytes::from_request(Request::from_parts(head, body), &())
@@ -71,6 +79,7 @@ impl Call {
             query,
             body,
             takes_new_fields,
+            takes_guid,
         })
     }
 

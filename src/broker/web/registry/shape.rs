@@ -16,10 +16,10 @@ pub fn plain(call: &Call, version: &Version) -> SchemaJson {
         subject: Some(version.subject.to_string()),
         version: Some(version.number),
         id: Some(version.id),
+        guid: call.takes_guid.then_some(version.schema.guid),
         ..SchemaJson::of(content)
     };
     if call.takes_new_fields {
-        shown.guid = Some(version.schema.guid);
         shown.schema_type = Some(content.format.name().to_owned());
         shown.ts = Some(version.timestamp_ms);
         shown.deleted = Some(version.is_deleted);

@@ -121,13 +121,14 @@ pub async fn register(call: Arc<Call>) -> Answer {
     // Clients that know data contracts run the rules that the schema has inherited.
     let has_contract =
         |version: &Version| version.schema.content.metadata.is_some() || version.schema.content.rule_set.is_some();
+    let guid = version.as_ref().filter(|_| call.takes_guid).map(|version| version.schema.guid);
     // A request without a text would get that of the latest version.
     let version = version.filter(|_| call.may_read(&subject));
     match version.filter(|version| call.takes_new_fields || has_contract(version)) {
         Some(version) => {
             json(&SchemaJson { subject: None, ts: None, deleted: None, ..shape::formatted(&call, version).await? })
         }
-        None => json(&json!({ "id": id })),
+        None => json(&SchemaJson { id: Some(id), guid, ..SchemaJson::default() }),
     }
 }
 
