@@ -157,7 +157,7 @@ impl Schema {
     /// `references` holds the direct and the indirect ones, each once, and each after those that it needs.
     /// Protobuf is `.proto` text or a FileDescriptorProto in base64.
     pub fn parse(format: Format, text: &str, references: &[Reference], origin: Origin) -> Result<Self, SchemaError> {
-        check_size(text, references, origin)?;
+        check_size(text, references)?;
         let (canonical, parsed) = match format {
             Format::Avro => {
                 let avro = avro::Avro::parse(text, references, origin)?;
@@ -173,6 +173,13 @@ impl Schema {
                 (schema.print(protobuf::Style::Canonical)?, Parsed::Protobuf(Box::new(schema)))
             }
         };
+        // White space and comments are not stored.
+        let bytes = text.len().min(canonical.len());
+        if origin == Origin::New && bytes > MAX_SCHEMA_BYTES {
+            return Err(SchemaError::TooLarge(format!(
+                "the schema has {bytes} bytes, and the limit is {MAX_SCHEMA_BYTES}"
+            )));
+        }
         if origin == Origin::New && canonical != text {
             // The canonical text is the one that is stored. It can be longer or deeper, and must be within the limits too.
             Self::parse(format, &canonical, references, Origin::Stored)?;
@@ -290,11 +297,9 @@ impl Schema {
     }
 }
 
-fn check_size(text: &str, references: &[Reference], origin: Origin) -> Result<(), SchemaError> {
+fn check_size(text: &str, references: &[Reference]) -> Result<(), SchemaError> {
     let total = text.len() + references.iter().map(|reference| reference.text.len()).sum::<usize>();
-    let problem = if origin == Origin::New && text.len() > MAX_SCHEMA_BYTES {
-        format!("the schema has {} bytes, and the limit is {MAX_SCHEMA_BYTES}", text.len())
-    } else if references.len() > MAX_REFERENCES {
+    let problem = if references.len() > MAX_REFERENCES {
         format!("the schema has {} references, and the limit is {MAX_REFERENCES}", references.len())
     } else if total > MAX_TOTAL_BYTES {
         format!("the schema and its references have {total} bytes, and the limit is {MAX_TOTAL_BYTES}")

@@ -134,6 +134,9 @@ impl<'a> Comparison<'a> {
         if reader.part == Part::Anything || writer.part == Part::Nothing {
             return Ok(());
         }
+        if self.is_one_alternative(reader, writer)? {
+            return Ok(());
+        }
         let choices = match (reader.branches(), writer.branches()) {
             (Some(read), Some(written)) => return self.combinations(reader.name(), &read, writer.name(), &written),
             (Some(read), None) if read.len() == 1 || reader.name() != "allOf" => {
@@ -176,6 +179,19 @@ impl<'a> Comparison<'a> {
             },
             _ => Ok(()),
         }
+    }
+
+    /// Whether a subschema of several parts, such as a type with a `const`, has become a branch of `anyOf`. Confluent's
+    /// registry sees that only in the newer drafts.
+    fn is_one_alternative(&mut self, reader: Shape<'a>, writer: Shape<'a>) -> Result<bool, SchemaError> {
+        if reader.schema.is_modern && reader.part == Part::Keyword("anyOf") && writer.part == Part::AllOfParts {
+            for branch in reader.branches().unwrap_or_default() {
+                if self.attempt("", branch, writer)?.is_empty() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     fn combinations(&mut self, reads: &str, read: &[Shape<'a>], writes: &str, written: &[Shape<'a>]) -> Done {

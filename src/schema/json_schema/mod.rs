@@ -21,6 +21,8 @@ type NodeId = usize;
 pub struct JsonSchema {
     nodes: Vec<Node>,
     patterns: HashMap<String, pattern::Compiled>,
+    /// Whether the root has the draft 2019-09 or a later one.
+    is_modern: bool,
 }
 
 /// One subschema. All drafts get the keywords of 2020-12, but the items after a tuple are `additionalItems`.

@@ -121,6 +121,7 @@ impl JsonSchema {
         let mut builder = Builder::default();
         builder.targets.insert(ROOT_ADDRESS.to_owned(), root);
         let scope = builder.index(root, Scope { address: ROOT_ADDRESS.into(), draft: 7, origin })?;
+        let is_modern = scope.draft >= 2019;
         for (reference, document) in references.iter().zip(&documents).rev() {
             let name = reference.name.trim_end_matches('#');
             let address = join(&scope.address, name)?;
@@ -130,7 +131,7 @@ impl JsonSchema {
         }
         builder.id(root);
         let mut budget = Budget::for_schema();
-        let mut schema = Self { nodes: Vec::new(), patterns: HashMap::new() };
+        let mut schema = Self { nodes: Vec::new(), patterns: HashMap::new(), is_modern };
         while let Some(source) = builder.sources.get(schema.nodes.len()).copied() {
             check_count(builder.sources.len())?;
             let scope = builder.scopes.get(&std::ptr::from_ref(source)).unwrap_or(&scope).clone();

@@ -64,6 +64,7 @@ impl Protobuf {
         }
         schema.names.add(&schema.file, &mut budget)?;
         if origin == Origin::New {
+            names::check_unique(&schema.file.body)?;
             schema.names.used_files(&schema.file.package, &schema.file.body, &mut BTreeSet::new())?;
         }
         Ok(schema)

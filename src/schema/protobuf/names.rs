@@ -41,6 +41,16 @@ fn candidates<'a>(scope: &'a str, name: &'a str) -> impl Iterator<Item = String>
     std::iter::successors(Some(scope), outer).map(move |scope| join(scope, name))
 }
 
+/// Records name a message by its position, and fields by its name. With two of one name, these would differ.
+pub fn check_unique(block: &Block) -> Result<(), SchemaError> {
+    let mut seen = BTreeSet::new();
+    let mut types = block.all(Keyword::Message).chain(block.all(Keyword::Enum));
+    if let Some(second) = types.find(|inner| !seen.insert(&inner.name)) {
+        return Err(invalid(format!("the type '{}' is defined twice", second.name)));
+    }
+    block.inner().try_for_each(|inner| check_unique(inner))
+}
+
 impl Names {
     pub fn add(&mut self, file: &Arc<File>, budget: &mut Budget) -> Result<(), SchemaError> {
         self.add_block(file, &file.package, &file.body, budget)

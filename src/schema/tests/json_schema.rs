@@ -35,6 +35,15 @@ fn an_address_is_never_opened() {
 }
 
 #[test]
+fn a_typed_constant_can_become_nullable() {
+    let modern = |body: &str| json(&format!("{{'$schema':'https://json-schema.org/draft/2020-12/schema',{body}}}"));
+    let nullable = modern("'anyOf':[{'type':'string','const':'tea'},{'type':'null'}]");
+
+    assert!(messages(&modern("'type':'string','const':'tea'"), &nullable).is_empty());
+    assert!(!messages(&modern("'type':'string','const':'coffee'"), &nullable).is_empty());
+}
+
+#[test]
 fn changes_get_confluents_verdicts() {
     check_changes(
         "{'type':'integer'} => {'type':['null','number']} =>

@@ -3,7 +3,7 @@
 use prost_reflect::prost::encoding::bytes;
 
 use super::*;
-use crate::limits::{MAX_DEPTH, MAX_PROTOBUF_DEPTH, MAX_PROTOBUF_VALUE_DEPTH, MAX_SCHEMA_BYTES};
+use crate::limits::{MAX_DEPTH, MAX_PROTOBUF_DEPTH, MAX_PROTOBUF_VALUE_DEPTH, MAX_SCHEMA_BYTES, MAX_TOTAL_BYTES};
 
 fn nested(open: &str, middle: &str, close: &str, levels: usize) -> String {
     format!("{}{middle}{}", open.repeat(levels), close.repeat(levels))
@@ -24,11 +24,18 @@ fn the_deepest_schemas_work_and_deeper_ones_are_refused() {
         assert!(messages(&schema, &parse(format, &schema.normalized().unwrap())).is_empty());
         assert_eq!(parse(format, &schema.formatted("serialized").unwrap()).canonical(), schema.canonical());
         assert_says(try_parse(format, &nested(open, middle, close, 20_000), &[]), "nested deeper");
-        assert!(matches!(try_parse(format, &" ".repeat(MAX_SCHEMA_BYTES + 1), &[]), Err(SchemaError::TooLarge(_))));
+        assert!(matches!(try_parse(format, &" ".repeat(MAX_TOTAL_BYTES + 1), &[]), Err(SchemaError::TooLarge(_))));
     }
     for option in [nested("{a:", "1", "}", 20_000), nested("[", "1", "]", 20_000)] {
         assert_says(try_parse(Format::Protobuf, &format!("option (a) = {option};"), &[]), "nested deeper");
     }
+}
+
+#[test]
+fn only_what_is_stored_counts_for_the_size() {
+    let blanks = " ".repeat(MAX_SCHEMA_BYTES);
+    parse(Format::Avro, &format!("{{'type':{blanks}'int'}}"));
+    assert_says(try_parse(Format::Avro, &format!("{{'type':'int','note':'{blanks}'}}"), &[]), "the limit is");
 }
 
 #[test]

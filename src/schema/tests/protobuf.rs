@@ -72,6 +72,7 @@ fn invalid_files_are_refused() {
         ("message M { int32 a = 1; }", "needs optional"),
         ("message M { optional Other a = 1; }", "resolve type: Other"),
         ("message M { option map_entry = true; }", "map entry"),
+        ("message M { message N {} message N {} }", "defined twice"),
         ("edition = '2023';", "editions"),
     ] {
         assert_says(try_parse(Format::Protobuf, text, &[]), words);

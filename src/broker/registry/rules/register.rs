@@ -37,7 +37,8 @@ impl<'a> Rules<'a> {
         let config = self.state.config(subject);
         let is_import = schema.wanted_id().is_some();
         let as_sent = if config.adds_to_schemas() && !is_import { None } else { self.matching(&candidate, &versions) };
-        if as_sent.is_some() || is_import {
+        // With the version -1, what the schema would inherit makes it a new version.
+        if as_sent.is_some() || is_import || schema.wanted_version().is_some() {
             return as_sent;
         }
         inherit(&mut candidate.content, self.state.version(subject, LATEST, Filter::Live), &config);
