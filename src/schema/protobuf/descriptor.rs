@@ -10,7 +10,7 @@ use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto};
 use prost_reflect::{DescriptorPool, DynamicMessage, FileDescriptor, Value};
 
 use super::tree::{Block, File, Range};
-use super::{OWN_FILE, Protobuf, Style, bundled, print};
+use super::{OWN_FILE, Protobuf, Style, bundled, escape, meta, print};
 use crate::limits::{Budget, shortened};
 use crate::{SchemaError, invalid};
 
@@ -30,13 +30,22 @@ impl Protobuf {
 
     /// A FileDescriptorProto in base64.
     pub fn serialized(&self) -> Result<String, SchemaError> {
-        let bytes = self.descriptor()?.encode_to_vec();
+        let plain = self.descriptor();
+        let is_escaped = plain.is_err();
+        let compiled = plain.or_else(|error| self.escaped()?.descriptor().map_err(|_| error))?;
+
+        let bytes = compiled.encode_to_vec();
         let decoded =
             bundled::file_descriptor_type().and_then(|kind| DynamicMessage::decode(kind, bytes.as_slice()).ok());
         let mut file = decoded.ok_or_else(|| not_compiled(OWN_FILE, "its descriptor does not decode"))?;
         let text = self.print(Style::Bare)?;
         let written = text.split("json_name = \"").skip(1).filter_map(|rest| rest.split('"').next());
         drop_json_names(&mut file, &written.collect());
+
+        if is_escaped {
+            escape::undo(&mut file);
+        }
+        meta::copy(&self.file.body, &mut file);
         Ok(BASE64_STANDARD.encode(file.encode_to_vec()))
     }
 
@@ -68,6 +77,7 @@ impl Protobuf {
         // Options whose definitions nobody has registered must not make the values unreadable.
         compile(pool, &file, Style::Canonical)
             .or_else(|_| compile(pool, &file, Style::WithoutExtensions))
+            .or_else(|_| compile(pool, &file, Style::Standard))
             .or_else(|_| compile(pool, &file, Style::Bare))
     }
 

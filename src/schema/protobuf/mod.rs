@@ -7,7 +7,9 @@
 mod bundled;
 mod compare;
 mod descriptor;
+mod escape;
 mod from_descriptor;
+mod meta;
 mod names;
 mod normalize;
 mod parse;

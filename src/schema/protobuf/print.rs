@@ -23,6 +23,8 @@ pub enum Style {
     Canonical,
     /// Without extensions, and without custom options other than Confluent's.
     WithoutExtensions,
+    /// Without extensions and custom options.
+    Standard,
     /// Without extensions, and with only those options that matter for values.
     Bare,
 }
@@ -164,6 +166,7 @@ impl Printer {
         let is_shown = |name: &str| match self.style {
             Style::Canonical => true,
             Style::WithoutExtensions => !name.starts_with('(') || name.starts_with("(confluent."),
+            Style::Standard => !name.starts_with('('),
             Style::Bare => ["default", "json_name", "packed", "map_entry", "allow_alias"].contains(&name),
         };
         options.iter().filter(|option| is_shown(&option.name)).collect()

@@ -64,6 +64,38 @@ fn text_and_descriptor_normalize_alike() {
     }
 }
 
+fn through_descriptor(schema: &Schema) -> String {
+    parse(Format::Protobuf, &schema.formatted("serialized").unwrap()).normalized().unwrap()
+}
+
+#[test]
+fn a_descriptor_keeps_confluents_options() {
+    let body = "option (confluent.file_meta).doc = 'KEPT';
+        message M { option (confluent.message_meta) = { tags: ['KEPT', 'KEPT_TOO'] };
+            string a = 1 [(confluent.field_meta).tags = 'KEPT', (confluent.field_meta).tags = 'KEPT_TOO'];
+            oneof o { string b = 2 [(.confluent.field_meta) = { params: [{ key: 'k', value: 'KEPT' }] }]; }
+            message N { map<string, string> c = 1 [(confluent.field_meta) = { tags: 'KEPT' }]; } }
+        enum E { option (confluent.enum_meta).doc = 'KEPT'; X = 0 [(confluent.enum_value_meta).tags = 'KEPT']; }";
+
+    for head in ["", "package io.confluent.shop;", "package my-shop;", "option unknown = 1;", "option (own) = 1;"] {
+        for import in ["", "import 'confluent/meta.proto';"] {
+            let back = through_descriptor(&proto3(&format!("{head} {import} {body}")));
+            assert_eq!(back.matches("KEPT").count(), body.matches("KEPT").count(), "{head} {import} {back}");
+        }
+    }
+}
+
+#[test]
+fn names_that_protoc_refuses_get_a_descriptor() {
+    for text in [
+        "enum A { NONE = 0; } enum B { ONE = 1; NONE = 0; } message M { optional B b = 1 [default = NONE]; }",
+        "syntax = 'proto3'; package my-shop; message M { map<string, M> by-name = 1; my-shop.M next = 2; }",
+    ] {
+        let schema = parse(Format::Protobuf, text);
+        assert_eq!(through_descriptor(&schema), schema.normalized().unwrap());
+    }
+}
+
 #[test]
 fn invalid_files_are_refused() {
     for (text, words) in [
