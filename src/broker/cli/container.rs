@@ -129,7 +129,6 @@ pub(super) fn configure(
     let own = mounted;
     let mounted = mounted.filter(|path| path.exists());
     let mut settings = Settings::default();
-    settings.set("ottla.registry.address", ":8081", Origin::Ottla);
     if mounted.is_none() {
         super::allow_console_changes(&mut settings, &environment);
     }
@@ -159,6 +158,7 @@ pub(super) fn configure(
         // The broker sees neither the variables nor unknown keys.
         settings.set(kafka_folder::ZOOKEEPER_CONNECT, address, Origin::Ottla);
     }
+    super::registry_port::set_default(&mut settings);
     // With `--secure` the settings are not complete yet. The broker adds the rest, and checks them then.
     if !is_secure {
         for notice in BrokerConfig::new(settings.clone())?.ignored_notices() {

@@ -8,6 +8,7 @@ mod container;
 mod data_folder;
 mod join;
 mod lost_disk;
+mod registry_port;
 pub mod registry_proxy;
 mod secure;
 mod server_start;

@@ -47,7 +47,7 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
     "ottla.recovery.wait.ms", Long, Is("120000"), AtLeast(0.0), Low, ReadOnly, Works:
         "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run. Controllers read this.";
     "ottla.registry.address", String, Is(""), Valid::HttpAddress, Low, ReadOnly, Works:
-        "An address of its own for the schema registry, as host:port or :port. The container image sets :8081. If another process has the port, the broker starts without it.";
+        "An address of its own for the schema registry, as host:port or :port. The container image sets port 8081, at the address of a listener. If another process has the port, the broker starts without it.";
     "ottla.registry.enable", Boolean, Is("true"), Any, Medium, ReadOnly, Works:
         "Whether the broker serves a schema registry, on the listeners for clients.";
     "ottla.restore.without.nodes", List, Is(""), LIST, Low, ReadOnly, Works:
