@@ -23,6 +23,8 @@ pub mod rules;
 pub mod settings;
 pub mod state;
 pub mod subject;
+#[cfg(test)]
+mod tests;
 
 use arc_swap::ArcSwap;
 use serde_json::Value;

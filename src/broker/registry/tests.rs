@@ -1,0 +1,86 @@
+//! The registry's rules and state, on a topic and metadata in memory. compat-tests/registry has the real ones.
+
+mod model;
+mod other_registries;
+
+use serde_json::{Value, json};
+
+use super::error::Result;
+use super::parser::Parser;
+use super::rules::{Change, Offer, Rules};
+use super::state::{Filter, State};
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::schema_ids::SchemaIds;
+use crate::cluster::{Delta, MetadataImage};
+use crate::coordinator::records::CoordinatorRecord;
+
+#[derive(Clone, Default)]
+struct Registry {
+    topic: Vec<CoordinatorRecord>,
+    image: MetadataImage,
+    state: State,
+}
+
+impl Registry {
+    fn change(&mut self, change: &Change) -> Result<Value> {
+        let used_ids = SchemaIds::of(&self.image);
+        let decision = Rules { state: &self.state, parser: &Parser::default(), used_ids: &used_ids }.decide(change)?;
+
+        if let Some(used) = &decision.used_id {
+            self.commit(&used_ids.records_for(used));
+        }
+        self.append(decision.records);
+        Ok(decision.answer)
+    }
+
+    /// Returns the id and the version.
+    fn register(&mut self, subject: &str, body: Value) -> Result<(i32, i32)> {
+        let offer = Offer { subject: subject.into(), schema: serde_json::from_value(body).unwrap(), normalize: false };
+        self.change(&Change::Register(Box::new(offer))).map(|answer| serde_json::from_value(answer).unwrap())
+    }
+
+    fn commit(&mut self, records: &[Record]) {
+        apply(&mut self.image, records, &mut Delta::default()).unwrap();
+    }
+
+    fn append(&mut self, records: Vec<CoordinatorRecord>) {
+        for record in records {
+            self.state.apply(&record.key, record.value.as_deref(), 0).unwrap();
+            self.topic.push(record);
+        }
+    }
+
+    fn restart_with(&mut self, topic: Vec<CoordinatorRecord>) {
+        *self = Self { image: MetadataImage::from_bytes(&self.image.to_bytes().unwrap()).unwrap(), ..Self::default() };
+        self.append(topic);
+    }
+
+    fn mark_restored(&mut self, now_ms: i64) {
+        self.commit(&SchemaIds::of(&self.image).records_for_restore(self.image.offset(), now_ms));
+    }
+}
+
+#[test]
+fn a_thousand_restores_leave_ids() {
+    let mut registry = Registry::default();
+    let mut last_id = 0;
+
+    for round in 0..1000 {
+        registry.restart_with(Vec::new());
+        registry.mark_restored(round * 86_400_000);
+        let (id, _) = registry.register("a", json!({ "schema": r#""int""# })).unwrap();
+        assert!(id > last_id + 10_000, "{id} after {last_id}");
+        last_id = id;
+    }
+}
+
+#[test]
+fn the_version_minus_one_adds_a_version_that_inherits() {
+    let mut registry = Registry::default();
+    let schema = r#""int""#;
+    registry.register("a", json!({ "schema": schema, "metadata": { "properties": { "owner": "shop" } } })).unwrap();
+
+    assert_eq!(registry.register("a", json!({ "schema": schema })), Ok((1, 1)));
+    assert_eq!(registry.register("a", json!({ "schema": schema, "version": -1 })), Ok((2, 2)));
+}

@@ -1,0 +1,71 @@
+//! Records as Redpanda and Karapace write them.
+
+use super::*;
+
+type Written = (Value, Option<Value>);
+
+/// The schema's text is the subject's name.
+fn of_redpanda(seq: i64, subject: &str, id: i32) -> Written {
+    let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1, "seq": seq, "node": 0 });
+    (key, Some(json!({ "subject": subject, "version": 1, "id": id, "schema": subject, "deleted": false })))
+}
+
+/// The live subjects with their ids.
+fn read(records: &[Written]) -> String {
+    let mut state = State::default();
+    for (key, value) in records {
+        let value = value.as_ref().map(Value::to_string);
+        let _ = state.apply(key.to_string().as_bytes(), value.as_deref().map(str::as_bytes), 0);
+    }
+
+    let live = state.versions_in("").filter(|version| !version.is_deleted);
+    live.map(|version| format!("{}={}", version.subject, version.id)).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn redpanda_deletes_a_subject_without_naming_a_version() {
+    let key = json!({ "keytype": "DELETE_SUBJECT", "subject": "a", "magic": 0, "seq": 1, "node": 0 });
+    assert_eq!(read(&[of_redpanda(0, "a", 1), (key, Some(json!({ "subject": "a" })))]), "");
+}
+
+#[test]
+fn a_write_loses_against_any_record_at_its_offset() {
+    let first = of_redpanda(0, "a", 1);
+    let tombstone = (first.0.clone(), None);
+
+    assert_eq!(
+        read(&[first.clone(), of_redpanda(0, "b", 1), of_redpanda(1, "c", 2), of_redpanda(3, "d", 2)]),
+        "a=1 d=2"
+    );
+    assert_eq!(read(&[first, tombstone, of_redpanda(1, "b", 2), of_redpanda(3, "c", 3)]), "c=3");
+}
+
+#[test]
+fn a_copy_may_close_gaps_and_repeat_records() {
+    let repeated = of_redpanda(9, "b", 2);
+    assert_eq!(read(&[of_redpanda(5, "a", 1), repeated.clone(), repeated, of_redpanda(10, "c", 3)]), "a=1 b=2 c=3");
+
+    // Compaction has removed the winner at offset 1.
+    assert_eq!(read(&[of_redpanda(1, "a", 1), of_redpanda(3, "b", 1), of_redpanda(4, "a", 2)]), "a=2 b=1");
+}
+
+#[test]
+fn only_a_schema_that_karapace_has_sorted_is_found_in_any_order() {
+    let sorted = json!(r#"{"maximum":1.5,"type":"number"}"#);
+    let sent = json!({ "schema": r#"{"type":"number","maximum":1.50}"#, "schemaType": "JSON" });
+    let of_karapace = format!(r#""schema":{sorted},"deleted":false,"schemaType":"JSON""#);
+    let of_confluent = format!(r#""schemaType":"JSON","schema":{sorted},"deleted":false"#);
+
+    for (fields, wanted) in [(of_karapace, (7, 1)), (of_confluent, (8, 2))] {
+        let key = r#"{"keytype":"SCHEMA","subject":"a","version":1,"magic":1}"#;
+        let value = format!(r#"{{"subject":"a","version":1,"id":7,{fields}}}"#);
+
+        let mut registry = Registry::default();
+        registry.append(vec![CoordinatorRecord { key: key.into(), value: Some(value.into()) }]);
+        assert_eq!(registry.register("a", sent.clone()), Ok(wanted));
+    }
+
+    let mut own = Registry::default();
+    own.register("a", json!({ "schema": sorted, "schemaType": "JSON" })).unwrap();
+    assert_eq!(own.register("a", sent), Ok((2, 2)));
+}
