@@ -118,12 +118,12 @@ def record(name: str, **fields: Any) -> str:
     return compact({"type": "record", "name": name, "fields": listed})
 
 
-def produce(node: Node, topic: str, records: Iterable[tuple[Any, Any]]) -> None:
-    """Writes keys and values to partition 0."""
+def produce(node: Node, topic: str, records: Iterable[tuple[Any, Any]], partition: int = 0) -> None:
+    """Writes keys and values."""
     errors = []
     producer = Producer({"bootstrap.servers": node.bootstrap, "compression.type": "lz4", "max.in.flight": 1})
     for key, value in records:
-        producer.produce(topic, key=key, value=value, partition=0, on_delivery=lambda error, _: errors.append(error))
+        producer.produce(topic, key=key, value=value, partition=partition, on_delivery=lambda error, _: errors.append(error))
     assert producer.flush(60) == 0 and not any(errors), errors
 
 

@@ -175,6 +175,13 @@ def test_a_version_in_the_request_must_be_the_next(registry: Registry, name: str
     assert registry.register(name, record(name)) == registry.register(name, record(name), version=-1) == one
 
 
+def test_older_python_clients_get_the_guid(registry: Registry, name: str) -> None:
+    python = Registry(registry.port, {"User-Agent": "python-httpx/0.28.1"})
+    guid = python.ok("POST", f"/subjects/{name}/versions", {"schema": record(name)})["guid"]
+    assert python.ok("POST", f"/subjects/{name}", {"schema": record(name)})["guid"] == guid
+    assert "guid" not in registry.get(f"/subjects/{name}/versions/1")
+
+
 def test_reserved_fields(registry: Registry, name: str) -> None:
     registry.ok("PUT", f"/config/{name}", {"validateFields": True})
     registry.register(name, record(name), metadata={"properties": {"confluent:reserved": "a, b"}})

@@ -52,10 +52,11 @@ def test_two_clients_register_while_the_leader_is_killed() -> None:
                 for client in clients:
                     client.result()
             cluster.restart(leader)
-        assert sorted(schema_id for _, schema_id in given) == list(range(1, len(given) + 1))
+        ids = {schema_id for _, schema_id in given}
+        assert len(ids) == len(given)
         for node in cluster.nodes.values():
             registry = Retrying(node.port)
-            assert registry.get(f"/subjects/shared/versions/{len(given)}")["id"] == len(given)
+            assert registry.get(f"/subjects/shared/versions/{len(given)}")["id"] == max(ids)
             pages = (registry.get(f"/schemas?offset={offset}") for offset in range(0, len(given) + 1, 1000))
             assert sorted((found["schema"], found["id"]) for page in pages for found in page) == sorted(given)
 
@@ -75,7 +76,7 @@ def test_a_node_without_a_replica_answers_and_never_denies_a_schema() -> None:
         assert {other.error("GET", "/schemas/ids/4"), other.refuses("new", '"int"')} <= {50003, 50004}
         assert other.get("/master_available") == {"master_available": False}
         resume(leader)
-        assert Retrying(other.port).register("new", '"int"') == 4
+        assert Retrying(other.port).register("new", '"int"') >= 4
 
 
 def test_the_topic_grows_and_another_registry_is_found_on_any_node() -> None:
@@ -101,9 +102,9 @@ def test_all_nodes_agree_after_an_unclean_election() -> None:
         registry.register("kept", '"int"')
         second.kill()
         leader_with(cluster, 1)
-        registry.register("lost", '"long"')
+        lost = registry.register("lost", '"long"')
         assert registry.get("/subjects") == ["kept", "lost"]
         first.kill()
         cluster.restart(second)
-        Retrying(second.port).register("new", '"bytes"')
+        assert Retrying(second.port).register("new", '"bytes"') > lost
         eventually("the reader has the new leader's log", lambda: registry.get("/subjects") == ["kept", "new"])

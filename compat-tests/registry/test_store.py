@@ -87,9 +87,61 @@ def test_compaction_brings_back_no_schema_and_frees_no_id(broker: Broker) -> Non
     assert (registry.get("/subjects?deleted=true"), registry.register("c", '"bytes"')) == (["a"], 3)
 
 
-def test_a_topic_with_several_partitions_is_not_taken_for_empty(broker: Broker) -> None:
+def test_further_partitions_do_no_harm_while_they_are_empty(broker: Broker) -> None:
     tool("topics", "--create", "--topic", "_schemas", "--partitions", 2, node=broker)
+    assert broker.registry.register("a", '"int"') == 1
+
+    produce(broker, "_schemas", [stored("b", 2, '"long"')], partition=1)
+    assert broker.registry.refuses("c", '"bytes"') == 50001
+    broker.restart()
     assert broker.registry.error("GET", "/subjects") == 50001
+
+
+def test_commands_that_would_break_the_topic_are_refused(broker: Broker) -> None:
+    broker.registry.register("a", '"int"')
+    assert "Leave this topic out" in tool("topics", "--alter", "--topic", ".*", "--partitions", 3, node=broker, check=False)
+    for change in ("--add-config cleanup.policy=delete", "--add-config cleanup.policy=[compact,delete]", "--delete-config cleanup.policy"):
+        assert "must keep cleanup.policy=compact" in tool("configs", "--alter", "--topic", "_schemas", *change.split(), node=broker, check=False)
+    assert broker.registry.register("b", '"long"') == 2
+
+
+def test_retention_leaves_the_schemas_alone(tmp_path: pathlib.Path) -> None:
+    settings = {"log.retention.ms": "1", "log.retention.check.interval.ms": "100", "log.initial.task.delay.ms": "0"}
+    with Broker(tmp_path, settings) as broker:
+        for topic in ("_schemas", "control"):
+            tool("topics", "--create", "--topic", topic, node=broker)
+            produce(broker, topic, [stored("a", 1, '"int"')])
+        until("retention has run", lambda: "control:0:1" in tool("get-offsets", "--topic", "control", "--time", -2, node=broker))
+        assert len(consume(broker, "_schemas")) == 1
+
+
+def test_no_id_is_given_again_after_the_topic_is_deleted(broker: Broker) -> None:
+    registry = broker.registry
+    produce(broker, "_schemas", [stored(":.foreign:a", 7, '"int"')])
+    assert [registry.register(name, record(name)) for name in "ab"] == [1, 2]
+
+    tool("topics", "--delete", "--topic", "_schemas", node=broker)
+    broker.restart()
+    assert [registry.register(name, '"long"') for name in ("c", ":.foreign:c")] == [3, 8]
+
+
+def test_no_id_is_given_again_after_a_restore(broker: Broker, tmp_path: pathlib.Path) -> None:
+    registry = broker.registry
+    store(broker, "backup", str(tmp_path / "backup"))
+    given = [registry.register("a", '"int"')]
+
+    for schema in ('"long"', '"bytes"'):
+        broker.kill()
+        broker.empty()
+        shutil.copytree(tmp_path / "backup", tmp_path / "data")
+        broker.restart()
+        given.append(registry.register("a", schema))
+    assert len(set(given)) == 3
+
+    broker.restart()
+    assert registry.register("b", '"string"') == given[-1] + 1
+    registry.ok("PUT", "/mode/lost", {"mode": "IMPORT"})
+    assert registry.register("lost", '"int"', id=given[0]) == given[0]
 
 
 def test_schemas_survive_a_kill_and_are_in_a_backup(broker: Broker, tmp_path: pathlib.Path) -> None:
@@ -106,7 +158,6 @@ def test_schemas_survive_a_kill_and_are_in_a_backup(broker: Broker, tmp_path: pa
     shutil.copytree(tmp_path / "backup", tmp_path / "data")
     broker.restart()
     assert [found["schema"] for found in registry.get("/schemas")] == schemas
-    assert registry.register("next", '"int"') == 5
 
 
 @pytest.mark.parametrize("repairs", [False, True])

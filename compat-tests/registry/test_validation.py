@@ -44,6 +44,17 @@ def test_only_ids_of_the_subject_get_in(broker: Broker, registry: Registry, name
     assert [value for _, value in consume(broker, name)] == taken
 
 
+def test_another_context_counts_only_through_an_alias(broker: Broker, registry: Registry, name: str) -> None:
+    create(broker, name, VALUES)
+    elsewhere = f":.{name}:{name}-value"
+    found = Registry(broker.port, NEW_FIELDS).ok("POST", f"/subjects/{elsewhere}/versions", {"schema": ORDER})
+    values = [framed(found["id"]), b"\x01" + uuid.UUID(found["guid"]).bytes + TEA]
+    assert [send(broker, name, value) for value in values] == [REFUSED, REFUSED]
+
+    registry.ok("PUT", f"/config/{name}-value", {"alias": elsewhere})
+    assert [send(broker, name, value) for value in values] == [None, None]
+
+
 def test_keys_have_their_own_switch(broker: Broker, registry: Registry, name: str) -> None:
     create(broker, name, KEYS)
     own = registry.register(f"{name}-key", ORDER)

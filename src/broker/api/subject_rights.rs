@@ -129,3 +129,28 @@ fn resource(scope: &str) -> Resource<'_> {
         name => Resource::Topic(name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::metadata::apply::apply;
+    use crate::cluster::metadata::format::FEATURE;
+    use crate::cluster::metadata::record::{Record, Replicas};
+    use crate::cluster::{Delta, PartitionState};
+
+    #[test]
+    fn another_registrys_topic_stays_closed_until_the_upgrade_is_finalised() {
+        let mut image = MetadataImage::default();
+        let mut waits_after = |record| {
+            apply(&mut image, &[record], &mut Delta::default()).unwrap();
+            waits_for_finalising(&image)
+        };
+        let level = |level| Record::FeatureLevelChanged { name: FEATURE.into(), level };
+        let replicas = || Replicas::from_iter([1]);
+        let partitions = vec![PartitionState::new(replicas(), replicas()).unwrap()];
+
+        assert!(!waits_after(level(5)));
+        assert!(waits_after(Record::TopicCreated { id: uuid::Uuid::max(), name: SCHEMAS_TOPIC.into(), partitions }));
+        assert!(!waits_after(level(6)));
+    }
+}
