@@ -92,7 +92,8 @@ def run_and_repeat(command: list[str], runner: str | None) -> Run:
         print(f"REPEATED {test}: {reason}", flush=True)
     if runner != "cargo":
         return run(command)
-    again = run([*command, "--", "--exact", *(test for test, _ in late)])
+    separator = [] if "--" in command else ["--"]
+    again = run([*command, *separator, "--exact", *(test for test, _ in late)])
     # A name that selects no test leaves its failure standing.
     return Run(again.output, first.passed + again.passed, max(again.failed, len(late) - again.passed))
 

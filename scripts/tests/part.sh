@@ -21,6 +21,11 @@ can_mount() {
     return "$status"
 }
 
+# The names of the Rust tests that mount a file system.
+mounting_tests() {
+    find tests/integration -name '*.rs' -exec awk -F '[ (]' '/^fn / { name = $2 } /SmallDisk::mount\(/ { print name }' {} +
+}
+
 # Runs a command that passes or fails as a whole.
 check() {
     local label="$1"
@@ -79,8 +84,9 @@ test_rust() {
         export CLUSTER_TRANSACTION_SEEDS="${CLUSTER_TRANSACTION_SEEDS:-1000}" PROPTEST_CASES="${PROPTEST_CASES:-5000}"
         export CLUSTER_BUCKET_SEEDS="${CLUSTER_BUCKET_SEEDS:-600}"
     fi
-    count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast
-    # A test that cannot mount says so and succeeds, because cargo has no other way.
+    local skipped=()
+    can_mount || mapfile -t skipped < <(mounting_tests)
+    count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast -- "${skipped[@]/#/--skip=}"
     if [ "$(id -u)" -ne 0 ]; then
         missing full-disk "it mounts a small file system, for which it needs root"
     elif ! can_mount; then

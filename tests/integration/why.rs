@@ -406,10 +406,7 @@ fn a_read_only_log_directory_is_reported_for_every_client() {
 
 #[test]
 fn a_nearly_full_disk_is_reported_for_every_client() {
-    let Some(disk) = SmallDisk::mount(64) else {
-        println!("NOT RUN: a_nearly_full_disk_is_reported_for_every_client needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(64);
     let http = format!("127.0.0.1:{}", free_port());
     let broker = Process::start(&disk.path().join("data"), &[("metrics.address", &http)]);
     let mut client = broker.client().named("writer");

@@ -22,12 +22,14 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// `None` if mounting is not allowed.
-    pub fn mount(mib: u32) -> Option<Self> {
+    /// Fails where mounting is not allowed. There, scripts/test.sh leaves out the tests that call this in their own body.
+    pub fn mount(mib: u32) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let size = format!("size={mib}m");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(folder.path()).output();
-        mounted.is_ok_and(|output| output.status.success()).then_some(Self { folder })
+        let is_mounted = mounted.as_ref().is_ok_and(|output| output.status.success());
+        assert!(is_mounted, "this test needs root, to mount a tmpfs: {mounted:?}");
+        Self { folder }
     }
 
     pub fn path(&self) -> &Path {
@@ -43,10 +45,7 @@ impl Drop for SmallDisk {
 
 #[test]
 fn a_full_disk_refuses_only_writes() {
-    let Some(disk) = SmallDisk::mount(64) else {
-        println!("NOT RUN: a_full_disk_refuses_only_writes needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(64);
     let data = disk.folder.path().join("data");
     let ballast = disk.folder.path().join("ballast");
     fs::write(&ballast, vec![7; 30 << 20]).unwrap();
@@ -94,10 +93,7 @@ fn a_full_disk_refuses_only_writes() {
 
 #[test]
 fn a_full_disk_is_emptied_by_deleting_topics() {
-    let Some(disk) = SmallDisk::mount(64) else {
-        println!("NOT RUN: a_full_disk_is_emptied_by_deleting_topics needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(64);
     let http = format!("127.0.0.1:{}", free_port());
     let broker = Process::start(&disk.path().join("data"), &[("metrics.address", &http)]);
     let mut client = broker.client();
@@ -126,10 +122,7 @@ fn a_full_disk_is_emptied_by_deleting_topics() {
 /// If old records may go, a full disk does not refuse new ones.
 #[test]
 fn a_full_disk_gives_up_its_oldest_records() {
-    let Some(disk) = SmallDisk::mount(64) else {
-        println!("NOT RUN: a_full_disk_gives_up_its_oldest_records needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(64);
     let broker = Process::start(&disk.path().join("data"), &[]);
     let mut client = broker.client();
     // Far more than the disk has: only the disk makes records go.
@@ -158,10 +151,7 @@ fn a_full_disk_gives_up_its_oldest_records() {
 /// Deleting them would not help for long, and nobody gets them back.
 #[test]
 fn other_programs_that_fill_the_disk_cost_few_records() {
-    let Some(disk) = SmallDisk::mount(512) else {
-        println!("NOT RUN: other_programs_that_fill_the_disk_cost_few_records needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(512);
     let broker = Process::start(&disk.path().join("data"), &[]);
     let mut client = broker.client();
     // Old records may go.

@@ -54,10 +54,7 @@ fn deleting_helps(broker: &Process, volume: &Path) {
 
 #[test]
 fn a_broker_starts_again_and_again_while_another_program_takes_all_free_space() {
-    let Some(disk) = SmallDisk::mount(256) else {
-        println!("NOT RUN: this test of a full volume needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(256);
     let (volume, data) = (disk.path(), disk.path().join("data"));
     let broker = start_with_records(&data);
     fill(volume);
@@ -86,10 +83,7 @@ fn a_broker_starts_again_and_again_while_another_program_takes_all_free_space() 
 
 #[test]
 fn a_closed_broker_starts_on_a_full_volume_and_the_store_commands_work_there() {
-    let Some(disk) = SmallDisk::mount(256) else {
-        println!("NOT RUN: this test of a full volume needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(256);
     let data = disk.path().join("data");
     let listeners = format!("SASL_SSL://127.0.0.1:{},CONTROLLER://127.0.0.1:{}", free_port(), free_port());
     let start = || {
@@ -116,10 +110,7 @@ fn a_closed_broker_starts_on_a_full_volume_and_the_store_commands_work_there() {
 /// As an older version leaves its folder.
 #[test]
 fn a_broker_starts_on_a_full_volume_without_any_reserve() {
-    let Some(disk) = SmallDisk::mount(256) else {
-        println!("NOT RUN: this test of a full volume needs root, to mount a tmpfs");
-        return;
-    };
+    let disk = SmallDisk::mount(256);
     let (volume, data) = (disk.path(), disk.path().join("data"));
     let broker = start_with_records(&data);
     assert_eq!(broker.terminate().0.code(), Some(0));
