@@ -638,6 +638,7 @@ fn open_stores(
         let mut options = StoreOptions::new(path);
         options.metrics = metrics.clone();
         options.on_failure = last_run::suspect;
+        options.accepts_lost_spool = !membership::is_alone(config);
         let tail = config.store_tail_memory();
         (options.cache_bytes, options.resting_cache_bytes) = (share(tail.most_bytes), share(tail.resting_bytes));
         options.spool_bytes = options.spool_bytes.min(options.cache_bytes as u64);

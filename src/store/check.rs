@@ -114,7 +114,7 @@ async fn note_lowest(store: &dyn LogStore, name: &'static [u8], offsets: &[(Loca
     receiver.await.unwrap_or(Err(StoreError::Closed))
 }
 
-fn mark_repaired(path: &Path) -> io::Result<()> {
+pub(crate) fn mark_repaired(path: &Path) -> io::Result<()> {
     let mut file = File::create(path.join(REPAIRED))?;
     writeln!(
         file,

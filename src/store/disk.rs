@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use super::check::mark_repaired;
 use super::folder::{Properties, damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
 use super::index::apply::{Applier, DeadFile};
 use super::index::table::Table;
@@ -39,7 +40,7 @@ use super::recovery::Recovery;
 use super::recovery::rebuild::open_index;
 use super::write::file_manager::FileManager;
 use super::write::queue::Shared;
-use super::write::spool::replay::replay;
+use super::write::spool::replay::{self, replay};
 use super::write::spool::{Backlog, Spool};
 use super::write::writer::Writer;
 use super::{
@@ -103,6 +104,7 @@ impl DiskStore {
         let store_id = properties.store_id;
         let borrowing = Arc::new(Borrowing::open(disk, &path).map_err(failed)?);
         let disk: Arc<dyn Disk> = borrowing.clone();
+        check_spool(&*disk, &options)?;
         replay(&*disk, &path, options.on_failure).map_err(refused)?;
         let (index, is_made_again) = open_index(&options, store_id, &*disk).map_err(refused)?;
         let opened_clean = take_clean_stop(&path).map_err(failed)? && !is_made_again;
@@ -237,6 +239,20 @@ impl Drop for DiskStore {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+/// Without the records of a lost spool, new records would get offsets that consumers have read already.
+fn check_spool(disk: &dyn Disk, options: &StoreOptions) -> Result<(), OpenError> {
+    let failed = |error| OpenError::Io { path: options.path.clone(), error };
+    if options.accepts_lost_spool || !replay::is_lost(disk, &options.path).map_err(failed)? {
+        return Ok(());
+    }
+    if !options.cut_damage {
+        return Err(OpenError::lost_spool(&options.path));
+    }
+
+    // The replay removes the only sign of the loss, and the repair may be killed after that.
+    mark_repaired(&options.path).map_err(failed)
 }
 
 fn bytes_of(runs: &[Run]) -> u64 {

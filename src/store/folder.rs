@@ -53,9 +53,21 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Whether the folder is fine, but not for this program now.
+    /// Whether the node must not start. After other errors it serves its other log directories.
     pub fn is_refusal(&self) -> bool {
-        matches!(self, Self::InUse { .. } | Self::NewerFormat { .. })
+        match self {
+            Self::InUse { .. } | Self::NewerFormat { .. } => true,
+            Self::Malformed { path, .. } => path.ends_with(SPOOL),
+            Self::Io { .. } | Self::Store { .. } => false,
+        }
+    }
+
+    pub(super) fn lost_spool(log_dir: &Path) -> Self {
+        let what = format!(
+            "this file was deleted after a crash, and it may have had the newest acknowledged records. Put it back, or give these records up with `ottla store repair {}`",
+            log_dir.display()
+        );
+        Self::Malformed { path: log_dir.join("records").join(SPOOL), what }
     }
 }
 

@@ -4,6 +4,7 @@ pub mod disk;
 mod folders;
 mod full_volume;
 mod kills;
+mod lost_spool;
 mod open_files;
 mod strays;
 

@@ -130,7 +130,7 @@ fn is_any_marked(directories: &[PathBuf]) -> Result<bool, MetaError> {
 }
 
 /// Whether the configuration names no other node: this one is the only voter and the only broker.
-fn is_alone(config: &BrokerConfig) -> bool {
+pub(super) fn is_alone(config: &BrokerConfig) -> bool {
     config.is_broker() && config.is_controller() && voters(config).len() <= 1
 }
 

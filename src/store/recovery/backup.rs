@@ -394,11 +394,13 @@ fn quiet_ends(all: &[&Records]) -> io::Result<Option<Vec<WrittenEnd>>> {
 /// Afterwards the record files have all that was acknowledged before the call.
 fn empty_spool(from: &Path) -> io::Result<()> {
     let records = from.join("records");
-    if !replay::is_in(&records) {
+    if !replay::is_in(&records) && !crate::folder::has_spool_mark(from) {
         return Ok(());
     }
     let disk = Folder::new(&records, true)?;
     match lock(from) {
+        // The backup would not show that records are missing.
+        Ok(_killed) if replay::is_lost(&disk, from)? => Err(io::Error::other(OpenError::lost_spool(from))),
         Ok(_killed) => replay::replay(&disk, from, |_| {}).map_err(io::Error::other),
         Err(OpenError::InUse { .. }) => replay::wait_until_drained(&disk, SPOOL_WAIT),
         Err(error) => Err(io::Error::other(error)),

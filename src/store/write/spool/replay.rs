@@ -113,6 +113,11 @@ pub(crate) fn replay(disk: &dyn Disk, path: &Path, on_loss: fn(&Path)) -> Result
     replayed.map_err(|error| StoreError::Io { file: SPOOL.into(), what: error.to_string() })
 }
 
+/// Whether the last process left a spool that is gone now. The caller has locked the log directory `path`.
+pub(crate) fn is_lost(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+    Ok(has_spool_mark(path) && if_found(disk.open_for_read(SPOOL, Through::Cache))?.is_none())
+}
+
 /// Whether this folder of record files has a spool.
 pub(crate) fn is_in(records: &Path) -> bool {
     records.join(SPOOL).exists()

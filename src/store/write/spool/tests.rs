@@ -19,6 +19,7 @@ const LOSS: &str = "loss";
 fn open(path: &Path) -> DiskStore {
     let options = StoreOptions {
         on_failure: |path| fs::write(path.join(LOSS), "").expect("a file"),
+        accepts_lost_spool: true,
         spool_from_bytes_per_s: 0,
         sync_step_bytes: u64::MAX,
         flush_bytes: u64::MAX,
@@ -108,6 +109,22 @@ fn a_torn_group_ends_the_replay() {
     let store = open(folder.path());
     assert_eq!(end_of(&store, local_id), end_offset - 1);
     assert_whole(&store, local_id, end_offset - 1);
+}
+
+#[test]
+fn a_store_does_not_open_without_its_spool_and_loses_nothing_if_that_is_put_back() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (local_id, end_offset) = killed(folder.path());
+    let spool = folder.path().join("records").join(SPOOL);
+    let away = folder.path().join("away");
+
+    fs::rename(&spool, &away).expect("rename");
+    for _ in 0..2 {
+        assert!(DiskStore::open(StoreOptions::new(folder.path())).err().expect("refused").is_refusal());
+    }
+
+    fs::rename(&away, &spool).expect("rename");
+    assert_whole(&open(folder.path()), local_id, end_offset);
 }
 
 /// Its groups have the same sequence numbers as those that were written after the start without it.
