@@ -8,6 +8,7 @@
 
 pub(super) mod apply;
 pub(super) mod copy;
+pub(super) mod flush;
 mod fresh;
 pub(super) mod keys;
 mod runs;
@@ -18,8 +19,8 @@ pub(super) mod values;
 use ahash::HashMap;
 use parking_lot::{Condvar, Mutex};
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, FlushOptions, IteratorMode,
-    LogLevel, Options, ReadOptions, WriteBatch, WriteOptions,
+    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, ErrorKind, IteratorMode, LogLevel, Options,
+    ReadOptions, WriteBatch, WriteOptions,
 };
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,7 +31,6 @@ use uuid::Uuid;
 use super::folder::note_damaged_index;
 use super::{LocalId, StateKind, StateRow, StoreError};
 use crate::types::blocking::SlowMutex;
-use crate::types::open_files::{check_descriptors, patiently};
 use copy::{AllRead, IndexCopy};
 use fresh::{Fresh, Rows};
 use keys::{MetaKey, MetaKind, RunKey, StateKey, partition_prefix};
@@ -40,6 +40,7 @@ use values::{FileValue, Malformed, PartitionValue, Position, RunValue, encode_de
 
 pub(super) const RUNS: &str = "runs";
 pub(super) const STATE: &str = "state";
+const FAMILIES: [&str; 3] = ["default", RUNS, STATE];
 
 /// At this size RocksDB would flush on its own. The writer flushes long before.
 const MEMTABLE_LIMIT_BYTES: usize = 512 * 1024 * 1024;
@@ -74,6 +75,7 @@ pub(super) struct Index {
     released: Condvar,
     may_pack: AtomicBool,
     is_recovered: AtomicBool,
+    background_errors: flush::BackgroundErrors,
 }
 
 /// Changes that wait for a flush of earlier ones.
@@ -119,14 +121,7 @@ impl Index {
     pub(super) fn open(path: &Path, cache_bytes: usize) -> Result<Self, StoreError> {
         let name = path.display().to_string();
         let error = |what: rocksdb::Error| StoreError::Io { file: name.clone(), what: what.to_string() };
-        let options = database_options().map_err(error)?;
-        let cache = Cache::new_lru_cache(cache_bytes);
-        let families = [
-            ColumnFamilyDescriptor::new("default", family_options(Options::default(), &cache)),
-            ColumnFamilyDescriptor::new(RUNS, family_options(options_for_runs().map_err(error)?, &cache)),
-            ColumnFamilyDescriptor::new(STATE, family_options(Options::default(), &cache)),
-        ];
-        let db = DB::open_cf_descriptors(&options, path, families).map_err(error)?;
+        let db = open_database(path, cache_bytes).map_err(error)?;
         let mut write_options = WriteOptions::default();
         write_options.disable_wal(true);
         let (copy, db, path) = (OnceLock::new(), Arc::new(db), path.to_owned());
@@ -142,6 +137,7 @@ impl Index {
             released: Condvar::new(),
             may_pack: AtomicBool::new(false),
             is_recovered: AtomicBool::new(false),
+            background_errors: flush::BackgroundErrors::default(),
         })
     }
 
@@ -322,43 +318,6 @@ impl Index {
         }
     }
 
-    /// Makes everything applied so far durable, in all column families at once. Without `wait`, RocksDB writes it in the background.
-    pub(super) fn flush(&self, wait: bool) -> Result<(), StoreError> {
-        let families = self.families_with(Rows::All)?;
-        let default = self.db.cf_handle("default");
-        let mut options = FlushOptions::default();
-        options.set_wait(wait);
-        let all: Vec<_> = [Some(families.runs), Some(families.state), default].into_iter().flatten().collect();
-        let _ = patiently(|| check_descriptors(&self.path));
-        self.db.flush_cfs_opt(&all, &options).map_err(|error| self.failed(error))?;
-        if let Some(copy) = self.copy.get() {
-            copy.mark();
-        }
-        Ok(())
-    }
-
-    /// Whether [`Self::flush`] would have to wait for descriptors.
-    pub(super) fn lacks_descriptors(&self) -> bool {
-        check_descriptors(&self.path).is_err()
-    }
-
-    /// Whether a flush still runs in the background.
-    pub(super) fn flush_pending(&self) -> Result<bool, StoreError> {
-        let families = self.families()?;
-        let property = "rocksdb.num-immutable-mem-table";
-        let waiting = [
-            self.db.property_int_value(property),
-            self.db.property_int_value_cf(families.runs, property),
-            self.db.property_int_value_cf(families.state, property),
-        ];
-        for count in waiting {
-            if count.map_err(|error| self.failed(error))?.unwrap_or(0) > 0 {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
-
     pub(super) fn position(&self) -> Result<Option<Position>, StoreError> {
         let found = self.db.get_pinned(MetaKey::Position.encode()).map_err(|error| self.failed(error))?;
         found.map(|bytes| Position::decode(&bytes)).transpose().map_err(|error| self.malformed(error))
@@ -476,9 +435,39 @@ impl Batch {
 
 /// Whether an error of RocksDB says that space, descriptors or memory are short. It has only the system's words for that.
 pub fn tells_of_shortage(error: &str) -> bool {
-    ["No space left on device", "Too many open files", "Cannot allocate memory"]
+    ["No space left on device", "Disk quota exceeded", "Too many open files", "Cannot allocate memory"]
         .iter()
         .any(|words| error.contains(words))
+}
+
+/// With `paranoid_checks`, RocksDB takes no writes after a flush that has met a full disk. So they are off, and [`flush`]
+/// judges the errors of background work.
+fn open_database(path: &Path, cache_bytes: usize) -> Result<DB, rocksdb::Error> {
+    let cache = Cache::new_lru_cache(cache_bytes);
+    let open = |paranoid_checks| {
+        let mut options = database_options()?;
+        options.set_paranoid_checks(paranoid_checks);
+        let families = [
+            ColumnFamilyDescriptor::new("default", family_options(Options::default(), &cache)),
+            ColumnFamilyDescriptor::new(RUNS, family_options(options_for_runs()?, &cache)),
+            ColumnFamilyDescriptor::new(STATE, family_options(Options::default(), &cache)),
+        ];
+        DB::open_cf_descriptors(&options, path, families)
+    };
+
+    let db = open(false)?;
+    if can_open_all_tables(&db) {
+        return Ok(db);
+    }
+
+    // Only with the checks does RocksDB say which file is missing or damaged.
+    drop(db);
+    open(true)
+}
+
+fn can_open_all_tables(db: &DB) -> bool {
+    let mut families = FAMILIES.iter().filter_map(|name| db.cf_handle(name));
+    families.all(|family| matches!(db.property_value_cf(family, "rocksdb.aggregated-table-properties"), Ok(Some(_))))
 }
 
 fn database_options() -> Result<Options, rocksdb::Error> {
@@ -516,7 +505,8 @@ fn family_options(mut options: Options, cache: &Cache) -> Options {
     options.set_compression_type(rocksdb::DBCompressionType::None);
     options.set_write_buffer_size(MEMTABLE_LIMIT_BYTES);
     options.set_arena_block_size(ARENA_BLOCK_BYTES);
-    options.set_max_write_buffer_number(6);
+    // At this limit RocksDB would wait for a flush that nobody begins.
+    options.set_max_write_buffer_number(2 * flush::MOST_FAILED_FLUSHES as i32);
     options.set_max_bytes_for_level_base(FIRST_LEVEL_BYTES);
     options.set_max_bytes_for_level_multiplier(LEVEL_GROWTH);
     options.set_target_file_size_base(FIRST_LEVEL_BYTES);

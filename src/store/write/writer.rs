@@ -109,6 +109,8 @@ pub(crate) struct Writer {
     checkpoint: Option<Checkpoint>,
     since_checkpoint_bytes: u64,
     last_checkpoint: Instant,
+    /// The space that the last flush needed. If it fails, the next one needs that, too.
+    last_flush_bytes: u64,
     dirty_since: Option<Instant>,
     /// Files without live runs. They can be deleted once the running flush has removed their rows.
     condemned: Vec<DeadFile>,
@@ -186,6 +188,7 @@ impl Writer {
             end,
             since_checkpoint_bytes: 0,
             last_checkpoint: Instant::now(),
+            last_flush_bytes: 0,
             dirty_since,
             condemned: Vec::new(),
             removing_bytes: 0,
@@ -485,6 +488,7 @@ impl Writer {
             || rests
             || self.dirty_since.is_some_and(|since| since.elapsed() >= 2 * interval)
             || (self.applier.has_dead_file() && self.last_checkpoint.elapsed() >= self.dead_file_wait())
+            || self.must_repeat_flush()?
         {
             self.checkpoint(false)?;
             self.file_manager.check_space();

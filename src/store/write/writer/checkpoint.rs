@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::{CHECKPOINT_BATCH_BYTES, Checkpoint, LogEnd, Writer};
 use crate::StoreError;
+use crate::index::flush::FlushState;
 use crate::index::values::Position;
 use crate::reclaim::mover::WriterLink;
 
@@ -24,6 +25,19 @@ impl Writer {
         (self.since_checkpoint_bytes >= options.flush_bytes).then(|| self.last_checkpoint + pause)
     }
 
+    /// Whether dead files wait for a flush that has failed. Without them, the next regular flush is soon enough.
+    pub(super) fn must_repeat_flush(&self) -> Result<bool, StoreError> {
+        Ok(!self.condemned.is_empty() && matches!(self.shared.index.flush_state()?, FlushState::Failed { .. }))
+    }
+
+    fn is_too_soon_after(&self, last_flush: FlushState) -> bool {
+        match last_flush {
+            FlushState::Done => false,
+            FlushState::Running => true,
+            FlushState::Failed { attempts } => self.last_checkpoint.elapsed() < Duration::from_secs(attempts),
+        }
+    }
+
     /// Flushes the index as it is now, after the record files are synced. Without `wait`, both happen in the background.
     pub(super) fn checkpoint(&mut self, wait: bool) -> Result<(), StoreError> {
         if wait {
@@ -32,21 +46,25 @@ impl Writer {
         }
         // Only one flush runs at a time. A memtable can hold far more than what arrives in the meantime.
         let hurry = self.applier.batch_bytes() >= 4 * CHECKPOINT_BATCH_BYTES;
-        if !wait && !hurry && (self.shared.index.flush_pending()? || self.shared.index.lacks_descriptors()) {
+        let last_flush = self.shared.index.flush_state()?;
+        if !wait && !hurry && (self.is_too_soon_after(last_flush) || self.shared.index.lacks_descriptors()) {
             return Ok(());
         }
-        let flush_bytes = 2 * self.applier.batch_bytes() as u64;
+        let left_bytes = if last_flush == FlushState::Done { 0 } else { self.last_flush_bytes };
+        let flush_bytes = left_bytes + 2 * self.applier.batch_bytes() as u64;
+        let frees_files = self.applier.has_dead_file() || !self.condemned.is_empty();
         // The disk may have filled up since the last look.
-        if wait || self.applier.has_dead_file() || self.shared.has_room_for(flush_bytes) {
+        if wait || frees_files || self.shared.has_room_for(flush_bytes) {
             self.shared.make_room_for(flush_bytes);
         }
         if !wait && !self.shared.has_room_for(flush_bytes) {
-            // On a full disk the flush would fail and make the index unusable. It happens later, when there is space.
+            // On a full disk the flush would fail. It happens later, when there is space.
             return Ok(());
         }
         let position = self.position();
         let dead = self.applier.checkpoint(&position)?;
         self.last_checkpoint = Instant::now();
+        self.last_flush_bytes = flush_bytes;
         self.since_checkpoint_bytes = 0;
         self.dirty_since = None;
         self.checkpoint = Some(Checkpoint { below: self.end.sequence, dead });

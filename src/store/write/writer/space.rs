@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Writer;
 use crate::StoreError;
+use crate::index::flush::FlushState;
 use crate::reclaim::adoption::Adoption;
 use crate::reclaim::move_jobs::Job;
 use crate::reclaim::mover::{Moved, WriterLink};
@@ -19,7 +20,7 @@ pub(super) const URGENT_WAIT: Duration = Duration::from_millis(250);
 impl Writer {
     /// Deletes dead files after the index on disk has no row for them. Counts their space until they are gone.
     pub(super) fn remove_condemned(&mut self) -> Result<(), StoreError> {
-        if !self.condemned.is_empty() && !self.shared.index.flush_pending()? {
+        if !self.condemned.is_empty() && self.shared.index.flush_state()? == FlushState::Done {
             let dead = std::mem::take(&mut self.condemned);
             dead.iter().for_each(|file| self.shared.reader.forget_file(file.file_id));
             self.file_manager.remove(dead);
