@@ -164,7 +164,7 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
         .enable_all()
         .build()
         .map_err(|source| NodeError::Io { what: "starting threads", source })?;
-    runtime.block_on(async {
+    let ended = runtime.block_on(async {
         let mut signals =
             Signals::listen().map_err(|source| NodeError::Io { what: "listening for signals", source })?;
         let node = tokio::select! {
@@ -198,7 +198,9 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
             }
         }
         Ok(())
-    })
+    });
+    logging::flush();
+    ended
 }
 
 /// Tasks that end when the node does.
@@ -261,6 +263,7 @@ impl Node {
         let channels = Arc::new(ChannelSecurity::new(&config)?);
         let server = Server::bind(&endpoints(&config.listeners, &channels), NetSettings::of(&config))?;
         let status = Status::new(Arc::clone(&config), server.limits(), server.memory(), channels.clone());
+        logging::register_metrics(&status.metrics);
         bucket::open(&status)?;
         let http = http::start(&status, channels.web_tls(&config)).await?;
         let beginning = Beginning { config, loggers, declared, identity, unusable, channels, server, status };

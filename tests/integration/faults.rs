@@ -1,5 +1,6 @@
 //! Faults outside the protocol: folders, ports, values, kills, full disks, flipped bits, signals.
 
+mod blocked_log;
 pub mod disk;
 mod folders;
 mod full_volume;

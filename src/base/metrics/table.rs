@@ -534,6 +534,8 @@ metrics! {
         "Threads of this process.";
     BUILD_INFO, "ottla_build_info", Gauge, ["version"], 1,
         "1, with the version of this program.";
+    LOG_LINES_DROPPED, "ottla_log_lines_dropped_total", Counter, [], 1,
+        "Log lines that were dropped because standard output did not take them.";
     REQUESTS_IN_WORK, "ottla_requests_in_work", Gauge, [], 1,
         "Requests in progress, including those that wait for data or for a group.";
     REQUEST_MEMORY_BYTES, "ottla_request_memory_bytes", Gauge, [], 1,

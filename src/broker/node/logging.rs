@@ -4,24 +4,35 @@
 //! own log.
 
 mod names;
+mod output;
 
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use thiserror::Error;
 use tracing::level_filters::LevelFilter;
 use tracing::subscriber::Interest;
 use tracing::{Metadata, Subscriber};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::layer::{Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, fmt, reload};
 
 use crate::api::request::audit;
 use crate::config::LogFormat;
+use crate::metrics::{self, table};
 use crate::types::log_levels::{LogLevel, Loggers, NotOurs, ROOT_LOGGER};
 use names::{CRATE, LoggerAsTarget, ROOMS, logger_of, modules_of};
+use output::Output;
+
+/// Global, as standard output and the subscriber are.
+static OUTPUT: OnceLock<Arc<Output>> = OnceLock::new();
+
+/// How long the end of the process waits for the log's reader.
+const LAST_LINES_WAIT: Duration = Duration::from_millis(500);
 
 /// Loggers that are no modules.
 const OTHERS: [&str; 1] = [audit::TARGET];
@@ -60,17 +71,42 @@ pub fn install(format: LogFormat) -> Result<Arc<dyn Loggers>, LogLevelsError> {
     };
     let (filter, handle) = reload::Layer::new(targets(&own));
     let seen = Seen::default();
+    let writer = match Output::start(io::stdout()) {
+        Ok(output) => BoxMakeWriter::new(Arc::clone(OUTPUT.get_or_init(|| output))),
+        // Without threads, the start fails at its next step.
+        Err(_) => BoxMakeWriter::new(io::stdout),
+    };
     let lines: Box<dyn Layer<_> + Send + Sync> = match format {
-        LogFormat::Plain => fmt::layer().with_ansi(io::stdout().is_terminal()).with_target(false).boxed(),
-        LogFormat::Json => {
-            fmt::layer().json().flatten_event(true).with_target(true).map_event_format(LoggerAsTarget).boxed()
+        LogFormat::Plain => {
+            fmt::layer().with_writer(writer).with_ansi(io::stdout().is_terminal()).with_target(false).boxed()
         }
+        LogFormat::Json => fmt::layer()
+            .with_writer(writer)
+            .json()
+            .flatten_event(true)
+            .with_target(true)
+            .map_event_format(LoggerAsTarget)
+            .boxed(),
     };
     // A program that calls `node::run` may already have set up a log.
     match tracing_subscriber::registry().with(filter).with(lines).with(seen.clone()).try_init() {
         Ok(()) => Ok(Arc::new(OwnLog { handle, own: Mutex::new(own), seen })),
         Err(_) => Ok(Arc::new(OthersLog)),
     }
+}
+
+/// Call this before the process ends.
+pub fn flush() {
+    if let Some(output) = OUTPUT.get() {
+        output.drain(LAST_LINES_WAIT);
+    }
+}
+
+pub fn register_metrics(registry: &metrics::Registry) {
+    registry.on_scrape(|scrape| {
+        let dropped_lines = OUTPUT.get().map_or(0, |output| output.dropped_lines());
+        scrape.set(&table::LOG_LINES_DROPPED, &[], dropped_lines as f64);
+    });
 }
 
 /// Levels from a list such as `info,ottla.net=debug`. Other loggers keep their defaults. The level for the root is

@@ -33,6 +33,7 @@ impl Came {
     /// Ends the process at once, with the exit code that shells use for the signal. Not with `std::process::exit`,
     /// which would destroy data that RocksDB's threads still use.
     pub(super) fn leave(self) -> ! {
+        super::logging::flush();
         signal_hook::low_level::exit(128 + self.number)
     }
 }
