@@ -9,6 +9,7 @@ use super::why::readable;
 use crate::api::Broker;
 use crate::cluster::{Cluster, Formation, PartitionState};
 use crate::metrics::{Registry, table};
+use crate::types::BrokerId;
 
 /// The steps of a start, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +42,9 @@ enum Stage {
     Stopping,
 }
 
-/// How long a node that has started may be unready because its replicas lag. After that, other problems of the cluster must not keep clients away from it.
-const MOST_CATCHING_UP: Duration = Duration::from_secs(600);
+/// How long a node that has started waits for partitions without a leader, and for replicas that a reassignment adds.
+/// Neither gets worse if the next node restarts, and both can last for days.
+const WAIT_FOR_OTHERS: Duration = Duration::from_secs(600);
 
 pub struct Progress {
     began: Instant,
@@ -117,11 +119,12 @@ impl Progress {
     /// After a start, a node is ready when its replicas are in sync again. Then the next node can be restarted without refused writes.
     fn catches_up(&self, since: Instant) -> Option<String> {
         let broker = self.broker.get()?;
-        if self.has_caught_up.load(Ordering::Relaxed) || since.elapsed() > MOST_CATCHING_UP {
+        if self.has_caught_up.load(Ordering::Relaxed) {
             return None;
         }
         let image = broker.cluster.image();
-        let lags = |state: &&PartitionState| state.replicas.contains(&broker.id) && !state.isr.contains(&broker.id);
+        let serves_for = since.elapsed();
+        let lags = |state: &&PartitionState| delays_readiness(state, broker.id, serves_for);
         let lagging = image.topics().flat_map(|topic| &topic.partitions).filter(lags).count();
         if lagging == 0 {
             self.has_caught_up.store(true, Ordering::Relaxed);
@@ -137,6 +140,33 @@ impl Progress {
             Stage::Starting(_) => 2.0,
             Stage::Serving { .. } => 3.0,
             Stage::Stopping => 7.0,
+        }
+    }
+}
+
+fn delays_readiness(state: &PartitionState, node: BrokerId, serves_for: Duration) -> bool {
+    let lags = state.replicas.contains(&node) && !state.isr.contains(&node);
+    let is_added = state.rare.as_ref().is_some_and(|rare| rare.adding_replicas.contains(&node));
+    let copies_what_it_missed = state.has_leader() && !is_added;
+    lags && (copies_what_it_missed || serves_for <= WAIT_FOR_OTHERS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::NO_LEADER;
+
+    #[test]
+    fn a_replica_that_catches_up_delays_readiness_for_as_long_as_it_takes() {
+        let day = Duration::from_secs(86_400);
+        let led = PartitionState::new([1, 2].into_iter().collect(), [1].into_iter().collect()).unwrap();
+        assert_eq!([1, 2, 3].map(|node| delays_readiness(&led, node, day)), [false, true, false]);
+
+        let leaderless = PartitionState { leader: NO_LEADER, ..led.clone() };
+        let mut reassigned = led;
+        reassigned.rare.get_or_insert_default().adding_replicas.push(2);
+        for state in [leaderless, reassigned] {
+            assert!(delays_readiness(&state, 2, Duration::ZERO) && !delays_readiness(&state, 2, day));
         }
     }
 }
