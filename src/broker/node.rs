@@ -20,6 +20,7 @@ mod membership;
 #[cfg(test)]
 mod share_tests;
 mod signals;
+mod stalls;
 mod started;
 mod systemd;
 mod upkeep;
@@ -189,9 +190,14 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
         info!(signal = signal.name, "stopping");
         systemd::notify_stopping();
         let stopping = Instant::now();
+        let hung_disk = stalls::blocks_stop(Arc::clone(&node.broker));
         // A second signal ends the process at once.
         tokio::select! {
             () = node.stop() => info!(took_ms = stopping.elapsed().as_millis(), "stopped"),
+            sentence = hung_disk => {
+                error!("{sentence}: exiting at once; the next start recovers");
+                signal.leave()
+            }
             signal = signals.next() => {
                 warn!(signal = signal.name, "asked to stop again: exiting at once; the next start recovers");
                 signal.leave()
@@ -424,6 +430,7 @@ impl Node {
             .run(),
         );
         tasks.spawn(Replicator { replicas, cluster, leaders, options }.run());
+        stalls::watch(&broker, &mut tasks);
         tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
         if config.is_broker() {
             tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));

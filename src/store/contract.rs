@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use std::path::Path;
+use std::time::Duration;
 
 use crate::types::piece::Piece;
 use crate::{
@@ -32,6 +33,11 @@ pub trait StoreStatus: Send + Sync + 'static {
     /// Whether appends are refused now, but will soon be accepted.
     fn awaits_space(&self) -> bool {
         false
+    }
+
+    /// For how long the disk has hung, if that is `limit` or more. Somebody must ask at least once a second.
+    fn stall(&self, _limit: Duration) -> Option<Duration> {
+        None
     }
 
     /// How many writes wait for the writer.

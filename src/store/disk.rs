@@ -23,7 +23,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::check::mark_repaired;
 use super::folder::{Properties, damaged_index, forget_damaged_index, lock, read_or_make_properties, take_clean_stop};
@@ -272,6 +272,11 @@ impl StoreStatus for DiskStore {
         self.shared.health()
     }
 
+    fn stall(&self, limit: Duration) -> Option<Duration> {
+        // Failed writes are not counted as ended.
+        self.shared.timers.stall(limit).filter(|_| self.shared.read_only().is_none())
+    }
+
     fn path(&self) -> &Path {
         &self.shared.path
     }
@@ -323,6 +328,7 @@ impl LogStore for DiskStore {
     fn read(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>> {
         let shared = self.shared.clone();
         self.pool.run(move || {
+            let _running = shared.timers.reads.run();
             let runs = shared.reader.read(&request)?;
             shared.options.metrics.read_from_disk_bytes.increment(bytes_of(&runs));
             Ok(runs)
@@ -332,6 +338,7 @@ impl LogStore for DiskStore {
     fn read_once(&self, request: ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>> {
         let shared = self.shared.clone();
         self.pool.run(move || {
+            let _running = shared.timers.reads.run();
             let read = shared.reader.read_once(&request);
             read.inspect(|runs| shared.options.metrics.read_from_disk_bytes.increment(bytes_of(runs)))
         })
@@ -343,13 +350,18 @@ impl LogStore for DiskStore {
         mut select: Box<dyn Select>,
     ) -> BoxFuture<Result<Vec<Piece>, StoreError>> {
         let shared = self.shared.clone();
-        self.pool.queue(move || match shared.reader.read_parts(&request, &mut *select) {
-            Ok((parts, ahead)) => {
-                let bytes = parts.iter().map(|part| part.len() as u64).sum();
-                shared.options.metrics.read_from_disk_bytes.increment(bytes);
-                (Ok(parts), ahead.map(|ahead| move || shared.reader.load_ahead(ahead)))
+        self.pool.queue(move || {
+            let running = shared.timers.reads.run();
+            let read = shared.reader.read_parts(&request, &mut *select);
+            drop(running);
+            match read {
+                Ok((parts, ahead)) => {
+                    let bytes = parts.iter().map(|part| part.len() as u64).sum();
+                    shared.options.metrics.read_from_disk_bytes.increment(bytes);
+                    (Ok(parts), ahead.map(|ahead| move || shared.reader.load_ahead(ahead)))
+                }
+                Err(error) => (Err(error), None),
             }
-            Err(error) => (Err(error), None),
         })
     }
 
@@ -494,8 +506,12 @@ impl StoreAdmin for DiskStore {
     }
 
     fn close(&self) -> BoxFuture<Result<(), StoreError>> {
+        let shared = self.shared.clone();
         match self.shared.close() {
-            Some(closed) => Box::pin(async move { closed.await.unwrap_or(Err(StoreError::Closed)) }),
+            Some(closed) => Box::pin(async move {
+                let _running = shared.timers.syncs.run();
+                closed.await.unwrap_or(Err(StoreError::Closed))
+            }),
             None => Box::pin(async { Ok(()) }),
         }
     }
@@ -507,7 +523,6 @@ mod tests {
     use super::*;
     use crate::RecordStore;
     use crate::folder::PROPERTIES;
-    use std::time::Duration;
 
     const SCAN_BYTES: usize = 1024 * 1024;
 

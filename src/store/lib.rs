@@ -27,6 +27,7 @@ mod reclaim;
 mod recovery;
 #[cfg(any(test, feature = "testing"))]
 pub mod sim;
+pub mod stall;
 pub mod telemetry;
 mod write;
 

@@ -248,6 +248,7 @@ broker_fields! {
     recovery_wait_ms: i64 = "ottla.recovery.wait.ms";
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
+    disk_stall_timeout_ms: i64 = "ottla.disk.stall.timeout.ms";
     http_host_names: Vec<String> = "ottla.http.host.names";
     http_login_required: bool = "ottla.http.login.required";
     registry_enable: bool = "ottla.registry.enable";

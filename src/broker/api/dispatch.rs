@@ -66,6 +66,9 @@ impl Dispatch for Dispatcher {
             let answer = answer_node(Arc::clone(&self.broker), Arc::clone(connection), parsed, frame, memory);
             return Begun::alone(answer);
         }
+        if scope != Scope::Controller && self.broker.cluster.is_stale() {
+            return refuse(CloseReason::StaleMetadata);
+        }
         let context = RequestContext {
             connection: Arc::clone(connection),
             api_key: parsed.api_key,

@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 
 use super::Status;
 use super::why::{self, readable};
+use crate::api::Broker;
 use crate::net::settings::{BODY_GRACE, BODY_TIME};
 use crate::store::Health;
 
@@ -17,6 +18,9 @@ const MEMORY_STALL: Duration = BODY_GRACE.saturating_add(BODY_TIME).saturating_m
 
 /// The broker is unhealthy if a new task does not begin for this long. Then it serves no client either.
 const WORKER_STALL: Duration = Duration::from_secs(30);
+
+/// With less free space, a log directory may be unable to make its next record file.
+const NO_SPACE_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Whether something is fine, and if not, why.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -66,6 +70,27 @@ impl WorkerCheck {
     }
 }
 
+pub fn stall_limit(broker: &Broker) -> Duration {
+    Duration::from_millis(broker.config().disk_stall_timeout_ms.unsigned_abs())
+}
+
+/// A sentence for each log directory that hangs, and for the metadata log.
+pub fn hung_disks(broker: &Broker) -> Vec<String> {
+    let limit = stall_limit(broker);
+    // Writes also wait on a volume without any space, and a restart would not help there.
+    let stores = broker
+        .replicas
+        .stores()
+        .iter()
+        .filter(|store| !store.space().is_ok_and(|space| space.usable_bytes < NO_SPACE_BYTES));
+    let stores = stores
+        .filter_map(|store| store.stall(limit).map(|time| (format!("log directory {}", store.path().display()), time)));
+    let metadata = broker.cluster.stall(limit).map(|time| ("the metadata log".to_owned(), time));
+
+    let sentence = |(what, time)| format!("the disk of {what} has not answered for {}", readable(time));
+    stores.chain(metadata).map(sentence).collect()
+}
+
 impl Status {
     /// Good as long as a restart would not help.
     pub fn health(&self) -> Condition {
@@ -87,7 +112,11 @@ impl Status {
         let stalled = self.workers.stalled_for();
         let workers =
             (stalled > WORKER_STALL).then(|| format!("no worker thread has been free for {}", readable(stalled)));
-        Condition { reasons: reasons.chain(memory).chain(workers).collect() }
+        let disks = self.progress.broker().map(|broker| hung_disks(broker)).unwrap_or_default();
+        let is_stale = self.progress.broker().is_some_and(|broker| broker.cluster.is_stale());
+        let metadata =
+            is_stale.then(|| "this node lacks metadata because it could not write its metadata log".to_owned());
+        Condition { reasons: reasons.chain(disks).chain(metadata).chain(memory).chain(workers).collect() }
     }
 
     /// Problems that a restart would not solve.

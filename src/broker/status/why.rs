@@ -20,6 +20,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use super::few_replicas;
+use super::health::hung_disks;
 use super::lag::Lags;
 use super::losses::{Danger, Loss, Losses};
 use super::shared_addresses::{DIFFERENT_ADDRESSES, shared_addresses};
@@ -251,6 +252,9 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
             )),
         }
     }
+    findings.extend(hung_disks(broker).into_iter().map(|sentence| {
+        Finding::new("hung_disk", sentence, "check the disk; the broker goes on by itself when it answers")
+    }));
     findings.extend(broker.cluster.wrong_clocks().into_iter().map(|sentence| {
         Finding::new("wrong_clock", sentence, "set the clocks of both machines, for example with NTP")
     }));

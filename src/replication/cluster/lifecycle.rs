@@ -300,6 +300,11 @@ impl Cluster {
                 let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.leaves.load(Ordering::Relaxed)) else {
                     return;
                 };
+                if cluster.is_stale() {
+                    // The quorum fences this broker, and others lead its partitions.
+                    sleep(AFTER_LAPSE).await;
+                    continue;
+                }
                 match cluster.beat(epoch, false).await {
                     Ok(false) => {}
                     Ok(true) => {

@@ -28,6 +28,7 @@ pub mod metadata;
 mod producer_ids;
 pub mod quorum;
 mod schema_ids;
+mod stall;
 #[cfg(test)]
 mod tests;
 mod voter;
@@ -58,6 +59,7 @@ pub use quorum::status::{QuorumStatus, ReplicaStatus};
 use crate::cluster::quorum::storage::QuorumStorage;
 use crate::security::sasl::first_users::FirstUser;
 use crate::security::sasl::{ScramCredential, ScramHash};
+use crate::store::stall::StallTimer;
 use crate::types::BrokerId;
 use crate::types::lease::Lease;
 use crate::types::task::JoinSet;
@@ -217,6 +219,8 @@ pub struct Cluster {
     /// Whether this broker has begun to leave the cluster: it sends no more heartbeats.
     leaves: AtomicBool,
     lease: Arc<Lease>,
+    log_writes: Arc<StallTimer>,
+    is_stale: AtomicBool,
     producer_ids: producer_ids::ProducerIds,
     /// SCRAM users that the configuration and `kafka-storage format` gave this node.
     first_users: Vec<FirstUser>,
@@ -255,6 +259,7 @@ impl Cluster {
             configured: Arc::new(voters.clone()),
             addresses: Arc::default(),
         };
+        let log_writes = store.as_ref().map(|store| store.stall_timer()).unwrap_or_default();
         let mut tasks = JoinSet::new();
         let (late_voter, early_users, mut comparison) = (Arc::new(OnceLock::new()), Arc::<EarlyUsers>::default(), None);
         let (first_part, voters): (_, Voters) = match store {
@@ -321,6 +326,8 @@ impl Cluster {
             configured_address,
             leaves: AtomicBool::new(false),
             lease: Arc::new(Lease::new(Duration::from_millis(timing.session_ms))),
+            log_writes,
+            is_stale: AtomicBool::new(false),
             producer_ids,
             first_users,
             failed_isr_changes: AtomicU64::new(0),

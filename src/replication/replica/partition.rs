@@ -563,6 +563,9 @@ impl Partition {
             // Another broker may lead, and would not have the records.
             return Err(self.not_leader());
         }
+        if origin == AppendOrigin::Client {
+            self.pending_changes.stalled.check(&self.log)?;
+        }
         let config = self.config.load();
         let needed = self.min_in_sync().min(leadership.replicas);
         let waits_for_all = matches!(acks, Acks::All | Acks::AllUnsynced);

@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use super::gathered::Gathered;
+use super::stalls::Stalled;
 use crate::types::TopicIdPartition;
 
 #[derive(Debug, Default)]
@@ -11,6 +12,8 @@ pub struct PendingChanges {
     pub change: Gathered<TopicIdPartition>,
     /// This broker cannot store their records ([`super::leaving`]).
     pub leave: Gathered<TopicIdPartition>,
+    /// The partitions in these log directories leave, too ([`super::stalls`]).
+    pub stalled: Stalled,
     /// This broker may have lost some of their records.
     pub lost: Gathered<TopicIdPartition>,
     /// Some of their records are damaged here ([`super::mender`]).

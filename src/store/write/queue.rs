@@ -19,6 +19,7 @@ use crate::read::Reader;
 use crate::reclaim::move_jobs::Moves;
 use crate::reclaim::mover::{Moved, WriterLink};
 use crate::reclaim::spare;
+use crate::stall::StallTimers;
 use crate::{Done, Durability, Health, LocalId, Space, StoreError, Write};
 
 /// The reason why a store is read-only after the writer has panicked.
@@ -83,6 +84,7 @@ pub(crate) struct Shared {
     pub table: Arc<Table>,
     pub reader: Arc<Reader>,
     pub moves: Arc<Moves>,
+    pub timers: StallTimers,
     queue: Mutex<Queue>,
     wake: Condvar,
     next_local_id: AtomicU64,
@@ -149,6 +151,7 @@ impl Shared {
             table,
             reader: Arc::new(reader),
             moves: Arc::default(),
+            timers: StallTimers::default(),
             queue: Mutex::new(queue),
             wake: Condvar::new(),
             next_local_id: AtomicU64::new(next_local_id),
@@ -234,6 +237,7 @@ impl Shared {
         };
         parts.accepted_offsets.accept(&writes, health)?;
         queue.bytes += record_bytes(&writes);
+        self.timers.writes.begin();
         queue.items.push(Item { writes, durability, done: Waiter::new(done) });
         Ok(())
     }

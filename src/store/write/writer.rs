@@ -408,6 +408,7 @@ impl Writer {
                 return Err(error);
             }
             self.shared.options.metrics.group_writes.record(group.done.len() as f64);
+            self.shared.timers.writes.end(group.done.len());
             group.done.into_iter().for_each(|waiter| waiter.tell(Ok(())));
         }
         Ok(())

@@ -34,6 +34,8 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "What people may do in the web console on the listeners for clients, within their rights. A broker that starts without a properties file has write, except in Kubernetes.";
     "ottla.disk.budget.bytes", Long, Is("-1"), AtLeast(-1.0), High, PerBroker, Works:
         "How much disk space records may use, in all log directories together. When it is full, the oldest records are deleted, first those that every active group has read. A topic that uses a bucket loses only its local copies. -1: the whole disk, less a reserve.";
+    "ottla.disk.stall.timeout.ms", Long, Is("20000"), AtLeast(1000.0), Low, ReadOnly, Works:
+        "How long a disk may complete none of the waiting writes or reads. Then other replicas take its partitions over until it answers, and /healthz fails.";
     "ottla.http.host.names", List, Is(""), LIST, Low, ReadOnly, Works:
         "More names by which browsers and proxies reach this node. Under other names, browsers get nothing from the console and the schema registry, and no names from metrics.address of a closed broker. The node knows localhost, the machine's name, those of its listeners, and all IP addresses.";
     "ottla.http.login.required", Boolean, Is("false"), Any, Medium, ReadOnly, Works:

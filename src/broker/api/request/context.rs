@@ -222,6 +222,8 @@ pub fn api_name(api_key: i16) -> String {
 pub enum CloseReason {
     #[error("the request does not parse: {0}")]
     Malformed(String),
+    #[error("this broker cannot write its metadata log, so clients must use the others; check its disk")]
+    StaleMetadata,
     #[error("{} is not supported", api_name(*.0))]
     UnsupportedApi(i16),
     #[error("{} version {api_version} is not supported, only {} to {}", api_name(*.api_key), .supported.start(), .supported.end())]

@@ -27,6 +27,7 @@ use tokio::sync::watch;
 
 use crate::store::Durability;
 use crate::store::spare;
+use crate::store::stall::StallTimer;
 use crate::store::{PREALLOCATED_BYTES, tells_of_shortage};
 use crate::types::open_files::check_descriptors;
 use torn::Found;
@@ -135,6 +136,11 @@ pub trait QuorumStorage: Send + Sync + 'static {
         self.write(vec![QuorumWrite::Slot(QuorumSlot::Restored, Vec::new())], Durability::Synced)
     }
 
+    /// Shows when writes hang.
+    fn stall_timer(&self) -> Arc<StallTimer> {
+        Arc::default()
+    }
+
     /// Whether writes are slow and need a thread of their own. If not, they run where they are called, as simulations need it.
     fn writes_slowly(&self) -> bool {
         true
@@ -188,6 +194,7 @@ pub struct DiskQuorumStore {
     db: RwLock<Option<DB>>,
     path: PathBuf,
     failed: AtomicBool,
+    writes: Arc<StallTimer>,
 }
 
 impl DiskQuorumStore {
@@ -196,7 +203,12 @@ impl DiskQuorumStore {
     /// # Errors
     /// When another process uses it, or when its data is damaged. A last write that is incomplete is not damage: nobody was told that it is on disk.
     pub fn open(path: &Path) -> Result<Self, QuorumStoreError> {
-        Ok(Self { db: RwLock::new(Some(Self::open_db(path)?)), path: path.to_owned(), failed: AtomicBool::new(false) })
+        Ok(Self {
+            db: RwLock::new(Some(Self::open_db(path)?)),
+            path: path.to_owned(),
+            failed: AtomicBool::new(false),
+            writes: Arc::default(),
+        })
     }
 
     fn open_db(path: &Path) -> Result<DB, QuorumStoreError> {
@@ -244,6 +256,7 @@ impl DiskQuorumStore {
         let failed =
             |error: rocksdb::Error| QuorumStoreError::Write { path: self.path.clone(), what: error.into_string() };
         let needed_bytes = batch.size_in_bytes() as u64 + WRITE_ROOM_BYTES;
+        let _running = self.writes.run();
         self.with_db(|db| spare::lend(self.directory(), needed_bytes, || db.write_opt(batch, &how)).map_err(failed))
     }
 
@@ -359,6 +372,10 @@ fn batch_of(writes: &[QuorumWrite]) -> WriteBatch {
 }
 
 impl QuorumStorage for DiskQuorumStore {
+    fn stall_timer(&self) -> Arc<StallTimer> {
+        Arc::clone(&self.writes)
+    }
+
     fn write(&self, writes: Vec<QuorumWrite>, durability: Durability) -> Result<(), QuorumStoreError> {
         if self.failed.load(Ordering::Acquire) {
             return Err(QuorumStoreError::ReadOnly { path: self.path.clone() });

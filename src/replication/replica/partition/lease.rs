@@ -20,7 +20,8 @@ impl Partition {
             return Ok(OffsetWait::Passed);
         }
         self.check(&leadership, -1)?;
-        Ok(if self.lease.is_over() { self.progress.committed.wait_for(last_offset + 1) } else { OffsetWait::Passed })
+        let may_have_successor = self.lease.is_over() || self.pending_changes.stalled.has(&self.log);
+        Ok(if may_have_successor { self.progress.committed.wait_for(last_offset + 1) } else { OffsetWait::Passed })
     }
 
     /// Ends writes that wait for followers in vain. Another broker may lead, and the producers should ask for it.
@@ -93,6 +94,16 @@ mod tests {
                 self.1.locate(&fetch).unwrap();
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_write_that_has_hung_needs_the_followers() {
+        let leader = Leader::new(3);
+        let offset = leader.write().unwrap();
+
+        leader.1.pending_changes.stalled.set(leader.1.log.place().store.path(), true);
+        assert!(leader.1.confirm_written(offset).unwrap().done().now_or_never().is_none());
+        assert!(leader.write().is_err());
     }
 
     #[tokio::test(start_paused = true)]

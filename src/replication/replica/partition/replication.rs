@@ -13,6 +13,7 @@ use crate::log::LogError;
 use crate::log::removal::Reason;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::followers::{Awaited, FollowerFetch, Followers};
+use crate::replica::stalls;
 use crate::replica::waiters::OffsetWait;
 use crate::store::BoxFuture;
 use crate::store::StoreError;
@@ -141,6 +142,10 @@ impl Partition {
     pub fn fetches_after(&self) -> Duration {
         if self.skips_archive() {
             return RECOVERY_CHECK;
+        }
+        if self.pending_changes.stalled.has(&self.log) {
+            // The leader of an idle partition would take it back into the ISR.
+            return stalls::CHECK_INTERVAL;
         }
         match self.listed.as_follower.load(Ordering::Relaxed) && self.replica_lag().is_some_and(|lag| lag > 0) {
             true => self.throttles.follower.wait(),

@@ -32,6 +32,7 @@ impl Writer {
 
     /// Has the helper thread make everything durable that is written so far.
     pub(super) fn begin_sync(&mut self) {
+        self.shared.timers.syncs.begin();
         self.file_manager.sync(self.to_sync());
         self.syncing = Some(Syncing { below: self.written_below(), bytes: self.unsynced_bytes });
     }
@@ -42,6 +43,7 @@ impl Writer {
             return Ok(());
         }
         let Some(synced) = self.file_manager.synced(wait) else { return Ok(()) };
+        self.shared.timers.syncs.end(1);
         let took = synced.map_err(|(file_id, error)| failed("syncing", file_id, &error))?;
         self.shared.options.metrics.synced(took);
         self.next_sync = Instant::now() + self.shared.options.sync_pause.max(SYNC_PAUSE * took);

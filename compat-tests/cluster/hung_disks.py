@@ -1,0 +1,81 @@
+"""Disks that hang without an error."""
+
+import pathlib
+import subprocess
+import urllib.error
+
+from load import Writer
+from losses import RECORDS, create, read, write
+from nodes import Cluster, Node, free_ports, until
+from replication import SHORT_SESSIONS, Load, in_sync, until_in_sync
+from runner import Schedule
+from status_pages import page
+
+# Followers that lag must not be what shrinks the ISR.
+SETTINGS = {**SHORT_SESSIONS, "ottla.disk.stall.timeout.ms": 3000, "replica.lag.time.max.ms": 300_000}
+
+
+def prepare(cluster: Cluster, node: Node, below: str) -> pathlib.Path:
+    """Returns a path. While it exists, the node's files in the folder `below` hang."""
+    library = cluster.folder / "hang.so"
+    switch = cluster.folder / "hangs"
+    subprocess.run(["cc", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_name("hang.c")], check=True)
+
+    node.within = ("env", f"LD_PRELOAD={library}", f"HANG_WHILE={switch}", f"HANG_BELOW={node.folder.name}/{below}/")
+    node.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
+    return switch
+
+
+def is_healthy(node: Node) -> bool:
+    try:
+        page(node, "/healthz")
+    except urllib.error.HTTPError:
+        return False
+    return True
+
+
+@Schedule(seconds=20)
+def test_a_node_with_a_hung_disk_hands_over_and_comes_back() -> None:
+    """Its metadata log hangs, too, so it does not hear of the new leaders."""
+    cluster = Cluster(settings=SETTINGS)
+    well, _, sick = cluster.nodes.values()
+    switch = prepare(cluster, sick, "data")
+    with cluster, Load(cluster, per_second=100):
+        create(well, "idle", "3:1:2")
+        write(well, "idle", "before")
+
+        switch.touch()
+        until("it turns clients away", lambda: "it serves no clients" in sick.log)
+        until("it has left the ISR", lambda: set(in_sync(well) + in_sync(well, "idle")) == {2})
+        assert not is_healthy(sick)
+        write(well, "idle", "meanwhile")
+
+        switch.unlink()
+        until("it is healthy", lambda: is_healthy(sick))
+        until_in_sync(cluster, topic="idle")
+        assert read(sick, "idle", "meanwhile") == RECORDS
+
+
+@Schedule(seconds=15)
+def test_a_broker_with_a_hung_disk_leaves_the_isr_and_obeys_sigterm() -> None:
+    cluster = Cluster(voters=1, outside=1, settings=SETTINGS)
+    well, sick = cluster.nodes.values()
+    switch = prepare(cluster, sick, "data/records")
+    with cluster:
+        create(well, "records", "2:1")
+        write(well, "records", "before")
+
+        switch.touch()
+        writer = Writer("meanwhile", well.bootstrap, "records", 100).start()
+        try:
+            until("the other broker takes the records", lambda: writer.acked)
+        finally:
+            writer.stop()
+        assert not is_healthy(sick)
+        assert sick.stop() == 143
+
+        switch.unlink()
+        cluster.restart(sick)
+        until_in_sync(cluster, 2)
+        assert read(sick, "records", "before") == RECORDS
+        assert read(sick, "records", "meanwhile") == len(writer.acked)
