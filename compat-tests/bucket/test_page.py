@@ -10,10 +10,11 @@ from nodes import OTTLA, ROOT, eventually
 from runner import Schedule
 
 PAGE = (ROOT / "docs" / "bucket.md").read_text()
+PERMISSIONS = (ROOT / "docs" / "object-stores.md").read_text()
 
 
-def blocks(language):
-    return re.findall(f"```{language}\n(.*?)```", PAGE, re.DOTALL)
+def blocks(language, page=PAGE):
+    return re.findall(f"```{language}\n(.*?)```", page, re.DOTALL)
 
 
 def typed(site, commands):
@@ -25,7 +26,7 @@ def typed(site, commands):
 
 @Schedule(seconds=10)
 def test_the_commands_of_the_page(minio):
-    [policy], [properties] = blocks("json"), blocks("properties")
+    [policy], [properties] = blocks("json", PERMISSIONS), blocks("properties")
     os.environ.update(minio.minio.keys_for(policy.replace("my-records", minio.name)))
     settings = dict(line.split("=") for line in properties.replace("my-records", minio.name).splitlines())
     assert "ottla.bucket.endpoint" not in settings

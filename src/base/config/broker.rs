@@ -225,6 +225,7 @@ broker_fields! {
     bootstrap_file: Option<String> = "ottla.bootstrap.file";
     bucket_url: Option<String> = "ottla.bucket.url";
     bucket_endpoint: Option<String> = "ottla.bucket.endpoint";
+    bucket_addressing_style: String = "ottla.bucket.addressing.style";
     bucket_region: Option<String> = "ottla.bucket.region";
     bucket_interval_ms: i64 = "ottla.bucket.interval.ms";
     bucket_memory_bytes: i64 = "ottla.bucket.memory.bytes";

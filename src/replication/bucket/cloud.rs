@@ -2,9 +2,13 @@
 //!
 //! All work runs on threads of its own with a lower priority, so that hashing and TLS never delay producers.
 
+mod azure;
+mod checksum;
 mod clients;
+mod credentials;
 mod failure;
 mod folder;
+mod listing;
 mod location;
 mod profile;
 mod server;
@@ -43,7 +47,7 @@ const PROBES: &str = "probes/";
 
 enum Place {
     Folder(Arc<Folder>),
-    Server(Server),
+    Server(Box<Server>),
     /// The credentials are unusable. The node may still start, and serve what its disks have.
     Unusable(Failure),
 }
@@ -75,7 +79,9 @@ impl Cloud {
     ) -> Result<Self, String> {
         let place = match Location::parse(url, config)? {
             Location::Folder(root) => Place::Folder(Arc::new(Folder::new(root))),
-            Location::Server(address) => Server::new(address, variables).map_or_else(Place::Unusable, Place::Server),
+            Location::Server(address) => {
+                Server::new(address, variables).map(Box::new).map_or_else(Place::Unusable, Place::Server)
+            }
         };
         let threads = Threads::start().map_err(|error| format!("cannot start threads for the bucket: {error}"))?;
         Ok(Self {

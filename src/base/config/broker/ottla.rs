@@ -14,6 +14,8 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "ZooKeeper's dataDir and dataLogDir. If they are set, the first start on Kafka's log directories reads the metadata there, and no ZooKeeper has to run.";
     "ottla.bootstrap.file", String, Null, Any, Medium, ReadOnly, Works:
         "A YAML file that declares topics with their partitions and configurations. They are created at start, before clients are served. The variable OTTLA_BOOTSTRAP_FILE also sets this.";
+    "ottla.bucket.addressing.style", String, Is("auto"), OneOf(&["auto", "path", "virtual"]), Low, ReadOnly, Works:
+        "Where requests to S3 name the bucket: in the path, or in the host name (virtual). auto: in the host name at Amazon, and in the path at any other endpoint.";
     "ottla.bucket.backlog.bytes.per.second", Long, Is("104857600"), AtLeast(1.0), Low, ClusterWide, Works:
         "How fast a broker uploads records that it already had when it began to lead. There is no limit while its disk is nearly full.";
     "ottla.bucket.delete.interval.ms", Long, Is("300000"), AtLeast(1.0), Low, ReadOnly, Works:

@@ -1,15 +1,22 @@
 //! Sets up the library's client for each cloud, with the credentials from that cloud's usual places.
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
-use object_store::azure::{AzureConfigKey, MicrosoftAzure, MicrosoftAzureBuilder};
+use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
+use object_store::client::HttpConnector;
 use object_store::gcp::{GoogleCloudStorage, GoogleCloudStorageBuilder};
-use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
+use object_store::path::Path;
+use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, ObjectStoreExt, RetryConfig};
 use std::collections::BTreeMap;
 use std::error::Error;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::azure::Azure;
+use super::checksum::{ContentMd5, Md5Sum};
+use super::credentials::Renewing;
+use super::credentials::container::Container;
+use super::credentials::federation::ExternalAccount;
 use super::location::{Address, Provider};
 use super::profile::{Profile, ProfileKeys};
 use super::transport::Connector;
@@ -40,7 +47,7 @@ impl Variables {
         self.0.get(name).cloned()
     }
 
-    fn first(&self, names: &[&str]) -> Option<String> {
+    pub fn first(&self, names: &[&str]) -> Option<String> {
         names.iter().find_map(|name| self.get(name))
     }
 
@@ -52,16 +59,16 @@ impl Variables {
 }
 
 pub(super) enum Client {
-    S3(AmazonS3),
+    S3 { store: AmazonS3, without_bulk_delete: AmazonS3 },
     Google(GoogleCloudStorage),
-    Azure(MicrosoftAzure),
+    Azure(Azure),
 }
 
 impl Client {
     /// Adds to the address what only the environment says.
     pub fn new(address: &mut Address, variables: &Variables) -> Result<Self, Box<dyn Error>> {
         Ok(match address.provider {
-            Provider::S3 => Self::S3(s3(address, variables)?),
+            Provider::S3 => s3(address, variables)?,
             Provider::Google => Self::Google(google(address, variables)?),
             Provider::Azure => Self::Azure(azure(address, variables)?),
         })
@@ -69,18 +76,36 @@ impl Client {
 
     pub fn store(&self) -> &dyn ObjectStore {
         match self {
-            Self::S3(store) => store,
+            Self::S3 { store, .. } => store,
             Self::Google(store) => store,
-            Self::Azure(store) => store,
+            Self::Azure(Azure { store, .. }) => store,
+        }
+    }
+
+    /// `None` for S3, where the library sends a checksum.
+    pub async fn content_md5(&self, sum: Md5Sum) -> object_store::Result<Option<ContentMd5>> {
+        Ok(match self {
+            Self::S3 { .. } => None,
+            Self::Google(_) => Some(ContentMd5 { sum, signer: None }),
+            Self::Azure(azure) => Some(ContentMd5 { sum, signer: azure.signer().await? }),
+        })
+    }
+
+    /// Sends a plain DELETE, which every server has.
+    pub async fn delete_one(&self, path: Path) -> object_store::Result<()> {
+        match self {
+            Self::S3 { without_bulk_delete, .. } => without_bulk_delete.delete(&path).await,
+            Self::Google(store) => store.delete(&path).await,
+            Self::Azure(azure) => azure.delete(&path).await,
         }
     }
 
     /// The library keeps the credentials until they expire.
     pub async fn fetch_credentials(&self) -> object_store::Result<()> {
         match self {
-            Self::S3(store) => store.credentials().get_credential().await.map(drop),
+            Self::S3 { store, .. } => store.credentials().get_credential().await.map(drop),
             Self::Google(store) => store.credentials().get_credential().await.map(drop),
-            Self::Azure(store) => store.credentials().get_credential().await.map(drop),
+            Self::Azure(Azure { store, .. }) => store.credentials().get_credential().await.map(drop),
         }
     }
 }
@@ -90,7 +115,7 @@ fn options(address: &Address) -> ClientOptions {
     ClientOptions::new().with_allow_http(address.is_plaintext()).with_pool_idle_timeout(Duration::from_secs(15))
 }
 
-fn s3(address: &mut Address, variables: &Variables) -> Result<AmazonS3, Box<dyn Error>> {
+fn s3(address: &mut Address, variables: &Variables) -> Result<Client, Box<dyn Error>> {
     let profile = Profile::of(variables);
     let of_profile = profile.values();
     let setting = |names: &[&str], key: &str| variables.first(names).or_else(|| of_profile.get(key).cloned());
@@ -103,11 +128,12 @@ fn s3(address: &mut Address, variables: &Variables) -> Result<AmazonS3, Box<dyn 
         let pem = std::fs::read(&file).map_err(|error| format!("cannot read {file}, of AWS_CA_BUNDLE: {error}"))?;
         options = Certificate::from_pem_bundle(&pem)?.into_iter().fold(options, ClientOptions::with_root_certificate);
     }
-    // TLS protects the bytes on their way. Without it only SHA-256 does: servers ignore or refuse a checksum that they
-    // do not know, so only Amazon gets the cheap one.
+
+    // Servers ignore or refuse a checksum that they do not know. So only Amazon gets the cheap one, and the others the
+    // SHA-256 that is a part of the signature.
     let mut builder =
-        AmazonS3Builder::new().with_client_options(options).with_unsigned_payload(!address.is_plaintext());
-    if address.endpoint.is_none() {
+        AmazonS3Builder::new().with_client_options(options.clone()).with_unsigned_payload(address.is_amazon());
+    if address.is_amazon() {
         // Amazon's certificate does not cover a name with dots.
         let is_host_name = !address.name.contains(['.', '_']);
         builder = builder.with_checksum_algorithm(Checksum::CRC64NVME).with_virtual_hosted_style_request(is_host_name);
@@ -115,14 +141,25 @@ fn s3(address: &mut Address, variables: &Variables) -> Result<AmazonS3, Box<dyn 
     for (key, value) in variables.known("AWS_") {
         builder = builder.with_config(key, value);
     }
-    if let Some(endpoint) = &address.endpoint {
+    if let Some(is_virtual_hosted) = address.is_virtual_hosted {
+        builder = builder.with_virtual_hosted_style_request(is_virtual_hosted);
+    }
+    if let Some(endpoint) = address.s3_endpoint()? {
         builder = builder.with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
     }
+
     if let Some(keys) = profile_keys(profile, variables)? {
         builder = builder.with_credentials(Arc::new(keys));
+    } else if let Some(container) = Container::of(variables)? {
+        builder = builder.with_credentials(Renewing::new(container, &options)?);
     }
+
     let builder = builder.with_region(address.region.get_or_insert_with(|| "us-east-1".into()).as_str());
-    Ok(builder.with_bucket_name(&address.name).with_retry(RETRY).with_http_connector(Connector).build()?)
+    let builder = builder.with_bucket_name(&address.name).with_retry(RETRY).with_http_connector(Connector);
+    let store = builder.clone().build()?;
+    let without_bulk_delete =
+        builder.with_credentials(Arc::clone(store.credentials())).with_disable_bulk_delete(true).build()?;
+    Ok(Client::S3 { store, without_bulk_delete })
 }
 
 /// The order is that of Amazon's tools: variables, web identity, profile, container, instance. `None` leaves it to the library.
@@ -132,6 +169,10 @@ fn profile_keys(profile: Profile, variables: &Variables) -> Result<Option<Profil
         (true, false) => return Err("AWS_ACCESS_KEY_ID is set, but AWS_SECRET_ACCESS_KEY is not".into()),
         (false, true) => return Err("AWS_SECRET_ACCESS_KEY is set, but AWS_ACCESS_KEY_ID is not".into()),
         (false, false) if !has("AWS_WEB_IDENTITY_TOKEN_FILE") => {}
+        // The library would take the machine's role instead.
+        (false, false) if !has("AWS_ROLE_ARN") => {
+            return Err("AWS_WEB_IDENTITY_TOKEN_FILE is set, but AWS_ROLE_ARN is not".into());
+        }
         _ => return Ok(None),
     }
     let name = profile.name.clone();
@@ -149,7 +190,7 @@ fn profile_keys(profile: Profile, variables: &Variables) -> Result<Option<Profil
     }
 }
 
-fn google(address: &Address, variables: &Variables) -> object_store::Result<GoogleCloudStorage> {
+fn google(address: &Address, variables: &Variables) -> Result<GoogleCloudStorage, Box<dyn Error>> {
     let mut builder = GoogleCloudStorageBuilder::new().with_client_options(options(address));
     for (key, value) in variables.known("GOOGLE_") {
         builder = builder.with_config(key, value);
@@ -157,10 +198,13 @@ fn google(address: &Address, variables: &Variables) -> object_store::Result<Goog
     if let Some(endpoint) = &address.endpoint {
         builder = builder.with_base_url(endpoint);
     }
-    builder.with_bucket_name(&address.name).with_retry(RETRY).with_http_connector(Connector).build()
+    if let Some(account) = ExternalAccount::of(variables)? {
+        builder = builder.with_credentials(Renewing::new(account, &options(address))?);
+    }
+    Ok(builder.with_bucket_name(&address.name).with_retry(RETRY).with_http_connector(Connector).build()?)
 }
 
-fn azure(address: &mut Address, variables: &Variables) -> Result<MicrosoftAzure, Box<dyn Error>> {
+fn azure(address: &mut Address, variables: &Variables) -> Result<Azure, Box<dyn Error>> {
     let connection = variables.get("AZURE_STORAGE_CONNECTION_STRING").unwrap_or_default();
     let parts: BTreeMap<&str, &str> = connection.split(';').filter_map(|part| part.split_once('=')).collect();
     let setting =
@@ -172,7 +216,7 @@ fn azure(address: &mut Address, variables: &Variables) -> Result<MicrosoftAzure,
     address.check("AZURE_STORAGE_ENDPOINT", "ottla.bucket.region")?;
     // The library does not know the names that Azure's own tools read.
     let more = [
-        (AzureConfigKey::AccountName, Some(account)),
+        (AzureConfigKey::AccountName, Some(account.clone())),
         (AzureConfigKey::AccessKey, setting(&["AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_KEY"], "AccountKey")),
         (AzureConfigKey::SasKey, setting(&["AZURE_STORAGE_SAS_TOKEN"], "SharedAccessSignature")),
         (AzureConfigKey::MsiEndpoint, variables.get("IDENTITY_ENDPOINT")),
@@ -183,5 +227,13 @@ fn azure(address: &mut Address, variables: &Variables) -> Result<MicrosoftAzure,
     for (key, value) in variables.known("AZURE_").into_iter().chain(more) {
         builder = builder.with_config(key, value);
     }
-    Ok(builder.with_container_name(&address.name).with_retry(RETRY).with_http_connector(Connector).build()?)
+
+    let endpoint = builder.get_config_value(&AzureConfigKey::Endpoint);
+    let endpoint = endpoint.unwrap_or_else(|| format!("https://{account}.blob.core.windows.net"));
+    Ok(Azure {
+        store: builder.with_container_name(&address.name).with_retry(RETRY).with_http_connector(Connector).build()?,
+        account,
+        container_url: format!("{}/{}", endpoint.trim_end_matches('/'), address.name),
+        http: Connector.connect(&options(address))?,
+    })
 }

@@ -58,6 +58,11 @@ pub(super) fn says_missing(error: &object_store::Error) -> bool {
         .is_some_and(|refusal| refusal.status == 404 && matches!(&*refusal.code, "NoSuchKey" | "BlobNotFound"))
 }
 
+/// Whether the server has not answered, or wants to be asked later.
+pub(super) fn is_temporary(error: &object_store::Error) -> bool {
+    refusal(error).map_or_else(|| causes(error).any(|cause| cause.is::<HttpError>()), Refusal::is_temporary)
+}
+
 impl Address {
     fn subject(&self) -> String {
         match &self.endpoint {
@@ -143,6 +148,12 @@ impl Address {
             | (_, 301) => {
                 let wanted = other_region.unwrap_or("the bucket's region");
                 format!("is not in the region {own_region}: set ottla.bucket.region to {wanted}")
+            }
+            ("SecondLevelDomainForbidden" | "PathStyleDomainForbidden" | "VirtualHostDomainRequired", _) => {
+                "wants its name in the host name: set ottla.bucket.addressing.style=virtual".to_owned()
+            }
+            (_, 403) if message.contains("kms:") => {
+                "denies the use of its KMS key: grant kms:GenerateDataKey and kms:Decrypt".to_owned()
             }
             ("InvalidObjectState" | "BlobArchived", _) => {
                 "has moved an object to an archive class: restore it, and remove the lifecycle rule".to_owned()

@@ -1,7 +1,7 @@
 //! Parses the keys that say where the bucket is. Errors do not repeat a value, because it may hold a password.
 
 use object_store::path::Path;
-use std::net::Ipv6Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::path::PathBuf;
 
 use crate::config::BrokerConfig;
@@ -28,6 +28,8 @@ pub(super) struct Address {
     pub prefix: String,
     pub endpoint: Option<String>,
     pub region: Option<String>,
+    /// Whether the bucket's name goes into the host name. `None`: only at Amazon.
+    pub is_virtual_hosted: Option<bool>,
 }
 
 impl Location {
@@ -58,6 +60,10 @@ impl Location {
             prefix: if prefix == Path::default() { String::new() } else { format!("{prefix}/") },
             endpoint: config.bucket_endpoint.as_deref().map(|endpoint| endpoint.trim_end_matches('/').to_owned()),
             region: config.bucket_region.clone(),
+            is_virtual_hosted: match config.bucket_addressing_style.as_str() {
+                "auto" => None,
+                style => Some(style == "virtual"),
+            },
         };
         address.check("ottla.bucket.endpoint", "ottla.bucket.region")?;
         Ok(Self::Server(address))
@@ -76,6 +82,24 @@ impl Address {
             return Err(format!("{region} must be a name like eu-west-1"));
         }
         Ok(())
+    }
+
+    pub fn is_amazon(&self) -> bool {
+        self.provider == Provider::S3 && self.endpoint.is_none()
+    }
+
+    /// The endpoint as the library wants it: with the bucket's name, if that goes into the host name.
+    pub fn s3_endpoint(&self) -> Result<Option<String>, String> {
+        let parts = self.endpoint.as_deref().and_then(|endpoint| endpoint.split_once("://"));
+        let (Some((scheme, server)), Some(true)) = (parts, self.is_virtual_hosted) else {
+            return Ok(self.endpoint.clone());
+        };
+
+        let host = server.split([':', '/']).next().unwrap_or_default();
+        if host.starts_with('[') || host.parse::<Ipv4Addr>().is_ok() {
+            return Err("ottla.bucket.addressing.style=virtual needs an endpoint with a host name".into());
+        }
+        Ok(Some(format!("{scheme}://{}.{}", self.name, server.trim_end_matches('/'))))
     }
 
     pub fn is_plaintext(&self) -> bool {

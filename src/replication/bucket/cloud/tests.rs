@@ -1,5 +1,7 @@
 //! Tests on a real folder, and on a server on loopback that gives one answer. compat-tests has those with MinIO.
 
+mod providers;
+
 use parking_lot::Mutex;
 use std::fs;
 use std::path::Path;
@@ -44,6 +46,11 @@ struct Stub {
 
 /// Pauses before each MiB of a request.
 async fn slow_stub(answer: String, pause: Duration) -> Stub {
+    stub(pause, move |_, _| answer.clone()).await
+}
+
+/// `answer` gets the head and the body of each request.
+async fn stub(pause: Duration, answer: impl Fn(&str, &[u8]) -> String + Send + 'static) -> Stub {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let stub = Stub { endpoint: format!("http://{}", listener.local_addr().unwrap()), asked: Arc::default() };
     let asked = Arc::clone(&stub.asked);
@@ -53,11 +60,12 @@ async fn slow_stub(answer: String, pause: Duration) -> Stub {
             while socket.read_line(&mut head).await.unwrap() > 2 {}
             let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
             let mut body = vec![0; length.map_or(0, |text| text.parse::<usize>().unwrap())];
-            asked.lock().push(head);
+            asked.lock().push(head.clone());
             for part in body.chunks_mut(1 << 20) {
                 tokio::time::sleep(pause).await;
                 socket.read_exact(part).await.unwrap();
             }
+            let answer = answer(&head, &body);
             socket.write_all(answer.as_bytes()).await.unwrap();
             let _ = socket.read_u8().await;
         }

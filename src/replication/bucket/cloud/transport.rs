@@ -10,13 +10,18 @@ use object_store::client::{
     ReqwestConnector,
 };
 use object_store::{ClientOptions, PutPayload};
+use std::collections::HashMap;
 use std::io;
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::checksum::ContentMd5;
+use super::listing::Listing;
 use super::traffic::Counters;
+
+pub(super) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// How long a server may say nothing.
 const SILENCE: Duration = Duration::from_secs(10);
@@ -72,7 +77,10 @@ impl Refusal {
 
     pub fn is_temporary(&self) -> bool {
         matches!(self.status, 408 | 409 | 429 | 500 | 502..)
-            || matches!(&*self.code, "RequestTimeout" | "IncompleteBody" | "BadDigest" | "XAmzContentSHA256Mismatch")
+            || matches!(
+                &*self.code,
+                "RequestTimeout" | "IncompleteBody" | "BadDigest" | "Md5Mismatch" | "XAmzContentSHA256Mismatch"
+            )
     }
 }
 
@@ -80,6 +88,30 @@ impl Refusal {
 pub(super) fn one_line(text: &str) -> String {
     const MAX_CHARS: usize = 300;
     text.trim().chars().take_while(|c| !c.is_control()).take(MAX_CHARS).collect()
+}
+
+/// A request that the library does not make itself.
+pub(super) fn request(
+    method: &str,
+    url: &str,
+    headers: &[(&str, &str)],
+    body: String,
+) -> Result<HttpRequest, AnyError> {
+    let headers: HashMap<String, String> = headers.iter().map(|&(name, value)| (name.into(), value.into())).collect();
+    let mut request = HttpRequest::new(body.into());
+    *request.method_mut() = method.parse()?;
+    *request.uri_mut() = url.parse()?;
+    *request.headers_mut() = (&headers).try_into()?;
+    Ok(request)
+}
+
+pub(super) fn library_error(source: impl Into<AnyError>) -> object_store::Error {
+    object_store::Error::Generic { store: "bucket", source: source.into() }
+}
+
+/// An error after which the library does not repeat the request.
+pub(super) fn lasting(error: impl std::error::Error + Send + Sync + 'static) -> HttpError {
+    HttpError::new(HttpErrorKind::Unknown, error)
 }
 
 #[derive(Debug)]
@@ -120,7 +152,8 @@ impl AsRef<[u8]> for LastPart {
 impl Transport {
     /// While bytes are sent, the kernel ends a connection that stands still for 30 s (reqwest sets `TCP_USER_TIMEOUT`).
     /// So the time for the answer begins with the last byte.
-    async fn upload(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn upload(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        ContentMd5::add_header(&mut request)?;
         let (head, body) = request.into_parts();
         let size_bytes = body.content_length() as u64;
         let mut parts: Vec<Bytes> = HttpResponseBody::new(body).bytes_stream().try_collect().await?;
@@ -152,11 +185,15 @@ impl HttpService for Transport {
     {
         Box::pin(async move {
             let is_upload = request.method().as_str() == "PUT" && request.body().content_length() > 0;
+            let listing = Listing::asked_by(&request);
             let answer = if is_upload { self.upload(request).await } else { self.others.execute(request).await };
             let has_worked = answer.as_ref().is_ok_and(|response| response.status().is_success());
             let _ = COUNTERS.try_with(|counters| counters.count(has_worked));
             if has_worked {
-                return answer;
+                return match listing {
+                    Some(listing) => listing.clean(answer?).await,
+                    None => answer,
+                };
             }
             let refusal = Refusal::read(answer?).await;
             // The library repeats a request after the first kind, and not after the second.
