@@ -4,9 +4,11 @@
 //! they outlive a fetch that does not wait long enough. A block stays until somebody has read it to its end, or has not
 //! come for it. Otherwise many readers would push each other's blocks out, and none would get on.
 
+mod admission;
+
 use bytes::Bytes;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
@@ -18,6 +20,7 @@ use super::{Bucket, BucketError};
 use crate::types::budget::{Budget, Reservation};
 use crate::types::pace::Pace;
 use crate::types::{TopicIdPartition, task};
+use admission::Queued;
 
 /// The blocks to read ahead double with each one that a reader takes, up to this number.
 const MOST_AHEAD: usize = 32;
@@ -28,9 +31,11 @@ const LEAST_BLOCK_BYTES: usize = 32 * 1024;
 
 /// How long an unused block stays.
 const KEPT: Duration = Duration::from_secs(30);
-/// The same while others wait for memory. Also how long readers get an error before the bucket is asked again.
+/// The same while another reader has nothing for lack of memory. Also how long readers get an error before the bucket is asked again.
 const BRIEFLY: Duration = Duration::from_secs(2);
 const SWEEP: Duration = Duration::from_millis(500);
+/// While downloads wait for memory.
+const QUICK_SWEEP: Duration = Duration::from_millis(100);
 const LOGGED_EVERY: Duration = Duration::from_secs(10);
 /// Reports name so many lost objects, and for so long after a reader has last asked.
 const MOST_LOST: usize = 100;
@@ -60,13 +65,13 @@ pub enum Cold<T> {
 }
 
 #[derive(Clone, Debug)]
-pub struct Download(watch::Receiver<()>);
+pub struct Download(Arc<watch::Receiver<()>>);
 
 impl Download {
     /// It ends when the sender is dropped.
     fn begin() -> (watch::Sender<()>, Self) {
         let (running, receiver) = watch::channel(());
-        (running, Self(receiver))
+        (running, Self(Arc::new(receiver)))
     }
 
     /// For a reader that should ask again at once.
@@ -78,8 +83,13 @@ impl Download {
         self.0.has_changed().is_err()
     }
 
-    pub async fn ended(mut self) {
-        let _ = self.0.changed().await;
+    pub async fn ended(self) {
+        let _ = watch::Receiver::clone(&self.0).changed().await;
+    }
+
+    /// Whether a reader holds it, besides the cache. A fetch that has other records to return does not.
+    fn is_awaited(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 }
 
@@ -105,6 +115,8 @@ struct State {
     blocks: BTreeMap<Key, Slot>,
     /// Offsets whose block is being looked up in the footers, or could not be.
     searches: BTreeMap<Key, Cold<(BucketError, Instant)>>,
+    /// Downloads that wait for memory.
+    queue: VecDeque<Queued>,
     has_sweeper: bool,
     logged_at: Option<Instant>,
     /// By key.
@@ -153,7 +165,10 @@ impl Bucket {
         let mut state = self.cache.state.lock();
         if let Some((_, slot)) = state.slot(source, offset) {
             return match &slot.content {
-                Cold::Pending(download) => Cold::Pending(download.clone()),
+                Cold::Pending(download) => {
+                    slot.used_at = Instant::now();
+                    Cold::Pending(download.clone())
+                }
                 Cold::Ready(Err(error)) => Cold::Ready(Err(error.clone())),
                 Cold::Ready(Ok((loaded, _))) => {
                     slot.used_at = Instant::now();
@@ -196,9 +211,10 @@ impl Bucket {
         }
         let (key, ahead, next_offset) = (*key, std::mem::take(&mut slot.ahead), slot.end_offset);
         slot.is_consumed = end_offset >= next_offset;
-        if self.cache.memory.waiting() > 0 {
-            if slot.is_consumed {
+        if !state.queue.is_empty() {
+            if end_offset >= next_offset {
                 state.blocks.remove(&key);
+                state.admit(&self.cache.memory);
             }
         } else if ahead > 0 {
             let (bucket, source) = (Arc::clone(self), *source);
@@ -273,7 +289,7 @@ impl Bucket {
         if !is_plentiful() {
             state.blocks.retain(|_, slot| !slot.is_consumed);
         }
-        if ahead > 0 && !is_plentiful() {
+        if ahead > 0 && !(is_plentiful() && state.queue.is_empty()) {
             return false;
         }
         let (running, download) = Download::begin();
@@ -283,13 +299,10 @@ impl Bucket {
         self.need_sweeper(&mut state);
         let touches = |one: &&Aborted| one.first_offset < end_offset && one.last_offset >= block.base_offset;
         let aborted = footer.aborted.iter().filter(touches).copied().collect();
-        let (bucket, id, memory) = (Arc::clone(self), source.id, budget.try_reserve(bytes));
+        let (bucket, id, memory) = (Arc::clone(self), source.id, state.reserve(key, bytes, budget));
         task::spawn(async move {
             let cache = &bucket.cache;
-            let memory = match memory {
-                Some(memory) => memory,
-                None => cache.memory.reserve(bytes).await,
-            };
+            let Ok(memory) = memory.await else { return };
             let rate = || bucket.config.load().remote_fetch_max_bytes_per_second as f64;
             cache.pace.spend(block.bytes.into(), rate).await;
             let _turn = cache.downloads.acquire().await;
@@ -318,20 +331,22 @@ impl Bucket {
 
 /// Removes what nobody uses, until nothing is left.
 async fn sweep(bucket: Weak<Bucket>) {
+    let mut pause = SWEEP;
     loop {
-        sleep(SWEEP).await;
+        sleep(pause).await;
         let Some(bucket) = bucket.upgrade() else { return };
-        let kept = if bucket.cache.memory.waiting() > 0 { BRIEFLY } else { KEPT };
         let mut state = bucket.cache.state.lock();
         state.blocks.retain(|_, slot| match &slot.content {
             Cold::Pending(download) => !download.has_ended(),
-            Cold::Ready(Ok(_)) if !slot.is_consumed => slot.used_at.elapsed() < kept,
+            Cold::Ready(Ok(_)) if !slot.is_consumed => slot.used_at.elapsed() < KEPT,
             Cold::Ready(_) => slot.used_at.elapsed() < BRIEFLY,
         });
         state.searches.retain(|_, search| match search {
             Cold::Pending(download) => !download.has_ended(),
             Cold::Ready((_, failed_at)) => failed_at.elapsed() < BRIEFLY,
         });
+        state.review_queue(&bucket.cache.memory);
+        pause = if state.queue.is_empty() { SWEEP } else { QUICK_SWEEP };
         if state.blocks.is_empty() && state.searches.is_empty() {
             state.has_sweeper = false;
             return;

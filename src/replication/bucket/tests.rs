@@ -110,6 +110,36 @@ async fn more_readers_than_memory_download_each_block_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_reader_of_many_partitions_keeps_its_blocks_and_holds_nobody_up() {
+    let objects = Arc::default();
+    let mut unread = Vec::new();
+    for partition in 0..51 {
+        unread.push(chain(&objects, TopicIdPartition { partition, ..ID }, 1).await.1);
+    }
+    let mut other = unread.pop();
+    let bucket = open(&objects);
+
+    while !unread.is_empty() {
+        // A fetch is full with eight blocks.
+        let mut room = 8;
+        unread.retain(|source| {
+            let is_taken = room > 0 && matches!(bucket.cached(source, 0), Cold::Ready(Ok(_)));
+            if is_taken {
+                room -= 1;
+                bucket.consumed(source, 1, 1);
+            }
+            !is_taken
+        });
+        tokio::time::sleep(Duration::from_secs(8)).await;
+
+        if let Some(other) = other.take() {
+            assert_eq!(tokio::time::timeout(Duration::from_secs(1), read(&bucket, &other, 0)).await, Ok(Ok(0)));
+        }
+    }
+    assert_eq!(objects.requests().gets, 51 * 2 + 1, "each footer and block, and the one that made room");
+}
+
+#[tokio::test(start_paused = true)]
 async fn reading_goes_on_after_an_outage_and_ahead_of_the_reader() {
     let objects = Arc::default();
     let (_, source) = chain(&objects, ID, 3).await;
