@@ -123,6 +123,7 @@ const RULES: BatchRules = BatchRules {
     compacted: false,
     open_compressed: true,
     max_decompressed_bytes: 1 << 28,
+    max_decompressed_record_bytes: None,
     now_ms: NOW_MS,
 };
 

@@ -19,7 +19,7 @@ use uuid::Uuid;
 
 use crate::broker::Embedded;
 use crate::client::{
-    Client, FETCH, PLAIN, PRODUCE, batch, batch_at, decode, fetch_request, produce_request, topic_name,
+    Client, FETCH, PLAIN, PRODUCE, batch, batch_at, decode, fetch_request, lying_batch, produce_request, topic_name,
 };
 use crate::eventually;
 
@@ -333,4 +333,19 @@ fn every_connection_receives_the_address_that_it_used() {
     let port = broker.address().rsplit(':').next().unwrap();
     let metadata = Client::connect(&format!("127.0.0.2:{port}")).call(12, &MetadataRequest::default());
     assert_eq!((&*metadata.brokers[0].host, metadata.brokers[0].port), ("broker.example", 19092));
+}
+
+#[test]
+fn a_topic_limits_each_record_of_a_compressed_batch() {
+    const TIME_MS: i64 = 1_700_000_000_000;
+    let broker = Embedded::start(&[("ottla.record.validation", "headers")]);
+    let mut client = broker.client();
+    client.create_topic("limited", 1, &[("max.decompressed.message.bytes", "1000")]);
+
+    // The key and the other fields take ten bytes.
+    let records = |value_bytes: usize| vec![(TIME_MS, Bytes::from(vec![0; value_bytes])); 3];
+    let mut code_of = |batch| client.produce("limited", 0, batch).error_code;
+    assert_eq!(code_of(lying_batch(TIME_MS, &records(990))), 0);
+    assert_eq!(code_of(lying_batch(TIME_MS, &records(991))), ResponseError::InvalidRecord.code());
+    assert_eq!(code_of(batch_at(PLAIN, &records(991))), 0, "it is not compressed");
 }

@@ -57,7 +57,7 @@ static TABLE: &[ConfigKey] = keys! {
         "How long records of a tiered topic stay on the broker's own disks; -2 for retention.ms.";
     "max.compaction.lag.ms", Long, Is("9223372036854775807"), AtLeast(1.0), Medium, ClusterWide, Works:
         "The longest time until a record is compacted.";
-    "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1.0, 2_147_483_639.0), Medium, ClusterWide, Missing:
+    "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1.0, 2_147_483_639.0), Medium, ClusterWide, Works:
         "The maximum decompressed size of a record in a compressed batch.";
     "max.message.bytes", Int, Is("1048588"), AtLeast(0.0), Medium, ClusterWide, Works:
         "The maximum size of a record batch, after compression.";
@@ -185,6 +185,8 @@ pub struct TopicConfig {
     /// `None`: the disk has no limit of its own.
     pub local_retention_bytes: Option<u64>,
     pub local_retention_ms: Option<i64>,
+    /// Of one record in a compressed batch.
+    pub max_decompressed_message_bytes: i32,
     /// Includes the batch's header.
     pub max_message_bytes: i32,
     pub message_timestamp_type: TimestampType,
@@ -277,6 +279,7 @@ impl TopicConfig {
             flush_ms: take(&values, "flush.ms")?,
             local_retention_bytes: u64::try_from(take::<i64>(&values, "local.retention.bytes")?).ok(),
             local_retention_ms: Some(take::<i64>(&values, "local.retention.ms")?).filter(|ms| *ms >= 0),
+            max_decompressed_message_bytes: take(&values, "max.decompressed.message.bytes")?,
             max_message_bytes: take(&values, "max.message.bytes")?,
             message_timestamp_type,
             message_timestamp_before_max_ms: take(&values, "message.timestamp.before.max.ms")?,

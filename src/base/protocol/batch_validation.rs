@@ -32,6 +32,8 @@ pub struct BatchRules {
     pub open_compressed: bool,
     /// Maximum size of a decompressed batch.
     pub max_decompressed_bytes: usize,
+    /// `max.decompressed.message.bytes`: maximum size of one record in a compressed batch. `None`: only the batch has one.
+    pub max_decompressed_record_bytes: Option<usize>,
     /// The broker's current time.
     pub now_ms: i64,
 }
@@ -127,6 +129,7 @@ pub fn needs_records(header: &BatchHeader, rules: &BatchRules) -> bool {
             || (header.max_timestamp_ms != NO_TIMESTAMP && out_of_range(header.max_timestamp_ms, rules)));
     rules.open_compressed
         || rules.compacted
+        || rules.max_decompressed_record_bytes.is_some()
         || header.timestamp_type() == TimestampType::LogAppendTime
         || from_the_header_out_of_range
 }
@@ -142,6 +145,9 @@ fn walk(batch: &BatchView<'_>, rules: &BatchRules) -> Result<Walked, BatchError>
     let mut refused = Vec::new();
     let mut reason = RecordsRefused::InvalidRecord;
     let mut records = RecordReader::new(batch, rules.max_decompressed_bytes)?;
+    if let Some(max_bytes) = rules.max_decompressed_record_bytes {
+        records.limit_compressed_records(max_bytes);
+    }
     while let Some(record) = records.next() {
         let record = record?;
         if let Some((why, message)) = refuse(&record, batch.header.timestamp_type(), rules) {

@@ -23,6 +23,7 @@ fn rules() -> BatchRules {
         compacted: false,
         open_compressed: false,
         max_decompressed_bytes: ROOM,
+        max_decompressed_record_bytes: None,
         now_ms: NOW_MS,
     }
 }

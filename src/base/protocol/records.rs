@@ -139,7 +139,7 @@ impl Base {
 
 enum Source<'a> {
     Plain(&'a [u8]),
-    Packed(Box<Unpacker<'a>>),
+    Packed { unpacker: Box<Unpacker<'a>>, max_record_bytes: usize },
 }
 
 pub struct RecordReader<'a> {
@@ -161,9 +161,19 @@ impl<'a> RecordReader<'a> {
             Compression::None => Source::Plain(batch.payload()),
             // After compaction, a batch may have a header but no records, so there is nothing to decompress.
             _ if header.record_count == 0 => Source::Plain(&[]),
-            codec => Source::Packed(Box::new(Unpacker::new(codec, batch.payload(), max_decompressed_bytes)?)),
+            codec => Source::Packed {
+                unpacker: Box::new(Unpacker::new(codec, batch.payload(), max_decompressed_bytes)?),
+                max_record_bytes: usize::MAX,
+            },
         };
         Ok(Self { source, base: Base::of(header), next: 0, count: header.record_count })
+    }
+
+    /// A longer record of a compressed batch is an error, before it is decompressed.
+    pub fn limit_compressed_records(&mut self, max_bytes: usize) {
+        if let Source::Packed { max_record_bytes, .. } = &mut self.source {
+            *max_record_bytes = max_bytes;
+        }
     }
 
     /// The next record, or an error if there are fewer records than the header says. Ends after the first error.
@@ -184,7 +194,7 @@ impl<'a> RecordReader<'a> {
         let count = self.count;
         let body = match &mut self.source {
             Source::Plain(bytes) => plain_body(bytes, index, last),
-            Source::Packed(unpacker) => packed_body(unpacker, index, last),
+            Source::Packed { unpacker, max_record_bytes } => packed_body(unpacker, *max_record_bytes, index, last),
         };
         let result = match body {
             Ok(body) => self.base.record(index, body),
@@ -210,7 +220,12 @@ fn plain_body<'a>(bytes: &mut &'a [u8], index: i32, last: bool) -> Result<&'a [u
     Ok(body)
 }
 
-fn packed_body<'s>(unpacker: &'s mut Unpacker<'_>, index: i32, last: bool) -> Result<&'s [u8], BatchError> {
+fn packed_body<'s>(
+    unpacker: &'s mut Unpacker<'_>,
+    max_bytes: usize,
+    index: i32,
+    last: bool,
+) -> Result<&'s [u8], BatchError> {
     let broken = |what| BatchError::Record { index, what };
     let start = unpacker.peek(varint::MAX_BYTES)?;
     if start.is_empty() {
@@ -218,6 +233,9 @@ fn packed_body<'s>(unpacker: &'s mut Unpacker<'_>, index: i32, last: bool) -> Re
     }
     let (size, length) = varint::read_i32(start).ok_or_else(|| broken("its size does not end"))?;
     let whole = length + usize::try_from(size).map_err(|_| broken("its size is negative"))?;
+    if whole - length > max_bytes {
+        return Err(broken("it is larger than max.decompressed.message.bytes"));
+    }
     if unpacker.peek(whole)?.len() < whole {
         // For Kafka, the stream has failed.
         return Err(BatchError::Decompress(format!("record {index} is cut short")));

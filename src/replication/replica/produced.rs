@@ -26,6 +26,9 @@ pub fn rules(partition: &Partition, open_compressed: bool, now_ms: i64) -> Batch
         compacted: config.cleanup_compact,
         open_compressed,
         max_decompressed_bytes: DECOMPRESSED_BATCH_MAX_BYTES,
+        max_decompressed_record_bytes: usize::try_from(config.max_decompressed_message_bytes)
+            .ok()
+            .filter(|bytes| *bytes < DECOMPRESSED_BATCH_MAX_BYTES),
         now_ms,
     }
 }

@@ -98,7 +98,7 @@ pub(super) const LOG: &[ConfigKey] = keys! {
         "Size at which Kafka starts a new segment. Ottla has no segments; in a compacted topic the newest records, up to this size, stay uncompacted.";
     "log.segment.delete.delay.ms", Long, Is("60000"), AtLeast(0.0), High, ClusterWide, Moot:
         "How long a deleted file stays on disk.";
-    "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1.0, 2_147_483_639.0), Medium, ClusterWide, Missing:
+    "max.decompressed.message.bytes", Int, Is("2147483639"), Between(1.0, 2_147_483_639.0), Medium, ClusterWide, Works:
         "The maximum decompressed size of a record in a compressed batch.";
     "message.max.bytes", Int, Is("1048588"), AtLeast(0.0), High, ClusterWide, Works:
         "The maximum size of a record batch, after compression.";
