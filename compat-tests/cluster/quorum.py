@@ -154,7 +154,11 @@ def test_brokers_outside_the_quorum_serve() -> None:
         until("it is gone", lambda: brokers_seen(cluster.nodes[1]) == [1, 2])
         registered = lambda: tool("cluster", "list-endpoints", "--include-fenced-brokers", node=cluster.nodes[2])  # noqa: E731
         assert "fenced" in registered()
-        assert "no longer registered" in tool("cluster", "unregister", "--id", 3, node=cluster.nodes[2])
+        # One of them passes the request on to the quorum's leader.
+        for asked in (1, 2):
+            said = tool("cluster", "unregister", "--id", 3, node=cluster.nodes[asked], check=False)
+            assert "only complete replica" in said and "wide-" in said and "\n3 " in registered(), said
+        assert "no longer registered" in tool("cluster", "unregister", "--id", 3, "--force", node=cluster.nodes[2])
         assert "\n3 " not in registered()
         outside.start()
         until("it is back", lambda: brokers_seen(cluster.nodes[1]) == [1, 2, 3])

@@ -1,5 +1,6 @@
 //! `kafka-cluster`: shows the cluster's id, endpoints and API versions, and unregisters brokers and controllers.
 
+use bytes::Bytes;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, UnregisterBrokerRequest};
 
 use super::broker_api_versions;
@@ -7,7 +8,7 @@ use super::connect::{self, ARGPARSE_COMMAND_CONFIG, OUTPUT};
 use super::options::{Command, Exclusive, Grammar, Kind, Opt, Parsed};
 use super::{Fault, Terminal, Tool, block_on};
 use crate::client::{Client, ClientError, ServerError, To};
-use crate::protocol::messages::UnregisterControllerRequest;
+use crate::protocol::messages::{KEEP_LAST_COPIES_TAG, UnregisterControllerRequest};
 
 const SERVER: Opt = Opt::value(
     "bootstrap-server",
@@ -27,6 +28,8 @@ const CONFIG: Opt = Opt::value("config", "CONFIG", Kind::File, "The old name of 
 const COMMAND_CONFIG: Opt = ARGPARSE_COMMAND_CONFIG.also(&["c"]);
 const ID: Opt = Opt::value("id", "ID", Kind::Integer, "The broker's id.").also(&["i"]).required();
 const CONTROLLER_ID: Opt = Opt::value("id", "ID", Kind::Integer, "The controller's id.").also(&["i"]).required();
+const FORCE: Opt =
+    Opt::flag("force", "Unregister the broker even if it has the only complete replica of a partition.").own();
 const FENCED: Opt = Opt::flag("include-fenced-brokers", "Also list brokers that are registered, but not serving.");
 
 const CONNECTION: &[Exclusive] = &[Exclusive { required: true, options: &[SERVER, CONTROLLER] }];
@@ -47,7 +50,7 @@ pub(super) static TOOL: Tool = Tool {
             Command {
                 name: "unregister",
                 about: "Unregister a broker that will not come back.",
-                options: &[CONFIG, COMMAND_CONFIG, ID],
+                options: &[CONFIG, COMMAND_CONFIG, ID, FORCE],
                 exclusive: CONNECTION,
             },
             Command {
@@ -100,7 +103,7 @@ fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
         }),
         "unregister" => {
             let id: i32 = parsed.number(ID)?.unwrap_or_default();
-            block_on(unregister(&client, id, terminal))
+            block_on(unregister(&client, id, parsed.has(FORCE), terminal))
         }
         "unregister-controller" => {
             let id: i32 = parsed.number(CONTROLLER_ID)?.unwrap_or_default();
@@ -148,8 +151,12 @@ async fn describe(client: &Client, is_controller: bool, with_fenced: bool) -> Re
     Ok(answer)
 }
 
-async fn unregister(client: &Client, id: i32, terminal: &mut Terminal) -> Result<u8, Fault> {
-    let request = UnregisterBrokerRequest::default().with_broker_id(id.into());
+async fn unregister(client: &Client, id: i32, is_forced: bool, terminal: &mut Terminal) -> Result<u8, Fault> {
+    let mut request = UnregisterBrokerRequest::default().with_broker_id(id.into());
+    if !is_forced {
+        request.unknown_tagged_fields.insert(KEEP_LAST_COPIES_TAG, Bytes::new());
+    }
+
     let answer = match client.send(&To::Controller, &request).await {
         Err(ClientError::Unsupported { .. }) => {
             terminal.line("The target cluster does not support the broker unregistration API.");

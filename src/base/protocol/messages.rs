@@ -9,6 +9,9 @@ use uuid::Uuid;
 
 use super::schema::{self, ApiKey};
 
+/// An empty tagged field of UnregisterBroker: refuse if the broker has a partition's last copy. Kafka ignores it.
+pub const KEEP_LAST_COPIES_TAG: i32 = 20_040;
+
 /// Implements the traits of kafka-protocol for the request and the response of an API.
 macro_rules! api {
     ($key:ident, $request:ident, $response:ident) => {

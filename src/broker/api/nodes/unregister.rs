@@ -1,14 +1,16 @@
 //! UnregisterBroker v0 and UnregisterController v0: the cluster forgets a node that will not come back.
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use std::sync::Arc;
 
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::code_and_message;
-use crate::cluster::ApiError;
-use crate::cluster::decide::brokers;
-use crate::protocol::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
+use crate::cluster::decide::{brokers, last_copies};
+use crate::cluster::{ApiError, Decision, MetadataImage};
+use crate::protocol::messages::{KEEP_LAST_COPIES_TAG, UnregisterControllerRequest, UnregisterControllerResponse};
+use crate::types::BrokerId;
 
 pub async fn broker(
     broker: &Arc<Broker>,
@@ -16,9 +18,29 @@ pub async fn broker(
     request: UnregisterBrokerRequest,
 ) -> UnregisterBrokerResponse {
     let id = request.broker_id.0;
-    let proposal = broker.cluster.propose(move |image| brokers::unregister(image, id)).await;
+    let keeps_last_copies = request.unknown_tagged_fields.contains_key(&KEEP_LAST_COPIES_TAG);
+    let proposal = broker.cluster.propose(move |image| decide(image, id, keeps_last_copies)).await;
     let (code, message) = code_and_message(proposal.map_err(ApiError::from).flatten().err());
     UnregisterBrokerResponse::default().with_error_code(code).with_error_message(message)
+}
+
+/// Kafka's clients cannot overrule a refusal, so they get Kafka's answer.
+fn decide(image: &MetadataImage, id: BrokerId, keeps_last_copies: bool) -> Decision<Result<(), ApiError>> {
+    let Some(held) = image.broker(id).and_then(|_| last_copies::held_by(image, id)) else {
+        return brokers::unregister(image, id);
+    };
+
+    if keeps_last_copies {
+        let message = format!(
+            "{held}. Move them with `ottla reassign-partitions` while it runs, or delete their topics. To unregister it anyway, add --force."
+        );
+        return Decision { records: Vec::new(), reply: Err(ApiError::new(ResponseError::PolicyViolation, message)) };
+    }
+
+    tracing::warn!(
+        "{held}. It is being unregistered: keep its log directories, and start it to get these records back"
+    );
+    brokers::unregister(image, id)
 }
 
 pub async fn controller(

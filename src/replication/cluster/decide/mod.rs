@@ -19,6 +19,7 @@ mod growth_tests;
 pub mod isr;
 #[cfg(test)]
 mod isr_tests;
+pub mod last_copies;
 #[cfg(test)]
 mod leader_tests;
 pub mod log_ends;
