@@ -1,6 +1,6 @@
 //! TLS keys that `kafka-configs` sets, with real processes.
 
-use std::io::{Read, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::sync::Arc;
 
@@ -17,6 +17,7 @@ use crate::client::{frame, text};
 use crate::{PATIENCE, eventually};
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
+type Stream = StreamOwned<ClientConnection, TcpStream>;
 
 fn authority(name: &str) -> Authority {
     let mut params = CertificateParams::default();
@@ -35,7 +36,11 @@ struct Cluster {
     folder: TempDir,
     kept: Authority,
     removed: Authority,
+    /// `ssl.client.auth` in the files.
+    client_auth: &'static str,
     quorum_port: u16,
+    /// Of node 1 and node 2.
+    registry_ports: [u16; 2],
     /// Of node 1 and node 2 for clients, and of node 1 as a controller.
     tls_ports: [u16; 3],
 }
@@ -46,7 +51,9 @@ impl Cluster {
             folder: tempfile::tempdir().unwrap(),
             kept: authority("Kept"),
             removed: authority("Removed"),
+            client_auth: "required",
             quorum_port: free_port(),
+            registry_ports: [free_port(), free_port()],
             tls_ports: [free_port(), free_port(), free_port()],
         };
         let write = |name, text: String| std::fs::write(cluster.path(name), text).unwrap();
@@ -78,7 +85,8 @@ impl Cluster {
             ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,TLS:SSL,SAFE:SSL"),
             ("ssl.keystore.location", &self.path("broker.pem")),
             ("ssl.truststore.location", &self.path("both.pem")),
-            ("ssl.client.auth", "required"),
+            ("ssl.client.auth", self.client_auth),
+            ("ottla.registry.address", &format!("127.0.0.1:{}", self.registry_ports[id - 1])),
         ];
         let folder = self.folder.path().join(id.to_string());
         if !folder.exists() {
@@ -94,11 +102,15 @@ impl Cluster {
 
     /// Whether a client with a certificate of this CA, or with none, gets an answer.
     fn gets_in(&self, port: u16, authority: Option<&Authority>) -> bool {
+        is_answered(&mut self.connect(port, authority.map(|authority| issue(authority, "alice"))))
+    }
+
+    fn connect(&self, port: u16, identity: Option<(rcgen::Certificate, KeyPair)>) -> Stream {
         let mut roots = RootCertStore::empty();
         roots.add(self.kept.der().clone()).unwrap();
         let config = ClientConfig::builder_with_provider(Arc::new(default_provider()));
         let config = config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots);
-        let config = match authority.map(|authority| issue(authority, "alice")) {
+        let config = match identity {
             None => config.with_no_client_auth(),
             Some((certificate, key)) => {
                 let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
@@ -108,8 +120,7 @@ impl Cluster {
         let socket = TcpStream::connect(("127.0.0.1", port)).unwrap();
         socket.set_read_timeout(Some(PATIENCE)).unwrap();
         let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-        let mut stream = StreamOwned::new(session, socket);
-        stream.write_all(&frame(0, 1, &ApiVersionsRequest::default())).is_ok() && stream.read_exact(&mut [0; 4]).is_ok()
+        StreamOwned::new(session, socket)
     }
 
     /// Whether the clients of the kept CA get in, and those of the removed one.
@@ -117,6 +128,21 @@ impl Cluster {
         let removed = self.gets_in(port, Some(&self.removed));
         [self.gets_in(port, Some(&self.kept)), removed]
     }
+}
+
+fn is_answered(stream: &mut Stream) -> bool {
+    let mut length = [0; 4];
+    stream.write_all(&frame(0, 1, &ApiVersionsRequest::default())).is_ok()
+        && stream.read_exact(&mut length).is_ok()
+        && stream.read_exact(&mut vec![0; u32::from_be_bytes(length) as usize]).is_ok()
+}
+
+/// Asks the schema registry. `None` if the connection is closed.
+fn http_status(stream: &mut (impl Read + Write)) -> Option<u16> {
+    stream.write_all(b"HEAD /schemas/types HTTP/1.1\r\nHost: localhost\r\n\r\n").ok()?;
+    let lines = BufReader::new(stream).lines().map_while(Result::ok);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    head.first()?.split(' ').nth(1)?.parse().ok()
 }
 
 fn alter(node: &Process, id: usize, key: &str, value: &str) -> Result<(), String> {
@@ -196,4 +222,60 @@ fn a_running_listener_changes_only_its_stores_and_only_to_usable_ones() {
     assert!(is_as_it_should());
     let is_warning = |line: &str| line.contains("has no effect") && line.contains("listener.name.tls.ssl.client.auth");
     assert!(node.output().lines().any(is_warning), "{}", node.output());
+}
+
+#[test]
+fn a_dynamic_key_that_asks_for_certificates_is_enforced() {
+    let cluster = Cluster { client_auth: "none", ..Cluster::new() };
+    let port = cluster.tls_ports[0];
+    let of_registry = || http_status(&mut TcpStream::connect(("127.0.0.1", cluster.registry_ports[0])).unwrap());
+
+    let mut node = cluster.start(1);
+    for key in ["ssl.client.auth", "listener.name.tls.ssl.client.auth"] {
+        alter(&node, 1, key, "required").unwrap();
+        eventually("the listener is closed", || (!cluster.gets_in(port, None)).then_some(()));
+
+        node.terminate();
+        node = cluster.start(1);
+        assert!(!cluster.gets_in(port, None) && cluster.gets_in(port, Some(&cluster.kept)));
+        assert_eq!(of_registry(), Some(401));
+
+        alter(&node, 1, key, "none").unwrap();
+        eventually("it is open again", || (cluster.gets_in(port, None) && of_registry() == Some(200)).then_some(()));
+    }
+}
+
+#[test]
+fn a_revoked_certificate_loses_its_open_connections() {
+    let cluster = Cluster::new();
+    let node = cluster.start(1);
+    let connect = |serial: u64| {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(["alice".to_owned()]).unwrap();
+        params.serial_number = Some(serial.into());
+        cluster.connect(cluster.tls_ports[0], Some((params.signed_by(&key, &cluster.kept).unwrap(), key)))
+    };
+    let [mut revoked, mut revoked_http, mut other] = [7, 7, 8].map(connect);
+    assert!(is_answered(&mut revoked) && is_answered(&mut other) && http_status(&mut revoked_http).is_some());
+
+    let long_ago = rcgen::date_time_ymd(2020, 1, 1);
+    let list = rcgen::CertificateRevocationListParams {
+        this_update: long_ago,
+        next_update: rcgen::date_time_ymd(2120, 1, 1),
+        crl_number: 1_u64.into(),
+        issuing_distribution_point: None,
+        revoked_certs: vec![rcgen::RevokedCertParams {
+            serial_number: 7_u64.into(),
+            revocation_time: long_ago,
+            reason_code: None,
+            invalidity_date: None,
+        }],
+        key_identifier_method: rcgen::KeyIdMethod::Sha256,
+    };
+    std::fs::write(cluster.path("list.pem"), list.signed_by(&cluster.kept).unwrap().pem().unwrap()).unwrap();
+    alter(&node, 1, "listener.name.tls.ottla.ssl.crl.location", &cluster.path("list.pem")).unwrap();
+
+    eventually("Kafka's connection ends", || (!is_answered(&mut revoked)).then_some(()));
+    eventually("the HTTP connection ends", || http_status(&mut revoked_http).is_none().then_some(()));
+    assert!(is_answered(&mut other));
 }

@@ -356,3 +356,18 @@ fn names_on_the_pages_are_as_closed_as_the_log_says() {
         }
     }
 }
+
+#[test]
+fn the_size_of_a_request_has_its_own_limit_until_the_login() {
+    let folder = tempfile::tempdir().unwrap();
+    let keys = [&WITH_SASL[..], &[("sasl.server.max.receive.size", "1000")]].concat();
+    let broker = Process::start(folder.path(), &keys);
+    let long = "x".repeat(1000);
+
+    let request = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from(format!("\0bob\0{long}")));
+    assert!(after_handshake(broker.address()).try_call(1, &request).is_err());
+
+    let mut client = logged_in(broker.address(), "bob");
+    client.create_topic("letters", 1, &[]);
+    client.append("letters", 0, batch(PLAIN, &[&long]));
+}

@@ -109,7 +109,7 @@ pub struct Broker {
     logins: HashMap<Arc<str>, Arc<request::login::Rules>>,
     /// `None` if there are no delegation tokens.
     token_secret: Option<TokenSecret>,
-    key_stores: Arc<dyn configs::config_resource::KeyStores>,
+    pub key_stores: Arc<dyn configs::config_resource::KeyStores>,
 }
 
 /// The arguments of [`Broker::new`].

@@ -115,9 +115,10 @@ fn identity_of_kafka(home: &Path) -> Option<MetaProperties> {
 /// [`SecureError::Forgotten`].
 pub fn check_not_forgotten(config: &BrokerConfig) -> Result<(), SecureError> {
     let mut folders = config.log_dirs().into_iter().map(|folder| folder.join("secure"));
-    // A folder that this user cannot read may have a token.
-    let has_token = |folder: &PathBuf| folder.join("token").try_exists().unwrap_or_else(|_| folder.exists());
-    match folders.find(|folder| !config.has_authorizer() && has_token(folder)) {
+    // A folder that this user cannot read may have a token. People delete the token to get new passwords.
+    let has = |folder: &Path, name: &str| folder.join(name).try_exists().unwrap_or_else(|_| folder.exists());
+    let was_closed = |folder: &PathBuf| has(folder, "token") || has(folder, "librdkafka.properties");
+    match folders.find(|folder| !config.has_authorizer() && was_closed(folder)) {
         Some(folder) => Err(SecureError::Forgotten(folder)),
         None => Ok(()),
     }

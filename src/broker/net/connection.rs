@@ -23,8 +23,7 @@ use super::http::{self, HttpService, Stream};
 use super::outbox::Outbox;
 use super::request_memory::RequestMemory;
 use super::settings::{
-    CLOSING_FLUSH, LOGIN_TIME, MAX_IN_FLIGHT, MAX_LOGIN_BYTES, MAX_UNSENT_BYTES, MIN_REPLY_BYTES_PER_SECOND,
-    ORPHAN_TIME,
+    CLOSING_FLUSH, LOGIN_TIME, MAX_IN_FLIGHT, MAX_UNSENT_BYTES, MIN_REPLY_BYTES_PER_SECOND, ORPHAN_TIME,
 };
 use super::socket::Socket;
 use super::telemetry::ListenerMetrics;
@@ -61,6 +60,8 @@ pub enum Ended {
     NoLogin,
     /// The TLS handshake failed.
     Handshake(String),
+    /// A new revocation list has the client's certificate.
+    Revoked,
     /// A request arrived too slowly, and others waited for its memory.
     SlowBody,
     /// The client did not read its replies, and others waited for their memory.
@@ -81,6 +82,7 @@ impl Ended {
             | Self::SlowBody
             | Self::SlowReader
             | Self::NoLogin
+            | Self::Revoked
             | Self::Handshake(_) => true,
             Self::ByClient | Self::Idle | Self::Draining | Self::Http(_) | Self::Io(_) => false,
         }
@@ -94,6 +96,7 @@ impl fmt::Display for Ended {
             Self::Idle => write!(f, "idle for connections.max.idle.ms"),
             Self::Draining => write!(f, "the broker is stopping"),
             Self::Handshake(why) => write!(f, "the TLS handshake failed: {why}"),
+            Self::Revoked => write!(f, "the client's certificate has been revoked"),
             Self::NoLogin => write!(f, "the client did not log in within {} s", LOGIN_TIME.as_secs()),
             Self::SlowBody => {
                 write!(f, "the request's bytes arrived too slowly while other requests waited for their memory")
@@ -217,7 +220,7 @@ impl<S: AsyncRead + Socket> Driver<S> {
     fn new(stream: S, connection: Arc<Connection>, shared: Shared) -> Self {
         let now = Instant::now();
         let login_by = connection.awaits_login().then(|| now + LOGIN_TIME);
-        let max_bytes = if login_by.is_some() { MAX_LOGIN_BYTES } else { usize::MAX };
+        let max_bytes = login_by.and(connection.login()).map_or(usize::MAX, |login| login.rules.max_receive_bytes);
         let frames = Frames::new(shared.max_request_bytes.min(max_bytes), shared.body_grace, shared.memory.clone());
         let timer = Box::pin(tokio::time::sleep_until(now + shared.max_idle.unwrap_or(NEVER)));
         Self {

@@ -85,7 +85,8 @@ mod tests {
             let connection = Connection::new(1, "SECURE".into(), client, address);
             if has_login {
                 let sasl = Arc::new(ServerSasl::new(&[Mechanism::ScramSha512], &|_| None).unwrap());
-                let rules = Rules { sasl, longest: Vec::new(), failure_delay: Duration::ZERO };
+                let rules =
+                    Rules { sasl, longest: Vec::new(), failure_delay: Duration::ZERO, max_receive_bytes: usize::MAX };
                 connection.require_login(Login::new(Arc::new(rules)));
             }
             encrypt(stream, &connection, &tls).await.map_err(|ended| ended.to_string())?;

@@ -30,7 +30,7 @@ use super::socket::Socket as ClientSocket;
 use super::telemetry::ListenerMetrics;
 use crate::api::request::context::{CloseReason, Connection, Dispatch};
 use crate::metrics::{Registry, table};
-use crate::security::tls::ServerTls;
+use crate::security::tls::{RevocationWatch, ServerTls};
 use crate::types::log_limit::LogLimit;
 use crate::types::open_files::OpenTo;
 
@@ -454,15 +454,16 @@ async fn run_connection(
     let (http, phase) = (shared.http.clone(), shared.phase.clone());
     dispatch.opened(&connection);
     debug!(listener = %connection.listener, connection = connection.id, client = %connection.client_address, "connection opened");
-    let serving = if tls.is_none() && !connection.awaits_login() {
+    let revocations = tls.map(RevocationWatch::new);
+    let serving = if revocations.is_none() && !connection.awaits_login() {
         drop(seat);
         Either::Left(serve(stream, Arc::clone(&connection), shared))
     } else {
         let newcomer = Newcomer { connection: Arc::clone(&connection), shared, seat };
         // In a box, so that other connections need no space for it.
-        let serving: BoxFuture<'_, Ended> = match tls {
+        let serving: BoxFuture<'_, Ended> = match &revocations {
             None => newcomer.serve(stream).boxed(),
-            Some(tls) => newcomer.serve_encrypted(stream, tls).boxed(),
+            Some(revocations) => newcomer.serve_encrypted(stream, revocations).boxed(),
         };
         Either::Right(serving)
     };
@@ -489,7 +490,11 @@ async fn run_connection(
     }
     if let (Ended::Http(stream), Some(http)) = (ended, http) {
         let mut serving = http.serve(stream, Arc::clone(&connection), phase);
+        let mut revoked = revocations.as_ref().map(|revocations| revocations.revoked().boxed());
         std::future::poll_fn(|cx| match serving.poll_unpin(cx) {
+            Poll::Pending if revoked.as_mut().is_some_and(|revoked| revoked.poll_unpin(cx).is_ready()) => {
+                Poll::Ready(())
+            }
             Poll::Pending if !trial.has_failed(&connection, cx) => Poll::Pending,
             _ => Poll::Ready(()),
         })
@@ -506,17 +511,24 @@ struct Newcomer {
 }
 
 impl Newcomer {
-    async fn serve_encrypted(mut self, stream: TcpStream, tls: Arc<ServerTls>) -> Ended {
+    async fn serve_encrypted(mut self, stream: TcpStream, revocations: &RevocationWatch) -> Ended {
         let mut phase = self.shared.phase.clone();
         let stream = tokio::select! {
             biased;
-            stream = encrypt(stream, &self.connection, &tls) => stream,
+            stream = encrypt(stream, &self.connection, revocations.tls()) => stream,
             _ = phase.wait_for(|phase| *phase != Phase::Serving) => return Ended::Draining,
             _ = &mut self.seat.must_leave => return self.too_many(),
         };
-        match stream {
-            Ok(stream) => self.serve(stream).await,
-            Err(ended) => ended,
+        let stream = match stream {
+            Ok(stream) => stream,
+            Err(ended) => return ended,
+        };
+
+        revocations.set_chain(stream.get_ref().1.peer_certificates());
+        tokio::select! {
+            biased;
+            () = revocations.revoked() => Ended::Revoked,
+            ended = self.serve(stream) => ended,
         }
     }
 

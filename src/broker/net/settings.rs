@@ -47,9 +47,6 @@ pub const ORPHAN_TIME: Duration = Duration::from_secs(10);
 /// How long a client may take to say who it is: for the TLS handshake, and for its login.
 pub const LOGIN_TIME: Duration = Duration::from_secs(30);
 
-/// The longest request before that. Kafka's default of `sasl.server.max.receive.size`.
-pub const MAX_LOGIN_BYTES: usize = 512 * 1024;
-
 /// TCP keep-alive finds clients that disappeared without closing the connection (after 60 + 4 * 15 seconds).
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);

@@ -1,5 +1,6 @@
 //! What the configuration says about encryption and login: for each listener, and for this node's own connections to others.
 
+mod dynamic_keys;
 mod renewal;
 
 pub use renewal::{end_start, follow, watch};
@@ -40,7 +41,7 @@ pub enum ChannelSecurityError {
 pub struct Keys<'a> {
     /// Without dynamic keys.
     config: &'a BrokerConfig,
-    /// As in Kafka, only the keys of key stores and truststores have an effect here.
+    /// Only the keys of key stores and truststores, and a stricter [`CLIENT_AUTH`], have an effect here.
     stored: &'a Stored,
     listener: &'a str,
     /// The text of the JAAS file.
@@ -63,9 +64,8 @@ impl Keys<'_> {
         {
             return Some(value.as_str().into());
         }
-        if key == CLIENT_AUTH && self.config.listeners.protocol_of(self.listener).has_login() {
-            // As in Kafka: who logs in needs no certificate, unless this listener's own key asks for one.
-            return self.config.own_text_of_listener(self.listener, key).map(Arc::from);
+        if key == CLIENT_AUTH {
+            return self.client_auth().map(Arc::from);
         }
         self.config.text_of_listener(self.listener, key).map(Arc::from)
     }
@@ -253,7 +253,16 @@ fn rules(config: &BrokerConfig, keys: &Keys<'_>) -> Result<login::Rules, SaslErr
         longest.extend((ms > 0).then(|| (mechanism, Duration::from_millis(ms.unsigned_abs()))));
     }
     let delay_ms = config.value("connection.failed.authentication.delay.ms").and_then(i32::from_value);
-    Ok(login::Rules { longest, sasl: Arc::new(sasl), failure_delay: milliseconds(delay_ms.unwrap_or_default().into()) })
+    let failure_delay = milliseconds(delay_ms.unwrap_or_default().into());
+    let max_receive_bytes = max_receive_bytes(config, keys.listener);
+    Ok(login::Rules { longest, sasl: Arc::new(sasl), failure_delay, max_receive_bytes })
+}
+
+/// With a negative value, only `socket.request.max.bytes` counts.
+fn max_receive_bytes(config: &BrokerConfig, listener: &str) -> usize {
+    const KEY: &str = "sasl.server.max.receive.size";
+    let bytes = config.of_listener(listener, KEY).or_else(|| config.value(KEY).and_then(i32::from_value));
+    usize::try_from(bytes.unwrap_or_default()).unwrap_or(usize::MAX)
 }
 
 fn jaas_file(path: Option<&Path>) -> Result<Option<String>, ChannelSecurityError> {

@@ -170,7 +170,7 @@ impl Visitor {
     pub fn without_login(&self, web: &Web) -> Option<Principal> {
         let principal = match &self.of_listener {
             Some(connection) if connection.login().is_none() => connection.principal(),
-            None if web.guard.as_ref().is_none_or(|guard| !guard.asks_who) => Principal::anonymous(),
+            None if !asks_who(web) => Principal::anonymous(),
             _ => return None,
         };
         let is_refused = web.status.config.http_login_required && principal == Principal::anonymous();
@@ -195,6 +195,12 @@ impl Visitor {
         let Some(login) = self.of_listener.as_ref().and_then(|connection| connection.login()) else { return false };
         login.rules.sasl.mechanisms().iter().any(|one| matches!(one, Mechanism::Plain | Mechanism::OauthBearer))
     }
+}
+
+/// Whether any listener asks its clients who they are.
+fn asks_who(web: &Web) -> bool {
+    let by_file = web.guard.as_ref().is_some_and(|guard| guard.asks_who);
+    by_file || web.status.clients().is_some_and(|clients| clients.broker().key_stores.require_certificates())
 }
 
 /// Who asks for a page that names topics, groups and clients. Also if the page is open, a login must be a right one.

@@ -121,7 +121,7 @@ pub(super) const SECURITY: &[ConfigKey] = keys! {
         "The address from which the client gets tokens.";
     "sasl.server.callback.handler.class", Class, Null, Class { own: SERVER_HANDLERS, instead: "For PLAIN, name the users in sasl.jaas.config. Other ways to log in are SCRAM-SHA-512 and OAUTHBEARER" }, Medium, ReadOnly, Guard:
         "The Java class for the server's side of SASL.";
-    "sasl.server.max.receive.size", Int, Is("524288"), Any, Medium, ReadOnly, Missing:
+    "sasl.server.max.receive.size", Int, Is("524288"), Any, Medium, ReadOnly, Works:
         "The maximum size of a SASL message.";
     "ssl.allow.dn.changes", Boolean, Is("false"), Any, Low, ReadOnly, Works:
         "Whether a new certificate may have another distinguished name.";

@@ -18,12 +18,14 @@ mod pem;
 mod pkcs12;
 mod pkix;
 mod renewal;
+mod revoked;
 mod store;
 mod verifier;
 
 pub use explain::explain;
 pub use java::key_for_provider;
 pub use renewal::Moment;
+pub use revoked::RevocationWatch;
 
 use super::principal::Principal;
 use arc_swap::ArcSwap;
@@ -35,6 +37,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, ServerConfig};
 use std::sync::Arc;
 use store::OwnKeys;
+use tokio::sync::watch;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use verifier::{ClientVerifier, ServerVerifier};
 use x509_parser::certificate::X509Certificate;
@@ -60,12 +63,16 @@ pub enum TlsError {
 /// The TLS of one listener.
 pub struct ServerTls {
     current: ArcSwap<Current>,
+    /// Tells open connections that `current` has changed.
+    reloads: watch::Sender<()>,
 }
 
 struct Current {
     config: Arc<ServerConfig>,
     web_config: Arc<ServerConfig>,
     keys: Arc<OwnKeys>,
+    /// `None` if clients are not asked for certificates.
+    verifier: Option<Arc<ClientVerifier>>,
     rules: MappingRules,
     inputs: Inputs,
 }
@@ -74,7 +81,12 @@ impl ServerTls {
     /// # Errors
     /// A key or file that cannot be used. The message says what to do.
     pub fn new(keys: Lookup<'_>) -> Result<Self, TlsError> {
-        Ok(Self { current: ArcSwap::from_pointee(Current::new(Inputs::read(keys))?) })
+        Ok(Self { current: ArcSwap::from_pointee(Current::new(Inputs::read(keys))?), reloads: watch::Sender::new(()) })
+    }
+
+    /// Whether a client without a certificate is refused.
+    pub fn requires_certificate(&self) -> bool {
+        matches!(options::client_auth(&self.current.load().inputs), Ok(options::ClientAuth::Required))
     }
 
     /// Uses the newest certificates.
@@ -97,6 +109,9 @@ impl ServerTls {
         let build = |inputs| old.successor(inputs, moment);
         let (new, result) = renewal::renewed(&old.inputs, &Inputs::read(keys), moment, build);
         let has_changed = new.map(|new| self.current.store(Arc::new(new))).is_some();
+        if has_changed {
+            self.reloads.send_replace(());
+        }
         result.map(|()| has_changed)
     }
 
@@ -167,13 +182,13 @@ impl Current {
             .with_protocol_versions(&options::server_versions(inputs)?)?;
         // Has tickets of its own: with them, nobody must get past the check of certificates on the listener.
         let web_config = builder.clone().with_no_client_auth().with_cert_resolver(Arc::clone(&keys) as _);
-        let builder = match options::client_auth(inputs)? {
-            options::ClientAuth::None => builder.with_no_client_auth(),
-            auth => builder.with_client_cert_verifier(Arc::new(ClientVerifier::new(
-                inputs,
-                &provider,
-                auth == options::ClientAuth::Required,
-            )?)),
+        let verifier = match options::client_auth(inputs)? {
+            options::ClientAuth::None => None,
+            auth => Some(Arc::new(ClientVerifier::new(inputs, &provider, auth == options::ClientAuth::Required)?)),
+        };
+        let builder = match &verifier {
+            None => builder.with_no_client_auth(),
+            Some(verifier) => builder.with_client_cert_verifier(Arc::clone(verifier) as _),
         };
         let mut config = builder.with_cert_resolver(Arc::clone(&keys) as _);
         config.ignore_client_order = inputs.get(options::CIPHER_SUITES).is_some();
@@ -185,6 +200,7 @@ impl Current {
             config: Arc::new(config),
             web_config: Arc::new(web_config),
             keys,
+            verifier,
             rules: MappingRules::read(inputs)?,
             inputs: owned,
         })

@@ -72,6 +72,9 @@ pub struct Alteration<'a> {
 pub trait KeyStores: Send + Sync {
     /// Whether they can be used if the `changed` keys make `stored` this node's dynamic configuration. Blocks.
     fn check(&self, changed: &[String], stored: &BTreeMap<String, String>) -> Result<(), String>;
+
+    /// Whether a listener lets in only clients with a certificate now. `kafka-configs` can ask for that.
+    fn require_certificates(&self) -> bool;
 }
 
 /// Refuses a key store that this node could not use. Nobody can check the files of another node.

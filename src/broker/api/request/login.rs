@@ -25,6 +25,8 @@ pub struct Rules {
     pub longest: Vec<(Mechanism, Duration)>,
     /// `connection.failed.authentication.delay.ms`
     pub failure_delay: Duration,
+    /// `sasl.server.max.receive.size`: the longest request of a client that has not logged in.
+    pub max_receive_bytes: usize,
 }
 
 /// The login of one connection.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tracing::{error, info, warn};
 
-use super::{ChannelSecurity, ChannelSecurityError, Keys, Way};
+use super::{CLIENT_AUTH, ChannelSecurity, ChannelSecurityError, Keys, Way};
 use crate::api::Broker;
 use crate::api::configs::config_resource::KeyStores;
 use crate::cluster::ConfigResource;
@@ -61,7 +61,8 @@ impl ChannelSecurity {
     fn follow(&self, broker: &Broker, ends_start: bool) {
         let mut renewals = self.renewals.lock();
         let stored = overrides(&broker.cluster.image(), &ConfigResource::broker(broker.id));
-        let ignored: Vec<_> = stored.keys().filter(|name| dynamic::is_fixed_security_key(name)).cloned().collect();
+        let is_ignored = |name: &&String| dynamic::is_fixed_security_key(name) && !self.enforces(name, &stored);
+        let ignored: Vec<_> = stored.keys().filter(is_ignored).cloned().collect();
         for key in ignored.iter().filter(|key| !renewals.ignored_keys.contains(key)) {
             warn!(
                 key,
@@ -92,12 +93,20 @@ impl KeyStores for ChannelSecurity {
     fn check(&self, changed: &[String], stored: &Stored) -> Result<(), String> {
         for (listener, tls) in &self.tls {
             let prefix = format!("listener.name.{}.", listener.to_lowercase());
-            if changed.iter().any(|name| name.strip_prefix(&prefix).is_some_and(dynamic::is_of_key_stores)) {
+            let has_effect = |name: &String| match name.strip_prefix(&prefix) {
+                Some(key) => key == CLIENT_AUTH || dynamic::is_of_key_stores(key),
+                None => name == CLIENT_AUTH,
+            };
+            if changed.iter().any(has_effect) {
                 let keys = Keys { stored, ..self.keys(&self.config, listener) };
                 tls.check(&|key| keys.get(key)).map_err(|error| format!("listener {listener}: {error}"))?;
             }
         }
         Ok(())
+    }
+
+    fn require_certificates(&self) -> bool {
+        self.tls.values().any(|tls| tls.requires_certificate())
     }
 }
 
