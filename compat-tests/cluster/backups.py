@@ -17,6 +17,7 @@ from founding import makes_topic, topics
 from load import flush
 from losses import RECORDS, read, write
 from nodes import CLUSTER_ID, OTTLA, ROOT, Cluster, Node, eventually, free_ports, tool, until
+from outcomes import require_root
 from replication import in_sync
 from runner import Schedule
 
@@ -128,6 +129,7 @@ def test_a_closed_node_is_restored_as_the_page_says_and_never_starts_open() -> N
         node.kill()
         node.type(RESTORE)
         assert modes(node.data / "secure") == before
+        node.settings["ottla.restore.alone"] = "true"
         node.run()
         assert "Dearest" in tool("console-consumer", "--topic", "letters", "--partition", 0, "--offset", "earliest", "--max-messages", 1, *login, node=node)
         node.kill()
@@ -135,14 +137,74 @@ def test_a_closed_node_is_restored_as_the_page_says_and_never_starts_open() -> N
         node.type(RESTORE)
         node.switches, node.settings["listeners"] = (), f"PLAINTEXT://{node.bootstrap}"
         assert "ran with --secure before" in node.refusal()
-        # As older versions made it.
+        (node.data / "secure" / "token").unlink()
+        assert "ran with --secure before" in node.refusal()
         shutil.rmtree(node.data / "secure")
+        assert "incomplete copy of a backup" in node.refusal()
+        # As 0.1.0 made it.
+        shutil.rmtree(node.data / "history")
         (node.data / "last.run").write_text("backup\n")
         for _ in range(2):
             assert f"If you want an open broker, delete {node.data}/last.run" in node.refusal()
         (node.data / "last.run").unlink()
         node.run()
         assert read(node, "letters", "x") == 0 and "letters" in topics(node)
+
+
+def test_a_closed_node_without_its_token_makes_new_passwords() -> None:
+    with closed_nodes(1) as (node,):
+        node.run()
+        new = node.data / "secure" / "client.properties"
+        tool("topics", "--create", "--topic", "letters", "--command-config", new, node=node)
+        old = re.findall("password=.*", new.read_text())
+        node.kill()
+
+        (node.data / "secure" / "token").unlink()
+        node.run()
+        assert re.findall("password=.*", new.read_text()) != old
+        assert "letters" in tool("topics", "--list", "--command-config", new, node=node)
+
+
+@Schedule(seconds=20)
+def test_a_backup_from_the_time_alone_waits_for_those_who_joined_later() -> None:
+    with closed_nodes(3) as nodes:
+        first, *others = nodes
+        first.run()
+        login = ("--command-config", shutil.copy(first.data / "secure" / "client.properties", first.folder))
+        first.type(BACK_UP)
+        for node in others:
+            node.switches = ("--secure", "--join", str(first.data / "secure" / "token"))
+            node.run()
+        until("all have a vote", lambda: tool("metadata-quorum", *login, "describe", "--replication", node=first, check=False).count("Follower") == 2)
+        tool("topics", "--create", "--topic", "together", "--replication-factor", 3, *login, node=first)
+
+        for node in nodes:
+            node.kill()
+        first.type(RESTORE)
+        first.start()
+        until("it has decided", lambda: "ottla.restore.alone=true" in first.new_log or first.is_ready())
+        assert not first.is_ready()
+
+        for node in others:
+            node.start()
+        until("all are ready", lambda: all(node.is_ready() for node in nodes))
+        assert "together" in tool("topics", "--list", *login, node=first)
+
+
+def test_store_commands_of_root_leave_only_files_of_the_brokers_user() -> None:
+    require_root("make files of another user")
+    user = 65534
+    with Cluster(voters=1, kind=PageNode) as cluster:
+        node = cluster.nodes[1]
+        write(node, "letters", "saved")
+        node.kill()
+        # As with a container's volume, only root may enter the folders above.
+        subprocess.run(["chown", "-R", f"{user}:{user}", node.data], check=True)
+
+        commands = [f"ottla store {words} --config server.properties" for words in ("check", "repair --yes", "strays --remove")]
+        node.type("\n".join(["umask 077", BACK_UP, *commands, "ottla store check /var/lib/ottla-monday"]))
+        foreign = [path for path in node.data.parent.rglob("*") if (path.stat().st_uid, path.stat().st_gid) != (user, user)]
+        assert not foreign, foreign
 
 
 def test_a_cluster_is_restored_as_the_page_says() -> None:

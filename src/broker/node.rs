@@ -264,6 +264,7 @@ impl Node {
         let declared = bootstrap::declared(&config)?;
         let adopted = adoption::prepare(&config).await?;
         let (directories, unusable) = directories(&config)?;
+        backups::check_restore(&config, &directories)?;
         let identity = Identity::settle(&config, &directories, adopted)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
         let channels = Arc::new(ChannelSecurity::new(&config)?);
@@ -294,6 +295,7 @@ impl Node {
 
         let links = Arc::new(Links::new(format!("node-{}", config.node_id), Arc::clone(&channels.to_controllers)));
         let (stores, cluster) = open_both(&config, (&identity, unusable), &clock, &metrics, &links).await?;
+        backups::advance_history(&config, &stores).await;
         let quorum_leader = Arc::new(LeaderChannel {
             cluster: Arc::clone(&cluster),
             links,
@@ -361,6 +363,7 @@ impl Node {
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
+        providers.spawn(backups::keep_advancing_history(Arc::clone(&config), stores.clone()));
         providers.spawn(backups::tell_moments(stores));
         let mut begun = Self::begin(Arc::clone(&broker), &channels, server, status, &declared, identity.adopted).await;
         match &mut begun {
@@ -389,6 +392,7 @@ impl Node {
         let (limits, progress) = (server.limits(), &status.progress);
         let dispatcher = Arc::new(Dispatcher::new(Arc::clone(&broker)));
         let failed = |source| NodeError::Io { what: "starting the listeners", source };
+        channels.check_upgrade(&broker.cluster.image())?;
         // The metadata on this node's disk may have another truststore than its file.
         channel_security::follow(Arc::clone(channels), Arc::clone(&broker)).await;
         // The controller's listener serves requests while the start waits for a quorum, which may take for ever.
@@ -452,6 +456,7 @@ impl Node {
         gauges::register(&broker, &workers, &status.lags);
         // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
         broker.cluster.wait_published(broker.cluster.image().offset()).await;
+        channels.check_upgrade(&broker.cluster.image())?;
         channel_security::end_start(Arc::clone(channels), Arc::clone(&broker)).await;
         let http = http::for_clients(&status, &broker, channels.web_tls(&config), &mut tasks).await?;
         let server = server.with_http(http).start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
@@ -501,6 +506,7 @@ impl Node {
         controllers.stop(LAST_ANSWERS_BOUND).await;
         if close(broker.replicas.stores(), Some(&broker.cluster)).await {
             last_run::directories(&broker.config()).iter().for_each(|directory| last_run::end(directory));
+            backups::advance_history(&broker.config(), broker.replicas.stores()).await;
         }
         adoption::stopped(adopted, &broker, serving).await;
         if let Some(http) = http {

@@ -7,6 +7,7 @@ mod full_volume;
 mod kills;
 mod lost_spool;
 mod open_files;
+mod restores;
 mod strays;
 
 use std::net::TcpListener;

@@ -247,6 +247,8 @@ broker_fields! {
     adopt_allow_open: bool = "ottla.adopt.allow.open";
     adopt_zookeeper_dirs: Vec<String> = "ottla.adopt.zookeeper.dirs";
     recovery_wait_ms: i64 = "ottla.recovery.wait.ms";
+    restore_alone: bool = "ottla.restore.alone";
+    restore_partial: bool = "ottla.restore.partial";
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
     disk_stall_timeout_ms: i64 = "ottla.disk.stall.timeout.ms";

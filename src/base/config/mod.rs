@@ -11,11 +11,13 @@
 //!                       dynamic configuration     a topic's overrides
 //! ```
 
+pub mod backup_manifest;
 pub mod bootstrap;
 pub mod broker;
 pub mod client_metrics;
 pub mod container;
 pub mod describe;
+pub mod directory_history;
 pub mod docs;
 pub mod dynamic;
 pub mod first_features;

@@ -6,6 +6,7 @@ mod adopt;
 mod bucket;
 mod container;
 mod data_folder;
+mod file_owner;
 mod join;
 mod lost_disk;
 mod registry_port;

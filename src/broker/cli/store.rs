@@ -6,10 +6,10 @@ use std::path::{Component, Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use super::{FAILED, REFUSED};
+use super::{FAILED, REFUSED, file_owner};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
-use crate::config::{BrokerConfig, ConfigError, kafka_folder};
+use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::remove_damaged;
 use crate::replica::rows;
 use crate::store::backup;
@@ -83,15 +83,22 @@ impl StoreCommand {
                 Err(error) => return super::refused(error),
             },
         };
+        if let Err(why) = self.follow_owner(&paths) {
+            return super::refused(why);
+        }
+
         let mut code = 0;
         // One backup has all folders.
         let count = if matches!(self, Self::Backup { .. }) { 1 } else { paths.len() };
         for path in paths.iter().take(count) {
             let result = match self {
-                Self::Check(_) => check(path),
-                Self::Repair { yes, .. } => repair(path, *yes),
+                Self::Check(_) => keeping_manifest(path, || check(path)),
+                Self::Repair { yes, .. } => match backup_manifest::lack(path) {
+                    Some(lack) => go_on_without(path, *yes, &lack),
+                    None => keeping_manifest(path, || repair(path, *yes)),
+                },
                 Self::Backup { to, .. } => back_up(&paths, to),
-                Self::Strays { remove, .. } => strays(path, *remove),
+                Self::Strays { remove, .. } => keeping_manifest(path, || strays(path, *remove)),
             };
             code = code.max(result.unwrap_or_else(|error| {
                 eprintln!("ottla: {error}");
@@ -101,6 +108,17 @@ impl StoreCommand {
         ExitCode::from(code)
     }
 
+    fn follow_owner(&self, paths: &[PathBuf]) -> Result<(), String> {
+        let Self::Backup { to, .. } = self else { return file_owner::follow(paths) };
+
+        // The folders above the backup are the caller's. The backup reports if they cannot be made.
+        if let Some(parent) = to.parent() {
+            let _ = std::fs::create_dir_all(parent);
+        }
+        // A backup leaves no file with the broker, so whoever can read everything may make one.
+        file_owner::follow(paths).or(Ok(()))
+    }
+
     fn configured(&self, config: &BrokerConfig) -> Vec<PathBuf> {
         let (mut paths, metadata) = (config.log_dirs(), config.metadata_log_dir());
         if matches!(self, Self::Backup { .. }) && !paths.contains(&metadata) {
@@ -108,6 +126,37 @@ impl StoreCommand {
         }
         paths
     }
+}
+
+/// Runs a command that opens the directory. If that is a backup, the list of its files fits again afterwards.
+fn keeping_manifest(path: &Path, command: impl FnOnce() -> Result<u8, String>) -> Result<u8, String> {
+    check_complete(path)?;
+    let had_manifest = remove_manifest(path)?;
+
+    let result = command();
+    if had_manifest {
+        backup_manifest::write(path)
+            .map_err(|error| format!("cannot list the files of {}: {error}", path.display()))?;
+    }
+    result
+}
+
+fn check_complete(path: &Path) -> Result<(), String> {
+    match backup_manifest::lack(path) {
+        Some(lack) => Err(format!("{lack}. Copy it again, or keep what is there with `ottla store repair`")),
+        None => Ok(()),
+    }
+}
+
+fn remove_manifest(path: &Path) -> Result<bool, String> {
+    backup_manifest::remove(path).map_err(|error| format!("cannot write to {}: {error}", path.display()))
+}
+
+/// Lets a start notice if a backup is restored only in part.
+fn mark_copies(places: &[backup::Place]) -> io::Result<()> {
+    let copies: Vec<PathBuf> = places.iter().map(|place| place.to.clone()).collect();
+    directory_history::note_backup(&copies)?;
+    copies.iter().try_for_each(|copy| backup_manifest::write(copy))
 }
 
 /// The place of a log directory's backup. If there are several, each gets a folder with its path as the name.
@@ -130,6 +179,7 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
         if places.iter().filter(|other| other.to == *to).count() > 1 {
             return Err(format!("two folders would get the name {}: name one by another path", to.display()));
         }
+        check_complete(from)?;
         match meta_properties::read(from).map_err(|error| error.to_string())? {
             Some(meta) => ids.extend(meta.directory_id.map(uuid_text)),
             None if disk::has_records(from) => {}
@@ -146,6 +196,7 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
     let mark_restored =
         |copy: &Path| DiskQuorumStore::open(copy).and_then(|store| store.mark_restored()).map_err(io::Error::other);
     let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored)
+        .and_then(|sizes| mark_copies(&places).map(|()| sizes))
         .map_err(|error| format!("cannot back up: {error}"))?;
     for (backup::Place { from, to }, bytes) in places.iter().zip(sizes) {
         println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());
@@ -308,6 +359,7 @@ fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
         println!("Nothing was changed.");
         return Ok(REFUSED);
     }
+    remove_manifest(path)?;
     let store = open(path, true)?;
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);

@@ -2,17 +2,106 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
 
 use super::NodeError;
 use crate::cluster::Backup;
 use crate::cluster::quorum::storage::QuorumStorage;
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP};
-use crate::config::{BrokerConfig, ConfigError};
+use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history};
 use crate::store::moment;
-use crate::store::{RecordStore, StoreAdmin};
+use crate::store::{Health, RecordStore, StoreAdmin};
 use crate::types::BrokerId;
+
+/// The format version of 0.2.0, which starts a moved folder at once.
+const FORMAT_OF_0_2: u8 = 6;
+
+/// After a crash, a copy of one log directory that is younger than this can pass for the original.
+const GENERATION_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Runs before anything opens the directories, so that people can still complete their restore.
+///
+/// # Errors
+/// When the directories are from different times, or one is an incomplete copy of a backup.
+pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> Result<(), NodeError> {
+    let lack = directories.iter().find_map(|directory| backup_manifest::lack(directory));
+    match (lack.or_else(|| directory_history::misfit(directories)), config.restore_partial) {
+        (Some(problem), false) => {
+            return Err(ConfigError::Relation(format!(
+                "{problem}. Records could be missing, groups could skip new ones, and transactions could be half there. Restore all log directories, whole, from one backup. To go on with what is there, for example because other replicas have the rest, start once with ottla.restore.partial=true"
+            ))
+            .into());
+        }
+        (Some(problem), true) => warn!(
+            "{problem}, which ottla.restore.partial allows. Before producers start, reset the offsets of groups that have a negative lag in `ottla consumer-groups --describe --all-groups`"
+        ),
+        (None, true) => warn!("remove ottla.restore.partial: it is not needed now, and would hide a later mistake"),
+        (None, false) => {}
+    }
+
+    for path in directories {
+        // Opening the directory reports why it cannot be written.
+        if let Err(error) = backup_manifest::remove(path) {
+            warn!(path = %path.display(), %error, "cannot remove the list of the backup's files");
+        }
+    }
+    Ok(())
+}
+
+/// Notes that the directories that could be opened belong together, for [`check_restore`].
+pub(super) async fn advance_history(config: &BrokerConfig, stores: &[Arc<dyn RecordStore>]) {
+    let directories = online_directories(config, stores);
+    if directories.len() > 1 {
+        let _ = tokio::task::spawn_blocking(move || directory_history::advance(&directories)).await;
+    }
+}
+
+/// Does that again and again, because a disk's snapshot is usually from the same run as its failure.
+pub(super) async fn keep_advancing_history(config: Arc<BrokerConfig>, stores: Vec<Arc<dyn RecordStore>>) {
+    while online_directories(&config, &stores).len() > 1 {
+        tokio::time::sleep(GENERATION_INTERVAL).await;
+
+        // A failed disk may lose the write, and would then look like an older copy.
+        let mut directories = online_directories(&config, &stores);
+        for failed in stores.iter().filter(|store| matches!(store.health(), Health::ReadOnly { .. })) {
+            directories.retain(|path| path != failed.path());
+        }
+        let _ = tokio::task::spawn_blocking(move || directory_history::advance(&directories)).await;
+    }
+}
+
+fn online_directories(config: &BrokerConfig, stores: &[Arc<dyn RecordStore>]) -> Vec<PathBuf> {
+    let mut directories = config.log_dirs();
+    let metadata = config.metadata_log_dir();
+    if !directories.contains(&metadata) {
+        directories.push(metadata);
+    }
+
+    directories.retain(|path| !stores.iter().any(|store| store.path() == path && store.offline().is_some()));
+    directories
+}
+
+/// Whether the store is from a backup, after which other controllers may have joined without this node's configuration
+/// naming them. `controller.quorum.voters` always names all.
+pub(super) fn may_have_grown(config: &BrokerConfig, store: &dyn QuorumStorage) -> Result<bool, NodeError> {
+    let is_restored = Backup::is_in(store)?;
+    if config.restore_alone && !is_restored {
+        warn!("remove ottla.restore.alone: it is not needed now, and could let a later restore begin a second cluster");
+    }
+
+    let can_be_joined = config.voters.is_empty() && !config.listeners.controller.is_empty();
+    if !is_restored || !can_be_joined || config.restore_alone {
+        return Ok(false);
+    }
+
+    // People upgrade on a copy of their folder, and that must keep working.
+    let is_plain_copy = directory_history::is_backup(&config.metadata_log_dir()) == Some(false);
+    Ok(!is_plain_copy || Backup::read(store)?.image.format_version() > FORMAT_OF_0_2)
+}
 
 /// Answers `ottla store backup`. A single log directory needs no answer.
 pub(super) async fn tell_moments(stores: Vec<Arc<dyn RecordStore>>) {

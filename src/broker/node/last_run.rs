@@ -76,16 +76,6 @@ pub fn was_repaired(directory: &Path) -> bool {
     directory.join(REPAIRED).exists()
 }
 
-/// A directory from a backup and one that a broker has used, if there are both.
-fn partly_restored(directories: &[PathBuf]) -> Option<(&PathBuf, &PathBuf)> {
-    let is_backup = |directory: &Path| {
-        let last = fs::read_to_string(directory.join(LAST_RUN)).ok()?;
-        Some([meta_properties::BACKUP, meta_properties::OLDER_BACKUP].contains(&last.trim()))
-    };
-    let find = |wanted: bool| directories.iter().find(|directory| is_backup(directory) == Some(wanted));
-    find(true).zip(find(false))
-}
-
 /// Notes in all `directories` that the broker is about to register, and returns what it still has in those for records.
 ///
 /// # Errors
@@ -95,13 +85,6 @@ pub fn begin_all(
     directories: &[PathBuf],
     incarnation: Uuid,
 ) -> Result<Vec<FoundDirectory>, MetaError> {
-    if let Some((restored, used)) = partly_restored(directories) {
-        tracing::warn!(
-            restored = %restored.display(),
-            not_restored = %used.display(),
-            "only some log directories are from a backup, so transactions and committed offsets may not fit the records. Unless other replicas have them, stop the broker and restore all directories from one backup"
-        );
-    }
     // Older versions kept the files in one directory for all.
     let is_older = directories.iter().any(|directory| whole_since(directory) == [ANY_REGISTRATION]);
     let mut found = Vec::with_capacity(log_dirs.len());
@@ -304,16 +287,5 @@ mod tests {
         fs::create_dir(directory.join(format!("{LAST_REGISTRATION}.tmp"))).unwrap();
         suspect(directory);
         assert!(whole_since(directory).is_empty());
-    }
-
-    #[test]
-    fn a_restore_of_only_some_directories_is_noticed() {
-        let folders = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        let [restored, used, new] = folders.each_ref().map(|folder| folder.path().to_owned());
-        fs::write(restored.join(LAST_RUN), meta_properties::BACKUP).unwrap();
-        end(&used);
-        assert_eq!(partly_restored(&[used.clone(), restored.clone()]), Some((&restored, &used)));
-        assert_eq!(partly_restored(&[restored, new.clone()]), None);
-        assert_eq!(partly_restored(&[used, new]), None);
     }
 }

@@ -252,6 +252,7 @@ pub(super) async fn open_cluster(
             listens: !config.listeners.controller.is_empty() && (config.voters.is_empty() || !config.is_broker()),
             is_id_made_up: config.cluster_id().is_none(),
             joins: config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),
+            may_have_grown: store.as_deref().map_or(Ok(false), |store| backups::may_have_grown(config, store))?,
         },
         restores_without: backups::left_out(config)?,
         transport,

@@ -40,6 +40,11 @@ const TERM_JUMP: u64 = 1000;
 /// Behind the end of all logs there is no news, only who leads and who the voters are.
 const NO_NEWS: i64 = i64::MAX - 1;
 
+/// What a backup waits for that knows of no other voter.
+const UNKNOWN_VOTERS: &str = "the controllers that may have joined since this backup or copy was made. Without them, \
+    it would begin a second cluster. Start them, or name all in controller.quorum.bootstrap.servers. If there are none, \
+    start this node once with ottla.restore.alone=true";
+
 /// What one controller says of itself.
 #[derive(Clone, Debug)]
 struct Answer {
@@ -79,6 +84,8 @@ pub struct Comparison {
     configured_address: String,
     /// `ottla.restore.without.nodes`
     left_out: BTreeSet<BrokerId>,
+    /// Whether there may be voters that neither the backup nor the configuration names.
+    misses_voters: bool,
     heard: Mutex<Heard>,
     /// [`Formation::Member`] once the voter has started.
     pub formation: watch::Sender<Formation>,
@@ -99,12 +106,14 @@ impl Comparison {
         addresses.extend(start.voters.clone());
         addresses.remove(&network.member.node_id);
         let is_alone = addresses.is_empty() && !start.founding.listens;
+        let knows_others = backup.voters().len() > 1 || start.voters.len() > 1 || !left_out.is_empty();
         let comparison = Self {
             network,
             backup,
             told: start.told(),
             configured_address: start.address.clone(),
             left_out,
+            misses_voters: start.founding.may_have_grown && !knows_others,
             heard: Mutex::new(Heard { addresses, ..Heard::default() }),
             formation: watch::Sender::new(Formation::Waits("the other controllers, to compare its backup".to_owned())),
         };
@@ -259,6 +268,9 @@ impl Comparison {
                 Some(_) => Err("a controller that has a vote and the metadata: this one had no vote. Restore the backup of a voter".to_owned()),
             };
         };
+        if is_own && self.misses_voters {
+            return Err(UNKNOWN_VOTERS.to_owned());
+        }
         let present = all().filter(|answer| own.voters.contains_key(&answer.member.node_id));
         let present: BTreeMap<MemberId, BasicNode> =
             present.map(|answer| (answer.member, BasicNode::new(&answer.address))).collect();

@@ -119,6 +119,8 @@ pub struct Founding {
     pub is_id_made_up: bool,
     /// Whether this node was told to join a cluster that exists. Then it never begins one alone.
     pub joins: bool,
+    /// Whether other voters may have joined since this one's backup. Then it does not go on alone with it.
+    pub may_have_grown: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

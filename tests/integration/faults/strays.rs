@@ -42,6 +42,7 @@ fn partitions_without_a_topic_are_set_aside_and_removed_later() {
     broker.client().delete_topic("gone");
     broker.kill();
     // The quorum has the deletion, the store has the old data: the state after a kill in between.
+    copy(&data.join("history"), &before.join("history"));
     copy(&before, &data);
 
     for _ in 0..2 {

@@ -54,6 +54,10 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "An address of its own for the schema registry, as host:port or :port. The container image sets port 8081, at the address of a listener. If another process has the port, the broker starts without it.";
     "ottla.registry.enable", Boolean, Is("true"), Any, Medium, ReadOnly, Works:
         "Whether the broker serves a schema registry, on the listeners for clients.";
+    "ottla.restore.alone", Boolean, Is("false"), Any, Low, ReadOnly, Works:
+        "Confirms that no other controller has joined since this node's backup was made. Without it, a restored node that others could have joined waits for them. Set it for one start.";
+    "ottla.restore.partial", Boolean, Is("false"), Any, Low, ReadOnly, Works:
+        "Whether the node starts with log directories from different times, or with an incomplete copy of a backup. Set it for one start.";
     "ottla.restore.without.nodes", List, Is(""), LIST, Low, ReadOnly, Works:
         "Ids of controllers for which this one does not wait when it starts from a backup. Metadata that only they have are lost, and they may only come back with empty folders.";
     "ottla.ssl.crl.location", String, Null, Any, Medium, PerBroker, Works:

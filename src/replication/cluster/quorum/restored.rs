@@ -65,6 +65,14 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Whether the store is from a backup on which its voter has not started yet.
+    ///
+    /// # Errors
+    /// When the store cannot be read.
+    pub fn is_in(store: &dyn QuorumStorage) -> Result<bool, ClusterError> {
+        is_uncompared(store)
+    }
+
     /// # Errors
     /// When the store cannot be read, or has a format that this build does not know.
     pub fn read(store: &dyn QuorumStorage) -> Result<Self, ClusterError> {

@@ -1,0 +1,83 @@
+//! The list of a backup's files. It shows whether a copy of the backup is complete.
+//!
+//! Without it, a record file that lacks its end looks like one after a crash, and a closed broker without its folder
+//! `secure` like an open one.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use super::directory_history::{self, FOLDER};
+use super::meta_properties::{self, QUORUM};
+
+const FILE: &str = "manifest.json";
+
+/// These only have to exist, because a start writes them again.
+const SETTINGS: [&str; 3] = [meta_properties::FILE, meta_properties::OWN, "secure/token"];
+
+/// The least length in bytes of each file, by its path in the log directory.
+type Manifest = BTreeMap<String, u64>;
+
+/// Lists the files that the directory has now.
+///
+/// # Errors
+/// When it cannot be read or written.
+pub fn write(directory: &Path) -> io::Result<()> {
+    let exists = |name: &&str| directory.join(name).exists();
+    let mut manifest: Manifest = SETTINGS.into_iter().filter(exists).map(|name| (name.to_owned(), 0)).collect();
+
+    for folder in ["records", QUORUM].into_iter().filter(exists) {
+        for entry in fs::read_dir(directory.join(folder))? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_dispensable = ["LOG", "LOCK", "OPTIONS", "ballast"].iter().any(|start| name.starts_with(start));
+            if !is_dispensable {
+                manifest.insert(format!("{folder}/{name}"), entry.metadata()?.len());
+            }
+        }
+    }
+    directory_history::write(directory, FILE, &manifest)
+}
+
+/// Says what the directory lacks, if it is an incomplete copy of a backup.
+pub fn lack(directory: &Path) -> Option<String> {
+    let path = directory.join(FOLDER).join(FILE);
+    // 0.2.0 leaves the list in a backup that it runs on.
+    if !path.exists() || directory_history::is_backup(directory) == Some(false) {
+        return None;
+    }
+
+    let manifest = fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Manifest>(&bytes)?));
+    let what = match manifest {
+        Ok(manifest) => first_lack(directory, &manifest)?,
+        Err(error) => format!("{FOLDER}/{FILE} cannot be read: {error}"),
+    };
+    Some(format!("{} is an incomplete copy of a backup ({what})", directory.display()))
+}
+
+fn first_lack(directory: &Path, manifest: &Manifest) -> Option<String> {
+    // A start notices that by itself, and gets the metadata from the other nodes.
+    let has_lost_quorum = !directory.join(QUORUM).exists();
+    let mut expected = manifest.iter().filter(|(name, _)| !(has_lost_quorum && name.starts_with(QUORUM)));
+
+    expected.find_map(|(name, bytes)| match fs::metadata(directory.join(name)) {
+        Ok(file) if file.len() >= *bytes => None,
+        Ok(file) => Some(format!("{name} has {} of {bytes} bytes", file.len())),
+        Err(error) => Some(format!("{name}: {error}")),
+    })
+}
+
+/// Call this before the directory is opened, which changes its files. Returns whether it had a list.
+///
+/// # Errors
+/// When the list stays.
+pub fn remove(directory: &Path) -> io::Result<bool> {
+    let folder = directory.join(FOLDER);
+    if !folder.join(FILE).exists() {
+        return Ok(false);
+    }
+
+    fs::remove_file(folder.join(FILE))?;
+    File::open(folder)?.sync_all().map(|()| true)
+}

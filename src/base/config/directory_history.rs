@@ -1,0 +1,164 @@
+//! Tells whether the log directories of a node are from the same time.
+//!
+//! If only some of them go back in time, committed offsets and transactions no longer fit the records. So each directory
+//! notes its history, and the generation that each directory has reached. A backup begins a new history. A running node
+//! raises the generations, so a copy or a snapshot has a lower one than the others remember of it. A directory that was
+//! only offline has not.
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use tracing::warn;
+
+use super::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP, OWN, QUORUM, random_id_text};
+use crate::types::id::uuid_text;
+
+/// A folder, because 0.2.0 takes unknown files for another program's, and `cp backup/*` leaves hidden ones out.
+pub(super) const FOLDER: &str = "history";
+const FILE: &str = "generations.json";
+
+#[derive(Clone, Serialize, Deserialize)]
+struct History {
+    id: String,
+    /// By directory id.
+    generations: BTreeMap<String, u64>,
+}
+
+struct Directory<'a> {
+    path: &'a Path,
+    id: String,
+    /// `None` if it is new, or if only versions up to 0.2.0 have used it.
+    history: Option<History>,
+}
+
+impl<'a> Directory<'a> {
+    /// `None` if it has no data, or cannot be read. That is a lost disk, which must not keep the others from starting.
+    fn read(path: &'a Path) -> Option<Self> {
+        let has_data = path.join(OWN).exists() || path.join(QUORUM).exists();
+        let id = meta_properties::read(path).ok()??.directory_id.filter(|_| has_data)?;
+
+        let history = match fs::read(path.join(FOLDER).join(FILE)) {
+            // A damaged file proves as little as a missing one.
+            Ok(bytes) => serde_json::from_slice(&bytes).ok(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => {
+                warn!(path = %path.display(), %error, "cannot compare this log directory with the others");
+                return None;
+            }
+        };
+        Some(Self { path, id: uuid_text(id), history })
+    }
+
+    fn generation_of(&self, id: &str) -> u64 {
+        self.history.as_ref().and_then(|history| history.generations.get(id)).copied().unwrap_or(0)
+    }
+
+    fn misfit_with(&self, other: &Self) -> Option<&'static str> {
+        let histories = self.history.as_ref().zip(other.history.as_ref());
+        let is_other_history = match histories {
+            Some((own, others)) => own.id != others.id,
+            None => is_backup(self.path).zip(is_backup(other.path)) == Some((true, false)),
+        };
+        if is_other_history {
+            return Some("is not from the same backup as");
+        }
+
+        (self.generation_of(&self.id) < other.generation_of(&self.id)).then_some("is an older copy than")
+    }
+
+    /// Returns whether it is on the disk.
+    fn store(&self, history: &History) -> bool {
+        let written = write(self.path, FILE, history);
+        if let Err(error) = &written {
+            warn!(path = %self.path.display(), %error, "cannot raise the generation of this log directory");
+        }
+        written.is_ok()
+    }
+}
+
+/// Whether `ottla store backup` has made the directory, and no broker has run on it since. `None` if it does not say.
+pub fn is_backup(directory: &Path) -> Option<bool> {
+    let last_run = fs::read_to_string(directory.join(LAST_RUN)).ok()?;
+    Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
+}
+
+/// A single directory has nothing to be compared with.
+fn read_several(paths: &[PathBuf]) -> Vec<Directory<'_>> {
+    if paths.len() < 2 {
+        return Vec::new();
+    }
+    paths.iter().filter_map(|path| Directory::read(path)).collect()
+}
+
+/// Says which two directories are from different times, if any are.
+pub fn misfit(paths: &[PathBuf]) -> Option<String> {
+    let directories = read_several(paths);
+    for one in &directories {
+        for other in &directories {
+            if let Some(relation) = one.misfit_with(other) {
+                return Some(format!("{} {relation} {}", one.path.display(), other.path.display()));
+            }
+        }
+    }
+    None
+}
+
+/// From now on, these directories belong together. Waits for the disks. A crash or a full disk never makes a [`misfit`].
+pub fn advance(paths: &[PathBuf]) {
+    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+    let _turn = ONE_AT_A_TIME.lock();
+
+    let directories = read_several(paths);
+    let known = || directories.iter().filter_map(|directory| directory.history.as_ref());
+    let id = known().next().map_or_else(random_id_text, |history| history.id.clone());
+
+    let mut common = History { id, generations: BTreeMap::new() };
+    for (directory, generation) in known().flat_map(|history| &history.generations) {
+        let highest = common.generations.entry(directory.clone()).or_default();
+        *highest = (*highest).max(*generation);
+    }
+
+    // Each directory raises its own generation before the others hear of it.
+    for directory in &directories {
+        let mut next = common.clone();
+        let generation = next.generations.entry(directory.id.clone()).or_default();
+        *generation = generation.saturating_add(1);
+        if directory.store(&next) {
+            common = next;
+        }
+    }
+
+    // The last one has heard of all.
+    for directory in directories.iter().rev().skip(1) {
+        directory.store(&common);
+    }
+}
+
+/// Gives the folders of one backup a history of their own.
+///
+/// # Errors
+/// When one cannot be written.
+pub fn note_backup(paths: &[PathBuf]) -> io::Result<()> {
+    let history = History { id: random_id_text(), generations: BTreeMap::new() };
+    paths.iter().try_for_each(|path| write(path, FILE, &history))
+}
+
+/// Replaces a file in [`FOLDER`], whole or not at all.
+pub(super) fn write(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
+    let folder = directory.join(FOLDER);
+    if !folder.try_exists()? {
+        fs::create_dir(&folder)?;
+        File::open(directory)?.sync_all()?;
+    }
+
+    let unfinished = folder.join(format!("{name}.tmp"));
+    let mut file = File::create(&unfinished)?;
+    file.write_all(&serde_json::to_vec(content)?)?;
+    file.sync_all()?;
+
+    fs::rename(unfinished, folder.join(name))?;
+    File::open(folder)?.sync_all()
+}

@@ -1,0 +1,124 @@
+//! Restores that are incomplete: of some log directories only, or of some files.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+use std::process::Command;
+use tempfile::TempDir;
+
+use crate::broker::{Process, command};
+use crate::client::{PLAIN, batch};
+
+const PARTIAL: (&str, &str) = ("ottla.restore.partial", "true");
+
+/// A node with the log directories `one` and `two`. Each has one partition.
+struct Site(TempDir);
+
+impl Site {
+    fn new() -> (Self, Process) {
+        let site = Self(tempfile::tempdir().unwrap());
+        let broker = site.start(&[]).unwrap();
+        let mut client = broker.client();
+        client.create_topic("letters", 2, &[]);
+        for partition in 0..2 {
+            client.append("letters", partition, batch(PLAIN, &["saved"]));
+        }
+        (site, broker)
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    fn start(&self, more: &[(&str, &str)]) -> Result<Process, String> {
+        let both = format!("{},{}", self.path("one").display(), self.path("two").display());
+        let keys = [&[("log.dirs", both.as_str())], more].concat();
+        Process::try_start(&self.path("one"), &keys).map_err(|refusal| refusal.output)
+    }
+
+    fn assert_serves(&self, more: &[(&str, &str)]) {
+        let broker = self.start(more).unwrap();
+        for partition in 0..2 {
+            assert_eq!(broker.client().read_all("letters", partition, 0).len(), 1);
+        }
+        broker.kill();
+    }
+
+    fn assert_refuses(&self, why: &str) {
+        // A supervisor starts it again.
+        for _ in 0..2 {
+            let said = self.start(&[]).err().expect("it has started");
+            assert!(said.contains(why) && said.contains("ottla.restore.partial=true"), "{said}");
+        }
+    }
+
+    fn store(&self, words: &str) -> bool {
+        command(&["store"]).args(words.split(' ')).current_dir(self.0.path()).output().unwrap().status.success()
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        let _ = fs::remove_dir_all(self.path(to));
+        assert!(Command::new("cp").arg("-a").args([self.path(from), self.path(to)]).status().unwrap().success());
+    }
+}
+
+#[test]
+fn log_directories_start_only_from_the_same_backup() {
+    let (site, broker) = Site::new();
+    assert!(site.store("backup monday one two") && site.store("backup tuesday one two"));
+    broker.kill();
+
+    site.copy("monday/two", "two");
+    site.assert_refuses("is not from the same backup");
+    site.copy("tuesday/one", "one");
+    site.assert_refuses("is not from the same backup");
+    site.copy("monday/one", "one");
+    site.assert_serves(&[]);
+
+    site.copy("monday/two", "two");
+    site.assert_refuses("two is an older copy");
+
+    // As 0.2.0 has left them.
+    for name in ["one/history", "two/history"] {
+        fs::remove_dir_all(site.path(name)).unwrap();
+    }
+    site.assert_refuses("two is not from the same backup");
+
+    site.copy("tuesday/two", "two");
+    site.assert_serves(&[PARTIAL]);
+    site.assert_serves(&[]);
+}
+
+#[test]
+fn an_old_snapshot_of_one_disk_is_refused_but_a_moved_folder_is_not() {
+    let (site, broker) = Site::new();
+    site.copy("two/history", "while-running");
+    broker.terminate();
+    site.copy("two", "stopped");
+
+    site.copy("while-running", "two/history");
+    site.assert_refuses("two is an older copy");
+
+    site.copy("stopped", "two");
+    site.assert_serves(&[]);
+    site.copy("stopped", "two");
+    site.assert_refuses("two is an older copy");
+}
+
+#[test]
+fn an_incomplete_copy_of_a_backup_is_noticed() {
+    let (site, broker) = Site::new();
+    assert!(site.store("backup monday one two"));
+    broker.kill();
+    assert!(site.store("check monday/two"), "this changes files, and must list them again");
+    site.copy("monday/one", "one");
+    site.copy("monday/two", "two");
+
+    let files = fs::read_dir(site.path("two/records")).unwrap().map(|entry| entry.unwrap().path());
+    let first = files.filter(|path| path.extension().is_some_and(|kind| kind == "rec")).min().unwrap();
+    File::options().write(true).open(first).unwrap().set_len(4096).unwrap();
+    assert!(!site.store("check two"));
+    site.assert_refuses("incomplete copy of a backup");
+
+    site.copy("monday/two", "two");
+    site.assert_serves(&[]);
+}
