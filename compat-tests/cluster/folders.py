@@ -335,7 +335,7 @@ def opened(name: str) -> Cluster:
 
 def test_folders_of_every_release_open() -> None:
     names = sorted(described.stem for described in FOLDERS.glob("*.json"))
-    assert releases.LAST in names and len(names) >= 3
+    assert set(releases.FORMATS) <= set(names), "each release needs a stored folder"
     for name in names:
         with opened(name) as cluster:
             expected = json.loads((FOLDERS / f"{name}.json").read_text())

@@ -8,6 +8,7 @@ import contextlib
 import os
 import pathlib
 import platform
+import re
 import shutil
 import subprocess
 
@@ -17,10 +18,18 @@ from outcomes import NotRun, require
 
 RELEASES = pathlib.Path(os.environ.get("OTTLA_RELEASES", ROOT.parent / "shared" / "releases"))
 
-LAST = "1d3ea90"
+# The format version of each release, oldest first. A new release needs a row here, and a stored folder (folders.py).
+FORMATS = {"a3b8f0e": 1, "3264c0c": 4, "1d3ea90": 5, "3f6f476": 6}
+
+LAST = list(FORMATS)[-1]
+# The last release with that version number. It has no console, registry or bucket.
+VERSION_0_1 = "1d3ea90"
+
+FORMAT_SOURCE = ROOT / "src" / "replication" / "cluster" / "metadata" / "format.rs"
+NEWEST_FORMAT = int(re.findall(r"const NEWEST_VERSION: u8 = (\d+);", FORMAT_SOURCE.read_text())[0])
 
 # The newest release with an older format version than this build's. Only an upgrade from there has something to finalise.
-OLDER_FORMAT = "3264c0c"
+OLDER_FORMAT = [name for name, version in FORMATS.items() if version < NEWEST_FORMAT][-1]
 
 
 def released(name: str, repository: pathlib.Path = ROOT, cache: pathlib.Path = brokers.CACHE / "releases") -> str:
@@ -66,7 +75,7 @@ def build(commit: str, repository: pathlib.Path, cache: pathlib.Path) -> pathlib
 
 def prepare() -> None:
     """Gets the programs before the tests start, so that a build does not count against a test's time."""
-    for name in (OLDER_FORMAT, LAST):
+    for name in (VERSION_0_1, OLDER_FORMAT, LAST):
         # The tests meet the same error, and report it.
         with contextlib.suppress(NotRun, subprocess.CalledProcessError):
             released(name)

@@ -1,4 +1,4 @@
-"""/lag, /why and the console for the whole cluster: beside a node of the last release, and beside one that does not answer."""
+"""/lag, /why and the console for the whole cluster: beside a node of 0.1.0, and beside one that does not answer."""
 
 import json
 import subprocess
@@ -40,7 +40,7 @@ def test_each_node_answers_for_the_cluster_and_says_who_is_missing() -> None:
     settings = {"offsets.topic.num.partitions": 3, "broker.session.timeout.ms": 300_000}
     cluster = Cluster(voters=1, outside=2, settings=settings, kind=releases.AnyNode)
     # An old node fits only into a cluster that an old one has begun.
-    cluster.nodes[1].program = releases.released(releases.LAST)
+    cluster.nodes[1].program = releases.released(releases.VERSION_0_1)
     for node, port in zip(cluster.nodes.values(), free_ports(3), strict=True):
         node.settings["metrics.address"] = f"127.0.0.1:{port}"
     first, second, third = cluster.nodes.values()
@@ -77,7 +77,7 @@ def test_each_node_answers_for_the_cluster_and_says_who_is_missing() -> None:
 
         third.kill()
         third.settings["broker.session.timeout.ms"] = None
-        third.program = releases.released(releases.LAST)
+        third.program = releases.released(releases.VERSION_0_1)
         cluster.restart(third)
         when_missing(second, "/lag?cluster=true", {3: "too_old"})
         said = subprocess.run([OTTLA, "why", "--cluster", "--url", url(first)], capture_output=True, text=True, check=True).stdout

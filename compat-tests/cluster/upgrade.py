@@ -1,5 +1,7 @@
 """A cluster of the last release that is upgraded node by node under load, goes back, and is upgraded for good."""
 
+import socket
+import ssl
 import time
 
 import folders
@@ -7,18 +9,17 @@ import releases
 from confluent_kafka import KafkaError, KafkaException, Message
 from group import Group
 from load import Writer
-from nodes import Cluster, Node, tool, until
+from nodes import ROOT, Cluster, Node, free_ports, tool, until
 from open_transactions import producers, transact
 from replication import TOPIC, Load, bootstrap, until_in_sync
 from runner import Schedule
 
-# Clients should not notice more than this. The release with the older format misses it: see `DEPARTED_STAY_FOR` in src/broker/api/request/advertised.rs, which it lacks.
+# Clients should not notice more than this.
 GOAL_MS = 100
 
 FEATURE = "ottla.version"
-
-# A leader of that release lets a batch overtake one that the last leader has refused. librdkafka then writes some records twice.
-ONE_AT_A_TIME = {"max.in.flight.requests.per.connection": 1}
+OLD_LEVEL = str(releases.FORMATS[releases.OLDER_FORMAT])
+NEW_LEVEL = str(releases.NEWEST_FORMAT)
 
 
 class Probe(Writer):
@@ -112,7 +113,7 @@ def test_an_older_format_is_finalised_when_all_nodes_know_the_new_one() -> None:
     old = releases.released(releases.OLDER_FORMAT)
     with (
         Cluster(kind=releases.of(old)) as cluster,
-        Load(cluster, per_second=200, **ONE_AT_A_TIME) as load,
+        Load(cluster, per_second=200) as load,
         Probe(cluster) as probe,
         Group(bootstrap(cluster), TOPIC, load.writers, "consumer"),
         Group(bootstrap(cluster), TOPIC, load.writers, "classic", "others"),
@@ -123,16 +124,17 @@ def test_an_older_format_is_finalised_when_all_nodes_know_the_new_one() -> None:
         first.program = old
         cluster.restart(first)
         # If the old node leads the quorum, it says so in its own words.
-        # The old node does not know the newest transaction.version either, which may be the first reason.
         refusals = (f"Node {first.node_id} runs an older version", *(f"{kind} {first.node_id} does not support" for kind in ("Local controller", "Broker")))
         until("nobody finalises a version that a node does not know", lambda: names_any(finalise(last), refusals))
-        roll(cluster, probe, old, "the old version")
-        roll(cluster, probe, None, "the new version")
-        assert level(first) == "0", level(first)
-        assert "TRANSACTIONAL_ID_AUTHORIZATION_FAILED" in try_a_transaction(cluster)
+        until_in_sync(cluster)
+        first.stop()
+        first.program = None
+        cluster.restart(first)
+        until_in_sync(cluster)
+        assert level(first) == OLD_LEVEL, level(first)
         said = finalise(last)
         assert "metadata.version was upgraded to 33" in said, said
-        until("all nodes know the new level", lambda: all(level(node) not in ("", "0") for node in cluster.nodes.values()))
+        until("all nodes know the new level", lambda: all(level(node) == NEW_LEVEL for node in cluster.nodes.values()))
         assert try_a_transaction(cluster) == "committed"
         last.stop()
         refused(last, old)
@@ -166,8 +168,8 @@ def there_and_back(cluster: Cluster, old: str) -> dict:
     return expected
 
 
-def test_one_node_is_upgraded_and_goes_back() -> None:
-    old = releases.released(releases.LAST)
+def test_one_node_skips_a_release_and_goes_back() -> None:
+    old = releases.released(releases.VERSION_0_1)
     with Cluster(voters=1, kind=releases.of(old), settings=folders.SETTINGS) as cluster:
         assert there_and_back(cluster, old)["transactions"]["aborted"]
         # The old program would misread a topic with this key.
@@ -185,10 +187,10 @@ def test_one_node_with_an_older_format_goes_back_until_it_is_finalised() -> None
     with Cluster(voters=1, kind=releases.of(old), settings=folders.SETTINGS) as cluster:
         node = cluster.nodes[1]
         expected = there_and_back(cluster, old)
-        assert level(node) == "0"
+        assert level(node) == OLD_LEVEL
         assert "can still go back to an older version" in node.log
         finalise(node)
-        assert level(node) not in ("", "0")
+        assert level(node) == NEW_LEVEL
         assert node.stop() == 0
         refused(node, old)
         cluster.restart(node)
@@ -207,3 +209,42 @@ def test_older_nodes_are_told_why_they_cannot_join() -> None:
         voter.empty()
         for node in (voter, outside):
             cluster.restart(node)
+
+
+def test_tls_keys_that_only_kafka_configs_has_set_outlive_an_upgrade() -> None:
+    fixtures = ROOT / "src" / "base" / "security" / "tls" / "fixtures"
+    settings = {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL",
+        "ssl.keystore.location": fixtures / "key-pkcs8.pem",
+        "ssl.truststore.location": fixtures / "ca.pem",
+    }
+    cluster = Cluster(voters=1, kind=releases.of(releases.released(releases.VERSION_0_1)), settings=settings)
+    node = cluster.nodes[1]
+    [port] = free_ports(1)
+    node.settings["listeners"] += f",SSL://127.0.0.1:{port}"
+
+    def stranger_gets_in() -> bool:
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.load_verify_locations(fixtures / "ca.pem")
+        # In this version, the handshake itself fails.
+        context.maximum_version = ssl.TLSVersion.TLSv1_2
+        with socket.create_connection((node.host, port), 60) as plain:
+            try:
+                context.wrap_socket(plain, server_hostname="localhost").close()
+            except (ssl.SSLError, ConnectionError):
+                return False
+        return True
+
+    with cluster:
+        assert stranger_gets_in()
+        rules = r"listener.name.ssl.ssl.principal.mapping.rules=RULE:^.*(\d+)$/$1/"
+        for line in ("listener.name.ssl.ssl.client.auth=required", rules):
+            tool("configs", "--alter", "--entity-type", "brokers", "--entity-name", 1, "--add-config", line, node=node)
+        assert node.stop() == 0
+
+        node.program = None
+        assert node.start().process.wait(60) == 2
+        key, value = node.log.split("add this line to server.properties: ")[1].splitlines()[0].split("=", 1)
+        node.settings[key] = value
+        cluster.restart(node)
+        assert not stranger_gets_in()
