@@ -51,7 +51,8 @@ fn section<'a>(page: &mut String, title: &str, text: &str, keys: impl Iterator<I
     let _ = writeln!(page, "\n## {title}\n\n{text}\n");
     let _ = writeln!(page, "| name | type | default | allowed |{} in Ottla | meaning |", broker_cell("change"));
     let _ = writeln!(page, "|---|---|---|---|{}---|---|", if of_broker { "---|" } else { "" });
-    for key in keys.filter(|key| !key.internal || super::schema_validation::is_key(key.name)) {
+    let is_extension = |name: &str| super::schema_validation::is_key(name) || name == super::disk_full::POLICY;
+    for key in keys.filter(|key| !key.internal || is_extension(key.name)) {
         let default = match key.default {
             DefaultValue::Null => "",
             DefaultValue::Is("") => "(empty)",

@@ -18,6 +18,7 @@ pub mod client_metrics;
 pub mod container;
 pub mod describe;
 pub mod directory_history;
+pub mod disk_full;
 pub mod docs;
 pub mod dynamic;
 pub mod first_features;

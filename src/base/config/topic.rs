@@ -73,6 +73,8 @@ static TABLE: &[ConfigKey] = keys! {
         "A record is not compacted before this time has passed.";
     "min.insync.replicas", Int, Is("1"), AtLeast(1.0), Medium, ClusterWide, Works:
         "How many replicas must be in sync before an acks=all write is accepted.";
+    "ottla.disk.full.policy", String, Null, OneOf(&["refuse", "delete"]), Medium, ClusterWide, Works internal:
+        "Whether a full disk may delete the topic's oldest records within their retention (delete), or keeps them (refuse). Default: the broker's key of the same name.";
     "ottla.schema.validation.level", String, Is("id"), OneOf(&["id", "data"]), Medium, ClusterWide, Works internal:
         "What confluent.key.schema.validation and confluent.value.schema.validation check. id: the schema is known. data: the bytes also fit it.";
     "preallocate", Boolean, Is("false"), Any, Medium, ClusterWide, Moot:
@@ -140,6 +142,7 @@ pub fn broker_synonyms(topic_key: &str) -> &'static [(&'static str, i64)] {
         "min.cleanable.dirty.ratio" => &[("log.cleaner.min.cleanable.ratio", 1)],
         "min.compaction.lag.ms" => &[("log.cleaner.min.compaction.lag.ms", 1)],
         "min.insync.replicas" => &[("min.insync.replicas", 1)],
+        "ottla.disk.full.policy" => &[("ottla.disk.full.policy", 1)],
         "preallocate" => &[("log.preallocate", 1)],
         "remote.copy.lag.bytes" => &[("log.remote.copy.lag.bytes", 1)],
         "remote.copy.lag.ms" => &[("log.remote.copy.lag.ms", 1)],

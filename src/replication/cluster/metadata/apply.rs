@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use super::delta::Delta;
 use super::fence::{self, Rules};
+use super::format::DISK_POLICY_SINCE;
 use super::image::{Configs, MetadataImage, Topic};
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use super::record::{BrokerState, BrokerStatus, ConfigResource, Record};
@@ -28,6 +29,11 @@ pub fn apply(image: &mut MetadataImage, records: &[Record], delta: &mut Delta) -
         let offset = image.offset + 1;
         apply_one(image, record, delta).map_err(|what| ApplyError { offset, what })?;
         image.offset = offset;
+    }
+
+    // The command that creates a cluster also has its first feature levels.
+    if matches!(records.first(), Some(Record::ClusterCreated { .. })) {
+        image.refuses_when_full = image.format_version() >= DISK_POLICY_SINCE;
     }
     Ok(())
 }

@@ -16,6 +16,9 @@ pub const FIRST_VERSION: u8 = 4;
 /// one, at the end of its list. Kinds that the same release adds share a version.
 pub const NEWEST_VERSION: u8 = 7;
 
+/// The first version whose nodes know `ottla.disk.full.policy`, and tell the controller of nearly full disks.
+pub const DISK_POLICY_SINCE: u8 = 7;
+
 /// What a node is told that runs an older version than the cluster has finalised.
 pub const TOO_OLD: &str =
     "the cluster has finalised its upgrade to a newer version of ottla: start that version here, too";

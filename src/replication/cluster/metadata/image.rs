@@ -69,6 +69,7 @@ pub struct MetadataImage {
     pub(crate) delegation_tokens: OrdMap<Arc<str>, Arc<DelegationToken>>,
     pub(crate) archives: OrdMap<TopicIdPartition, Arc<Archive>>,
     pub(crate) owner: Arc<Owner>,
+    pub(crate) refuses_when_full: bool,
 }
 
 impl Default for MetadataImage {
@@ -90,6 +91,7 @@ impl Default for MetadataImage {
             delegation_tokens: OrdMap::new(),
             archives: OrdMap::new(),
             owner: Arc::default(),
+            refuses_when_full: false,
         }
     }
 }
@@ -164,6 +166,11 @@ impl MetadataImage {
     /// Every resource that has dynamic configuration.
     pub fn config_resources(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<Configs>)> {
         self.configs.iter()
+    }
+
+    /// The default of `ottla.disk.full.policy`. False if an earlier version created the cluster, also after an upgrade.
+    pub fn refuses_when_full_by_default(&self) -> bool {
+        self.refuses_when_full
     }
 
     pub fn feature_level(&self, name: &str) -> Option<i16> {
@@ -295,7 +302,8 @@ impl MetadataImage {
             self.scram_credentials.iter().map(|(key, credential)| (key.clone(), credential.clone())).collect();
         let tokens: StoredTokens = self.delegation_tokens().cloned().collect();
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
-        encode_as(self.format_version(), &(image, quotas, acls, credentials, tokens, archives, &self.owner))
+        let parts = (image, quotas, acls, credentials, tokens, archives, &self.owner, self.refuses_when_full);
+        encode_as(self.format_version(), &parts)
     }
 
     /// # Errors
@@ -314,6 +322,7 @@ impl MetadataImage {
         let tokens: StoredTokens = next_part(what, &mut rest)?;
         let archives: StoredArchives = next_part(what, &mut rest)?;
         let owner: Arc<Owner> = next_part(what, &mut rest)?;
+        let refuses_when_full: bool = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -327,6 +336,7 @@ impl MetadataImage {
             delegation_tokens: tokens.into_iter().map(|token| (Arc::clone(&token.id), token)).collect(),
             archives: archives.into_iter().collect(),
             owner,
+            refuses_when_full,
             ..Self::default()
         };
         for topic in stored.topics {
@@ -385,6 +395,7 @@ impl PartialEq for MetadataImage {
             && self.delegation_tokens == other.delegation_tokens
             && self.archives == other.archives
             && self.owner == other.owner
+            && self.refuses_when_full == other.refuses_when_full
     }
 }
 
@@ -407,6 +418,22 @@ mod tests {
         let read = MetadataImage::from_bytes(&encode(&image).unwrap()).unwrap();
         assert_eq!((read.offset(), read.next_producer_id(), read.quotas().count()), (5, 7, 0));
         assert!(read.acls().is_empty());
+    }
+
+    #[test]
+    fn only_a_new_cluster_refuses_on_a_full_disk_by_default() {
+        use super::super::{apply::apply, delta::Delta, record::Record};
+
+        let level = |level| Record::FeatureLevelChanged { name: format::FEATURE.into(), level };
+        for (first_level, refuses) in [(6, false), (7, true)] {
+            let mut image = MetadataImage::default();
+            let first = [Record::ClusterCreated { cluster_id: "c".into() }, level(first_level)];
+            apply(&mut image, &first, &mut Delta::default()).unwrap();
+            apply(&mut image, &[level(7)], &mut Delta::default()).unwrap();
+
+            let read = MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap();
+            assert_eq!(read.refuses_when_full_by_default(), refuses);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::archive::{ARCHIVES_SINCE, Archive};
-use super::format::{FIRST_VERSION, NEWEST_VERSION};
+use super::format::{DISK_POLICY_SINCE, FIRST_VERSION, NEWEST_VERSION};
 use super::owner::OwnerChange;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::security::acl::Acl;
@@ -297,6 +297,11 @@ impl Record {
                 if resource.kind == ResourceKind::Topic && crate::config::schema_validation::is_key(key) =>
             {
                 6
+            }
+            Self::ConfigChanged { resource, key, value: Some(_) }
+                if resource.kind == ResourceKind::Topic && **key == *crate::config::disk_full::POLICY =>
+            {
+                DISK_POLICY_SINCE
             }
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
