@@ -128,8 +128,9 @@ async fn extend(broker: &Arc<Broker>, wanted: &DeclaredTopic, there: &Topic) -> 
     if let Some(answer) = broker.quorum_leader.ask(&request, 3, Caller::NODE).await {
         return answer.results.iter().try_for_each(|one| check(wanted, one.error_code, one.error_message.as_ref()));
     }
+    let nearly_full = broker.cluster.nearly_full_brokers();
     let proposal = broker.cluster.propose_at(move |image| {
-        partitions::create(image, std::slice::from_ref(&more), false, &mut SystemRandomness, no_quota())
+        partitions::create(image, std::slice::from_ref(&more), false, &nearly_full, &mut SystemRandomness, no_quota())
     });
     let (outcomes, offset) = proposal.await?;
     if let Some(error) = outcomes.into_iter().find_map(Result::err) {

@@ -27,8 +27,16 @@ impl Cluster {
             replication_factor: i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
         };
         let rules = self.config_rules(config);
+        let nearly_full = self.nearly_full_brokers();
         self.propose_at(move |image| {
-            let how = TopicCreation { defaults, rules: &rules, random: &mut SystemRandomness, validate_only, quota };
+            let how = TopicCreation {
+                defaults,
+                rules: &rules,
+                random: &mut SystemRandomness,
+                nearly_full: &nearly_full,
+                validate_only,
+                quota,
+            };
             match topics::create(image, &wanted, how) {
                 Ok(Decision { records, reply }) => Decision { records, reply: Ok(reply) },
                 Err(error) => Decision::unchanged(Err(error)),

@@ -104,6 +104,10 @@ impl Voter {
                     false => self.hear(heartbeat).await,
                 }
             }
+            BrokerRequest::NearlyFull { id } => {
+                self.sessions.note_nearly_full(id);
+                Ok(BrokerAnswer::NearlyFullNoted)
+            }
             BrokerRequest::ProducerIds { id, epoch } => {
                 let decided = self.propose(move |image| producer_ids::allocate(image, id, epoch)).await;
                 decided.map(|(ids, _)| ids.map_or_else(BrokerAnswer::from, BrokerAnswer::ProducerIds))

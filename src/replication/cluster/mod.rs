@@ -20,6 +20,7 @@ mod create_topics;
 pub mod decide;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fixtures;
+mod full_brokers;
 mod lapse;
 mod lifecycle;
 #[cfg(test)]

@@ -70,6 +70,7 @@ pub(super) async fn create_topics(cluster: &Cluster, topics: Vec<CreatableTopic>
     cluster
         .propose(move |image| {
             let how = TopicCreation {
+                nearly_full: &[],
                 defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
                 rules: &AnyConfig,
                 random: &mut SystemRandomness,

@@ -56,9 +56,10 @@ pub async fn handle(
     let validate_only = request.validate_only;
     let mutations = broker.quotas.mutations(context, context.api_version >= STRICT_QUOTA_VERSION);
     let quota = mutations.quota();
-    let proposal = broker
-        .cluster
-        .propose_at(move |image| partitions::create(image, &wanted, validate_only, &mut SystemRandomness, quota));
+    let nearly_full = broker.cluster.nearly_full_brokers();
+    let proposal = broker.cluster.propose_at(move |image| {
+        partitions::create(image, &wanted, validate_only, &nearly_full, &mut SystemRandomness, quota)
+    });
     match within(deadline, proposal).await {
         Ok((outcomes, offset)) => {
             if !validate_only && outcomes.iter().any(Result::is_ok) {

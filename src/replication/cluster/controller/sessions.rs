@@ -26,6 +26,9 @@ pub const PULSES_COME_WITHIN: Duration = Duration::from_millis(1000);
 /// If a check is later than this, the process was paused.
 const PAUSED: Duration = Duration::from_millis(1000);
 
+/// A broker whose disks are nearly full says so every second. It counts for this time.
+const NEARLY_FULL_FOR: Duration = Duration::from_secs(10);
+
 pub struct Sessions {
     timeout: Duration,
     began_at: Instant,
@@ -34,6 +37,7 @@ pub struct Sessions {
     /// Each broker's last heartbeat.
     heard: Mutex<HashMap<BrokerId, Heard>>,
     timed_out: AtomicU64,
+    nearly_full_at: Mutex<HashMap<BrokerId, Instant>>,
 }
 
 #[derive(Clone, Copy)]
@@ -59,7 +63,18 @@ impl Sessions {
             led: Mutex::default(),
             heard: Mutex::default(),
             timed_out: AtomicU64::new(0),
+            nearly_full_at: Mutex::default(),
         }
+    }
+
+    pub fn note_nearly_full(&self, id: BrokerId) {
+        self.nearly_full_at.lock().insert(id, Instant::now());
+    }
+
+    pub fn nearly_full(&self) -> Vec<BrokerId> {
+        let mut told_at = self.nearly_full_at.lock();
+        told_at.retain(|_, at| at.elapsed() < NEARLY_FULL_FOR);
+        told_at.keys().copied().collect()
     }
 
     /// Notes the term in which this node leads the quorum, if it does.

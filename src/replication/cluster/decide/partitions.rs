@@ -7,6 +7,7 @@ use super::topics::{manual_partition, place_partitions};
 use super::{ApiError, Decision, PartitionQuota, Randomness};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
+use crate::types::BrokerId;
 
 /// Checks replicas chosen by a client. `replication_factor` is that of the topic's existing partitions, if there are
 /// any.
@@ -50,13 +51,14 @@ pub fn create(
     image: &MetadataImage,
     topics: &[CreatePartitionsTopic],
     validate_only: bool,
+    nearly_full: &[BrokerId],
     random: &mut dyn Randomness,
     mut quota: PartitionQuota,
 ) -> Decision<Vec<Result<(), ApiError>>> {
     let mut records = Vec::new();
     let mut reply = Vec::with_capacity(topics.len());
     for request in topics {
-        reply.push(add(image, request, random, &mut quota).map(|record| records.push(record)));
+        reply.push(add(image, request, nearly_full, random, &mut quota).map(|record| records.push(record)));
     }
     if validate_only {
         records.clear();
@@ -67,6 +69,7 @@ pub fn create(
 fn add(
     image: &MetadataImage,
     request: &CreatePartitionsTopic,
+    nearly_full: &[BrokerId],
     random: &mut dyn Randomness,
     quota: &mut PartitionQuota,
 ) -> Result<Record, ApiError> {
@@ -91,7 +94,7 @@ fn add(
     }
     super::schemas::check_more_partitions(&topic.name)?;
     let additional = request.count - present;
-    let partitions = added_partitions(image, request, topic, additional, random)?;
+    let partitions = added_partitions(image, request, topic, additional, nearly_full, random)?;
     quota(partitions.len())?;
     Ok(Record::PartitionsAdded { topic_id: topic.id, first: present, partitions })
 }
@@ -101,6 +104,7 @@ fn added_partitions(
     request: &CreatePartitionsTopic,
     topic: &Topic,
     additional: i32,
+    nearly_full: &[BrokerId],
     random: &mut dyn Randomness,
 ) -> Result<Vec<PartitionState>, ApiError> {
     let replication_factor = topic.replication_factor();
@@ -112,7 +116,13 @@ fn added_partitions(
                 "Excessively large number of partitions per request.",
             ));
         }
-        return place_partitions(image, usize::try_from(additional).unwrap_or(0), replication_factor, random);
+        return place_partitions(
+            image,
+            usize::try_from(additional).unwrap_or(0),
+            replication_factor,
+            nearly_full,
+            random,
+        );
     };
     if i32::try_from(assignments.len()) != Ok(additional) {
         return Err(ApiError::new(

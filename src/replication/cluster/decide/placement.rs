@@ -5,6 +5,7 @@ use std::path::Path;
 
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::{BrokerState, ConfigResource, ResourceKind};
+use crate::types::BrokerId;
 use crate::types::placement::UsableBroker;
 
 /// Every registered broker, also those in controlled shutdown, as in Kafka. Leaves out brokers with only cordoned log directories (KIP-1066).
@@ -14,6 +15,27 @@ pub fn usable_brokers(image: &MetadataImage) -> Vec<UsableBroker> {
         .filter(|broker| !is_cordoned(image, broker))
         .map(|broker| UsableBroker { id: broker.id, rack: broker.rack.clone(), fenced: broker.fenced })
         .collect()
+}
+
+/// Leaves out nearly full brokers, as long as the others can hold all replicas on as many racks.
+pub fn with_room(mut brokers: Vec<UsableBroker>, nearly_full: &[BrokerId], replicas: usize) -> Vec<UsableBroker> {
+    let spread = |brokers: &[UsableBroker]| {
+        let running = brokers.iter().filter(|broker| !broker.fenced);
+        let racks: BTreeSet<_> = running.clone().map(|broker| &broker.rack).collect();
+        [brokers.len(), running.count(), racks.len()].map(|count| count.min(replicas))
+    };
+
+    // If all are nearly full, to leave some out would only fill the others faster.
+    if brokers.iter().all(|broker| broker.fenced || nearly_full.contains(&broker.id)) {
+        return brokers;
+    }
+    for id in nearly_full {
+        let others: Vec<_> = brokers.iter().filter(|broker| broker.id != *id).cloned().collect();
+        if spread(&others) == spread(&brokers) {
+            brokers = others;
+        }
+    }
+    brokers
 }
 
 /// A feature that a broker has if its properties file cordons all its log directories. So old nodes can read its registration, too.
@@ -37,6 +59,20 @@ mod tests {
     use super::*;
     use crate::cluster::metadata::delta::Delta;
     use crate::cluster::metadata::record::Record;
+
+    #[test]
+    fn nearly_full_brokers_get_only_what_needs_them() {
+        let ids = |nearly_full: &[BrokerId], replicas| {
+            let broker = |(id, rack): (BrokerId, &str)| UsableBroker { id, rack: Some(rack.into()), fenced: false };
+            let brokers = (1..).zip(["a", "a", "b"]).map(broker).collect();
+            with_room(brokers, nearly_full, replicas).iter().map(|broker| broker.id).collect::<Vec<_>>()
+        };
+        assert_eq!(ids(&[1], 2), [2, 3]);
+        assert_eq!(ids(&[3], 1), [1, 2]);
+        assert_eq!(ids(&[3], 2), [1, 2, 3], "it is the only one in its rack");
+        assert_eq!(ids(&[1], 3), [1, 2, 3]);
+        assert_eq!(ids(&[1, 2, 3], 1), [1, 2, 3]);
+    }
 
     #[test]
     fn brokers_with_only_cordoned_directories_get_nothing() {

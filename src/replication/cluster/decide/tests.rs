@@ -46,6 +46,7 @@ impl World {
 
     fn decide_create(&self, topics: &[CreatableTopic], validate_only: bool) -> Result<Decision<Vec<Answer>>, ApiError> {
         let how = TopicCreation {
+            nearly_full: &[],
             defaults: TopicDefaults { partitions: 2, replication_factor: 1 },
             rules: &AnyConfig,
             random: &mut SeededRandomness::new(self.image.offset().unsigned_abs()),
@@ -219,7 +220,8 @@ fn partitions_are_added_or_refused_in_kafkas_words() {
     let mut world = World::with_brokers(&[1, 2]);
     world.create(topic("a", 2));
     let mut grow = |request: CreatePartitionsTopic| {
-        let decision = partitions::create(&world.image, &[request], false, &mut SeededRandomness::new(3), no_quota());
+        let decision =
+            partitions::create(&world.image, &[request], false, &[], &mut SeededRandomness::new(3), no_quota());
         world.take(decision).pop().unwrap()
     };
     let invalid = |message: &str| Err(ApiError::new(InvalidPartitions, message));

@@ -12,9 +12,10 @@ use uuid::Uuid;
 use super::configs::{self, ConfigChange, ConfigOp};
 use super::partitions::validate_manual_assignment;
 use super::{ApiError, ConfigRules, Decision, PartitionQuota, Randomness};
-use crate::cluster::decide::placement::usable_brokers;
+use crate::cluster::decide::placement::{usable_brokers, with_room};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, Replicas};
+use crate::types::BrokerId;
 use crate::types::placement::place;
 use crate::types::topic_name::validate_topic_name;
 
@@ -34,6 +35,8 @@ pub struct TopicCreation<'a> {
     pub defaults: TopicDefaults,
     pub rules: &'a dyn ConfigRules,
     pub random: &'a mut dyn Randomness,
+    /// These brokers get replicas only if the others are too few.
+    pub nearly_full: &'a [BrokerId],
     pub validate_only: bool,
     pub quota: PartitionQuota,
 }
@@ -203,6 +206,7 @@ pub(super) fn place_partitions(
     image: &MetadataImage,
     count: usize,
     replication_factor: i16,
+    nearly_full: &[BrokerId],
     random: &mut dyn Randomness,
 ) -> Result<Vec<PartitionState>, ApiError> {
     let unable = |why: &dyn std::fmt::Display| {
@@ -211,7 +215,8 @@ pub(super) fn place_partitions(
             format!("Unable to replicate the partition {replication_factor} time(s): {why}"),
         )
     };
-    let placed = place(&usable_brokers(image), count, replication_factor, random).map_err(|error| unable(&error))?;
+    let brokers = with_room(usable_brokers(image), nearly_full, usize::try_from(replication_factor).unwrap_or(1));
+    let placed = place(&brokers, count, replication_factor, random).map_err(|error| unable(&error))?;
     placed
         .into_iter()
         .map(|replicas| {
@@ -247,7 +252,7 @@ fn placed_partitions(
         }
         count => count,
     };
-    place_partitions(image, usize::try_from(count).unwrap_or(0), replication_factor, how.random)
+    place_partitions(image, usize::try_from(count).unwrap_or(0), replication_factor, how.nearly_full, how.random)
 }
 
 fn created_result(

@@ -7,7 +7,7 @@ use crate::cluster::decide::archives::ArchiveRequest;
 use crate::cluster::decide::isr::IsrChange;
 use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
-use crate::cluster::metadata::format::FIRST_VERSION;
+use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION};
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::metadata::schema_ids::UsedId;
 use crate::cluster::{ApiError, ClusterError};
@@ -62,6 +62,10 @@ pub enum BrokerRequest {
     },
     /// Ids that the schema registry must never give to another schema.
     UseSchemaIds(Vec<UsedId>),
+    /// No log directory of the broker has room for new partitions.
+    NearlyFull {
+        id: BrokerId,
+    },
 }
 
 impl BrokerRequest {
@@ -77,6 +81,7 @@ impl BrokerRequest {
             Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
             Self::ChangeArchive { request, .. } => request.change.since(),
             Self::UseSchemaIds(_) => 7,
+            Self::NearlyFull { .. } => DISK_POLICY_SINCE,
         }
     }
 }
@@ -126,6 +131,7 @@ pub enum BrokerAnswer {
     ArchiveChanged(i64),
     /// The offset of an image that has the ids.
     SchemaIdsUsed(i64),
+    NearlyFullNoted,
 }
 
 impl From<ApiError> for BrokerAnswer {
