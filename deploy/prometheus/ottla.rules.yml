@@ -57,6 +57,13 @@ groups:
           summary: "{{ $labels.log_dir }} of {{ $labels.instance }} will be full in less than four hours"
           description: "{{ $value | humanizePercentage }} of the disk is free. At the last hour's rate, it will be full within four hours."
 
+      - alert: OttlaTopicFillsDisk
+        expr: ottla_log_dir_full_in_seconds < 2 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.log_dir }} of {{ $labels.instance }} will be full in {{ $value | humanizeDuration }}"
+          description: "Topic {{ $labels.topic }} fills it. /why says whether producers will be refused or old records deleted. Lower its retention, or add space."
+
       - alert: OttlaOfflinePartitions
         expr: max by (instance) (kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m

@@ -139,7 +139,16 @@ tests:
         values: 1 0x20
       - series: kafka_log_logmanager_offlinelogdirectorycount{instance="failed"}
         values: 0 1x20
+      - series: ottla_log_dir_full_in_seconds{instance="a", log_dir="/data", topic="clicks"}
+        values: 600x20
     alert_rule_test:
+      - eval_time: 5m
+        alertname: OttlaTopicFillsDisk
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, log_dir: /data, topic: clicks}
+            exp_annotations:
+              summary: "/data of a will be full in 10m 0s"
+              description: "Topic clicks fills it. /why says whether producers will be refused or old records deleted. Lower its retention, or add space."
       - eval_time: 90m
         alertname: OttlaDiskFilling
         exp_alerts:

@@ -565,6 +565,8 @@ metrics! {
         "Bytes of records read, by their way: memory, scan, load or read_ahead.";
     STORE_WRITE_WAY_BYTES, "ottla_store_write_way_bytes_total", Counter, ["way"], CLOSED,
         "Bytes of write groups, by their way: page_cache, spool, direct, overflow or durable.";
+    LOG_DIR_FULL_IN_SECONDS, "ottla_log_dir_full_in_seconds", Gauge, ["log_dir", "topic"], NAMES,
+        "In how many seconds the disk or budget of a log directory will be full, with the topic that fills it. Only while that is less than four hours.";
     RECORDS_LOST_TO_BUDGET, "ottla_records_lost_to_disk_budget_total", Counter, ["consumergroup", "topic"], NAMES,
         "Records that were deleted to keep the disk's budget before the group had read them.";
     STORE_MOVED_BYTES, "ottla_store_moved_bytes_total", Counter, [], 1,

@@ -32,6 +32,7 @@ const SEVERE: &[&str] = &[
     "offline_partitions",
     "partitions_not_created",
     "read_only_store",
+    "uploads_blocked",
 ];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

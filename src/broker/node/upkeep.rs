@@ -47,6 +47,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(share_states(Arc::clone(broker))),
         Box::pin(delegation_tokens(Arc::clone(broker))),
         Box::pin(disk_budget::keep(Arc::clone(broker), losses)),
+        Box::pin(disk_budget::report_to_controller(Arc::clone(broker))),
         Box::pin(Arc::clone(&broker.schemas).follow()),
         Box::pin(few_replicas::watch(Arc::clone(broker))),
         Box::pin(lag::watch(Arc::clone(broker), lags)),

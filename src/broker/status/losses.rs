@@ -1,8 +1,11 @@
-//! The groups that lose unread records to `ottla.disk.budget.bytes`, for `/why`.
+//! The disks that will be full, and the groups that lose unread records to them, for `/why`.
 
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use crate::metrics::{Scrape, table};
+use crate::types::BrokerId;
 
 /// How long a loss appears on `/why`.
 const TOLD_FOR: Duration = Duration::from_secs(3600);
@@ -28,14 +31,60 @@ pub struct Loss {
     pub at: Instant,
 }
 
+/// A disk or budget that is nearly full, or will soon be full.
+#[derive(Clone, Debug)]
+pub struct DiskWarning {
+    pub log_dirs: Vec<String>,
+    pub is_budget: bool,
+    pub used_percent: u64,
+    /// `None` if it grows slowly, or not at all.
+    pub full_in: Option<Duration>,
+    /// The topic that fills it.
+    pub topic: Arc<str>,
+    pub topic_bytes: u64,
+    /// Whether that topic's oldest records may be deleted.
+    pub deletes: bool,
+    pub has_kafka_files: bool,
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why a nearly full disk deletes nothing, although `ottla.disk.full.policy` is `delete`.
+#[derive(Clone, Debug)]
+pub enum Obstacle {
+    Reassignment,
+    Bucket,
+    KafkaFiles,
+    OtherDirectory { log_dir: String },
+    Leader { broker_id: BrokerId },
+}
+
 /// The groups that have recently lost records, and those that will soon.
 #[derive(Default)]
 pub struct Losses {
     lost: Mutex<Vec<Loss>>,
     dangers: Mutex<Vec<Danger>>,
+    disk_warnings: Mutex<Vec<DiskWarning>>,
 }
 
 impl Losses {
+    pub fn disk_warnings(&self) -> Vec<DiskWarning> {
+        self.disk_warnings.lock().clone()
+    }
+
+    pub fn collect(&self, scrape: &mut Scrape) {
+        for warning in self.disk_warnings() {
+            let Some(full_in) = warning.full_in else { continue };
+            for log_dir in &warning.log_dirs {
+                let labels = [("log_dir", log_dir.as_str()), ("topic", &*warning.topic)];
+                scrape.set(&table::LOG_DIR_FULL_IN_SECONDS, &labels, full_in.as_secs_f64());
+            }
+        }
+    }
+
+    pub fn set_disk_warnings(&self, warnings: Vec<DiskWarning>) {
+        *self.disk_warnings.lock() = warnings;
+    }
+
     pub fn dangers(&self) -> Vec<Danger> {
         self.dangers.lock().clone()
     }

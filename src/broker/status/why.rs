@@ -7,6 +7,7 @@ mod advice;
 mod bucket;
 mod clients;
 pub mod cluster;
+mod disk;
 mod groups;
 mod transactions;
 
@@ -116,6 +117,7 @@ pub(super) fn report(status: &super::Status, broker: &Broker, asked: &WhyAsked) 
     let mut page = Handle::current().block_on(collect(broker, &status.limits, &status.lags, asked));
     page.node.extend(losses_to_budget(&status.losses));
     page.node.extend(bucket::findings(broker, status.cloud.get().map(Arc::as_ref)));
+    page.node.extend(disk::findings(broker, &status.losses));
     page
 }
 
@@ -125,13 +127,20 @@ impl super::Status {
         let of_node = self.progress.broker().map(|broker| node(broker, &self.limits));
         let of_bucket =
             self.progress.broker().map(|broker| bucket::findings(broker, self.cloud.get().map(Arc::as_ref)));
-        [of_node.unwrap_or_default(), losses_to_budget(&self.losses), of_bucket.unwrap_or_default()].concat()
+        let of_disks = self.progress.broker().map(|broker| disk::findings(broker, &self.losses));
+        [
+            of_node.unwrap_or_default(),
+            losses_to_budget(&self.losses),
+            of_bucket.unwrap_or_default(),
+            of_disks.unwrap_or_default(),
+        ]
+        .concat()
     }
 }
 
 /// Which groups lose records to `ottla.disk.budget.bytes`, or will soon.
 fn losses_to_budget(losses: &Losses) -> Vec<Finding> {
-    let advice = "have the group read faster, or raise ottla.disk.budget.bytes; a topic with retention.ms=-1 and retention.bytes=-1 keeps its records, and producers are refused instead";
+    let advice = "have the group read faster, or raise ottla.disk.budget.bytes; a topic with ottla.disk.full.policy=refuse keeps its records, and producers are refused instead";
     let lost = losses.lately().into_iter().map(|Loss { group, topic, partition, records, at }| {
         let ago = readable(at.elapsed());
         let said = format!(

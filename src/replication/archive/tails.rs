@@ -1,7 +1,7 @@
 //! Watches the tails of the partitions that this broker leads, and uploads those that are due.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -92,7 +92,8 @@ pub(super) async fn upload_when_due(archiver: &Arc<Archiver>) {
             () = sleep(QUICK_CHECK.min(archiver.interval())) => {}
         }
         let live_bytes: u64 = archiver.replicas.stores().iter().map(|store| store.live_bytes()).sum();
-        let is_urgent = live_bytes.abs_diff(looked_bytes) >= GROWTH_BYTES || tails.is_full();
+        let is_asked = !archiver.replicas.archiving().to_upload.is_empty();
+        let is_urgent = live_bytes.abs_diff(looked_bytes) >= GROWTH_BYTES || is_asked || tails.is_full();
         if looked_at.elapsed() >= archiver.interval() || (is_urgent && looked_at.elapsed() >= QUICK_CHECK) {
             (looked_at, looked_bytes) = (Instant::now(), live_bytes);
             tails.look();
@@ -112,6 +113,7 @@ impl Tails {
         let mut before = std::mem::take(&mut self.known);
         let (mut by_topic, mut waiting, mut due) = (BTreeMap::<Arc<str>, u64>::new(), Vec::new(), Vec::new());
         let (mut backlog_bytes, mut full_segments) = (0, BTreeMap::<Arc<str>, u64>::new());
+        let asked = BTreeSet::from_iter(replicas.archiving().to_upload.take());
         for partition in self.copied.partitions() {
             let Ok(leadership) = partition.check_leader(-1) else { continue };
             let known = before.remove(&partition.id()).filter(|tail| tail.leader_epoch == leadership.leader_epoch);
@@ -124,6 +126,9 @@ impl Tails {
             match reason {
                 _ if tail.is_busy || tail.rests_until > Instant::now() => {}
                 Some(reason) => due.push((tail.rests_until, Arc::clone(partition), reason)),
+                None if asked.contains(&partition.id()) && bytes >= LEAST_EARLY_BYTES => {
+                    due.push((tail.rests_until, Arc::clone(partition), Due::Everything));
+                }
                 None if !partition.stays_whole() && bytes >= LEAST_EARLY_BYTES => waiting.push((bytes, partition)),
                 None => {}
             }
@@ -147,7 +152,6 @@ impl Tails {
         let mut bytes: u64 = waiting.iter().map(|(bytes, _)| bytes).sum();
         let most_bytes = match self.archiver.replicas.archiving().space_bytes.load(Ordering::Relaxed) {
             0 => MOST_TAIL_BYTES,
-            _ if self.is_full() && self.running.is_empty() && self.due.is_empty() => bytes / 2,
             space_bytes => MOST_TAIL_BYTES.min(space_bytes / 4),
         };
         waiting.sort_by_key(|(bytes, _)| Reverse(*bytes));

@@ -27,6 +27,8 @@ pub struct Archiving {
     pub(crate) to_evict: Gathered<TopicIdPartition>,
     /// Partitions whose log may lack what their archive has.
     pub(crate) to_recover: Gathered<TopicIdPartition>,
+    /// Partitions whose tail fills the disk of some replica.
+    pub(crate) to_upload: Gathered<TopicIdPartition>,
     /// The space for records in all log directories. 0 until it is known.
     pub(crate) space_bytes: AtomicU64,
     /// Whether a log directory is full, and has nothing left to evict.
@@ -90,6 +92,11 @@ impl Archiving {
     pub fn note_space(&self, space_bytes: u64, is_full: bool) {
         self.space_bytes.store(space_bytes, Ordering::Relaxed);
         self.is_full.store(is_full, Ordering::Relaxed);
+    }
+
+    /// Has the partition's tail uploaded soon, if this broker leads it.
+    pub fn upload_early(&self, id: TopicIdPartition) {
+        self.to_upload.add(id);
     }
 
     /// Whether archived records may leave the disks.

@@ -465,7 +465,16 @@ impl Followed {
             let state = image.partition(&self.partition.id());
             state.map_or(usize::MAX, |state| state.isr.iter().filter(|id| **id != own_id).count())
         };
-        self.partition.queue_replicated(records, self.leader_epoch, others_in_sync)
+        let room = replicator.replicas.check_room_to_copy(&self.partition, || replicator.cluster.image());
+        room.map_err(|error| ReplicaError::Log(error.into()))?;
+
+        let written = self.partition.queue_replicated(records, self.leader_epoch, others_in_sync)?;
+        if self.partition.is_catching_up()
+            && let Some(directory) = replicator.replicas.space().directory_of(&self.partition)
+        {
+            directory.count_copied(records.len() as u64);
+        }
+        Ok(written)
     }
 
     /// Takes over what an answer says about the leader's log.

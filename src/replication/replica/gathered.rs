@@ -31,6 +31,10 @@ impl<T: Eq + Hash> Gathered<T> {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.items.lock().is_empty()
+    }
+
     pub fn take(&self) -> Vec<T> {
         self.items.lock().drain().collect()
     }

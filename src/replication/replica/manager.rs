@@ -29,6 +29,7 @@ use super::partition::{IsrMetrics, Partition, PartitionParts, ReplicaError};
 use super::pending_changes::PendingChanges;
 use super::removals::Removals;
 use super::rows;
+use super::space::DiskSpace;
 use super::throttle::Throttles;
 use crate::bucket::Bucket;
 use crate::cluster::metadata::archive::Archive;
@@ -92,6 +93,7 @@ pub struct ReplicaManager {
     removals: Arc<Removals>,
     throttles: Arc<Throttles>,
     archiving: Arc<Archiving>,
+    space: Arc<DiskSpace>,
     moves: Moves,
     missing: Missing,
     /// Metadata changes that failed in a log directory.
@@ -128,7 +130,8 @@ impl ReplicaManager {
         }
         let throttles = Arc::new(Throttles::default());
         throttles.set(&options.config.load());
-        let moves = Moves::new(Arc::clone(&options.config), options.stores.len(), futures);
+        let space = Arc::new(DiskSpace::new(&options.stores));
+        let moves = Moves::new(Arc::clone(&options.config), Arc::clone(&space), futures);
         let counter = |metric| options.metrics.counter(metric, &[]);
         let isr = IsrMetrics { shrinks: counter(&table::ISR_SHRINKS), expands: counter(&table::ISR_EXPANDS) };
         let failures = options.metrics.gauge(&table::METADATA_ERROR_COUNT, &[]);
@@ -146,6 +149,7 @@ impl ReplicaManager {
             isr,
             throttles,
             archiving: Arc::default(),
+            space,
             moves,
             missing: Missing::default(),
             failures,
@@ -167,6 +171,10 @@ impl ReplicaManager {
 
     pub fn bucket(&self) -> Option<&Arc<Bucket>> {
         self.archiving.bucket.get()
+    }
+
+    pub fn space(&self) -> &DiskSpace {
+        &self.space
     }
 
     pub fn archiving(&self) -> &Archiving {

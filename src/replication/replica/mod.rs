@@ -20,6 +20,7 @@ pub mod produced;
 pub mod removals;
 pub mod replicator;
 pub mod rows;
+pub mod space;
 pub mod stalls;
 pub mod throttle;
 pub mod waiters;

@@ -14,6 +14,7 @@ mod lease;
 mod listeners;
 mod recovery;
 mod replication;
+mod space;
 #[cfg(test)]
 mod tests;
 mod transactions;

@@ -123,7 +123,7 @@ fn a_full_disk_is_emptied_by_deleting_topics() {
 #[test]
 fn a_full_disk_gives_up_its_oldest_records() {
     let disk = SmallDisk::mount(64);
-    let broker = Process::start(&disk.path().join("data"), &[]);
+    let broker = Process::start(&disk.path().join("data"), &[("ottla.disk.full.policy", "delete")]);
     let mut client = broker.client();
     // Far more than the disk has: only the disk makes records go.
     client.create_topic("topic", 1, &[("retention.bytes", "1073741824")]);
@@ -155,7 +155,7 @@ fn other_programs_that_fill_the_disk_cost_few_records() {
     let broker = Process::start(&disk.path().join("data"), &[]);
     let mut client = broker.client();
     // Old records may go.
-    client.create_topic("topic", 1, &[("retention.bytes", "1073741824")]);
+    client.create_topic("topic", 1, &[("ottla.disk.full.policy", "delete"), ("retention.bytes", "1073741824")]);
     let value = Bytes::from(vec![b'v'; 100 << 10]);
     for _ in 0..200 {
         client.append("topic", 0, batch_at(PLAIN, &[(1, value.clone())]));

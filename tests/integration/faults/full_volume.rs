@@ -68,6 +68,7 @@ fn a_broker_starts_again_and_again_while_another_program_takes_all_free_space() 
     let broker = start_and_read(&data);
     // From now on its records may go when new ones need their space.
     assert_eq!(broker.client().alter_topic("kept", "retention.bytes", "1073741824"), 0);
+    assert_eq!(broker.client().alter_topic("kept", "ottla.disk.full.policy", "delete"), 0);
     commit(&mut broker.client(), "group", "kept", 0, 1);
     // Time for the disk's budget, which must delete no record for that commit.
     std::thread::sleep(std::time::Duration::from_millis(500));

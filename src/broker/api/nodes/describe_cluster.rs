@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 
-use super::{bucket_task, console_task, node_status, schemas};
+use super::{bucket_task, console_task, make_room, node_status, schemas};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised::{self, Node};
@@ -30,6 +30,9 @@ pub async fn handle(
     }
     if let Some(question) = request.unknown_tagged_fields.get(&bucket_task::TAG) {
         return bucket_task::handle(broker, context, &request, question).await;
+    }
+    if let Some(json) = request.unknown_tagged_fields.get(&make_room::TAG) {
+        return make_room::handle(broker, context, json);
     }
     let access = Access::of(broker, context);
     if context.scope != Scope::Broker

@@ -6,6 +6,7 @@ pub mod console_task;
 pub mod describe_cluster;
 pub mod describe_log_dirs;
 pub mod describe_quorum;
+pub mod make_room;
 pub mod node_status;
 pub mod raft_voters;
 mod schemas;

@@ -34,6 +34,7 @@ use crate::registry::RegistryError;
 use crate::replica::Partition;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::produced::{self, info};
+use crate::replica::space::TailCause;
 use crate::replica::waiters::OffsetWait;
 use crate::security::acl::Operation;
 use crate::types::budget::{Budget, Reservation};
@@ -359,7 +360,7 @@ async fn append_valid(
         Failure { message, ..Failure::of(error) }
     })?;
     let (info, size) = (BatchInfo { guard, ..info(&valid) }, header.size_bytes());
-    wait_for_space(partition, target.space_by).await;
+    wait_for_space(broker, partition, target.space_by).await?;
     let (appended, wait) = partition
         .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
         .map_err(|error| replica_failure(&error, partition))?;
@@ -375,10 +376,23 @@ async fn append_valid(
 }
 
 /// While old records make room for new ones, a fast producer waits. An error would make it send the batch again.
-async fn wait_for_space(partition: &Partition, until: Instant) {
-    while partition.log().awaits_space() && Instant::now() < until {
+async fn wait_for_space(broker: &Broker, partition: &Partition, until: Instant) -> Result<(), Failure> {
+    loop {
+        let held = broker.replicas.holds_producers(partition);
+        let space_comes = match &held {
+            Some(cause) => *cause == TailCause::Slow,
+            None => partition.log().awaits_space(),
+        };
+        if !space_comes || Instant::now() >= until {
+            return held.map_or(Ok(()), |cause| Err(tail_failure(&cause)));
+        }
         sleep(SPACE_CHECK).await;
     }
+}
+
+fn tail_failure(cause: &TailCause) -> Failure {
+    let detail = format!("the disk is low on space, and the partition's records do not leave for the bucket: {cause}");
+    Failure { message: Some(detail.clone()), detail, ..Failure::of(ResponseError::KafkaStorageError) }
 }
 
 /// Validates a batch. If it must be converted, also returns the new one with the reservation of its memory.

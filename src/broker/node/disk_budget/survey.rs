@@ -131,8 +131,9 @@ impl Survey {
             image.brokers().map(|broker| broker.id).filter(|id| *id != self.broker.id).collect();
         let mut reads = Reads::default();
         for other in others.into_iter().filter(|id| image.is_active(*id)) {
-            if let Err(error) = self.ask_other(other, &mut reads).await {
-                debug!(broker = other, %error, "cannot ask a broker for its consumer groups");
+            let answered = self.ask_other(other, &mut reads).await;
+            if !matches!(answered, Ok(true)) {
+                debug!(broker = other, ?answered, "a broker has not told of all its consumer groups");
                 return false;
             }
         }
@@ -140,7 +141,8 @@ impl Survey {
         true
     }
 
-    async fn ask_other(&self, broker: BrokerId, reads: &mut Reads) -> Result<(), ClientError> {
+    /// Returns false while the broker still loads groups.
+    async fn ask_other(&self, broker: BrokerId, reads: &mut Reads) -> Result<bool, ClientError> {
         let listed = self.brokers.send(broker, &ListGroupsRequest::default()).await?;
         let connection = self.brokers.connection(broker).await?;
         let version = connection.version_of::<OffsetFetchRequest>(NEWEST_BY_NAME)?;
@@ -160,6 +162,6 @@ impl Survey {
                 }
             }
         }
-        Ok(())
+        Ok(listed.error_code == 0)
     }
 }

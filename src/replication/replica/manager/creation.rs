@@ -178,7 +178,7 @@ impl ReplicaManager {
         None
     }
 
-    /// The log directory for each of `new_partitions` partitions: the one with the fewest partitions, as in Kafka, among those that accept records. If none
+    /// The log directory for each of `new_partitions` partitions: the one with the fewest partitions, as in Kafka, among those that have room. If none
     /// accepts records, the one with the most space, which may still accept a partition. Cordoned directories get none, unless all are cordoned: then the
     /// metadata says that the partition must be here nevertheless.
     fn directories_for(&self, new_partitions: usize) -> Vec<usize> {
@@ -205,6 +205,10 @@ impl ReplicaManager {
         // The number of partitions in each directory that accepts records.
         let mut counts: BTreeMap<usize, usize> =
             healths.iter().filter(|(_, health)| *health == Health::Writable).map(|(at, _)| (*at, 0)).collect();
+        let has_room = |at: &usize| self.space.directories.get(*at).is_some_and(|one| !one.is_nearly_full());
+        if counts.keys().any(has_room) {
+            counts.retain(|at, _| has_room(at));
+        }
         for partition in self.partitions.read().values() {
             let directory = stores.iter().position(|store| partition.log().is_in(store));
             if let Some(count) = directory.and_then(|directory| counts.get_mut(&directory)) {

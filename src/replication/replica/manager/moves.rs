@@ -13,6 +13,7 @@ use super::{Found, ReplicaManager, SharedConfig, submit_and_wait};
 use crate::log::LogError;
 use crate::log::partition_log::{Content, FutureLog};
 use crate::replica::Partition;
+use crate::replica::space::DiskSpace;
 use crate::store::{Health, RecordStore, StoreError, Write};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Budget;
@@ -40,6 +41,7 @@ struct Shared {
     memory: Budget,
     pace: Pace,
     config: SharedConfig,
+    space: Arc<DiskSpace>,
 }
 
 /// A replica on its way to another log directory.
@@ -63,7 +65,8 @@ impl Move {
 }
 
 impl Moves {
-    pub(super) fn new(config: SharedConfig, log_dirs: usize, found: ById<Found>) -> Self {
+    pub(super) fn new(config: SharedConfig, space: Arc<DiskSpace>, found: ById<Found>) -> Self {
+        let log_dirs = space.directories.len();
         let workers = config.load().num_replica_alter_log_dirs_threads;
         let workers = workers.and_then(|workers| usize::try_from(workers).ok()).unwrap_or(log_dirs).max(1);
         let shared = Shared {
@@ -72,6 +75,7 @@ impl Moves {
             memory: Budget::new(MOVE_MEMORY_BYTES),
             pace: Pace::default(),
             config,
+            space,
         };
         Self {
             shared: Arc::new(shared),
@@ -154,6 +158,9 @@ impl Shared {
         let mut is_synced = false;
         loop {
             let copied = future.copy_some(&self.memory).await?;
+            if let Some(target) = self.space.directories.iter().find(|directory| future.is_in(&directory.store)) {
+                target.count_copied(copied.bytes);
+            }
             let bytes_per_s = || self.config.load().replica_alter_log_dirs_io_max_bytes_per_second as f64;
             self.pace.spend(copied.bytes, bytes_per_s).await;
             if copied.more {

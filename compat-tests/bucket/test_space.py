@@ -1,0 +1,56 @@
+"""Records that wait for the bucket cost other topics neither their space nor their records."""
+
+from kit import MIB, Site, same, says, why
+from nodes import eventually
+from runner import Schedule
+from test_faults import write_until_refused
+
+SMALL = {"ottla.disk.budget.bytes": 32 * MIB}
+
+
+@Schedule(seconds=10)
+def test_an_open_transaction_stops_only_its_own_topic(folder):
+    with Site(folder, SMALL) as site:
+        blocked = site.create("blocked", {})
+        other = site.create("other", {})
+        producer = blocked.transactional("forgotten")
+        producer.begin_transaction()
+        blocked.write([0], producer)
+
+        end = write_until_refused(blocked, 1, 6000)
+        eventually("/why names the cause", lambda: "open transaction" in why(site.node))
+        # More than the disk has left.
+        other.write(range(1000))
+
+        producer.commit_transaction(120)
+        blocked.write(range(end, end + 100))
+        blocked.check(range(end + 100))
+
+
+@Schedule(seconds=10)
+def test_an_outage_costs_a_topic_outside_the_bucket_nothing(folder):
+    with Site(folder, SMALL) as site:
+        local = site.create("local", {"remote.storage.enable": "false"})
+        tiered = site.create("tiered", {"segment.bytes": MIB})
+        local.write(range(100))
+        tiered.write(range(200))
+        tiered.until_archived(50)
+
+        with folder.away():
+            write_until_refused(tiered, 200, 6000)
+            local.write(range(100, 200))
+            says(why(site.node), "producers of tiered-0")
+            local.check(range(200))
+
+
+@Schedule(seconds=10)
+def test_a_follower_with_a_small_disk_asks_for_uploads(folder):
+    site = Site(folder, outside=1)
+    site.nodes[2].settings |= SMALL
+    with site:
+        # No partition fills a segment.
+        topic = site.create("letters", {}, replicas=",".join(["1:2"] * 5))
+        topic.write(range(5000), partitions=5)
+        assert topic.segments(folder)
+        eventually("the follower is in sync", lambda: topic.in_sync() == {1, 2})
+        same(sum(1 for _ in topic.messages(partitions=5)), 5000)

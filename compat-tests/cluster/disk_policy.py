@@ -1,0 +1,169 @@
+"""What a full disk keeps and what it deletes (ottla.disk.full.policy), with kafka-python on small file systems."""
+
+import contextlib
+import json
+import re
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+
+import kafka
+from nodes import Cluster, Node, eventually, free_ports, run, tool, until
+from outcomes import NotRun, require_root
+from replication import until_in_sync
+from runner import Schedule
+
+LIMIT_S = 120
+RECORD_BYTES = 250_000
+DELETE = {"ottla.disk.full.policy": "delete"}
+
+
+@contextlib.contextmanager
+def small_disk(settings: dict[str, str], outside: int = 0, log_dirs: int = 1) -> Iterator[Cluster]:
+    """The first log directory of node 1 has 64 MiB, which is about 220 records."""
+    require_root("mount a small file system")
+    common = {"offsets.topic.num.partitions": 1, "offsets.topic.replication.factor": 1}
+    cluster = Cluster(1, outside, common | settings, log_dirs=log_dirs)
+    cluster.nodes[1].settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
+    disk = cluster.nodes[1].folder / "data"
+    disk.mkdir(parents=True)
+
+    with contextlib.ExitStack() as stack:
+        stack.push(cluster.__exit__)
+        if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", disk]).returncode != 0:
+            raise NotRun("it mounts a small file system, which this machine refuses")
+        stack.callback(run, "umount", "--lazy", disk)
+        yield cluster.__enter__()
+
+
+def page(node: Node, path: str) -> str:
+    with urllib.request.urlopen(f"http://{node.settings['metrics.address']}{path}", timeout=LIMIT_S) as response:
+        return response.read().decode()
+
+
+def create(node: Node, topic: str, replicas: str) -> None:
+    tool("topics", "--create", "--topic", topic, "--replica-assignment", replicas, node=node)
+
+
+def value(number: int) -> bytes:
+    return b"%010d" % number * (RECORD_BYTES // 10)
+
+
+def write(node: Node, topic: str, numbers: range) -> None:
+    with kafka.KafkaProducer(bootstrap_servers=node.bootstrap, acks="all") as producer:
+        for number in numbers:
+            producer.send(topic, value(number), partition=0).get(LIMIT_S)
+
+
+def write_until_refused(node: Node, topic: str, first: int) -> int:
+    """Returns the number of the record that was refused."""
+    with kafka.KafkaProducer(bootstrap_servers=node.bootstrap, acks="all", enable_idempotence=False, retries=0) as producer:
+        for number in range(first, 600):
+            try:
+                producer.send(topic, value(number), partition=0).get(LIMIT_S)
+            except kafka.errors.KafkaStorageError:
+                return number
+    raise AssertionError("the disk takes far more than it has")
+
+
+def start(node: Node, topic: str) -> int:
+    return int(tool("get-offsets", "--topic", topic, "--time", "earliest", node=node).rsplit(":", 1)[1])
+
+
+def read_all_and_commit(node: Node, topic: str, count: int) -> None:
+    settings = {"group_id": "billing", "auto_offset_reset": "earliest", "consumer_timeout_ms": LIMIT_S * 1000}
+    with contextlib.closing(kafka.KafkaConsumer(bootstrap_servers=node.bootstrap, **settings)) as consumer:
+        consumer.assign([kafka.TopicPartition(topic, 0)])
+        for number in range(count):
+            record = next(consumer)
+            assert record.offset == number and record.value == value(number), f"record {number} is lost"
+        consumer.commit()
+
+
+@Schedule(seconds=10)
+def test_disk_policy_by_default_warns_then_refuses_and_keeps_every_record() -> None:
+    with small_disk({}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        write(node, "orders", range(100))
+        warning = "will be full in about .*topic orders fills it"
+        eventually("/why and the log warn", lambda: re.search(warning, page(node, "/why")) and re.search(warning, node.log))
+        assert re.search(r'ottla_log_dir_full_in_seconds\{.*topic="orders"', page(node, "/metrics"))
+
+        taken = write_until_refused(node, "orders", 100)
+        assert taken > 160, f"only {taken} records fit"
+        node.kill()
+        cluster.restart(node)
+        read_all_and_commit(node, "orders", taken)
+        assert "policy is delete" not in node.log
+
+        tool("configs", "--alter", "--topic", "orders", "--add-config", "ottla.disk.full.policy=delete", node=node)
+        write(node, "orders", range(taken, taken + 60))
+        assert start(node, "orders") > 0
+
+
+@Schedule(seconds=10)
+def test_disk_policy_deletes_the_oldest_records_whoever_leads_them() -> None:
+    with small_disk(DELETE, outside=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "clicks", "2:1")
+        create(node, "orders", "1:2")
+        write(node, "clicks", range(140))
+        write(node, "orders", range(4))
+        write(node, "clicks", range(140, 200))
+
+        eventually("the leader with the large disk deletes", lambda: start(node, "clicks") > 0)
+        until_in_sync(cluster, 2, "clicks")
+        read_all_and_commit(node, "orders", 4)
+
+
+@Schedule(seconds=10)
+def test_disk_policy_deletes_nothing_for_a_reassignment_and_new_partitions_go_elsewhere() -> None:
+    with small_disk(DELETE, outside=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        create(node, "clicks", "2")
+        write(node, "orders", range(20))
+        write(node, "clicks", range(300))
+
+        plan = cluster.folder / "plan.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "clicks", "partition": 0, "replicas": [1]}]}))
+        tool("reassign-partitions", "--execute", "--reassignment-json-file", plan, node=node)
+        eventually("the move waits", lambda: "no_room_for_replica" in page(node, "/why"))
+        write(node, "orders", range(20, 22))
+
+        names = (f"new-{number}" for number in range(1000))
+
+        def new_replicas() -> set[str]:
+            name = next(names)
+            tool("topics", "--create", "--topic", name, "--partitions", 2, "--replication-factor", 1, node=node)
+            return set(re.findall(r"Replicas: (\d+)", tool("topics", "--describe", "--topic", name, node=node)))
+
+        until("new partitions avoid the full broker", lambda: new_replicas() == {"2"})
+        tool("reassign-partitions", "--cancel", "--reassignment-json-file", plan, node=node)
+        eventually("the space is free", lambda: "disk_filling" not in page(node, "/why"))
+        assert (start(node, "orders"), start(node, "clicks")) == (0, 0)
+
+
+@Schedule(seconds=10)
+def test_disk_policy_deletes_nothing_while_another_log_directory_has_room() -> None:
+    with small_disk(DELETE, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        write(node, "orders", range(300))
+        assert "moved a replica to another log directory" in node.log
+        read_all_and_commit(node, "orders", 300)
+
+
+@Schedule(seconds=10)
+def test_disk_policy_is_delete_with_a_budget_which_all_log_directories_share() -> None:
+    with Cluster(1, settings={"ottla.disk.budget.bytes": 64 << 20}, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        create(node, "old", "1")
+        create(node, "new", "1")
+        write(node, "old", range(110))
+        write(node, "new", range(125))
+
+        eventually("the oldest records go", lambda: start(node, "old") > 0)
+        assert start(node, "new") == 0
+        assert "ottla.disk.full.policy is delete, because ottla.disk.budget.bytes is set" in node.log

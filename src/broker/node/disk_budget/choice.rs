@@ -1,0 +1,141 @@
+//! Chooses which records leave a full disk: first those that every active group has read, then the others. In both
+//! steps the oldest go first, whichever broker leads their partition.
+
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::sync::Arc;
+
+use crate::replica::Partition;
+use crate::store::{RunInfo, StoreError};
+
+/// One choice takes no more, so that its runs fit into memory. The next one comes a moment later.
+const MOST_CHOSEN_BYTES: u64 = 256 * 1024 * 1024;
+
+/// How far a log may be cut.
+#[derive(Clone, Copy, Debug)]
+pub struct Bounds {
+    /// Every active group has read the records before this offset.
+    pub read_offset: i64,
+    /// No record from this offset on may go.
+    pub end_offset: i64,
+}
+
+struct Candidate {
+    bounds: Bounds,
+    /// From the log's start on.
+    runs: Vec<RunInfo>,
+}
+
+/// The records of a partition before `offset` are chosen.
+pub struct Cut {
+    pub partition: Arc<Partition>,
+    pub offset: i64,
+}
+
+/// Returns how many runs each candidate loses, so that `wanted_bytes` become free, or as much as may.
+fn choose(candidates: &[Candidate], wanted_bytes: u64) -> Vec<usize> {
+    let rank = |number: usize, position: usize| {
+        let Candidate { bounds, runs } = candidates.get(number)?;
+        let run = runs.get(position).filter(|run| run.last_offset < bounds.end_offset)?;
+        let is_unread = run.last_offset >= bounds.read_offset;
+        Some(Reverse((is_unread, run.max_timestamp_ms, number, run.length_bytes)))
+    };
+    let mut next: BinaryHeap<_> = (0..candidates.len()).filter_map(|number| rank(number, 0)).collect();
+
+    let mut counts = vec![0; candidates.len()];
+    let mut chosen_bytes = 0;
+    while chosen_bytes < wanted_bytes
+        && let Some(Reverse((_, _, number, length_bytes))) = next.pop()
+    {
+        chosen_bytes += length_bytes;
+        counts[number] += 1;
+        next.extend(rank(number, counts[number]));
+    }
+    counts
+}
+
+/// Lists as many runs as [`choose`] needs, and returns its choice. Changes nothing.
+///
+/// # Errors
+/// If a log cannot be listed. It may have the oldest records, so no others are chosen in their place.
+pub async fn oldest(
+    partitions: &[Arc<Partition>],
+    bounds: impl Fn(&Partition) -> Bounds,
+    wanted_bytes: u64,
+) -> Result<Vec<Cut>, StoreError> {
+    let candidate = |partition: &Arc<Partition>| Candidate { bounds: bounds(partition), runs: Vec::new() };
+    let mut candidates: Vec<Candidate> = partitions.iter().map(candidate).collect();
+
+    loop {
+        let counts = choose(&candidates, wanted_bytes.min(MOST_CHOSEN_BYTES));
+        let mut has_more = false;
+        for ((candidate, partition), count) in candidates.iter_mut().zip(partitions).zip(&counts) {
+            if *count == candidate.runs.len() {
+                has_more |= list_more(candidate, partition).await?;
+            }
+        }
+        if has_more {
+            continue;
+        }
+
+        let cuts = candidates.iter().zip(partitions).zip(counts).filter_map(|((candidate, partition), count)| {
+            let last = candidate.runs.get(count.checked_sub(1)?)?;
+            Some(Cut { partition: Arc::clone(partition), offset: last.last_offset + 1 })
+        });
+        return Ok(cuts.collect());
+    }
+}
+
+/// Returns whether there were more runs.
+async fn list_more(candidate: &mut Candidate, partition: &Partition) -> Result<bool, StoreError> {
+    let offset = candidate.runs.last().map_or(partition.log().start_offset(), |last| last.last_offset + 1);
+    if offset >= candidate.bounds.end_offset {
+        return Ok(false);
+    }
+
+    let place = partition.log().place();
+    let runs = place.store.list_runs(place.local_id, offset, 2 * candidate.runs.len() + 2).await?;
+    candidate.runs.extend_from_slice(&runs);
+    Ok(!runs.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// One run of ten records and 100 bytes for each timestamp.
+    fn log(timestamps_ms: &[i64], read_offset: i64, end_offset: i64) -> Candidate {
+        let run = |(number, timestamp_ms): (i64, &i64)| RunInfo {
+            base_offset: number * 10,
+            last_offset: number * 10 + 9,
+            max_timestamp_ms: *timestamp_ms,
+            length_bytes: 100,
+        };
+        Candidate { bounds: Bounds { read_offset, end_offset }, runs: (0..).zip(timestamps_ms).map(run).collect() }
+    }
+
+    #[test]
+    fn the_oldest_runs_of_all_logs_go_and_no_more_than_needed() {
+        let logs = [log(&[1, 3, 9], 0, 30), log(&[2, 4, 5], 0, 30), log(&[8], 0, 10)];
+        assert_eq!(choose(&logs, 0), [0, 0, 0]);
+        assert_eq!(choose(&logs, 300), [2, 1, 0]);
+        assert_eq!(choose(&logs, 401), [2, 3, 0]);
+    }
+
+    #[test]
+    fn unread_records_go_last_however_old_they_are() {
+        let logs = [log(&[1, 2], 9, 20), log(&[7, 8, 9], 20, 30)];
+        assert_eq!(choose(&logs, 200), [0, 2]);
+        assert_eq!(choose(&logs, 300), [1, 2]);
+    }
+
+    #[test]
+    fn nothing_goes_beyond_the_end_offset() {
+        assert_eq!(choose(&[log(&[1, 2, 3], i64::MAX, 19), log(&[], 0, 0)], u64::MAX), [1, 0]);
+    }
+
+    #[test]
+    fn an_old_timestamp_does_not_take_the_newer_runs_before_it() {
+        assert_eq!(choose(&[log(&[9, 1], 0, 20), log(&[5, 6], 0, 20)], 200), [0, 2]);
+    }
+}
