@@ -23,6 +23,7 @@ use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
@@ -60,6 +61,8 @@ pub struct Cloud {
     place: Arc<Place>,
     threads: Arc<Threads>,
     traffic: Arc<Traffic>,
+    /// Set when the server says that there is no such bucket, until a request succeeds.
+    is_gone: Arc<AtomicBool>,
 }
 
 impl Cloud {
@@ -90,6 +93,7 @@ impl Cloud {
             place: Arc::new(place),
             threads,
             traffic: Arc::new(Traffic::new(metrics)),
+            is_gone: Arc::default(),
         })
     }
 
@@ -134,6 +138,7 @@ impl Cloud {
     {
         let (traffic, is_folder) = (Arc::clone(&self.traffic), matches!(*self.place, Place::Folder(_)));
         let task = self.threads.spawn(transport::counting(traffic.counters(request), work(Arc::clone(&self.place))));
+        let is_gone = Arc::clone(&self.is_gone);
         Box::pin(async move {
             let panicked = || Failure::Away("a request to the bucket could not be made: see the node's log".into());
             let result = task.result().await.unwrap_or_else(|| Err(panicked()));
@@ -141,6 +146,9 @@ impl Cloud {
                 traffic.counters(request).count(result.is_ok());
             }
             traffic.ended(request, result.as_ref().err());
+            if result.as_ref().err().is_none_or(Failure::denies_bucket) {
+                is_gone.store(result.is_err(), Ordering::Release);
+            }
             result
         })
     }
@@ -223,7 +231,7 @@ impl Objects for Cloud {
     }
 
     fn has_vanished(&self) -> bool {
-        matches!(&*self.place, Place::Folder(folder) if folder.has_vanished())
+        self.is_gone.load(Ordering::Acquire) || matches!(&*self.place, Place::Folder(folder) if folder.has_vanished())
     }
 
     fn delete(&self, keys: Vec<String>) -> BoxFuture<Result<(), BucketError>> {

@@ -9,6 +9,8 @@ use super::traffic::Request;
 use super::transport::{Refusal, one_line};
 use crate::bucket::objects::BucketError;
 
+const NO_BUCKET: &str = "does not exist: create it, or correct its name in ottla.bucket.url";
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// A setting or a right is wrong, so waiting does not help.
@@ -22,6 +24,11 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// Whether the server has said that there is no such bucket.
+    pub(super) fn denies_bucket(&self) -> bool {
+        matches!(self, Self::Wrong(sentence) if sentence.contains(NO_BUCKET))
+    }
+
     pub(super) fn missing(key: &str) -> Self {
         Self::Object(BucketError::Missing { key: key.to_owned() })
     }
@@ -128,7 +135,7 @@ impl Address {
         let other_region = refusal.region.as_deref().filter(|region| *region != own_region);
         let what = match (&*refusal.code, refusal.status) {
             ("NoSuchBucket" | "ContainerNotFound" | "InvalidBucketName" | "InvalidResourceName", _) => {
-                "does not exist: create it, or correct its name in ottla.bucket.url".to_owned()
+                NO_BUCKET.to_owned()
             }
             ("InvalidAccessKeyId", _) => "does not know the access key: check AWS_ACCESS_KEY_ID".to_owned(),
             ("SignatureDoesNotMatch", _) => "says that the secret is wrong: check AWS_SECRET_ACCESS_KEY".to_owned(),
