@@ -144,11 +144,12 @@ compile() {
     return "$status"
 }
 
-# Runs a command that compiles. If the program $1 does not exist yet, this takes long, so it shows the progress.
+# Runs a command that compiles. If neither the program $1 nor a compiled RocksDB exists yet, this is a first build. That
+# takes long, so it shows the progress.
 with_progress() {
     local program="$1" watcher='' status=0
     shift
-    if [ -x "$program" ]; then
+    if [ -x "$program" ] || compgen -G "$TARGET_DIR/release/deps/librocksdb-*.rlib" >/dev/null; then
         say "building"
     else
         say "building: the first time takes about $(first_build_minutes) minutes on this machine"
