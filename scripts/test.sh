@@ -3,6 +3,7 @@
 #
 #   scripts/test.sh                 format, lints, the Rust tests, kafka-python and the Java client
 #   scripts/test.sh --all           everything: all clients, clusters, the comparison with Kafka, containers
+#   scripts/test.sh --ci            the same without Flink, Spring, the benchmark and the packages
 #   scripts/test.sh rust go python  these parts; `scripts/test.sh --list` names them
 #
 # The last lines list each part with its time, the tests that were repeated after a time limit, and what could not run.
@@ -26,6 +27,7 @@ case "$*" in
     '') PARTS=(format lints rust kafka-python java) ;;
     # run.py adds a build if a part needs it.
     --all) mapfile -t PARTS < <(grep -vwE '^build|^release' scripts/tests/parts.txt | names) ;;
+    --ci) mapfile -t PARTS < <(grep -vwE '^build|^release|long$' scripts/tests/parts.txt | names) ;;
     --list) exec printf '%s\n' "${KNOWN[@]}" ;;
     -h | --help) exec sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' scripts/test.sh ;;
     *) PARTS=("$@") ;;

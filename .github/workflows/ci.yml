@@ -46,7 +46,7 @@ jobs:
       - name: Test the release build
         run: >-
           .github/as-root env OTTLA_BIN="$CARGO_TARGET_DIR/release/ottla"
-          .ci/run cluster compose python testcontainers oracle tools java security package go node
+          .ci/run cluster compose python testcontainers oracle tools java security package go node flink spring bench
       - name: Build the image
         run: |
           scripts/image.sh -t "ottla:$GITHUB_REF_NAME"

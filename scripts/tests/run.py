@@ -60,7 +60,7 @@ def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan
     for name, cores, *marks in (line.split() for line in table.read_text().splitlines() if line[:1].isalpha()):
         builds = {"build": BUILD} if has_program else {"build": BUILD, "program": BUILD, "release": RELEASE}
         build = next((builds[mark] for mark in marks if mark in builds), None)
-        known[name] = Plan(name, float(cores), build, frozenset(marks) - {"build", "program", "release"})
+        known[name] = Plan(name, float(cores), build, frozenset(marks) - {"build", "program", "release", "long"})
     chosen = []
     for name in names:
         chosen += [part for part in (known[name].build, name) if part]
