@@ -78,6 +78,17 @@ pub enum Direction {
     Forward,
 }
 
+/// How JSON spells Avro's logical types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notation {
+    /// As their underlying types, like Confluent's console tools.
+    Plain,
+    /// Decimals are numbers, and UUIDs are text. Times are printed as numbers, and read in both ways.
+    Numeric,
+    /// Dates and times are also printed as text, in ISO 8601.
+    Readable,
+}
+
 /// Why a schema or a comparison is refused, in one sentence.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SchemaError {
@@ -274,20 +285,37 @@ impl Schema {
 
     /// A payload as one line of JSON with exact integers, as Confluent's console consumers print it.
     pub fn decode(&self, payload: &[u8]) -> Result<String, ValueError> {
+        self.decode_as(payload, Notation::Plain)
+    }
+
+    /// The inverse of [`Self::encode_as`].
+    pub fn decode_as(&self, payload: &[u8], notation: Notation) -> Result<String, ValueError> {
         check_value_size(payload)?;
         match &self.parsed {
-            Parsed::Avro(avro) => avro.decode(payload),
+            Parsed::Avro(avro) => avro.decode(payload, notation),
             Parsed::Json(_) => Ok(Json::parse_value(wire::utf8(payload)?)?.to_string()),
             Parsed::Protobuf(schema) => schema.decode(payload),
         }
     }
 
+    /// The full name of the Protobuf message that a payload names, and the bytes after its message indexes. Other
+    /// formats have neither a name nor indexes.
+    pub fn split_message<'a>(&self, payload: &'a [u8]) -> Result<(Option<String>, &'a [u8]), ValueError> {
+        let Parsed::Protobuf(schema) = &self.parsed else { return Ok((None, payload)) };
+        schema.split_message(payload).map(|(name, rest)| (Some(name), rest))
+    }
+
     /// JSON as a payload for [`frame`]. `message` names a Protobuf message. The default is the first one.
     /// The value of an Avro union may come with the name of its branch, `{"string":"a"}`, or without it.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, ValueError> {
+        self.encode_as(json, message, Notation::Plain)
+    }
+
+    /// As [`Self::encode`]. It refuses a decimal or a time that it would have to round.
+    pub fn encode_as(&self, json: &str, message: Option<&str>, notation: Notation) -> Result<Vec<u8>, ValueError> {
         check_value_size(json.as_bytes())?;
         match &self.parsed {
-            Parsed::Avro(avro) => avro.encode(json),
+            Parsed::Avro(avro) => avro.encode(json, notation),
             Parsed::Json(schema) => {
                 let payload = Json::parse_value(json)?.to_string().into_bytes();
                 schema.validate(&payload).map(|()| payload)

@@ -2,26 +2,28 @@
 
 use std::fmt::{Display, Write};
 
+use super::logical::Logical;
 use super::{Avro, Kind, TypeId};
-use crate::ValueError;
 use crate::json::{Json, Quoted};
 use crate::limits::{Budget, Exceeded, MAX_VALUE_BYTES};
 use crate::wire::{Input, utf8};
+use crate::{Notation, ValueError};
 
 impl Avro {
     pub fn validate(&self, payload: &[u8]) -> Result<(), ValueError> {
-        self.read(payload, None).map(drop)
+        self.read(payload, None, Notation::Plain).map(drop)
     }
 
-    pub fn decode(&self, payload: &[u8]) -> Result<String, ValueError> {
-        self.read(payload, Some(String::new()))
+    pub fn decode(&self, payload: &[u8], notation: Notation) -> Result<String, ValueError> {
+        self.read(payload, Some(String::new()), notation)
     }
 
-    fn read(&self, payload: &[u8], out: Option<String>) -> Result<String, ValueError> {
-        let mut decoder = Decoder { avro: self, input: Input(payload), out, budget: Budget::for_value(payload.len()) };
+    fn read(&self, payload: &[u8], out: Option<String>, notation: Notation) -> Result<String, ValueError> {
+        let mut decoder =
+            Decoder { avro: self, input: Input(payload), out, notation, budget: Budget::for_value(payload.len()) };
         if matches!(self.types[self.root].kind, Kind::Bytes) {
             // Confluent's serializers write the schema "bytes" without a length.
-            decoder.bytes(payload.len())?;
+            decoder.bytes(self.root, payload.len())?;
         } else {
             decoder.value(self.root, 0)?;
         }
@@ -37,6 +39,7 @@ struct Decoder<'a> {
     input: Input<'a>,
     /// None if the bytes are only checked.
     out: Option<String>,
+    notation: Notation,
     budget: Budget,
 }
 
@@ -56,14 +59,14 @@ impl<'a> Decoder<'a> {
                 [byte] => Err(ValueError::new(format!("{byte} is not a boolean"))),
             },
             Kind::Int => match i32::try_from(self.input.zigzag()?) {
-                Ok(number) => self.print(|| number),
+                Ok(number) => self.number(id, number.into()),
                 Err(_) => Err(ValueError::new("the number is too large for an int")),
             },
-            Kind::Long => self.input.zigzag().and_then(|number| self.print(|| number)),
+            Kind::Long => self.input.zigzag().and_then(|number| self.number(id, number)),
             Kind::Float => self.input.array().and_then(|bytes| self.print(|| Json::float(f32::from_le_bytes(bytes)))),
             Kind::Double => self.input.array().and_then(|bytes| self.print(|| Json::float(f64::from_le_bytes(bytes)))),
-            Kind::Bytes => self.input.zigzag().and_then(|length| self.bytes(length)),
-            Kind::Fixed(size) => self.bytes(*size),
+            Kind::Bytes => self.input.zigzag().and_then(|length| self.bytes(id, length)),
+            Kind::Fixed(size) => self.bytes(id, *size),
             Kind::String => self.string().map(drop),
             Kind::Enum { symbols, .. } => {
                 let symbol = self.choice("the enum has no symbol", |index| symbols.get_index(index))?;
@@ -97,9 +100,19 @@ impl<'a> Decoder<'a> {
         usize::try_from(index).ok().and_then(pick).ok_or_else(|| ValueError::new(format!("{problem} number {index}")))
     }
 
-    fn bytes(&mut self, length: impl TryInto<usize>) -> Result<(), ValueError> {
+    fn number(&mut self, id: TypeId, number: i64) -> Result<(), ValueError> {
+        if self.notation == Notation::Readable
+            && let Some(time) = Logical::of(&self.avro.types[id], self.notation).and_then(|it| it.show_number(number))
+        {
+            return self.print(|| time);
+        }
+        self.print(|| number)
+    }
+
+    fn bytes(&mut self, id: TypeId, length: impl TryInto<usize>) -> Result<(), ValueError> {
         let bytes = self.input.take(length)?;
-        self.print(|| Json::String(bytes.iter().copied().map(char::from).collect()))
+        let logical = Logical::of(&self.avro.types[id], self.notation).and_then(|it| it.show_bytes(bytes));
+        self.print(|| logical.unwrap_or_else(|| Json::String(bytes.iter().copied().map(char::from).collect())))
     }
 
     fn string(&mut self) -> Result<&'a str, ValueError> {

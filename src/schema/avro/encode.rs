@@ -2,28 +2,35 @@
 
 use indexmap::IndexMap;
 
+use super::logical::Logical;
 use super::{Avro, Field, Kind, TypeId, split_name};
-use crate::ValueError;
 use crate::json::{Json, Object};
 use crate::limits::{Budget, Exceeded, MAX_VALUE_BYTES, shortened};
 use crate::wire::put_zigzag;
+use crate::{Notation, ValueError};
 
 impl Avro {
-    pub fn encode(&self, json: &str) -> Result<Vec<u8>, ValueError> {
+    pub fn encode(&self, json: &str, notation: Notation) -> Result<Vec<u8>, ValueError> {
         let value = Json::parse_value(json)?;
-        if let (Kind::Bytes, Some(bytes)) = (&self.types[self.root].kind, latin1(&value)) {
+        let plain = self.to_plain(self.root, &value, notation)?;
+        if let (Kind::Bytes, Some(bytes)) = (&self.types[self.root].kind, latin1(plain.as_ref().unwrap_or(&value))) {
             // Confluent's serializers write the schema "bytes" without a length.
             return Ok(bytes);
         }
-        let mut encoder = Encoder { avro: self, out: Vec::new(), budget: Budget::for_value(json.len()) };
+        let mut encoder = Encoder { avro: self, out: Vec::new(), notation, budget: Budget::for_value(json.len()) };
         encoder.value(self.root, &value, 0)?;
         Ok(encoder.out)
+    }
+
+    fn to_plain(&self, id: TypeId, value: &Json, notation: Notation) -> Result<Option<Json>, ValueError> {
+        Logical::of(&self.types[id], notation).map_or(Ok(None), |logical| logical.to_plain(value))
     }
 }
 
 struct Encoder<'a> {
     avro: &'a Avro,
     out: Vec<u8>,
+    notation: Notation,
     budget: Budget,
 }
 
@@ -63,7 +70,10 @@ impl Encoder<'_> {
                 }
                 self.out.extend((!items.is_empty()).then_some(0));
             }
-            (kind, _) => self.scalar(kind, value).ok_or_else(|| mismatch(this.name(), value))?,
+            (kind, _) => {
+                let plain = self.avro.to_plain(id, value, self.notation)?;
+                self.scalar(kind, plain.as_ref().unwrap_or(value)).ok_or_else(|| mismatch(this.name(), value))?;
+            }
         }
         Ok(())
     }
@@ -92,13 +102,22 @@ impl Encoder<'_> {
             return Err(ValueError::new("the schema has no such field").in_field(unknown));
         }
         for (name, field) in fields {
-            let outcome = match given.get(name).or(field.default.as_ref()) {
-                Some(value) => self.value(field.type_id, value, depth),
-                None => Err(ValueError::new("it is missing, and has no default")),
+            let outcome = match (given.get(name), &field.default) {
+                (Some(value), _) => self.value(field.type_id, value, depth),
+                (None, Some(default)) => self.default(field.type_id, default, depth),
+                (None, None) => Err(ValueError::new("it is missing, and has no default")),
             };
             outcome.map_err(|error| error.in_field(name))?;
         }
         Ok(())
+    }
+
+    /// A schema has its defaults in Avro's own notation, in which the decimal "0" is the byte 48.
+    fn default(&mut self, id: TypeId, value: &Json, depth: usize) -> Result<(), ValueError> {
+        let notation = std::mem::replace(&mut self.notation, Notation::Plain);
+        let outcome = self.value(id, value, depth);
+        self.notation = notation;
+        outcome
     }
 
     /// Takes the branch that the value names, or else the first that fits.
@@ -119,7 +138,8 @@ impl Encoder<'_> {
             // A limit is no reason to try the next branch.
             self.budget.descend(depth)?;
             self.out.truncate(start);
-            if labelled.is_some() || !error.field.is_empty() {
+            let is_logical = Logical::of(&avro.types[branches[index]], self.notation).is_some();
+            if labelled.is_some() || is_logical || !error.field.is_empty() {
                 closest.get_or_insert(error);
             }
         }

@@ -1,8 +1,10 @@
 //! Avro, as Apache Avro's Java library 1.12 understands it. Confluent's registry uses that library.
 
 mod compare;
+mod decimal;
 mod decode;
 mod encode;
+mod logical;
 mod parse;
 mod print;
 

@@ -34,6 +34,12 @@ impl Protobuf {
         Ok(message)
     }
 
+    pub fn split_message<'a>(&self, payload: &'a [u8]) -> Result<(String, &'a [u8]), ValueError> {
+        let mut input = Input(payload);
+        let message = self.indexed_message(&mut input)?;
+        Ok((message.full_name().to_owned(), input.0))
+    }
+
     pub fn validate(&self, payload: &[u8]) -> Result<(), ValueError> {
         let mut input = Input(payload);
         let message = self.indexed_message(&mut input)?;
