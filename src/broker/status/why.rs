@@ -11,6 +11,8 @@ mod disk;
 mod groups;
 mod transactions;
 
+pub use groups::stuck_in;
+
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -31,6 +31,9 @@ const PAUSE_PER_LOOK: u32 = 100;
 /// The number of different offsets of a partition that are looked up in its index.
 const MOST_LOOKED_UP: usize = 8;
 
+/// Clients commit every few seconds, so a partition is stuck if its offset stays for so long before unread records.
+const STUCK_AFTER: Duration = Duration::from_secs(30);
+
 /// The part of a log that consumers can read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reach {
@@ -71,7 +74,20 @@ struct Watched {
     seen: HashMap<TopicIdPartition, (i64, i64)>,
     speed: Speed,
     by_topic: HashMap<Arc<str>, Speed>,
+    /// Since when each partition with unread records has its offset.
+    waiting_since: HashMap<(Arc<str>, i32), Instant>,
     behind: Behind,
+}
+
+impl Watched {
+    fn stuck_partitions(&self) -> Vec<(Arc<str>, i32)> {
+        let stuck = self.waiting_since.iter().filter(|(_, since)| self.at.duration_since(**since) >= STUCK_AFTER);
+        let mut stuck: Vec<_> = stuck.map(|(partition, _)| partition.clone()).collect();
+        stuck.sort_unstable();
+
+        let others_go_on = stuck.len() < self.seen.len() && self.behind.trend != Trend::StandingStill;
+        if others_go_on { stuck } else { Vec::new() }
+    }
 }
 
 type Offsets = Vec<(Arc<str>, Vec<CommittedAt>)>;
@@ -102,6 +118,11 @@ impl Lags {
     /// `None` if the group has no offsets, or was not looked at yet.
     pub fn behind(&self, group: &str) -> Option<Behind> {
         self.0.lock().groups.get(group).map(|watched| watched.behind)
+    }
+
+    /// The topics and partitions in which a group stands still, while it goes on in others.
+    pub fn stuck_partitions(&self, group: &str) -> Vec<(Arc<str>, i32)> {
+        self.0.lock().groups.get(group).map(Watched::stuck_partitions).unwrap_or_default()
     }
 
     /// The unread records of each group that has some.
@@ -356,6 +377,7 @@ fn look_at(
 ) -> Watched {
     let (mut seen, mut records, mut oldest) = (HashMap::new(), 0, None);
     let (mut read, mut written, mut by_topic) = (0, 0, HashMap::new());
+    let mut waiting_since = HashMap::new();
     for (topic, committed) in &group.offsets {
         let in_other_topics = (read, written);
         let Some(topic_id) = topic_ids.get(topic).copied() else { continue };
@@ -367,6 +389,11 @@ fn look_at(
             if unread > 0 {
                 records += unread;
                 oldest = oldest.max(of_partition.age(now, first_offset));
+
+                let partition = (Arc::clone(topic), one.partition);
+                let unmoved = before.filter(|before| before.seen.get(&id).is_some_and(|(old, _)| *old == done));
+                let since = unmoved.and_then(|before| before.waiting_since.get(&partition).copied());
+                waiting_since.insert(partition, since.unwrap_or(now));
             }
             if let Some((done_before, end_before)) = before.and_then(|before| before.seen.get(&id)) {
                 // The group has not read what was deleted since.
@@ -385,7 +412,14 @@ fn look_at(
     if let Some(before) = before {
         speed.add(read, written, now.saturating_duration_since(before.at));
     }
-    Watched { at: now, seen, speed, by_topic, behind: Behind { records, oldest, speed, trend: speed.trend(records) } }
+    Watched {
+        at: now,
+        seen,
+        speed,
+        by_topic,
+        waiting_since,
+        behind: Behind { records, oldest, speed, trend: speed.trend(records) },
+    }
 }
 
 #[cfg(test)]
@@ -412,6 +446,23 @@ mod tests {
         known.ends.entry(id).or_default().note(now, end_offset);
         known.reaches.insert(id, Reach { start_offset, end_offset });
         look_at(&group, before, &HashMap::from([("orders".into(), TOPIC)]), &known, now)
+    }
+
+    #[test]
+    fn a_partition_is_stuck_only_while_another_goes_on() {
+        let began = Instant::now();
+        let first = look(None, began, 3, (0, 100));
+        let stuck = |after: Duration, offset, has_other: bool| {
+            let mut watched = look(Some(&first), began + after, offset, (0, 200));
+            watched.behind.trend = Trend::FallingBehind;
+            watched.seen.extend(has_other.then_some((TopicIdPartition { topic_id: TOPIC, partition: 1 }, (9, 9))));
+            watched.stuck_partitions()
+        };
+
+        assert_eq!(stuck(STUCK_AFTER, 3, true), [(Arc::from("orders"), 0)]);
+        assert!(stuck(STUCK_AFTER, 4, true).is_empty());
+        assert!(stuck(STUCK_AFTER / 2, 3, true).is_empty());
+        assert!(stuck(STUCK_AFTER, 3, false).is_empty());
     }
 
     #[test]

@@ -80,11 +80,20 @@ pub async fn report(broker: &Broker, statuses: &mut Statuses<'_>, lags: &Lags, g
             if findings.is_empty() {
                 findings.push(settled(status));
             }
-            findings.extend(lags.behind(group).and_then(|behind| lag(&behind, status)));
+            let stuck = stuck_in(&lags.stuck_partitions(group)).filter(|_| !status.members.is_empty());
+            findings.extend(stuck.or_else(|| lag(&lags.behind(group)?, status)));
             (status.state.name(), Some(status.generation), status.members.len(), findings)
         }
     };
     GroupReport { group: Arc::from(group), state: state.into(), generation, members, findings }
+}
+
+/// `None` without partitions. More members would not help here.
+pub fn stuck_in(partitions: &[(Arc<str>, i32)]) -> Option<Finding> {
+    let names: Vec<String> = partitions.iter().map(|(topic, partition)| format!("{topic}-{partition}")).collect();
+    let advice = "look at the next record there, and at the log of the member that reads it: it may fail on that record again and again";
+    let sentence = || format!("it stands still in {}, while it goes on in its other partitions", some_of(&names));
+    (!names.is_empty()).then(|| Finding::new("partition_stuck", sentence(), advice))
 }
 
 /// How far the group is behind, and how that changes. `None` if it has read everything.
