@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::status::why;
+use crate::types::BrokerId;
 
 /// Normal states.
 const HARMLESS: &[&str] = &[
@@ -57,6 +58,9 @@ pub struct Finding {
     pub level: Level,
     about: About,
     name: String,
+    /// The node that is down, if this only follows from that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caused_by_node: Option<BrokerId>,
     #[serde(flatten)]
     pub said: why::Finding,
 }
@@ -68,7 +72,7 @@ impl About {
             what if SEVERE.contains(&what) => Level::Error,
             _ => Level::Warning,
         };
-        Finding { level, about: self, name: name.to_string(), said }
+        Finding { level, about: self, name: name.to_string(), caused_by_node: None, said }
     }
 
     pub fn says(self, name: impl ToString, what: &'static str, sentence: String, advice: &str) -> Finding {

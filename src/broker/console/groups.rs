@@ -27,6 +27,8 @@ pub struct GroupTopic {
     pub topic: Arc<str>,
     pub lag: i64,
     read_per_second: Option<f64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stuck_partitions: Vec<i32>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,10 +78,13 @@ fn hide_topics(visit: &Visit, group: &mut GroupLag) -> bool {
 }
 
 fn row(visit: &Visit, group: &GroupLag) -> GroupRow {
+    let mut stuck = visit.console.status.lags.stuck_partitions(&group.group);
+    stuck.retain(|(topic, _)| group.members > 0 && group.topics.iter().any(|one| one.topic == *topic));
     let topics = group.topics.iter().map(|one| GroupTopic {
         topic: Arc::clone(&one.topic),
         lag: one.lag,
         read_per_second: visit.console.status.lags.read_per_second(&group.group, &one.topic),
+        stuck_partitions: stuck.iter().filter(|(topic, _)| *topic == one.topic).map(|(_, index)| *index).collect(),
     });
     let mut partitions = group.topics.iter().flat_map(|one| &one.partitions);
     let loses = [Trend::StandingStill.name(), Trend::FallingBehind.name()].contains(&&*group.trend);

@@ -29,7 +29,7 @@ pub use fault::{Fault, FaultKind};
 
 use std::sync::{Arc, Weak};
 use std::time::Instant;
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
 use crate::api::Broker;
 use crate::api::local_client::LocalClient;
@@ -64,6 +64,8 @@ pub struct Console {
     readers: Arc<Semaphore>,
     pace: search::Pace,
     downloads: Semaphore,
+    /// Held for a slice of dead letters.
+    sending_back: Mutex<()>,
     started: Instant,
 }
 
@@ -83,6 +85,7 @@ impl Console {
             readers: Arc::new(Semaphore::new(MAX_READERS)),
             pace: search::Pace::default(),
             downloads: Semaphore::new(MAX_READERS),
+            sending_back: Mutex::new(()),
             started: Instant::now(),
         });
         let tasks: Weak<Self> = Arc::downgrade(&console);

@@ -49,7 +49,8 @@ async fn run_named(visit: Visit, name: &str, task: &RawValue) -> serde_json::Res
     tasks!(topics::MeasureTopics, topics::MeasureLogs, groups::ListGroups, groups::DescribeGroup);
     tasks!(search::Scan, search::ReadRecord, configs::DescribeConfigs, changes::configs::AlterConfigs);
     tasks!(changes::produce::Append, changes::topics::DeleteRecords);
-    tasks!(changes::groups::SetOffsets, changes::groups::DeleteGroup);
+    tasks!(changes::groups::SetOffsets, changes::groups::DeleteGroup, changes::groups::DeleteOffsets);
+    tasks!(search::count::CountRecords, search::letters::FindLetters, changes::send_back::Drain);
     serde_json::to_vec(&Err::<(), _>(too_old(visit.broker().id)))
 }
 
@@ -186,6 +187,6 @@ fn no_answer(node_id: BrokerId, why: impl std::fmt::Display) -> Fault {
     FaultKind::Unavailable.because(format!("broker {node_id} does not answer: {why}"))
 }
 
-fn too_old(node_id: BrokerId) -> Fault {
+pub fn too_old(node_id: BrokerId) -> Fault {
     FaultKind::TooOld.because(format!("broker {node_id} runs an older Ottla, which cannot tell this: upgrade it"))
 }

@@ -16,8 +16,9 @@ use super::nodes::MissingNodes;
 use super::topics::{self, TopicRow};
 use super::{Fault, Visit, counted};
 use crate::api::request::access::Resource;
+use crate::cluster::Topic;
 use crate::status::lag::Trend;
-use crate::status::why::readable;
+use crate::status::why::{readable, stuck_in};
 use crate::types::BrokerId;
 use crate::types::blocking::may_block;
 
@@ -57,6 +58,7 @@ pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
         let (image, sees_cluster) = (visit.broker().cluster.image(), visit.sees(Resource::Cluster));
         let brokers_up = image.brokers().filter(|one| !one.fenced && !missing_nodes.is_silent(one.id)).count();
         let (mut findings, mut series) = (of_cluster(visit, &missing_nodes, controllers), Vec::new());
+        let down: Vec<BrokerId> = image.brokers().map(|one| one.id).filter(|id| missing_nodes.is_silent(*id)).collect();
         missing_nodes.merge(without_topics);
         missing_nodes.merge(clients.missing_nodes);
         for (_, (mut details, history)) in nodes {
@@ -66,8 +68,8 @@ pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
             series.extend(history);
         }
         groups.sort_by_key(|group| Reverse((group.stuck, group.lag_seconds, group.lag)));
-        findings.extend(of_topics(&topics));
-        findings.extend(groups.iter().filter(|group| group.stuck).map(of_group));
+        findings.extend(of_topics(&topics, |name| cause(image.topic(name)?, &down)));
+        findings.extend(groups.iter().filter_map(of_group));
         findings.extend(clients.clients.iter().filter(|one| one.stuck).flat_map(|one| one.findings.clone()));
         findings.retain(|finding| finding.level != Level::Info);
         findings.sort_by_key(|finding| finding.level);
@@ -103,7 +105,7 @@ fn of_cluster(visit: &Visit, missing: &MissingNodes, controllers: Option<BTreeMa
         let sentence = "no leader of the quorum answers, so the metadata cannot change".to_owned();
         findings.push(About::Node.says(broker.id, "no_quorum", sentence, "start more than half of the voters"));
     }
-    for (id, _) in controllers.into_iter().flatten().filter(|(_, is_up)| !is_up) {
+    for (id, _) in controllers.into_iter().flatten().filter(|(id, is_up)| !is_up && !missing.is_silent(*id)) {
         findings.push(About::Node.says(
             id,
             "node_down",
@@ -121,7 +123,16 @@ fn of_cluster(visit: &Visit, missing: &MissingNodes, controllers: Option<BTreeMa
     findings
 }
 
-fn of_topics(topics: &[TopicRow]) -> Vec<Finding> {
+/// One of the brokers that are `down`, if they explain all replicas that the topic lacks.
+fn cause(topic: &Topic, down: &[BrokerId]) -> Option<BrokerId> {
+    let mut lacking = Vec::new();
+    for state in &topic.partitions {
+        lacking.extend(state.replicas.iter().copied().filter(|id| !state.has_leader() || !state.isr.contains(id)));
+    }
+    lacking.first().copied().filter(|_| lacking.iter().all(|id| down.contains(id)))
+}
+
+fn of_topics(topics: &[TopicRow], cause: impl Fn(&str) -> Option<BrokerId>) -> Vec<Finding> {
     let mut troubled: Vec<_> = topics.iter().filter(|topic| topic.offline + topic.under_replicated > 0).collect();
     troubled.sort_by_key(|topic| (Reverse(topic.offline), topic.internal));
     let finding = |(place, topic): (usize, &&TopicRow)| {
@@ -133,19 +144,29 @@ fn of_topics(topics: &[TopicRow]) -> Vec<Finding> {
         if place + 1 == TOP && troubled.len() > TOP {
             sentence += &format!("; replicas are also missing in {}", counted(troubled.len() - TOP, "other topic"));
         }
-        About::Topic.says(&topic.name, what, sentence, advice)
+        let mut finding = About::Topic.says(&topic.name, what, sentence, advice);
+        finding.caused_by_node = cause(&topic.name);
+        finding
     };
     troubled.iter().take(TOP).enumerate().map(finding).collect()
 }
 
-fn of_group(group: &GroupRow) -> Finding {
+fn of_group(group: &GroupRow) -> Option<Finding> {
+    let mut stuck = Vec::new();
+    for read in &group.topics {
+        stuck.extend(read.stuck_partitions.iter().map(|partition| (Arc::clone(&read.topic), *partition)));
+    }
+    if let Some(said) = stuck_in(&stuck) {
+        return Some(About::Group.found(&group.name, said));
+    }
+
     let (trend, how, advice) = match group.trend == Trend::StandingStill.name() {
         true => (Trend::StandingStill, "finishes none", "check what its members do"),
         false => (Trend::FallingBehind, "falls further behind", "add members, or make them faster"),
     };
     let age = readable(Duration::from_secs(group.lag_seconds.unwrap_or(0)));
     let sentence = format!("it is {} and {age} behind, and {how}", counted(group.lag, "record"));
-    About::Group.says(&group.name, trend.name(), sentence, advice)
+    group.stuck.then(|| About::Group.says(&group.name, trend.name(), sentence, advice))
 }
 
 #[derive(Serialize)]

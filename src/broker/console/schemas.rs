@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::Visit;
 use crate::api::subject_rights;
 use crate::registry::SchemaId;
-use crate::schema::{self, Format, Schema};
+use crate::schema::{self, Format, Notation, Schema};
 
 /// Any bytes that begin with a zero look like an id.
 const MAX_REMEMBERED: usize = 256;
@@ -18,6 +18,27 @@ pub struct BySchema {
     pub format: &'static str,
     pub id: i32,
     pub json: String,
+    /// The full name of a Protobuf message.
+    pub message: Option<String>,
+}
+
+/// A key or value that is to be encoded.
+#[derive(Clone, Copy)]
+pub struct Draft<'a> {
+    pub id: i32,
+    pub json: &'a str,
+    pub message: Option<&'a str>,
+    /// The record's header that names the schema. With it, nothing stands before the payload.
+    pub header: Option<&'a [u8]>,
+    /// The bytes of which this is an edited copy.
+    pub original: Option<&'a [u8]>,
+}
+
+fn unframe(framed: &[u8]) -> Result<(SchemaId, &[u8]), String> {
+    match framed.split_first_chunk::<17>() {
+        Some(([1, guid @ ..], payload)) => Ok((SchemaId::Guid(Uuid::from_bytes(*guid)), payload)),
+        _ => schema::unframe(framed).map(|(id, rest)| (SchemaId::Number(id), rest)).map_err(|why| why.to_string()),
+    }
 }
 
 /// For one request about one topic. Use it only on a thread that may block.
@@ -35,28 +56,60 @@ impl Schemas {
     }
 
     /// If a `header` names the schema, it has what otherwise stands before the payload.
-    pub fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>) -> Result<BySchema, String> {
+    pub fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>, notation: Notation) -> Result<BySchema, String> {
         let joined = header.map(|header| [header, bytes].concat());
         let framed = joined.as_deref().unwrap_or(bytes);
-        let (id, payload) = match framed.split_first_chunk::<17>() {
-            Some(([1, guid @ ..], payload)) => (SchemaId::Guid(Uuid::from_bytes(*guid)), payload),
-            _ => {
-                schema::unframe(framed).map(|(id, rest)| (SchemaId::Number(id), rest)).map_err(|why| why.to_string())?
-            }
-        };
+        let (id, payload) = unframe(framed)?;
         let (id, schema) = self.get(id)?;
         let format = match schema.format() {
             Format::Avro => "avro",
             Format::Json => "json_schema",
             Format::Protobuf => "protobuf",
         };
-        let json = schema.decode(payload).map_err(|why| format!("it does not fit schema {id}: {why}"))?;
-        Ok(BySchema { format, id, json })
+        let json = schema.decode_as(payload, notation).map_err(|why| format!("it does not fit schema {id}: {why}"))?;
+        let message = schema.split_message(payload).ok().and_then(|(name, _)| name);
+        Ok(BySchema { format, id, json, message })
     }
 
-    pub fn encode(&mut self, id: i32, json: &str) -> Result<Vec<u8>, String> {
-        let payload = self.get(SchemaId::Number(id))?.1.encode(json, None);
-        Ok(schema::frame(id, &payload.map_err(|why| format!("the text does not fit schema {id}: {why}"))?))
+    /// The inverse of [`Self::decode`].
+    pub fn encode(&mut self, draft: Draft<'_>) -> Result<Vec<u8>, String> {
+        let Draft { id, json, header, original, .. } = draft;
+        let (_, schema) = self.get(SchemaId::Number(id))?;
+        let (frame, old_message) = header.or(original).and_then(|bytes| self.frame_of(id, bytes)).unzip();
+        let old_message = old_message.flatten();
+
+        let misfit = |why| format!("the text does not fit schema {id}: {why}");
+        let message = draft.message.or(old_message.as_deref());
+        let payload = schema.encode_as(json, message, Notation::Readable).map_err(misfit)?;
+        if header.is_none() {
+            return Ok(frame.map_or_else(|| schema::frame(id, &payload), |frame| [frame, &payload].concat()));
+        }
+
+        let (message, bare) = schema.split_message(&payload).map_err(misfit)?;
+        if frame.is_none() || message != old_message {
+            return Err("a header of the record names another schema or message: remove that header".to_owned());
+        }
+        Ok(bare.to_vec())
+    }
+
+    /// Whether the original has Protobuf fields that its JSON lacks, because the schema does not know them.
+    pub fn loses_fields(&mut self, draft: Draft<'_>) -> bool {
+        let Some(original) = draft.original else { return false };
+        let Ok(old) = self.decode(original, draft.header, Notation::Readable) else { return false };
+        let unchanged = Draft { json: &old.json, message: None, ..draft };
+        old.message.is_some() && self.encode(unchanged).is_ok_and(|again| again.len() < original.len())
+    }
+
+    /// Why records may have stayed undecoded although their schema exists.
+    pub fn outage(&self) -> Option<&String> {
+        self.caught_up.as_ref()?.as_ref().err()
+    }
+
+    /// The beginning of `bytes` if it names schema `id`, and the Protobuf message that follows it.
+    fn frame_of<'a>(&mut self, id: i32, bytes: &'a [u8]) -> Option<(&'a [u8], Option<String>)> {
+        let (named, payload) = unframe(bytes).ok()?;
+        let (_, schema) = self.get(named).ok().filter(|(found, _)| *found == id)?;
+        Some((bytes.strip_suffix(payload)?, schema.split_message(payload).ok()?.0))
     }
 
     fn get(&mut self, id: SchemaId) -> Result<(i32, Arc<Schema>), String> {

@@ -72,7 +72,7 @@ impl Load {
 pub(super) struct Log {
     pub start_offset: i64,
     pub end_offset: i64,
-    stable_offset: i64,
+    pub stable_offset: i64,
     size_bytes: u64,
     #[serde(default)]
     bucket_bytes: u64,

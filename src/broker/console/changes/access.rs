@@ -8,14 +8,14 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest};
 use serde::Deserialize;
 
-use super::command::Command;
+use super::command::{Command, Piece};
 use super::{Change, Plan};
 use crate::api::request::access::Resource;
 use crate::client::admin::text;
 use crate::console::access::{AclText, Acls, word};
 use crate::console::fault::{check, only};
 use crate::console::{Fault, FaultKind, Visit, counted};
-use crate::security::acl::{ANY, Acl, CLUSTER, Operation, PatternType, ResourceType};
+use crate::security::acl::{ANY, Acl, CLUSTER, Operation, PatternType, Permission, ResourceType};
 use crate::security::authorizer::{Asked, Authorizer};
 use crate::security::sasl::ScramHash;
 use crate::security::sasl::scram::{MIN_ITERATIONS, new_salt};
@@ -47,7 +47,7 @@ pub async fn delete_user(visit: &Visit, name: String) -> Result<Plan, Fault> {
     if hashes.is_empty() {
         return Err(FaultKind::NotFound.because(format!("there is no user {name}")));
     }
-    let mut change = Change::new(format!("Delete user {name}"));
+    let mut change = Change::dangerous(format!("Delete user {name}"));
     if let acls @ 1.. = image.acls().iter().filter(|acl| *acl.principal.name == *name).count() {
         change.warnings.push(format!("The name keeps its {}.", counted(acls, "ACL")));
     }
@@ -69,6 +69,7 @@ fn passwords(
             change.warnings.extend(before.map(|_| format!("The old password still works with {mechanism}.")));
             continue;
         }
+        change.dangerous |= before.is_some();
         change.effect(
             mechanism,
             before.map(|_| "old password".into()),
@@ -78,7 +79,12 @@ fn passwords(
         let command = Command::tool(visit, "configs").flag("alter").option("entity-type", "users");
         let command = command.option("entity-name", &name);
         commands.push(match password {
-            Some(_) => command.option("add-config", format!("{mechanism}=[password=SECRET]")).text(),
+            Some(_) => {
+                let start = Piece::Text(format!("{mechanism}=[password="));
+                command
+                    .option_of("add-config", &[start, Piece::Secret("password".into()), Piece::Text("]".into())])
+                    .text()
+            }
             None => command.option("delete-config", mechanism).text(),
         });
     }
@@ -157,6 +163,7 @@ fn preview_acls(visit: &Visit, wanted: &Acls, adds: bool) -> Result<(Change, Vec
     }
     let acls = wanted.acls.iter().map(AclText::parse).collect::<Result<Vec<Acl>, Fault>>()?;
     let mut change = Change::new(format!("{} {}", if adds { "Add" } else { "Delete" }, counted(acls.len(), "ACL")));
+    change.dangerous = !adds || acls.iter().any(|acl| acl.permission == Permission::Deny);
     let mut then = visit.broker().cluster.image().acls().clone();
     for acl in &acls {
         let existed = then.contains(acl);

@@ -5,6 +5,13 @@ use crate::security::principal::ANONYMOUS;
 
 pub struct Command(String);
 
+/// A part of an option's value.
+pub enum Piece {
+    Text(String),
+    /// The name of a shell variable. The shell refuses the line without it, so no placeholder becomes a password.
+    Secret(String),
+}
+
 impl Command {
     pub fn tool(visit: &Visit, name: &str) -> Self {
         let command = Self(format!("ottla {name}")).option("bootstrap-server", visit.bootstrap());
@@ -29,6 +36,21 @@ impl Command {
         let value = value.to_string();
         let gap = if value.starts_with('-') { '=' } else { ' ' };
         Self(format!("{} --{name}{gap}{}", self.0, quoted(&value)))
+    }
+
+    /// Without pieces, it adds nothing.
+    pub fn option_of(self, name: &str, pieces: &[Piece]) -> Self {
+        let mut value = String::new();
+        for piece in pieces {
+            value += &match piece {
+                Piece::Text(text) => quoted(text),
+                Piece::Secret(variable) => {
+                    let variable = variable.replace(|c: char| !c.is_ascii_alphanumeric(), "_").to_uppercase();
+                    format!("\"${{NEW_{variable}:?set this variable first}}\"")
+                }
+            };
+        }
+        if pieces.is_empty() { self } else { Self(format!("{} --{name} {value}", self.0)) }
     }
 
     pub fn options(self, name: &str, values: impl IntoIterator<Item = impl ToString>) -> Self {

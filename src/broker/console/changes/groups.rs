@@ -1,9 +1,13 @@
-//! Resets a group's offsets, and deletes groups.
+//! Resets and deletes a group's offsets, and deletes groups.
 
 use kafka_protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
-use kafka_protocol::messages::{AlterShareGroupOffsetsRequest, DeleteGroupsRequest, GroupId};
+use kafka_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequestTopic;
+use kafka_protocol::messages::offset_delete_request::{OffsetDeleteRequestPartition, OffsetDeleteRequestTopic};
+use kafka_protocol::messages::{
+    AlterShareGroupOffsetsRequest, DeleteGroupsRequest, DeleteShareGroupOffsetsRequest, GroupId, OffsetDeleteRequest,
+};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,10 +17,12 @@ use super::{Change, Plan};
 use crate::api::request::access::Resource;
 use crate::client::admin::{text, topic_name};
 use crate::client::offsets;
+use crate::cluster::Topic;
 use crate::console::fault::{check, only};
 use crate::console::groups::{self, Group};
 use crate::console::nodes::Task;
 use crate::console::search::Position;
+use crate::console::search::count::{self, Amount, Spans};
 use crate::console::topics::{Log, Logs};
 use crate::console::{Fault, FaultKind, Visit, counted};
 use crate::security::acl::Operation;
@@ -31,6 +37,8 @@ enum Target {
     Time,
     Offset,
     Shift,
+    /// Forwards by records, where `Shift` goes by offsets.
+    Skip,
     Positions,
 }
 
@@ -85,6 +93,9 @@ fn target(
             None => return Ok((log.end_offset, Some("A partition with no record after that time goes to its end."))),
         },
         (Target::Shift, Some(shift)) => now.ok_or("it has no committed offset to shift")?.saturating_add(shift),
+        // The count of the records finds where it ends before that.
+        (Target::Skip, Some(1..)) => now.map(|_| log.end_offset).ok_or("it has no committed offset to skip from")?,
+        (Target::Skip, Some(_)) => return Err("skip one record or more"),
         (Target::Offset | Target::Positions, Some(offset)) => offset,
     };
     let offset = wanted.min(log.end_offset).max(log.start_offset);
@@ -107,38 +118,103 @@ fn who_must_stop(group: &Group) -> Option<String> {
     (count > 0).then(|| format!("first stop the group's {}{colon}{named}", counted(count, "member")))
 }
 
+/// What a reset does in one partition.
+struct Step {
+    partition: i32,
+    committed: Option<i64>,
+    from: i64,
+    to: i64,
+    passed: Amount,
+}
+
+impl Step {
+    fn span(&self) -> std::ops::Range<i64> {
+        self.from.min(self.to)..self.from.max(self.to)
+    }
+}
+
+async fn steps(
+    visit: &Visit,
+    reset: &Reset,
+    group: &Group,
+    topic: &Arc<Topic>,
+    values: BTreeMap<i32, Option<i64>>,
+    warnings: &mut BTreeSet<String>,
+) -> Result<Vec<Step>, Fault> {
+    let logs = Logs::of(visit, topic, reset.value.filter(|_| reset.to == Target::Time)).await;
+    let offsets = committed_in(group, &topic.name);
+    let cannot = |partition: i32, why: &str| format!("cannot reset {}-{partition}: {why}", topic.name);
+
+    let mut steps = Vec::new();
+    for (partition, value) in values {
+        let log = logs.get(partition)?;
+        let committed = offsets.get(&partition).copied();
+        let now = committed.map(|offset| offset.min(log.end_offset).max(log.start_offset));
+        let (to, warning) =
+            target(reset.to, value, now, &log).map_err(|why| FaultKind::Invalid.because(cannot(partition, why)))?;
+        warnings.extend(warning.map(str::to_owned));
+        steps.push(Step { partition, committed, from: now.unwrap_or(to), to, passed: Amount::default() });
+    }
+
+    let to_skip = reset.value.filter(|_| reset.to == Target::Skip);
+    let spans: Spans = steps.iter().map(|step| (step.partition, step.span())).collect();
+    let tallies = count::tallies(visit, topic, &spans, to_skip).await;
+    for step in &mut steps {
+        let tally = tallies.get(&step.partition);
+        if to_skip.is_some() {
+            let why = cannot(step.partition, "its next records cannot be counted now, so reset it to an offset");
+            let tally = tally.ok_or_else(|| FaultKind::Unavailable.because(why))?;
+            step.to = tally.end_offset;
+            if tally.aborted > 0 {
+                let aborted = counted(tally.aborted, "aborted record");
+                warnings.insert(format!("It also passes {aborted}, which only consumers with read_uncommitted get."));
+            }
+        }
+        step.passed = Amount::of(&step.span(), tally);
+    }
+    Ok(steps)
+}
+
+/// The offsets by partition.
+fn committed_in(group: &Group, topic: &str) -> BTreeMap<i32, i64> {
+    let partitions = group.partitions.iter().filter(|one| *one.topic == *topic);
+    partitions.filter_map(|one| Some((one.partition, one.committed_offset?))).collect()
+}
+
 pub async fn reset(visit: &Visit, name: String, reset: Reset) -> Result<Plan, Fault> {
     visit.require(Operation::Read, Resource::Group(&name))?;
     let group = groups::describe(visit, name.clone()).await?.group;
-    let committed: BTreeMap<_, _> =
-        group.partitions.iter().map(|one| ((Arc::clone(&one.topic), one.partition), one.committed_offset)).collect();
-    let (mut change, mut positions, mut warnings) = (Change::default(), Vec::new(), BTreeSet::new());
-    let (mut again, mut skipped) = (0, 0);
-    for (topic, partitions) in reset.scope(visit, &group)? {
-        let time_ms = if reset.to == Target::Time { reset.value } else { None };
-        let logs = Logs::of(visit, &visit.topic(Operation::Read, &topic)?, time_ms).await;
-        for (partition, value) in partitions {
-            let (log, what) = (logs.get(partition)?, format!("{topic}-{partition}"));
-            let before = committed.get(&(Arc::clone(&topic), partition)).copied().flatten();
-            let now = before.map(|offset| offset.min(log.end_offset).max(log.start_offset));
-            let (offset, warning) = target(reset.to, value, now, &log)
-                .map_err(|why| FaultKind::Invalid.because(format!("cannot reset {what}: {why}")))?;
-            let shift = offset - now.unwrap_or(offset);
-            let note = match shift {
+    let mut change = Change::dangerous(String::new());
+    let mut positions = Vec::new();
+    let mut warnings = BTreeSet::new();
+    let mut again = Amount::default();
+    let mut skipped = Amount::default();
+
+    for (topic, values) in reset.scope(visit, &group)? {
+        let found = visit.topic(Operation::Read, &topic)?;
+        for Step { partition, committed, from, to, passed } in
+            steps(visit, &reset, &group, &found, values, &mut warnings).await?
+        {
+            let note = match to - from {
                 0 => String::new(),
-                1.. => format!("skips {}", counted(shift, "record")),
-                _ => format!("reads {} again", counted(-shift, "record")),
+                1.. => {
+                    skipped += passed;
+                    format!("skips {passed}")
+                }
+                _ => {
+                    again += passed;
+                    format!("reads {passed} again")
+                }
             };
-            (again, skipped) = (again - shift.min(0), skipped + shift.max(0));
-            warnings.extend(warning.map(str::to_owned));
-            change.effect(what, before.map(|offset| offset.to_string()), Some(offset.to_string()), note);
-            positions.push(Position { topic: Arc::clone(&topic), partition, offset });
+            let before = committed.map(|offset| offset.to_string());
+            change.effect(format!("{topic}-{partition}"), before, Some(to.to_string()), note);
+            positions.push(Position { topic: Arc::clone(&topic), partition, offset: to });
         }
     }
     if positions.is_empty() {
         return Err(FaultKind::Invalid.because("there is no partition to reset: name a topic"));
     }
-    let (again, skipped) = (counted(again, "record"), counted(skipped, "record"));
+
     change.summary = format!("Reset group {name}: it reads {again} again, and skips {skipped}");
     change.warnings.extend(warnings);
     change.blocked = who_must_stop(&group);
@@ -194,7 +270,7 @@ impl SetOffsets {
 pub async fn delete(visit: &Visit, name: String) -> Result<Plan, Fault> {
     visit.require(Operation::Delete, Resource::Group(&name))?;
     let group = groups::describe(visit, name.clone()).await?.group;
-    let mut change = Change::new(format!("Delete group {name}"));
+    let mut change = Change::dangerous(format!("Delete group {name}"));
     for one in &group.partitions {
         if let Some(offset) = one.committed_offset {
             change.effect(format!("{}-{}", one.topic, one.partition), Some(offset.to_string()), None, "");
@@ -218,5 +294,65 @@ impl Task for DeleteGroup {
     async fn run(self, visit: Visit) -> Result<(), Fault> {
         let request = DeleteGroupsRequest::default().with_groups_names(vec![GroupId(text(self.name))]);
         check(only(visit.client.call(2, &request).await?.results)?.error_code, None)
+    }
+}
+
+pub async fn delete_offsets(visit: &Visit, name: String, topic: String) -> Result<Plan, Fault> {
+    visit.require(Operation::Delete, Resource::Group(&name))?;
+    visit.topic(Operation::Read, &topic)?;
+    let group = groups::describe(visit, name.clone()).await?.group;
+    let offsets = committed_in(&group, &topic);
+    if offsets.is_empty() {
+        return Err(FaultKind::NotFound.because(format!("group {name} has no offsets for topic {topic}")));
+    }
+
+    let mut change = Change::dangerous(format!("Delete the offsets of group {name} for topic {topic}"));
+    for (partition, offset) in &offsets {
+        change.effect(format!("{topic}-{partition}"), Some(offset.to_string()), None, "");
+    }
+    change.warnings.push("If the group reads the topic again, auto.offset.reset decides where it begins.".to_owned());
+
+    // Consumers of other topics may go on (KIP-496). A share group must be empty.
+    let is_share = group.row.kind == "share";
+    let is_read = group.members.iter().flat_map(|member| &member.assigned).any(|one| *one.topic == *topic);
+    change.blocked = who_must_stop(&group).filter(|_| is_share || is_read);
+    let option = if group.row.kind == "streams" { "input-topic" } else { "topic" };
+    change.command = tool(visit, &group).flag("delete-offsets").option(option, &topic).text();
+
+    let coordinator = group.row.coordinator;
+    let task = DeleteOffsets { name, is_share, topic, partitions: offsets.into_keys().collect() };
+    Ok(change.by(visit, |visit| async move { visit.ask(coordinator, task).await }))
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct DeleteOffsets {
+    name: String,
+    is_share: bool,
+    topic: String,
+    partitions: Vec<i32>,
+}
+
+impl Task for DeleteOffsets {
+    const NAME: &'static str = "delete_offsets";
+    type Answer = ();
+
+    async fn run(self, visit: Visit) -> Result<(), Fault> {
+        let group_id = GroupId(text(self.name));
+        if self.is_share {
+            let topic = DeleteShareGroupOffsetsRequestTopic::default().with_topic_name(topic_name(self.topic));
+            let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group_id).with_topics(vec![topic]);
+            let response = visit.client.call(0, &request).await?;
+            check(response.error_code, response.error_message.as_deref())?;
+            return response.responses.iter().try_for_each(|one| check(one.error_code, one.error_message.as_deref()));
+        }
+
+        let mut topic = OffsetDeleteRequestTopic::default().with_name(topic_name(self.topic));
+        for index in self.partitions {
+            topic.partitions.push(OffsetDeleteRequestPartition::default().with_partition_index(index));
+        }
+        let request = OffsetDeleteRequest::default().with_group_id(group_id).with_topics(vec![topic]);
+        let response = visit.client.call(0, &request).await?;
+        check(response.error_code, None)?;
+        only(response.topics)?.partitions.iter().try_for_each(|one| check(one.error_code, None))
     }
 }

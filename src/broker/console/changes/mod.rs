@@ -5,7 +5,9 @@ mod command;
 pub mod configs;
 pub(super) mod dead_letters;
 pub mod groups;
+mod ledger;
 pub mod produce;
+pub mod send_back;
 pub mod topics;
 
 use futures_util::future::BoxFuture;
@@ -29,24 +31,41 @@ pub struct Change {
     /// It goes to the audit log, so it has no secret and no record's content.
     summary: String,
     warnings: Vec<String>,
+    /// People must see the preview first: it deletes or skips something, or has a warning.
+    dangerous: bool,
     effects: Vec<Effect>,
     command: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     positions: Option<Vec<Position>>,
+    /// The first new records, decoded again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    read_back: Vec<produce::ReadBack>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    progress: Option<send_back::Progress>,
+}
+
+/// What is known only after a change.
+enum Outcome {
+    AsPlanned,
+    Written(Vec<Position>),
+    SentBack(send_back::Progress),
 }
 
 /// A change that is checked, but not made.
 pub struct Plan {
     change: Change,
-    /// Returns where records were written.
-    work: BoxFuture<'static, Result<Option<Vec<Position>>, Fault>>,
+    work: BoxFuture<'static, Result<Outcome, Fault>>,
 }
 
 impl Change {
     fn new(summary: String) -> Self {
         Self { summary, ..Self::default() }
+    }
+
+    fn dangerous(summary: String) -> Self {
+        Self { dangerous: true, ..Self::new(summary) }
     }
 
     fn effect(&mut self, what: impl ToString, before: Option<String>, after: Option<String>, note: impl ToString) {
@@ -59,7 +78,7 @@ impl Change {
         work: impl FnOnce(Visit) -> F,
     ) -> Plan {
         let work = work(visit.clone());
-        Plan { change: self, work: Box::pin(async move { work.await.map(|()| None) }) }
+        Plan { change: self, work: Box::pin(async move { work.await.map(|()| Outcome::AsPlanned) }) }
     }
 }
 
@@ -70,6 +89,7 @@ pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dr
         return Err(FaultKind::Forbidden.because(read_only));
     }
     let Plan { mut change, work } = plan.await?;
+    change.dangerous |= !change.warnings.is_empty();
     if !visit.console.is_writable() {
         change.blocked.get_or_insert_with(|| read_only.to_owned());
     }
@@ -84,7 +104,12 @@ pub async fn make(visit: &Visit, plan: BoxFuture<'_, Result<Plan, Fault>>, is_dr
     let made = tokio::spawn(async move {
         let result = work.await;
         audit::changed_in_console(&context, &change.summary, result.as_ref().err().map(|fault| &*fault.message));
-        result.map(|written| Change { done: true, positions: written.or(change.positions), ..change })
+        match result? {
+            Outcome::AsPlanned => {}
+            Outcome::Written(positions) => change.positions = Some(positions),
+            Outcome::SentBack(progress) => change.progress = Some(progress),
+        }
+        Ok(Change { done: true, ..change })
     });
     made.await?
 }

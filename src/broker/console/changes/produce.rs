@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::command::Command;
-use super::{Change, Plan, dead_letters};
+use super::{Change, Outcome, Plan, dead_letters};
 use crate::client::admin::topic_name;
 use crate::client::producer::partitioner;
 use crate::cluster::Topic;
 use crate::console::fault::{check, only};
 use crate::console::nodes::{REQUEST_TIMEOUT_MS, Task};
-use crate::console::schemas::Schemas;
-use crate::console::search::{self, Blob, Position, RawRecord, Transaction};
+use crate::console::schemas::Draft;
+use crate::console::search::{self, Blob, Data, Decoder, Part, Position, RawRecord, Style, Transaction};
 use crate::console::{Fault, FaultKind, Visit, counted, topics};
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::security::acl::Operation;
@@ -27,15 +27,17 @@ const MAX_RESENT_RECORDS: usize = 100;
 /// Of all records in one change.
 const MAX_BYTES: usize = 16 * 1024 * 1024;
 /// Far below the usual `max.message.bytes`. A larger record is a batch of its own.
-const BATCH_BYTES: usize = 64 * 1024;
+pub(super) const BATCH_BYTES: usize = 64 * 1024;
 /// Larger records are not spelled out in a command line.
 const MAX_COMMAND_BYTES: usize = 32 * 1024;
+const READ_BACK_RECORDS: usize = 3;
+const READ_BACK_BYTES: usize = 16 * 1024;
 
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields, expecting = "expected a string, null, or an object with either text or base64")]
 enum Input {
     Plain(String),
-    Text { text: String, schema_id: Option<i32> },
+    Text { text: String, schema_id: Option<i32>, message: Option<String>, original: Option<Blob> },
     Bytes { base64: Blob },
 }
 
@@ -62,6 +64,58 @@ pub struct NewRecords {
     records: Vec<NewRecord>,
 }
 
+/// What a consumer will read.
+#[derive(Serialize)]
+pub struct ReadBack {
+    key: Option<Data>,
+    value: Option<Data>,
+}
+
+/// Its methods may block.
+struct Encoder {
+    decoder: Decoder,
+    warnings: BTreeSet<String>,
+}
+
+impl Encoder {
+    fn record(&mut self, new: NewRecord) -> Result<RawRecord, Fault> {
+        let mut record = RawRecord::default();
+        for header in new.headers {
+            record.headers.push((Blob(header.name.into_bytes()), self.bytes(header.value, None)?));
+        }
+        record.key = self.bytes(new.key, Part::Key.schema_header(record.headers()))?;
+        record.value = self.bytes(new.value, Part::Value.schema_header(record.headers()))?;
+        Ok(record)
+    }
+
+    fn bytes(&mut self, input: Option<Input>, header: Option<&[u8]>) -> Result<Option<Blob>, Fault> {
+        let Some(input) = input else { return Ok(None) };
+        let bytes = match input {
+            Input::Bytes { base64 } => base64.0,
+            Input::Plain(text) | Input::Text { text, schema_id: None, message: None, .. } => text.into_bytes(),
+            Input::Text { text, schema_id, message, original } => {
+                let id = schema_id.ok_or_else(|| FaultKind::Invalid.because("a message needs a schema_id"))?;
+                let original = original.as_ref().map(|blob| &*blob.0);
+                let draft = Draft { id, json: &text, message: message.as_deref(), header, original };
+                if self.decoder.schemas.loses_fields(draft) {
+                    let warning = "The original has bytes that its schema does not show, such as newer fields. The copy lacks them.";
+                    self.warnings.insert(warning.to_owned());
+                }
+                self.decoder.schemas.encode(draft).map_err(|why| FaultKind::Invalid.because(why))?
+            }
+        };
+        Ok(Some(Blob(bytes)))
+    }
+
+    fn read_back(&mut self, record: &RawRecord) -> ReadBack {
+        let mut read = |part: Part, bytes| self.decoder.part(part, bytes, part.schema_header(record.headers()));
+        ReadBack {
+            key: record.key().map(|bytes| read(Part::Key, bytes)),
+            value: record.value().map(|bytes| read(Part::Value, bytes)),
+        }
+    }
+}
+
 struct Outgoing {
     topic: Arc<Topic>,
     /// `None` leaves the choice to the producer.
@@ -85,30 +139,25 @@ fn check_size(records: usize, max_records: usize, bytes: usize) -> Result<(), Fa
     }
 }
 
-pub async fn produce(visit: &Visit, name: String, new: NewRecords) -> Result<Plan, Fault> {
+pub async fn produce(visit: &Visit, name: String, new: NewRecords, is_dry_run: bool) -> Result<Plan, Fault> {
     let (topic, visit, count) = (visit.topic(Operation::Write, &name)?, visit.clone(), new.records.len());
     check_size(count, MAX_NEW_RECORDS, 0)?;
     let planned = move || {
-        let mut schemas = Schemas::new(&visit, &name);
-        let mut encode = |input: Option<Input>| match input {
-            None => Ok(None),
-            Some(Input::Bytes { base64 }) => Ok(Some(base64)),
-            Some(Input::Plain(text) | Input::Text { text, schema_id: None }) => Ok(Some(Blob(text.into_bytes()))),
-            Some(Input::Text { text, schema_id: Some(id) }) => {
-                schemas.encode(id, &text).map(|bytes| Some(Blob(bytes))).map_err(|why| FaultKind::Invalid.because(why))
-            }
-        };
+        let style = Style { max_bytes: READ_BACK_BYTES, readable: true, ..Style::default() };
+        let mut encoder = Encoder { decoder: Decoder::new(&visit, &name, style), warnings: BTreeSet::new() };
         let (mut all, mut bytes) = (Vec::new(), 0);
-        for NewRecord { key, value, headers, partition } in new.records {
-            let mut record = RawRecord { key: encode(key)?, value: encode(value)?, headers: Vec::new() };
-            for header in headers {
-                record.headers.push((Blob(header.name.into_bytes()), encode(header.value)?));
-            }
+        for new in new.records {
+            let partition = new.partition;
+            let record = encoder.record(new)?;
             bytes += record.size_bytes();
             check_size(count, MAX_NEW_RECORDS, bytes)?;
             all.push(Outgoing { topic: Arc::clone(&topic), partition, record });
         }
         let mut change = Change::new(format!("Send {} to topic {name}", counted(count, "record")));
+        if is_dry_run {
+            change.read_back = all.iter().take(READ_BACK_RECORDS).map(|one| encoder.read_back(&one.record)).collect();
+        }
+        change.warnings.extend(encoder.warnings);
         let from_file = || Command::curl(&visit, &format!("/api/topics/{name}/records"), "@records.json").text();
         change.command = commands(&visit, &all).unwrap_or_else(from_file);
         plan(&visit, change, all)
@@ -149,7 +198,7 @@ pub async fn resend(visit: &Visit, name: String, wanted: Resend) -> Result<Plan,
             (Some(_), true) => return Err(FaultKind::Invalid.because("use either to or to_original")),
             (None, true) => {
                 let origin = dead_letters::origin(record.headers());
-                record.headers.retain(|(header, _)| !dead_letters::is_about_failure(&header.0));
+                dead_letters::forget_failure(&mut record);
                 // Share groups copy the content only if they are told so.
                 if record.key.is_none() && record.value.is_none() {
                     change.blocked =
@@ -215,7 +264,7 @@ fn with_leader(topic: &Topic, random: usize) -> i32 {
     all.find(|index| topic.partitions.get(*index).is_some_and(|state| state.has_leader())).unwrap_or(0) as i32
 }
 
-async fn write(visit: Visit, appends: Vec<(i32, Append, Vec<usize>)>) -> Result<Option<Vec<Position>>, Fault> {
+async fn write(visit: Visit, appends: Vec<(i32, Append, Vec<usize>)>) -> Result<Outcome, Fault> {
     let mut written = BTreeMap::new();
     for (leader, append, places) in appends {
         let (topic, partition) = (Arc::clone(&append.topic), append.partition);
@@ -230,14 +279,14 @@ async fn write(visit: Visit, appends: Vec<(i32, Append, Vec<usize>)>) -> Result<
             written.insert(place, Position { topic: Arc::clone(&topic), partition, offset });
         }
     }
-    Ok(Some(written.into_values().collect()))
+    Ok(Outcome::Written(written.into_values().collect()))
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct Append {
-    topic: Arc<str>,
-    partition: i32,
-    batch: Blob,
+    pub(super) topic: Arc<str>,
+    pub(super) partition: i32,
+    pub(super) batch: Blob,
 }
 
 impl Task for Append {

@@ -20,6 +20,7 @@ use crate::client::admin::{text, topic_name};
 use crate::console::fault::{check, only};
 use crate::console::groups::{self, GroupRow};
 use crate::console::nodes::{REQUEST_TIMEOUT_MS, Task};
+use crate::console::search::count::{self, Amount, Spans};
 use crate::console::topics::{self, Logs};
 use crate::console::{Fault, FaultKind, Visit, counted};
 use crate::security::acl::Operation;
@@ -89,10 +90,12 @@ pub async fn delete(visit: &Visit, name: String) -> Result<Plan, Fault> {
         visit.require(Operation::Delete, Resource::Topic(&name))?;
     }
     let page = topics::describe(visit, name.clone()).await?;
-    let (row, mut change) = (page.row, Change::new(format!("Delete topic {name}")));
+    let (row, mut change) = (page.row, Change::dangerous(format!("Delete topic {name}")));
     let note = if row.unknown > 0 { "and those of the partitions that do not answer" } else { "" };
     change.effect("partitions", Some(row.partition_count.to_string()), None, "");
-    change.effect("records", Some(row.records.to_string()), None, note);
+    let records = count::of_topic(visit, name.clone()).await?.records;
+    let records = records.map_or_else(|| format!("at most {}", row.records), |records| records.to_string());
+    change.effect("records", Some(records), None, note);
     change.warnings = about_readers(&name, &page.groups);
     change.warnings.extend((row.rates.records_in_per_second > 0.0).then(|| "Producers write to it.".to_owned()));
     change.blocked = row.internal.then(|| "the broker keeps its own state there: use the command line".to_owned());
@@ -138,18 +141,28 @@ pub struct Emptying {
 pub async fn empty(visit: &Visit, name: String, wanted: Emptying) -> Result<Plan, Fault> {
     let topic = visit.topic(Operation::Delete, &name)?;
     let (logs, (groups, _)) = tokio::join!(Logs::of(visit, &topic, None), groups::all(visit));
-    let (mut change, mut records, mut listed) = (Change::default(), 0, Vec::new());
+    let mut spans = Spans::new();
+    let mut listed = Vec::new();
     let mut by_leader: BTreeMap<BrokerId, Vec<(i32, i64)>> = BTreeMap::new();
     for partition in wanted.partitions.unwrap_or_else(|| (0..topic.partition_count()).collect()) {
         let log = logs.get(partition)?;
         let offset = wanted.before_offset.unwrap_or(i64::MAX).min(log.end_offset).max(log.start_offset);
-        let (start, note) = (log.start_offset, format!("deletes {}", counted(offset - log.start_offset, "record")));
-        change.effect(format!("start of {name}-{partition}"), Some(start.to_string()), Some(offset.to_string()), note);
-        records += offset - start;
+        spans.insert(partition, log.start_offset..offset);
         listed.push(json!({ "topic": name, "partition": partition, "offset": offset }));
         by_leader.entry(topics::leader(&topic, partition)?).or_default().push((partition, offset));
     }
-    change.summary = format!("Delete {} of topic {name}", counted(records, "record"));
+
+    let tallies = count::tallies(visit, &topic, &spans, None).await;
+    let mut change = Change::dangerous(String::new());
+    let mut total = Amount::default();
+    for (partition, span) in spans {
+        let amount = Amount::of(&span, tallies.get(&partition));
+        let [before, after] = [span.start, span.end].map(|offset| Some(offset.to_string()));
+        change.effect(format!("start of {name}-{partition}"), before, after, format!("deletes {amount}"));
+        total += amount;
+    }
+
+    change.summary = format!("Delete {total} of topic {name}");
     change.warnings = about_readers(&name, &groups);
     if topics::is_internal(&name) {
         change.blocked = Some("the broker keeps its own state there".to_owned());

@@ -26,6 +26,11 @@ impl Order {
         self.timestamp_ms(timestamp_ms).min(UNREAD - 1)
     }
 
+    /// The time that comes first.
+    pub fn first_ms(self, one_ms: i64, other_ms: i64) -> i64 {
+        if self == Self::Newest { one_ms.max(other_ms) } else { one_ms.min(other_ms) }
+    }
+
     pub fn timestamp_ms(self, rank: i64) -> i64 {
         if self == Self::Newest { rank } else { rank.saturating_neg() }
     }
@@ -44,11 +49,14 @@ pub struct Lane {
     pub total: i64,
     /// That of the last record that was looked at. The next one is taken to have none higher.
     pub rank: i64,
+    /// The offsets from here on are after `to:`, unless times are out of order. They are searched last.
+    #[serde(default)]
+    pub late_from: Option<i64>,
 }
 
 impl Lane {
     pub fn new(partition: i32, from: i64, to: i64) -> Self {
-        Self { partition, from, to, end: UNKNOWN, total: 0, rank: UNREAD }
+        Self { partition, from, to, end: UNKNOWN, total: 0, rank: UNREAD, late_from: None }
     }
 
     pub fn remaining(&self) -> i64 {
@@ -69,7 +77,20 @@ impl Lane {
     }
 
     pub fn from_row([partition, from, to, end, total, rank]: [i64; 6]) -> Self {
-        Self { partition: partition as i32, from, to, end, total, rank }
+        Self { partition: partition as i32, from, to, end, total, rank, late_from: None }
+    }
+
+    pub fn to_long_row(self) -> [i64; 7] {
+        [self.partition.into(), self.from, self.to, self.end, self.total, self.rank, self.late_from.unwrap_or(UNKNOWN)]
+    }
+
+    pub fn from_long_row([row @ .., late_from]: [i64; 7]) -> Self {
+        Self { late_from: Some(late_from).filter(|offset| *offset != UNKNOWN), ..Self::from_row(row) }
+    }
+
+    /// The search in the offsets that were put off, below `end_offset`.
+    pub fn late_part(&self, end_offset: i64) -> Option<Self> {
+        Some(Self { from: self.late_from?, to: self.end.min(end_offset), rank: UNREAD - 1, late_from: None, ..*self })
     }
 }
 

@@ -231,7 +231,7 @@ pub struct RawRecord {
 
 impl RawRecord {
     /// `None` if it is too large.
-    fn of(record: &Record<'_>) -> Option<Self> {
+    pub(super) fn of(record: &Record<'_>) -> Option<Self> {
         let copy = |bytes: &[u8]| Blob(bytes.to_vec());
         (size_bytes(record) <= MAX_RECORD_BYTES && record.headers.iter().count() <= MAX_RECORD_HEADERS).then(|| Self {
             key: record.key.map(copy),

@@ -12,6 +12,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::cursor::{Lane, Order, UNKNOWN, UNREAD};
 use super::decode::{Decoder, Shown, Style, size_bytes};
+use super::needle::Case;
 use super::pace::{SMALL_READ_BYTES, Turn};
 use super::query::Query;
 use super::read::{Chunk, Patience, charge, led, offset_at};
@@ -33,8 +34,12 @@ const WALK_TIME: Duration = Duration::from_millis(50);
 const MAX_SHOWN_BYTES: usize = 4 * 1024 * 1024;
 /// Hits that wait in all partitions together.
 const MAX_HITS: usize = 256 * 1024;
-/// `to:` ends a partition at the first record that is this much later. Producers' clocks differ.
+/// Hits for `to:` are unlikely behind the first record that is this much later. Producers' clocks differ.
 const LATE_RECORDS_MS: i64 = 60_000;
+/// More unlikely records than this are searched last.
+const LATE_BYTES: f64 = 8e6;
+/// So many hits with odd times do not hold back the rest of their partition. One that is far ahead takes so many along.
+const ODD_TIMES: usize = 20;
 
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Scan {
@@ -46,6 +51,12 @@ pub struct Scan {
     pub(super) limit: usize,
     pub(super) style: Style,
     pub(super) lanes: Vec<Lane>,
+    #[serde(default)]
+    pub(super) case: Case,
+    #[serde(default)]
+    pub(super) times_in_order: bool,
+    #[serde(default)]
+    pub(super) columns: Vec<String>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -58,6 +69,9 @@ pub struct Scanned {
     /// Damage that the search has passed.
     pub(super) skipped: BTreeSet<(i32, String)>,
     pub(super) bytes: u64,
+    /// False from Ottla 0.2.
+    #[serde(default)]
+    pub(super) knows_new_syntax: bool,
 }
 
 impl Task for Scan {
@@ -66,8 +80,9 @@ impl Task for Scan {
 
     async fn run(mut self, visit: Visit) -> Result<Scanned, Fault> {
         let topic = visit.topic(Operation::Read, &self.topic)?;
-        let query = Query::parse(&self.line, self.now_ms).map_err(|why| FaultKind::Invalid.because(why))?;
-        let (mut scanned, mut readers) = (Scanned::default(), Vec::new());
+        let query = Query::parse(&self.line, self.now_ms, self.case).map_err(|why| FaultKind::Invalid.because(why))?;
+        let mut scanned = Scanned { knows_new_syntax: true, ..Scanned::default() };
+        let mut readers = Vec::new();
         for lane in std::mem::take(&mut self.lanes) {
             match led(&visit, &topic, lane.partition).map(|partition| Reader::new(partition, lane)) {
                 Ok(reader) if reader.lane.remaining() == 0 => scanned.lanes.push(reader.lane),
@@ -101,8 +116,30 @@ impl Task for Scan {
 #[derive(Clone, Copy)]
 struct Hit {
     offset: i64,
+    /// By which partitions are merged: see [`pass_odd_times`].
     timestamp_ms: i64,
     size_bytes: usize,
+}
+
+/// Gives each hit the most urgent time among the next ones. Otherwise one old record at the end of a partition would
+/// hide the new records before it, until all other partitions are shown. Times that are in order stay as they are.
+fn pass_odd_times(mut hits: &mut [Hit], order: Order) {
+    // Behind a longer run of odd times, the hits count if they are too many to be odd themselves.
+    let mut ranks: Vec<i64> = hits.iter().map(|hit| order.rank(hit.timestamp_ms)).collect();
+    ranks.sort_unstable();
+
+    while let Some((hit, rest)) = hits.split_first_mut() {
+        let own = order.rank(hit.timestamp_ms);
+        let has_many_ahead = ranks.iter().nth_back(ODD_TIMES).is_some_and(|rank| *rank > own);
+        if let Ok(place) = ranks.binary_search(&own) {
+            ranks.remove(place);
+        }
+
+        for next in rest.iter().take(if has_many_ahead { usize::MAX } else { ODD_TIMES }) {
+            hit.timestamp_ms = order.first_ms(hit.timestamp_ms, next.timestamp_ms);
+        }
+        hits = rest;
+    }
 }
 
 struct Reader {
@@ -288,12 +325,11 @@ impl Slice {
         self.scanned.skipped.extend(chunk.damage.take().map(|why| (reader.lane.partition, why)));
         let began = Instant::now();
         self.scanned.bytes += chunk.records.bytes as u64;
-        // One hit more than is kept, to know where to go on.
-        let (mut hits, mut reached_ms, most) = (VecDeque::new(), None, self.max_hits + 1);
+        // More hits than are kept, to know where and when to go on.
+        let (mut hits, mut reached_ms, most) = (VecDeque::new(), None, self.max_hits + 1 + ODD_TIMES);
         chunk.walk(|_, record, transaction| {
-            if order == Order::Oldest || reached_ms.is_none() {
-                reached_ms = Some(record.timestamp_ms);
-            }
+            // The time of the last record alone may be odd.
+            reached_ms = Some(order.first_ms(reached_ms.unwrap_or(record.timestamp_ms), record.timestamp_ms));
             let has_room = order == Order::Newest || hits.len() < most;
             if has_room && self.query.matches(record, transaction, &mut self.decoder) {
                 let hit =
@@ -314,15 +350,18 @@ impl Slice {
             Order::Oldest => lane.from = chunk.offsets.end,
         }
         lane.rank = reached_ms.map_or(lane.rank.min(UNREAD - 1), |time_ms| order.rank(time_ms));
-        if let Some(next) = hits.remove(self.max_hits) {
+        pass_odd_times(hits.make_contiguous(), order);
+        if let Some(next) = hits.get(self.max_hits) {
             lane.go_to(order, next.offset, next.timestamp_ms);
         }
+        hits.truncate(self.max_hits);
         reader.hits = hits;
         Ok(())
     }
 
-    /// Asks the log's index, so that a search for an hour reads only that hour.
-    fn limit_by_time(&self, Reader { partition, lane, .. }: &mut Reader) -> Result<(), Fault> {
+    /// Asks the log's index, so that a search for an hour begins with that hour. The index knows that no earlier
+    /// record is newer, but not that no later one is older.
+    fn limit_by_time(&self, Reader { partition, lane, bytes_per_offset, .. }: &mut Reader) -> Result<(), Fault> {
         let find = |time_ms| match partition.is_evicted(partition.start_offset()) {
             true => self.patience.wait(offset_at(&self.visit, partition, time_ms))?,
             false => Handle::current().block_on(offset_at(&self.visit, partition, time_ms)),
@@ -331,10 +370,18 @@ impl Slice {
         if from_ms > i64::MIN {
             lane.from = lane.from.max(find(from_ms)?.unwrap_or(lane.to));
         }
-        if let Some(late_ms) = to_ms.checked_add(LATE_RECORDS_MS) {
-            lane.to = lane.to.min(find(late_ms)?.unwrap_or(lane.to));
-        }
         lane.total = lane.remaining();
+
+        let Some(late_ms) = to_ms.checked_add(LATE_RECORDS_MS) else { return Ok(()) };
+        let late_from = find(late_ms)?.unwrap_or(lane.to).max(lane.from).min(lane.to);
+        let is_far = (lane.to - late_from) as f64 * *bytes_per_offset > LATE_BYTES || partition.is_evicted(late_from);
+        if self.scan.times_in_order {
+            lane.to = late_from;
+            lane.total = lane.remaining();
+        } else if is_far && lane.late_from.is_none() {
+            lane.to = late_from;
+            lane.late_from = Some(late_from);
+        }
         Ok(())
     }
 
@@ -342,7 +389,7 @@ impl Slice {
     fn show(&mut self, readers: &mut [Reader], hits: &[(usize, Hit)]) -> usize {
         let mut ready: BTreeMap<_, Option<Shown>> = hits.iter().map(|(at, hit)| ((*at, hit.offset), None)).collect();
         let (began, mut bytes) = (Instant::now(), 0);
-        for (done, &(place, Hit { offset, .. })) in hits.iter().enumerate() {
+        for (done, &(place, Hit { offset, timestamp_ms, .. })) in hits.iter().enumerate() {
             let Some(reader) = readers.get_mut(place) else { return done };
             if matches!(ready.get(&(place, offset)), Some(None)) {
                 if done > 0 && (bytes >= MAX_SHOWN_BYTES || began.elapsed() > SLICE_TIME) {
@@ -357,7 +404,10 @@ impl Slice {
                             if let Some(slot) = ready.get_mut(&(place, record.offset))
                                 && (record.offset == offset || bytes < 4 * MAX_SHOWN_BYTES)
                             {
-                                let shown = self.decoder.show(reader.lane.partition, batch, record, transaction);
+                                let mut shown = self.decoder.show(reader.lane.partition, batch, record, transaction);
+                                shown
+                                    .columns
+                                    .extend(self.scan.columns.iter().map(|name| self.decoder.column(name, record)));
                                 bytes += slot.insert(shown).memory_bytes();
                             }
                         })
@@ -367,7 +417,10 @@ impl Slice {
                     return done;
                 }
             }
-            self.scanned.records.extend(ready.remove(&(place, offset)).flatten());
+            if let Some(mut shown) = ready.remove(&(place, offset)).flatten() {
+                shown.merged_at_ms = Some(timestamp_ms).filter(|time_ms| *time_ms != shown.timestamp_ms);
+                self.scanned.records.push_back(shown);
+            }
         }
         hits.len()
     }

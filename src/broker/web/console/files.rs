@@ -28,6 +28,7 @@ macro_rules! page_files {
 
 page_files![
     "changes/access.js",
+    "changes/dead-letters.js",
     "changes/groups.js",
     "changes/plan.js",
     "changes/records.js",
@@ -44,6 +45,7 @@ page_files![
     "lib/search.js",
     "lib/shared.js",
     "lib/text.js",
+    "lib/times.js",
     "main.js",
     "start.js",
     "style/base.css",
@@ -72,6 +74,7 @@ page_files![
     "views/overview.js",
     "views/record.js",
     "views/schemas.js",
+    "views/search-options.js",
     "views/topics.js",
 ];
 

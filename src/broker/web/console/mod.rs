@@ -4,10 +4,12 @@
 
 mod files;
 mod request;
+mod subject_names;
 #[cfg(test)]
 mod tests;
 
 pub use files::index;
+pub use subject_names::with_subject_from_query;
 
 use axum::extract::Request;
 use axum::http::Method;
@@ -55,8 +57,10 @@ static API: &[(Method, &str, Handler)] = api! { it:
 
     GET "/api/topics/{topic}/records" view search::search(it.topic()?, it.query()?);
     POST "/api/topics/{topic}/search" view search::search(it.topic()?, it.body()?);
-    POST "/api/topics/{topic}/records" change changes::produce::produce(it.topic()?, it.body()?);
+    POST "/api/topics/{topic}/records" change changes::produce::produce(it.topic()?, it.body()?, it.is_dry_run()?);
     POST "/api/topics/{topic}/resend" change changes::produce::resend(it.topic()?, it.body()?);
+    POST "/api/topics/{topic}/send-back" change changes::send_back::send_back(it.topic()?, it.body()?, it.is_dry_run()?);
+    GET "/api/topics/{topic}/count" view search::count::of_topic(it.topic()?);
     GET "/api/topics/{topic}/records/{partition}/{offset}" view search::record(it.position()?, it.query()?);
     GET "/api/topics/{topic}/records/{partition}/{offset}/{part}" file download::part(it.position()?, it.part()?);
     GET "/api/topics/{topic}/download" file download::records(it.topic()?, it.query()?);
@@ -65,6 +69,7 @@ static API: &[(Method, &str, Handler)] = api! { it:
     GET "/api/groups/{group}" view groups::describe(it.name("group")?);
     DELETE "/api/groups/{group}" change changes::groups::delete(it.name("group")?);
     POST "/api/groups/{group}/offsets" change changes::groups::reset(it.name("group")?, it.body()?);
+    DELETE "/api/groups/{group}/offsets/{topic}" change changes::groups::delete_offsets(it.name("group")?, it.topic()?);
     GET "/api/groups/{group}/configs" view configs::describe(Group(it.name("group")?));
     POST "/api/groups/{group}/configs" change changes::configs::alter(Group(it.name("group")?), it.body()?);
 

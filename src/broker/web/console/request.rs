@@ -82,6 +82,10 @@ impl Asked {
         self.query::<Options>()?.name.map_or_else(|| self.path(of), Ok)
     }
 
+    pub fn is_dry_run(&self) -> Result<bool, Fault> {
+        Ok(self.query::<Options>()?.dry_run)
+    }
+
     pub fn position(&self) -> Result<Position, Fault> {
         Ok(Position { topic: self.topic()?.into(), partition: self.path("partition")?, offset: self.path("offset")? })
     }
@@ -115,7 +119,7 @@ impl Asked {
     }
 
     pub async fn change(&self, plan: BoxFuture<'_, Result<Plan, Fault>>) -> Result<Response, Fault> {
-        let change = changes::make(&self.visit, plan, self.query::<Options>()?.dry_run).await?;
+        let change = changes::make(&self.visit, plan, self.is_dry_run()?).await?;
         Ok(may_block(|| response::json(StatusCode::OK, &change)))
     }
 

@@ -10,7 +10,7 @@ const ROOTS: [&str; 8] = ["schemas", "subjects", "compatibility", "config", "mod
 pub fn rewrite(uri: &Uri) -> Option<Uri> {
     let path = uri.path();
     if !(path.ends_with('/') || path.contains("//") || path.starts_with("/contexts/")) {
-        return None;
+        return crate::web::console::with_subject_from_query(uri);
     }
     let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
     let query = uri.query().unwrap_or_default();

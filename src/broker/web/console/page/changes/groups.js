@@ -1,4 +1,4 @@
-// Moves the offsets of groups, and deletes groups.
+// Moves and deletes the offsets of groups, and deletes groups.
 
 import { localTime, zone } from "../lib/format.js";
 import { link } from "../lib/route.js";
@@ -38,7 +38,7 @@ export const resetOffsets = ({ name, topics }) =>
         field("to", "To", { options: TARGETS }),
         to === "time" && field("time", `Time (${zone()})`, { type: "datetime-local" }),
         to === "offset" && field("number", "Offset"),
-        to === "shift" && field("number", "Records", { placeholder: "-10 reads ten again" }),
+        to === "shift" && field("number", "Offsets", { placeholder: "-10 goes ten back" }),
       ),
       sideBySide(
         field("topic", "Topic", {
@@ -63,7 +63,18 @@ export const skipRecord = (group, topic, partition) =>
     verb: "Skip",
     danger: true,
     values: {},
-    plan: () => planReset(group, { to: "shift", value: 1, topic, partitions: [partition] }),
+    plan: () => planReset(group, { to: "skip", value: 1, topic, partitions: [partition] }),
+  });
+
+/** @param {Api.Group} group */
+export const deleteOffsets = ({ name: group, topics }) =>
+  openChange({
+    title: `Delete offsets of ${group}`,
+    verb: "Delete offsets",
+    danger: true,
+    values: { topic: topics[0].topic },
+    fields: (field) => field("topic", "Topic", { options: topics.map((one) => one.topic) }),
+    plan: ({ topic }) => planned("DELETE groups/{group}/offsets/{topic}", { group, topic }, undefined),
   });
 
 /** @param {string} group */

@@ -1,7 +1,7 @@
 // Produces records, sends them again, and downloads them.
 
 import { request, session, urlOf } from "../lib/api.js";
-import { plural, quoted } from "../lib/format.js";
+import { quoted } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { versionOf } from "../lib/registry.js";
 import { address } from "../lib/route.js";
@@ -10,9 +10,17 @@ import { openChange, sideBySide } from "../ui/change.js";
 import { command, save } from "../ui/code.js";
 import { closeDialog, openDialog } from "../ui/dialog.js";
 import { button } from "../ui/parts.js";
+import { planSendBack } from "./dead-letters.js";
 import { integer, planned } from "./plan.js";
 
-const ENCODINGS = { text: "Text", schema: "JSON, encoded by schema", base64: "Base64", null: "Null" };
+const ENCODINGS = {
+  text: "Text",
+  schema: "JSON, encoded by schema",
+  long: "Long",
+  int: "Integer",
+  base64: "Base64",
+  null: "Null",
+};
 
 /**
  * How a key or a value appears in the form.
@@ -22,19 +30,59 @@ function editable(data) {
   if (!data) return { text: "", encoding: "null" };
   if (["avro", "protobuf", "json_schema"].includes(data.format))
     return { text: indented(data.text), encoding: "schema" };
+  if (data.format === "int" && data.size_bytes >= 4)
+    return { text: data.text, encoding: data.size_bytes === 8 ? "long" : "int" };
   const isText = data.format === "text" || data.format === "json";
   return isText ? { text: data.text, encoding: "text" } : { text: data.base64 ?? "", encoding: "base64" };
 }
 
+/** @type {(text: string, encoding: string, old: Api.Data | null) => boolean} */
+const isUnchanged = (text, encoding, old) => editable(old).text === text && editable(old).encoding === encoding;
+
+/**
+ * As Kafka's serializers write a number, in base64.
+ * @type {(text: string, length: number) => string}
+ */
+function binaryNumber(text, length) {
+  const fits = /^\s*-?\d+\s*$/.test(text) && BigInt.asIntN(8 * length, BigInt(text)) === BigInt(text);
+  if (!fits) throw new Error(`"${text}" is not a whole number of ${length} bytes.`);
+  const bytes = new Uint8Array(8);
+  new DataView(bytes.buffer).setBigInt64(0, BigInt(text));
+  return btoa(String.fromCharCode(...bytes.slice(-length)));
+}
+
+/**
+ * A copy stays with its key's other records, because clients differ in how they choose a partition for a key.
+ * @type {(old: Api.Record, from: string, to: string) => number | undefined}
+ */
+function homeOf(old, from, to) {
+  if (to === from) return old.partition;
+  return to === old.original_topic ? old.original_partition : undefined;
+}
+
 /**
  * What was not edited keeps its bytes.
- * @type {(text: string, encoding: string, subject: string, old?: Api.Data | null) => Promise<Api.Encoded | null>}
+ * @type {(text: string, encoding: string, subject: string, old?: Api.Data | null, message?: string)
+ *   => Promise<Api.Encoded | null>}
  */
-async function encoded(text, encoding, subject, old) {
-  if (old && editable(old).text === text && editable(old).encoding === encoding) return { base64: old.base64 };
-  if (encoding === "schema") return { text, schema_id: old?.schema_id ?? (await versionOf(subject, "latest")).id };
+async function encoded(text, encoding, subject, old, message) {
+  const hasOtherMessage = message && message !== old?.message;
+  if (old && isUnchanged(text, encoding, old) && !hasOtherMessage) return { base64: old.base64 };
+  if (encoding === "schema") {
+    return {
+      text,
+      schema_id: old?.schema_id ?? (await versionOf(subject, "latest")).id,
+      original: old?.base64,
+      message,
+    };
+  }
+  if (encoding === "long" || encoding === "int") return { base64: binaryNumber(text, encoding === "long" ? 8 : 4) };
   if (encoding === "base64") return { base64: text.replace(/\s/g, "") };
-  return encoding === "null" ? null : { text };
+  if (encoding === "null") return null;
+
+  // A browser's field drops each carriage return.
+  const hadOnlyCrLf = old?.text.includes("\r\n") && !/(?<!\r)\n/.test(old.text);
+  return { text: hadOnlyCrLf ? text.replace(/\r?\n/g, "\r\n") : text };
 }
 
 /** @param {Api.Header} header */
@@ -43,10 +91,15 @@ const headerLine = ({ name, value }) => `${name}=${value?.text ?? ""}`.replace(/
 /** @type {(lines: string, old?: Api.Header[]) => Api.NewHeader[]} */
 function headersIn(lines, old = []) {
   const unused = [...old];
+  /** @type {(name: string, text: string) => Api.Encoded} A binary number stays one. */
+  const edited = (name, text) => {
+    const before = old.find((header) => header.name === name)?.value;
+    return before?.format === "int" ? { base64: binaryNumber(text, before.size_bytes) } : { text };
+  };
   return lines.split("\n").flatMap(
     /** @returns {Api.NewHeader[]} */ (line) => {
       const at = unused.findIndex((header) => headerLine(header) === line);
-      if (at < 0) return pairs(line).map(([name, text]) => ({ name, value: { text } }));
+      if (at < 0) return pairs(line).map(([name, text]) => ({ name, value: edited(name, text) }));
       return unused.splice(at, 1).map(({ name, value }) => ({ name, value: value && { base64: value.base64 } }));
     },
   );
@@ -70,6 +123,8 @@ async function blanks(topic) {
 /** @type {(name: string, old?: Api.Record) => Promise<void>} */
 export async function produce(name, old) {
   const [key, value] = old ? [editable(old.key), editable(old.value)] : await blanks(name);
+  const newest = !old && value.encoding === "schema" && (await versionOf(`${name}-value`, "latest").catch(() => null));
+  const isProtobuf = newest ? newest.schemaType === "PROTOBUF" : Boolean(old?.value?.message);
   openChange({
     title: old ? "Produce an edited copy" : `Produce to ${name}`,
     verb: "Produce",
@@ -81,6 +136,7 @@ export async function produce(name, old) {
       valueAs: value.encoding,
       headers: old?.headers.map(headerLine).join("\n") ?? "",
       partition: "",
+      message: old?.value?.message ?? "",
     },
     fields: (field, { keyAs, valueAs }) => [
       valueAs !== "null" && field("value", "Value", { rows: 5 }),
@@ -91,41 +147,50 @@ export async function produce(name, old) {
       sideBySide(
         field("valueAs", "The value is", { options: ENCODINGS }),
         field("keyAs", "The key is", { options: ENCODINGS }),
-        field("partition", "Partition", { placeholder: "by the key" }),
+        field("partition", "Partition", { placeholder: old ? "that of its key" : "by the key" }),
       ),
-      old && field("topic", "Topic"),
+      sideBySide(
+        old && field("topic", "Topic"),
+        isProtobuf && valueAs === "schema" && field("message", "Protobuf message", { placeholder: "the first one" }),
+      ),
     ],
     async plan({ topic, ...form }) {
       if (!topic || (form.valueAs === "schema" && !form.value)) return null;
       const hasKey = form.key || old?.key?.size_bytes === 0;
+      const keepsKey = old && isUnchanged(form.key, form.keyAs, old.key);
       const record = {
         key: hasKey ? await encoded(form.key, form.keyAs, `${topic}-key`, old?.key) : null,
-        value: await encoded(form.value, form.valueAs, `${topic}-value`, old?.value),
+        value: await encoded(form.value, form.valueAs, `${topic}-value`, old?.value, form.message.trim() || undefined),
         headers: headersIn(form.headers, old?.headers),
-        partition: integer(form.partition),
+        partition: integer(form.partition) ?? (keepsKey ? homeOf(old, name, topic) : undefined),
       };
       return planned("POST topics/{topic}/records", { topic }, { records: [record] });
     },
   });
 }
 
-/** @type {(topic: string, shown: Api.Record[]) => void} */
-export function resend(topic, shown) {
-  const areDeadLetters = shown.every((record) => record.original_topic);
-  // The list has the newest first, but each partition's records must arrive in their order.
-  const records = shown.map(({ partition, offset }) => ({ partition, offset })).sort((a, b) => a.offset - b.offset);
+const WAYS = {
+  once: "Back to its original topic, unless it was sent back before",
+  always: "Back to its original topic, in any case",
+  copy: "To a topic of your choice, with all headers",
+};
+
+/** @type {(topic: string, record: Api.Record) => void} */
+export function resend(topic, { partition, offset, original_topic: origin }) {
+  const records = [{ partition, offset }];
   openChange({
-    title: `Send ${plural(records.length, "record")} ${areDeadLetters ? "back" : "again"}`,
+    title: `Send 1 record ${origin ? "back" : "again"}`,
     verb: "Send",
-    values: { back: areDeadLetters ? "on" : "", to: topic },
-    fields: (field, { back }) => [
-      areDeadLetters && field("back", "To the topic that the dead letter names", { type: "checkbox" }),
-      !back && field("to", "To the topic"),
+    values: { way: origin ? "once" : "copy", to: topic },
+    fields: (field, { way }) => [
+      origin && field("way", "Where", { options: WAYS }),
+      way === "copy" && field("to", "To the topic"),
     ],
-    plan: async ({ back, to }) =>
-      back || to
-        ? planned("POST topics/{topic}/resend", { topic }, back ? { records, to_original: true } : { records, to })
-        : null,
+    async plan({ way, to }) {
+      if (way === "once") return planSendBack(topic, { q: `partition:${partition} offset:${offset}` });
+      if (way === "always") return planned("POST topics/{topic}/resend", { topic }, { records, to_original: true });
+      return to ? planned("POST topics/{topic}/resend", { topic }, { records, to }) : null;
+    },
   });
 }
 

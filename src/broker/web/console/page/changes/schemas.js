@@ -3,8 +3,8 @@
 import { request, session } from "../lib/api.js";
 import { plural, quoted, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
-import { levelOf, schemaText } from "../lib/registry.js";
-import { address, go, link } from "../lib/route.js";
+import { levelOf, schemaText, subjectUrl } from "../lib/registry.js";
+import { go, link } from "../lib/route.js";
 import { pairs } from "../lib/text.js";
 import { openChange, sideBySide } from "../ui/change.js";
 import { changedLines } from "../ui/code.js";
@@ -74,10 +74,14 @@ export const registerSchema = (old) =>
     ],
     async plan({ subject, schemaType, schema, references }) {
       if (!subject || !schema.trim()) return null;
-      const url = address(["subjects", subject, "versions"]);
+      const url = subjectUrl("subjects", subject, ["versions"]);
       const body = { schemaType, schema, references: referencesIn(references) };
       /** @type {{is_compatible: boolean, messages?: string[]}} */
-      const check = await request("POST", `compatibility/${url}?verbose=true`, body);
+      const check = await request(
+        "POST",
+        subjectUrl("compatibility/subjects", subject, ["versions"], { verbose: true }),
+        body,
+      );
       if (!check.is_compatible) {
         const reasons = check.messages?.filter((reason) => !/^\{(oldSchema|validateFields)/.test(reason));
         return {
@@ -105,7 +109,7 @@ export const setCompatibility = async (subject) => {
     fields: (field) => field("compatibility", "Level", { options: LEVELS }),
     plan: async (body) => ({
       preview: notice("note", `From ${words(old)} to ${words(body.compatibility)}.`, "Existing versions stay."),
-      ...planned("PUT", subject === null ? "config" : address(["config", subject]), body, "Saved the compatibility."),
+      ...planned("PUT", subject === null ? "config" : subjectUrl("config", subject), body, "Saved the compatibility."),
     }),
   });
 };
@@ -121,7 +125,7 @@ export const deleteSchema = ({ subject, version }, versions) =>
     fields: (field) => field("what", "What", { options: { version: `Version ${version}`, all: "All versions" } }),
     async plan({ what }) {
       const gone = plural(what === "all" ? versions.length : 1, "version");
-      const url = address(what === "all" ? ["subjects", subject] : ["subjects", subject, "versions", version]);
+      const url = subjectUrl("subjects", subject, what === "all" ? [] : ["versions", version]);
       return {
         preview: notice("warning", `Deletes ${gone}.`, "The ids stay, so existing records can still be read."),
         ...planned("DELETE", url, undefined, `Deleted ${gone}.`, link(["schemas"])),

@@ -60,10 +60,10 @@ export function localTime(timeMs) {
   return local.toJSON()?.replace("T", " ").slice(0, -1) ?? String(timeMs);
 }
 
-/** The browser's time zone, as `UTC+2`. */
-export function zone() {
-  const hours = -new Date().getTimezoneOffset() / 60;
-  return hours === 0 ? "UTC" : `UTC${hours > 0 ? "+" : ""}${hours}`;
+/** The browser's time zone at that time, as `UTC+2`. */
+export function zone(timeMs = Date.now()) {
+  const hours = -new Date(timeMs).getTimezoneOffset() / 60;
+  return !hours ? "UTC" : `UTC${hours > 0 ? "+" : ""}${hours}`;
 }
 
 /**

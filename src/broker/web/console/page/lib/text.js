@@ -11,6 +11,19 @@ const MAX_DIFFERENCE_CELLS = 4_000_000;
  */
 export const tokens = (text) => text.match(TOKEN) ?? [];
 
+/** @param {Api.Data} data */
+export const isJson = (data) => !["text", "int", "hex"].includes(data.format);
+
+/**
+ * Writes `\u00fc` as the letter that it stands for. What JSON must escape stays.
+ * @param {string} json
+ */
+export const unescaped = (json) =>
+  json.replace(/\\(?:u([\da-fA-F]{4})|.)/g, (spelled, code) => {
+    const letter = String.fromCharCode(Number.parseInt(code, 16));
+    return code && letter >= " " && !'"\\'.includes(letter) ? letter : spelled;
+  });
+
 /** @param {string} json */
 export function indented(json) {
   const all = tokens(json).filter((token) => token.trim());

@@ -1,7 +1,7 @@
 // The dialog of every change: fields, a preview that follows them, and the command that does the same.
 
 import { pause, reasonOf, refresh } from "../lib/api.js";
-import { html, useEffect, useId, useState } from "../lib/html.js";
+import { html, useEffect, useId, useMemo, useState } from "../lib/html.js";
 import { command } from "./code.js";
 import { closeDialog, openDialog, toast } from "./dialog.js";
 import { button, notice, quiet } from "./parts.js";
@@ -13,7 +13,15 @@ import { button, notice, quiet } from "./parts.js";
  * @property {Content} preview
  * @property {string} [command]
  * @property {boolean} [isBlocked] It may become possible, so it is planned again every few seconds.
- * @property {() => Promise<string>} [apply] Does what the preview shows, and says so. Missing if it cannot be done.
+ * @property {boolean} [isDangerous] The broker's verdict. It counts like `danger` of the change.
+ * @property {(work: Work) => Promise<string>} [apply] Does what the preview shows, and says so. Missing if it cannot
+ *   be done.
+ */
+
+/**
+ * @typedef {object} Work For a change that takes several requests.
+ * @property {(progress: Content) => void} show
+ * @property {AbortSignal} signal Aborted when the dialog closes.
  */
 
 /**
@@ -39,12 +47,14 @@ import { button, notice, quiet } from "./parts.js";
  * @property {Record<Name, string>} values What the fields begin with. A checkbox has "on" or "".
  * @property {(field: MakeField<NoInfer<Name>>, values: Record<NoInfer<Name>, string>) => Content} [fields]
  * @property {(values: Record<NoInfer<Name>, string>) => Promise<Plan | null>} plan Null while a field is missing.
- * @property {boolean} [danger] It cannot be sent before its preview is shown.
+ * @property {boolean} [danger] It cannot be sent before its preview is shown, nor by Enter alone.
  * @property {string} [confirm] A name that the user has to type.
  */
 
 const TYPING_PAUSE_MS = 150;
 const BLOCKED_PAUSE_MS = 2000;
+/** A key or click that comes sooner after a warning was not meant for it. */
+const READING_MS = 600;
 
 /** @type {<Name extends string>(change: Change<Name>) => void} */
 export const openChange = (change) => openDialog(change.title, html`<${ChangeForm} ...${change} />`);
@@ -88,7 +98,7 @@ export function useFields(initial) {
     const set = (value) => setValues((old) => ({ ...old, [name]: value }));
     return html`<${Field} key=${name} label=${label} value=${values[name]} set=${set} ...${options} />`;
   };
-  return { values, field };
+  return { values, field, setValues };
 }
 
 /** @type {(make: Change<string>["plan"], values: Record<string, string>) => {plan: Plan | null, isCurrent: boolean}} */
@@ -115,11 +125,26 @@ function usePlan(make, values) {
   return { plan: made?.plan ?? null, isCurrent: made?.values === values };
 }
 
-/** @param {KeyboardEvent & {currentTarget: HTMLFormElement}} event */
-function submitByKey(event) {
-  if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
-  event.preventDefault();
-  event.currentTarget.requestSubmit();
+/**
+ * A hook that tells whether this plan has been on the screen for a moment.
+ * @param {Plan | null} plan
+ */
+function useSeen(plan) {
+  const [seen, setSeen] = useState(/** @type {Plan | null} */ (null));
+  useEffect(() => {
+    const timer = setTimeout(() => setSeen(plan), READING_MS);
+    return () => clearTimeout(timer);
+  }, [plan]);
+  return seen === plan;
+}
+
+/** @type {(event: KeyboardEvent, needsControl: boolean) => void} */
+function submitByKey(event, needsControl) {
+  if (event.key !== "Enter" || !(event.currentTarget instanceof HTMLFormElement)) return;
+  const hasControl = event.ctrlKey || event.metaKey;
+  const isInField = event.target instanceof HTMLInputElement || event.target instanceof HTMLSelectElement;
+  if (hasControl || (needsControl && isInField)) event.preventDefault();
+  if (hasControl && !event.repeat) event.currentTarget.requestSubmit();
 }
 
 /** @param {Change<string>} change */
@@ -129,17 +154,24 @@ function ChangeForm({ verb, values: initial, fields, plan: make, danger, confirm
   const [typed, setTyped] = useState("");
   const [step, setStep] = useState(/** @type {"editing" | "submitted" | "sending"} */ ("editing"));
   const [failure, setFailure] = useState("");
+  const [progress, show] = useState(/** @type {Content} */ (null));
+  const closed = useMemo(() => new AbortController(), []);
+  useEffect(() => () => closed.abort(), []);
+
+  const isDangerous = Boolean(danger || plan?.isDangerous);
+  const isSeen = useSeen(plan);
+  const isReady = isCurrent && Boolean(plan?.apply) && (isSeen || !isDangerous);
   // Nobody can type a name with control characters.
   const wanted = /^[ -~]*$/.test(confirm) ? confirm.trim() : verb;
-  const maySubmit = step === "editing" && typed.trim() === wanted && (isCurrent ? Boolean(plan?.apply) : !danger);
+  const maySubmit = step === "editing" && typed.trim() === wanted && (isReady || !(isCurrent || isDangerous));
 
   async function send() {
-    if (!plan?.apply) return setStep("editing");
+    if (!plan?.apply || !isReady) return setStep("editing");
     setStep("sending");
     setFailure("");
     try {
-      toast(await plan.apply());
-      closeDialog();
+      toast(await plan.apply({ show, signal: closed.signal }));
+      if (!closed.signal.aborted) closeDialog();
     } catch (error) {
       setFailure(reasonOf(error));
       // The dialog may be closed by now.
@@ -148,7 +180,7 @@ function ChangeForm({ verb, values: initial, fields, plan: make, danger, confirm
     }
     refresh();
   }
-  // A quick Enter comes before the plan, and waits for it here.
+  // A quick Enter comes before the plan, and waits for it here. If the plan is dangerous, it is forgotten.
   useEffect(() => {
     if (step === "submitted" && isCurrent) send();
   }, [step, isCurrent]);
@@ -158,16 +190,18 @@ function ChangeForm({ verb, values: initial, fields, plan: make, danger, confirm
     event.preventDefault();
     if (maySubmit) setStep("submitted");
   };
+  /** @param {KeyboardEvent} event */
+  const onKeyDown = (event) => submitByKey(event, isDangerous && !confirm);
   return html`
-    <form class="stack" onSubmit=${onSubmit} onKeyDown=${submitByKey} aria-busy=${!isCurrent}>
+    <form class="stack" onSubmit=${onSubmit} onKeyDown=${onKeyDown} aria-busy=${!isCurrent}>
       ${fields?.(field, values)}
-      <div class="stack" aria-live="polite">${plan?.preview}</div>
+      <div class="stack" aria-live="polite">${plan?.preview}${progress}</div>
       ${confirm && html`<${Field} label="Type ${wanted} to confirm" value=${typed} set=${setTyped} />`}
       ${plan?.command && [quiet("The same on the command line:"), command(plan.command)]}
       ${failure && notice("bad", "That failed.", failure)}
       <div class="row buttons">
-        ${button("Cancel", closeDialog)}
-        <button class=${danger ? "danger" : "primary"} disabled=${!maySubmit}>
+        ${button(progress && step === "sending" ? "Stop" : "Cancel", closeDialog)}
+        <button class=${isDangerous ? "danger" : "primary"} disabled=${!maySubmit}>
           ${verb}<kbd aria-hidden="true">Ctrl ↵</kbd>
         </button>
       </div>

@@ -1,7 +1,7 @@
 // Shows JSON and commands, and hands text to the clipboard or to a file.
 
 import { html } from "../lib/html.js";
-import { difference, tokens } from "../lib/text.js";
+import { difference, tokens, unescaped } from "../lib/text.js";
 import { toast } from "./dialog.js";
 import { button } from "./parts.js";
 
@@ -12,8 +12,8 @@ const MAX_COLOURED_TOKENS = 10_000;
 
 /** @param {string} json */
 export function coloured(json) {
-  const all = tokens(json);
-  if (all.length > MAX_COLOURED_TOKENS) return json;
+  const all = tokens(unescaped(json));
+  if (all.length > MAX_COLOURED_TOKENS) return all.join("");
   return all.map((token, at) => {
     if (/^[\s{}[\],:]/.test(token)) return token;
     const kind = token[0] !== '"' ? "literal" : all[at + 1] === ":" ? "name" : "string";

@@ -12,6 +12,9 @@ const TITLES = { 400: "Not understood.", 403: "Not allowed.", 404: "Not found." 
 const TONES = /** @type {const} */ ({ error: "bad", warning: "warning", info: "note" });
 const OPEN_FINDINGS = 4;
 
+/** @type {(finding: Api.Finding, node?: number) => boolean} */
+const isAbsence = ({ what, name }, node) => ["node_down", "node_missing"].includes(what) && name === `${node}`;
+
 /** @type {(error: unknown, more?: Content) => Content} */
 export function failure(error, more) {
   const title = error instanceof Refusal ? TITLES[error.status] : "No connection.";
@@ -20,7 +23,10 @@ export function failure(error, more) {
 
 /** @type {<T extends object>(state: import("../lib/api.js").Loaded<T>, show: (data: T) => Content) => Content} */
 export function loaded({ data, error }, show) {
-  const { missing_nodes: missing = [] } = /** @type {{missing_nodes?: Api.MissingNode[]}} */ (data ?? {});
+  const answer = /** @type {{missing_nodes?: Api.MissingNode[], findings?: Api.Finding[]}} */ (data ?? {});
+  const missing = (answer.missing_nodes ?? []).filter(
+    (node) => !answer.findings?.some((one) => isAbsence(one, node.node_id)),
+  );
   return [
     error ? failure(error, data && "What you see may be old.") : null,
     missing.length > 0 && notice("warning", "Incomplete.", missing.map((node) => node.sentence).join("; ")),
@@ -39,14 +45,24 @@ function subjectOf({ about, name }) {
   return html`<a href=${target}>${label} ${name}</a>`;
 }
 
+/** @type {(cause: Api.Finding, all: Api.Finding[]) => Content} */
+function consequences(cause, all) {
+  const own = all.filter((finding) => isAbsence(cause, finding.caused_by_node));
+  const lines = own.map((finding) => html`<p>${subjectOf(finding)} · ${sentence(finding.sentence)}</p>`);
+  const worst = own.some((finding) => finding.level === "error") ? "offline" : "under-replicated";
+  return own.length > 0 && html`<details><summary>So some partitions are ${worst}</summary>${lines}</details>`;
+}
+
 /** @type {(all: Api.Finding[], options?: {linked?: boolean}) => Content} */
 export function findings(all, { linked = true } = {}) {
   const levels = Object.keys(TONES);
-  const worstFirst = all.toSorted((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level));
+  const causes = all.filter((finding) => !all.some((other) => isAbsence(other, finding.caused_by_node)));
+  const worstFirst = causes.toSorted((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level));
   const notices = worstFirst.map((finding) =>
     notice(TONES[finding.level], linked && [subjectOf(finding), " · "], [
       sentence(finding.sentence),
       finding.advice && html`<p class="quiet">${sentence(finding.advice)}</p>`,
+      consequences(finding, all),
     ]),
   );
   const rest = notices.splice(OPEN_FINDINGS);

@@ -1,6 +1,6 @@
 // Groups of all four kinds: how far behind they are, and why.
 
-import { deleteGroup, resetOffsets, skipRecord } from "../changes/groups.js";
+import { deleteGroup, deleteOffsets, resetOffsets, skipRecord } from "../changes/groups.js";
 import { may, useGet } from "../lib/api.js";
 import { age, compact, count, duration, plural, rate, UNKNOWN, words } from "../lib/format.js";
 import { html } from "../lib/html.js";
@@ -26,7 +26,9 @@ import { numbers, pageQuery, table } from "../ui/table.js";
 import { configs } from "./configuration.js";
 
 /** @param {Api.GroupRow} group */
-function trendOf({ stuck, trend }) {
+function trendOf({ stuck, trend, topics }) {
+  const stuckIn = topics.flatMap((one) => one.stuck_partitions ?? []).length;
+  if (stuckIn > 0) return badge(`${plural(stuckIn, "partition")} stuck`, "bad");
   return stuck ? badge(words(trend), "bad") : quiet(trend === "unknown" ? UNKNOWN : words(trend));
 }
 
@@ -160,6 +162,7 @@ export function Group({ name }) {
   const { data } = state;
   const actions = data && [
     may("delete", data) && button("Delete", () => deleteGroup(name), { key: "D" }),
+    may("delete", data) && data.topics.length > 0 && button("Delete offsets", () => deleteOffsets(data), { key: "O" }),
     may("read", data) && button("Reset offsets", () => resetOffsets(data), { key: "o", look: "primary" }),
   ];
   return [

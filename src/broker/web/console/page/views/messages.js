@@ -1,18 +1,22 @@
 // A topic's messages: the search line, its progress, and the records that it found.
 
-import { download, resend } from "../changes/records.js";
+import { sendBack } from "../changes/dead-letters.js";
+import { download } from "../changes/records.js";
 import { changes, cluster, isWritable, refresh, session } from "../lib/api.js";
-import { bytes, count, duration, localTime, plural, quoted, zone } from "../lib/format.js";
+import { bytes, count, duration, localTime, plural, quoted, UNKNOWN, zone } from "../lib/format.js";
 import { html, useLayoutEffect, useMemo, useState } from "../lib/html.js";
 import { go, here, route, setQuery } from "../lib/route.js";
 import { Search } from "../lib/search.js";
+import { isJson } from "../lib/text.js";
+import { inUtc } from "../lib/times.js";
 import { coloured, command } from "../ui/code.js";
 import { closeDialog, openDialog } from "../ui/dialog.js";
 import { icon } from "../ui/icons.js";
 import { failure } from "../ui/loaded.js";
 import { badge, button, facts, joined, menu, notice, quiet, row, time } from "../ui/parts.js";
 import { table } from "../ui/table.js";
-import { chosenFormats, isJson, RecordPanel, transactionMark } from "./record.js";
+import { chosenFormats, RecordPanel, transactionMark } from "./record.js";
+import { chosenColumns, meaning, pickColumns, pickTimes } from "./search-options.js";
 
 const TERMS = {
   'timeout "not found"': "records that contain these",
@@ -20,12 +24,14 @@ const TERMS = {
   "value:error": "a part of the value",
   "header.type:order header:trace": "a part of a header, or that it exists",
   ".customer.id>17": "a field of the decoded value; also = != < <= >= and :",
-  "from:2h to:2026-01-31T12:00:00Z": "by age or by time",
+  ".items[].sku=A-7 key.id=5": "a field of any item of a list; a field of the key",
+  "failed OR .retries>3": "records that match one of these",
+  "from:2h from:yesterday": "by age",
+  "from:2026-01-31 14:00 to:14:05": "by local time; to: includes its whole day or minute",
   "partition:0,2 offset:5..9": "by place; also offset:5 and offset:5..",
   "is:aborted is:open is:tombstone": "by the state of its transaction, or without a value",
   "-value:ping": "records that do not match",
 };
-const MAX_RESENT = 100;
 
 const explainTerms = () =>
   openDialog(
@@ -118,7 +124,7 @@ function progress(search) {
 function inOneLine(data) {
   if (!data) return badge("null");
   const mark = data.failures?.length ? badge("not decoded", "warning") : data.format === "hex" && badge("bytes");
-  return joined([mark, isJson(data) ? coloured(data.text) : data.text], " ");
+  return joined([mark, isJson(data) ? coloured(data.summary ?? data.text) : data.text], " ");
 }
 
 /** @type {(records: Api.Record[], open: string | undefined, none: string) => import("../lib/html.js").Content} */
@@ -126,6 +132,7 @@ function recordTable(records, open, none) {
   /** @param {Api.Record} record */
   const id = (record) => `${record.partition}-${record.offset}`;
   const today = localTime(Date.now()).slice(0, 11);
+  const zones = new Set(records.map((record) => zone(record.timestamp_ms)));
   const isToday = records.every((record) => localTime(record.timestamp_ms).startsWith(today));
   /** @param {Api.Record} record */
   const offset = (record) => {
@@ -141,7 +148,7 @@ function recordTable(records, open, none) {
     none,
     columns: [
       {
-        title: `Time (${zone()})`,
+        title: `Time (${zones.size === 1 ? [...zones][0] : "local"})`,
         look: "minor",
         cell: (record) => time(record.timestamp_ms, (ms) => localTime(ms).slice(isToday ? 11 : 0)),
       },
@@ -152,6 +159,11 @@ function recordTable(records, open, none) {
         cell: (record) => inOneLine(record.key),
         look: "mono short",
       },
+      ...chosenColumns().map((title, at) => ({
+        title,
+        cell: (/** @type {Api.Record} */ record) => record.columns?.[at] ?? quiet(UNKNOWN),
+        look: "mono short",
+      })),
       {
         title: "Value",
         cell: (record) => joined([transactionMark(record), inOneLine(record.value)], " "),
@@ -178,33 +190,37 @@ function useSearch(topic, question, isLive) {
 
 /** @param {{topic: Api.Topic}} props */
 export function Messages({ topic }) {
-  const { q = "", oldest, live, record: open } = route.get().query;
+  const { q = "", oldest, live, exact, columns, record: open } = route.get().query;
   const order = oldest && !live ? "oldest" : "newest";
+  /** @type {Api.SendBack} */
+  const line = { q: inUtc(q), case: exact ? "exact" : "ignore", ...chosenFormats() };
   /** @type {Api.Search} */
-  const question = { q, order, ...chosenFormats() };
+  const question = { ...line, order, columns };
   const search = useSearch(topic, question, Boolean(live));
   const { records, slice, state, error } = search;
   const unavailable = slice?.unavailable ?? [];
-  const deadLetters = records
-    .filter((record) => record.original_topic && record.transaction !== "aborted")
-    .slice(0, MAX_RESENT);
+  const hasDeadLetters = records.some((record) => record.original_topic);
   const isEmpty = !q && topic.records + records.length + unavailable.length === 0;
   const none = live || slice?.cursor ? "No record so far." : "No record matches.";
   const hasMore = state === "resting" && slice?.cursor && !search.hasGap;
   return html`
     ${row(
       html`<${SearchLine} line=${q} />`,
+      button("Time", () => pickTimes(slice?.understood), { key: "t" }),
       menu("Order", order, { newest: "Newest first", oldest: "Oldest first" }, (to) =>
         setQuery({ oldest: to === "oldest", live: null }),
       ),
       button("Live", () => setQuery({ live: !live, oldest: null }), { key: "l", pressed: Boolean(live) }),
       button("Refresh", refresh, { key: "r" }),
     )}
+    ${slice?.understood && meaning(slice.understood)}
     ${row(
       html`<div class="row progress" aria-busy=${state === "searching"}>${progress(search)}</div>`,
       isWritable() &&
-        deadLetters.length > 0 &&
-        button(`Send ${deadLetters.length} back`, () => resend(topic.name, deadLetters), { key: "B", look: "plain" }),
+        hasDeadLetters &&
+        button("Send all back", () => sendBack(topic.name, line), { key: "B", look: "plain" }),
+      q && button("Match case", () => setQuery({ exact: !exact }), { look: "plain", pressed: Boolean(exact) }),
+      button("Columns", () => pickColumns(records), { key: "c", look: "plain" }),
       button("Search terms", explainTerms, { key: "h", look: "plain" }),
       button("Download", () => download(topic.name, question), { key: "d", look: "plain" }),
     )}

@@ -66,7 +66,7 @@ export function Overview() {
         Partitions: count(all.partitions),
         Groups: count(all.groups),
         Clients: all.clients !== null && count(all.clients),
-        Records: count(all.records),
+        Offsets: count(all.records),
         [all.bucket_bytes > 0 ? "On disk" : "Size"]: bytes(all.size_bytes),
         "In the bucket": all.bucket_bytes > 0 && bytes(all.bucket_bytes),
       }),

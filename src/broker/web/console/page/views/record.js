@@ -5,7 +5,7 @@ import { isWritable, may, urlOf, useGet } from "../lib/api.js";
 import { bytes, plural, zone } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, route, setQuery } from "../lib/route.js";
-import { fromBase64, hexDump, indented } from "../lib/text.js";
+import { fromBase64, hexDump, indented, isJson } from "../lib/text.js";
 import { coloured, copy } from "../ui/code.js";
 import { loaded } from "../ui/loaded.js";
 import { badge, button, facts, linkTo, menu, notice, quiet, row, time } from "../ui/parts.js";
@@ -22,13 +22,10 @@ const DECODERS = {
 };
 const FORMATS = { ...DECODERS, avro: "Avro", protobuf: "Protobuf", json_schema: "JSON Schema" };
 
-/** @param {Api.Data} data */
-export const isJson = (data) => !["text", "int", "hex"].includes(data.format);
-
 /** The decoders that the address names. */
 export function chosenFormats() {
   const { key_format, value_format } = route.get().query;
-  return /** @type {Api.Search} */ ({ key_format, value_format });
+  return /** @type {Api.Search} */ ({ key_format, value_format, readable: true });
 }
 
 /** @param {Api.Record} record */
@@ -48,6 +45,7 @@ function keyOrValue(topic, { partition, offset, ...record }, part) {
   const chosen = route.get().query[`${part}_format`] ?? "";
   const decoders = { "": chosen ? "Automatic" : `${FORMATS[data.format]} (auto)`, ...DECODERS };
   const file = urlOf("topics/{topic}/records/{partition}/{offset}/{part}", { topic, partition, offset, part });
+  const whole = html`<pre>${laidOut(data)}</pre>`;
   return [
     row(
       title,
@@ -58,7 +56,9 @@ function keyOrValue(topic, { partition, offset, ...record }, part) {
     ),
     data.failures?.map(({ format, why }) => notice("warning", `Not decoded (${format}).`, why)),
     data.cut && notice("note", "This is only the beginning.", "Save it to get all of it."),
-    html`<pre>${laidOut(data)}</pre>`,
+    data.message && quiet(data.message),
+    data.summary && html`<pre>${coloured(indented(data.summary))}</pre>`,
+    data.summary ? html`<details><summary>With its envelope</summary>${whole}</details>` : whole,
   ];
 }
 
@@ -91,12 +91,12 @@ export function RecordPanel({ topic, place }) {
     return [
       row(
         isWritable() &&
-          button(record.original_topic ? "Send back" : "Send again", () => resend(name, [record]), { key: "s" }),
+          button(record.original_topic ? "Send back" : "Send again", () => resend(name, record), { key: "s" }),
         isWhole && may("write", topic) && button("Edit a copy", () => produce(name, record), { key: "e" }),
         button("Link", copyLink, { key: "y" }),
       ),
       facts([
-        ["Time", [time(record.timestamp_ms), " ", quiet(zone())]],
+        ["Time", [time(record.timestamp_ms), " ", quiet(zone(record.timestamp_ms))]],
         ["Compression", record.compression !== "none" && record.compression],
         ["Transaction", record.transaction ? transactionMark(record) || "committed" : false],
         ["Producer id", record.producer_id ?? false],

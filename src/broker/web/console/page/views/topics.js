@@ -2,7 +2,7 @@
 
 import { produce } from "../changes/records.js";
 import { addPartitions, copyTopic, createTopic, deleteTopic, emptyTopic, movePartitions } from "../changes/topics.js";
-import { may, useGet } from "../lib/api.js";
+import { get, may, useGet, useLoad } from "../lib/api.js";
 import { byteRate, bytes, count, plural, rate } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { link, route } from "../lib/route.js";
@@ -26,6 +26,9 @@ import { numbers, pageQuery, table } from "../ui/table.js";
 import { configs } from "./configuration.js";
 import { GROUP_COLUMNS } from "./groups.js";
 import { Messages } from "./messages.js";
+
+/** To count a topic, the broker reads all of it. */
+const MAX_COUNTED_BYTES = 16_000_000;
 
 /** @param {Api.TopicRow} topic */
 const marks = (topic) =>
@@ -65,7 +68,7 @@ export function Topics() {
           numbers("Partitions", (topic) => topic.partition_count, count, "partition_count"),
           numbers("Replicas", (topic) => topic.replication_factor, count, "replication_factor"),
           numbers("Groups", (topic) => topic.group_count, count, "group_count"),
-          numbers("Records", (topic) => topic.records, count, "records"),
+          numbers("Offsets", (topic) => topic.records, count, "records"),
           numbers("Size", (topic) => topic.size_bytes, bytes, "size_bytes"),
           topics.some((topic) => topic.bucket_bytes > 0) &&
             numbers("In the bucket", (topic) => topic.bucket_bytes, bytes, "bucket_bytes"),
@@ -136,6 +139,31 @@ const actionsOn = (topic) =>
     may("write", topic) && button("Produce", () => produce(topic.name), { key: "p", look: "primary" }),
   ];
 
+/**
+ * Markers of transactions, aborted records and compacted ones have offsets too. So offsets are only an upper bound.
+ * @param {{topic: Api.Topic}} props
+ */
+function RecordCount({ topic: { name, records: offsets, size_bytes: size, records_in_per_second: written } }) {
+  // A busy topic would be read again every few seconds.
+  const isCheap = size <= MAX_COUNTED_BYTES / (written > 0 ? 16 : 1);
+  const load = async () => (isCheap ? (await get("topics/{topic}/count", { topic: name })).records : null);
+  const { data, error } = useLoad(load, [offsets, size, isCheap], 0);
+  if (data === undefined && !error) return html`<span aria-busy="true">…</span>`;
+  return data == null ? `at most ${count(offsets)}` : count(data);
+}
+
+/**
+ * A group's figures for one topic. Its age and trend are known only for all its topics together.
+ * @type {(topic: string, group: Api.GroupRow) => Api.GroupRow}
+ */
+function within(topic, group) {
+  const own = group.topics.find((one) => one.topic === topic);
+  if (!own || group.topics.length === 1) return group;
+  const figures = { ...group, topics: [own], lag: own.lag, read_per_second: own.read_per_second };
+  if (own.lag === group.lag) return figures;
+  return { ...figures, lag_seconds: null, stuck: false, trend: own.lag > 0 ? "unknown" : "caught_up" };
+}
+
 /** @param {{name: string}} props */
 export function Topic({ name }) {
   const state = useGet("topics/{topic}", { topic: name });
@@ -147,7 +175,7 @@ export function Topic({ name }) {
     }),
     loaded(state, (topic) => [
       figures({
-        Records: count(topic.records),
+        Records: html`<${RecordCount} topic=${topic} />`,
         [topic.bucket_bytes > 0 ? "On disk" : "Size"]: bytes(topic.size_bytes),
         "In the bucket": topic.bucket_bytes > 0 && bytes(topic.bucket_bytes),
         Partitions: count(topic.partition_count),
@@ -162,7 +190,7 @@ export function Topic({ name }) {
           table({
             label: "Groups",
             main: true,
-            rows: topic.groups,
+            rows: topic.groups.map((group) => within(name, group)),
             id: (group) => group.name,
             none: "No group reads this topic.",
             columns: Object.values(GROUP_COLUMNS),
