@@ -305,6 +305,12 @@ impl Schema {
         schema.split_message(payload).map(|(name, rest)| (Some(name), rest))
     }
 
+    /// What stands before the bytes of this Protobuf message in a payload.
+    pub fn message_indexes(&self, message: &str) -> Result<Vec<u8>, ValueError> {
+        let Parsed::Protobuf(schema) = &self.parsed else { return Err(ValueError::new("the schema is not Protobuf")) };
+        schema.message_indexes(message)
+    }
+
     /// JSON as a payload for [`frame`]. `message` names a Protobuf message. The default is the first one.
     /// The value of an Avro union may come with the name of its branch, `{"string":"a"}`, or without it.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, ValueError> {

@@ -53,7 +53,7 @@ def ann(admin: Api) -> Api:
 
 
 def routes(name: str) -> list[tuple[str, str]]:
-    filled = {"topic": name, "group": name, "user": name, "node": 2, "partition": 0, "offset": 0, "part": "value"}
+    filled = {"topic": name, "group": name, "user": name, "connector": name, "node": 2, "partition": 0, "offset": 0, "part": "value"}
     paths = {path: methods for path, methods in OPENAPI["paths"].items() if not path.endswith(("session", "openapi.json"))}
     return [(method.upper(), path.format(**filled)) for path, methods in paths.items() for method in methods]
 

@@ -252,6 +252,10 @@ broker_fields! {
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
     disk_stall_timeout_ms: i64 = "ottla.disk.stall.timeout.ms";
+    console_connect_truststore: Option<String> = "ottla.console.connect.truststore.location";
+    console_connect_urls: Vec<String> = "ottla.console.connect.urls";
+    console_protobuf_paths: Vec<String> = "ottla.console.protobuf.paths";
+    console_protobuf_topics: Vec<String> = "ottla.console.protobuf.topics";
     http_host_names: Vec<String> = "ottla.http.host.names";
     http_login_required: bool = "ottla.http.login.required";
     registry_enable: bool = "ottla.registry.enable";
@@ -484,6 +488,14 @@ impl BrokerConfig {
             Some("write") => ConsoleMode::Write,
             Some("read") => ConsoleMode::Read,
             _ => ConsoleMode::Off,
+        }
+    }
+
+    /// `USER:PASSWORD` for Kafka Connect. It is no field, so that nothing prints it by chance.
+    pub fn console_connect_login(&self) -> Option<&str> {
+        match self.values.get("ottla.console.connect.user.info")? {
+            Value::Password(login) => Some(login),
+            _ => None,
         }
     }
 

@@ -35,6 +35,7 @@ pub struct Cluster {
     bootstrap: String,
     now_ms: i64,
     has_acls: bool,
+    has_connect: bool,
     may: Vec<String>,
 }
 
@@ -52,6 +53,7 @@ pub async fn cluster(visit: &Visit) -> Result<Cluster, Fault> {
         bootstrap: visit.bootstrap(),
         now_ms: broker.clock.wall_ms(),
         has_acls: broker.config().has_authorizer(),
+        has_connect: super::connect::is_offered(visit),
         may,
     })
 }

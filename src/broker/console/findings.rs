@@ -25,6 +25,7 @@ const SEVERE: &[&str] = &[
     "bucket_not_set",
     "bucket_recovery",
     "bucket_unavailable",
+    "connector_failed",
     "lost_to_budget",
     "low_space",
     "no_quorum",
@@ -51,6 +52,8 @@ pub enum About {
     Topic,
     Group,
     Client,
+    /// With an empty name: Kafka Connect as a whole.
+    Connector,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

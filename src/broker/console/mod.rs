@@ -12,6 +12,7 @@ pub mod brokers;
 pub mod changes;
 pub mod clients;
 pub mod configs;
+pub mod connect;
 mod fault;
 mod findings;
 pub mod groups;
@@ -20,6 +21,7 @@ pub mod list;
 mod members;
 mod nodes;
 pub mod overview;
+mod proto_files;
 mod schemas;
 pub mod search;
 pub mod topics;
@@ -61,6 +63,7 @@ pub struct Console {
     broker: Arc<Broker>,
     brokers: Brokers,
     recorder: Recorder,
+    proto_files: proto_files::ProtoFiles,
     readers: Arc<Semaphore>,
     pace: search::Pace,
     downloads: Semaphore,
@@ -82,6 +85,7 @@ impl Console {
             broker: Arc::clone(broker),
             brokers: Brokers::new(&broker.quorum_leader, broker.id, &status.config.listeners.inter_broker),
             recorder: Recorder::new(),
+            proto_files: proto_files::ProtoFiles::new(&status.config),
             readers: Arc::new(Semaphore::new(MAX_READERS)),
             pace: search::Pace::default(),
             downloads: Semaphore::new(MAX_READERS),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::brokers::{self, DescribeNode};
 use super::clients::{self, Client};
+use super::connect::{self, Connector};
 use super::findings::{About, Finding, Level};
 use super::groups::GroupRow;
 use super::history::{History, Rates};
@@ -35,6 +36,7 @@ pub struct Overview {
     partitions: usize,
     groups: usize,
     clients: Option<usize>,
+    connectors: Option<usize>,
     records: i64,
     size_bytes: u64,
     bucket_bytes: u64,
@@ -48,12 +50,14 @@ pub struct Overview {
 }
 
 pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
-    let ((mut topics, mut groups, without_topics), clients, (nodes, mut missing_nodes), controllers) = tokio::join!(
+    let ((mut topics, mut groups, without_topics), clients, (nodes, mut missing_nodes), controllers, connect) = tokio::join!(
         topics::with_groups(visit),
         clients::all(visit),
         visit.ask_all(DescribeNode {}),
-        brokers::controllers(visit)
+        brokers::controllers(visit),
+        connect::for_overview(visit)
     );
+    let (connectors, of_connectors) = connect;
     may_block(|| {
         let (image, sees_cluster) = (visit.broker().cluster.image(), visit.sees(Resource::Cluster));
         let brokers_up = image.brokers().filter(|one| !one.fenced && !missing_nodes.is_silent(one.id)).count();
@@ -71,6 +75,7 @@ pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
         findings.extend(of_topics(&topics, |name| cause(image.topic(name)?, &down)));
         findings.extend(groups.iter().filter_map(of_group));
         findings.extend(clients.clients.iter().filter(|one| one.stuck).flat_map(|one| one.findings.clone()));
+        findings.extend(of_connectors);
         findings.retain(|finding| finding.level != Level::Info);
         findings.sort_by_key(|finding| finding.level);
         findings.truncate(MAX_FINDINGS);
@@ -86,6 +91,7 @@ pub async fn overview(visit: &Visit) -> Result<Overview, Fault> {
             partitions: topics.iter().map(|topic| topic.partition_count).sum(),
             groups: groups.len(),
             clients: sees_cluster.then(|| clients.clients.iter().filter(|one| one.connections > 0).count()),
+            connectors,
             records: topics.iter().map(|topic| topic.records).fold(0, i64::saturating_add),
             size_bytes: topics.iter().map(|topic| topic.size_bytes).sum(),
             bucket_bytes: topics.iter().map(|topic| topic.bucket_bytes).sum(),
@@ -174,14 +180,15 @@ pub struct Flow {
     producers: Vec<Client>,
     topics: Vec<TopicRow>,
     groups: Vec<GroupRow>,
+    connectors: Vec<Connector>,
     left_out: usize,
     missing_nodes: MissingNodes,
 }
 
 /// The filter finds a topic by its own name, or by that of one of its producers or groups.
 pub async fn flow(visit: &Visit, listing: Listing) -> Result<Flow, Fault> {
-    let ((mut topics, mut groups, mut missing_nodes), clients) =
-        tokio::join!(topics::with_groups(visit), clients::all(visit));
+    let ((mut topics, mut groups, mut missing_nodes), clients, mut connectors) =
+        tokio::join!(topics::with_groups(visit), clients::all(visit), connect::for_flow(visit));
     missing_nodes.merge(clients.missing_nodes);
     let mut producers = clients.clients;
     let left_out = may_block(|| {
@@ -193,6 +200,11 @@ pub async fn flow(visit: &Visit, listing: Listing) -> Result<Flow, Fault> {
             wanted.extend((listing.matches(topic) || listing.matches(name)).then_some(topic));
             stuck.extend(is_stuck.then_some(topic));
         }
+        for one in &connectors {
+            let used = one.topics.iter().flatten();
+            wanted.extend(used.clone().filter(|topic| listing.matches(topic) || listing.matches(&one.name)));
+            stuck.extend(used.filter(|_| one.failed));
+        }
         let traffic = |topic: &TopicRow| (topic.rates.bytes_in_per_second + topic.rates.bytes_out_per_second) as u64;
         topics.retain(|one| {
             !one.internal && (wanted.contains(&one.name) || (traffic(one) > 0 && listing.matches(&one.name)))
@@ -201,6 +213,7 @@ pub async fn flow(visit: &Visit, listing: Listing) -> Result<Flow, Fault> {
         let left_out = cut(&mut topics, listing.limit());
 
         let shown: HashSet<&Arc<str>> = topics.iter().map(|topic| &topic.name).collect();
+        connectors.retain(|one| listing.matches(&one.name) || one.topics.iter().flatten().any(|of| shown.contains(of)));
         producers.iter_mut().for_each(|one| one.writes.retain(|to| shown.contains(&to.topic)));
         producers.retain(|one| !one.writes.is_empty());
         let written = |one: &Client| one.writes.iter().map(|to| to.bytes_per_second).sum::<f64>() as u64;
@@ -210,7 +223,7 @@ pub async fn flow(visit: &Visit, listing: Listing) -> Result<Flow, Fault> {
         groups.sort_by_key(|one| Reverse((one.stuck, one.member_count > 0)));
         left_out + cut(&mut producers, listing.limit()) + cut(&mut groups, listing.limit())
     });
-    Ok(Flow { producers, topics, groups, left_out, missing_nodes })
+    Ok(Flow { producers, topics, groups, connectors, left_out, missing_nodes })
 }
 
 /// Returns how many it has removed.

@@ -302,6 +302,9 @@ pub struct TopicPage {
     #[serde(flatten)]
     pub row: TopicRow,
     may: Vec<String>,
+    /// From `ottla.console.protobuf.topics`.
+    key_message: Option<String>,
+    value_message: Option<String>,
     partitions: Vec<PartitionRow>,
     pub groups: Vec<GroupRow>,
     history: Option<History>,
@@ -345,6 +348,8 @@ pub async fn describe(visit: &Visit, name: String) -> Result<TopicPage, Fault> {
             &[Describe, Read, DescribeConfigs],
             &[Write, Delete, Alter, AlterConfigs],
         ),
+        key_message: visit.console.proto_files.name_for(&name, search::Part::Key).map(str::to_owned),
+        value_message: visit.console.proto_files.name_for(&name, search::Part::Value).map(str::to_owned),
         partitions: partitions.collect(),
         groups,
         history: series.iter().all(|(_, part)| !part.is_empty()).then(|| History::of(visit, series)),

@@ -57,7 +57,7 @@ impl Protobuf {
         String::from_utf8(out.0).map_err(ValueError::new)
     }
 
-    pub fn encode(&self, json: &str, name: Option<&str>) -> Result<Vec<u8>, ValueError> {
+    fn named_message(&self, name: Option<&str>) -> Result<MessageDescriptor, ValueError> {
         let file = self.main_descriptor()?;
         let by_name = |name: &str| file.parent_pool().get_message_by_name(name).filter(|it| it.parent_file() == file);
         let message = match name {
@@ -65,24 +65,37 @@ impl Protobuf {
             None => file.messages().next(),
         };
         let missing = || format!("the schema has no message {}", shortened(name.unwrap_or("at all")));
-        let message = message.ok_or_else(|| ValueError::new(missing()))?;
+        message.ok_or_else(|| ValueError::new(missing()))
+    }
+
+    pub fn message_indexes(&self, name: &str) -> Result<Vec<u8>, ValueError> {
+        self.named_message(Some(name)).map(|message| indexes_of(&message))
+    }
+
+    pub fn encode(&self, json: &str, name: Option<&str>) -> Result<Vec<u8>, ValueError> {
+        let message = self.named_message(name)?;
         let value = Json::parse_value(json)?;
         if levels(&value) > MAX_PROTOBUF_VALUE_DEPTH {
             return Err(Exceeded::Depth(MAX_PROTOBUF_VALUE_DEPTH).into());
         }
         let encoded = from_json(&message, json).map_err(|error| locate(&message, &value).unwrap_or(error))?;
-        // A descriptor's path has the number of a list before each index.
-        let mut indexes: Vec<_> = message.path().iter().skip(1).step_by(2).copied().collect();
-        if indexes == [0] {
-            indexes.clear();
-        }
-        let mut payload = Vec::new();
-        put_zigzag(&mut payload, indexes.len() as i64);
-        indexes.into_iter().for_each(|index| put_zigzag(&mut payload, index.into()));
+        let mut payload = indexes_of(&message);
         payload.extend(encoded.encode_to_vec());
         // The library does not check for required fields.
         self.validate(&payload).map(|()| payload)
     }
+}
+
+fn indexes_of(message: &MessageDescriptor) -> Vec<u8> {
+    // A descriptor's path has the number of a list before each index.
+    let mut indexes: Vec<_> = message.path().iter().skip(1).step_by(2).copied().collect();
+    if indexes == [0] {
+        indexes.clear();
+    }
+    let mut payload = Vec::new();
+    put_zigzag(&mut payload, indexes.len() as i64);
+    indexes.into_iter().for_each(|index| put_zigzag(&mut payload, index.into()));
+    payload
 }
 
 /// Decodes a message, after a check that bounds its depth and its number of fields.

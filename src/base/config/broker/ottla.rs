@@ -34,6 +34,16 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "The bucket that keeps the records of all topics: s3://name/prefix, gs://name/prefix, az://container/prefix or file:///folder. Set the same on all nodes, also on controllers.";
     "ottla.console", String, Is("read"), OneOf(&["write", "read", "off"]), Medium, ReadOnly, Works:
         "What people may do in the web console on the listeners for clients, within their rights. A broker that starts without a properties file has write, except in Kubernetes.";
+    "ottla.console.connect.truststore.location", String, Null, Any, Low, ReadOnly, Works:
+        "A file with the CAs of the workers in ottla.console.connect.urls, in PEM. By default, the CAs of the system are trusted.";
+    "ottla.console.connect.urls", List, Is(""), LIST, Low, ReadOnly, Works:
+        "The REST addresses of workers of one Kafka Connect cluster, such as http://connect:8083. With them, the console shows and changes connectors.";
+    "ottla.console.connect.user.info", Password, Null, Any, Low, ReadOnly, Works:
+        "USER:PASSWORD, if the workers in ottla.console.connect.urls need basic authentication.";
+    "ottla.console.protobuf.paths", List, Is(""), LIST, Low, ReadOnly, Works:
+        "The .proto files for ottla.console.protobuf.topics, or directories with them. Imports are relative to these directories.";
+    "ottla.console.protobuf.topics", List, Is(""), LIST, Low, ReadOnly, Works:
+        "The Protobuf messages of topics that use no schema registry, such as orders=shop.Order, orders:key=shop.Id or events-*=shop.Event.";
     "ottla.disk.budget.bytes", Long, Is("-1"), AtLeast(-1.0), High, PerBroker, Works:
         "How much disk space records may use, in all log directories together. ottla.disk.full.policy says what happens when it is full. A topic that uses a bucket loses only its local copies. -1: the whole disk, less a reserve.";
     "ottla.disk.full.policy", String, Null, OneOf(&["refuse", "delete"]), High, ClusterWide, Works:

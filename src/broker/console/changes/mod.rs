@@ -3,6 +3,7 @@
 pub mod access;
 mod command;
 pub mod configs;
+pub mod connectors;
 pub(super) mod dead_letters;
 pub mod groups;
 mod ledger;

@@ -32,6 +32,8 @@ pub(super) const BATCH_BYTES: usize = 64 * 1024;
 const MAX_COMMAND_BYTES: usize = 32 * 1024;
 const READ_BACK_RECORDS: usize = 3;
 const READ_BACK_BYTES: usize = 16 * 1024;
+const LOST_FIELDS: &str =
+    "The original has bytes that its schema does not show, such as newer fields. The copy lacks them.";
 
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields, expecting = "expected a string, null, or an object with either text or base64")]
@@ -93,18 +95,35 @@ impl Encoder {
         let bytes = match input {
             Input::Bytes { base64 } => base64.0,
             Input::Plain(text) | Input::Text { text, schema_id: None, message: None, .. } => text.into_bytes(),
-            Input::Text { text, schema_id, message, original } => {
-                let id = schema_id.ok_or_else(|| FaultKind::Invalid.because("a message needs a schema_id"))?;
+            Input::Text { text, schema_id: None, message: Some(name), original } => {
+                self.by_file(&name, &text, original).map_err(|why| FaultKind::Invalid.because(why))?
+            }
+            Input::Text { text, schema_id: Some(id), message, original } => {
                 let original = original.as_ref().map(|blob| &*blob.0);
                 let draft = Draft { id, json: &text, message: message.as_deref(), header, original };
                 if self.decoder.schemas.loses_fields(draft) {
-                    let warning = "The original has bytes that its schema does not show, such as newer fields. The copy lacks them.";
-                    self.warnings.insert(warning.to_owned());
+                    self.warnings.insert(LOST_FIELDS.to_owned());
                 }
                 self.decoder.schemas.encode(draft).map_err(|why| FaultKind::Invalid.because(why))?
             }
         };
         Ok(Some(Blob(bytes)))
+    }
+
+    fn by_file(&mut self, name: &str, json: &str, original: Option<Blob>) -> Result<Vec<u8>, String> {
+        let mut messages = [Part::Value, Part::Key].into_iter().filter_map(|part| self.decoder.message(part));
+        let unknown = || {
+            format!("ottla.console.protobuf.topics does not name {name} for this topic: add it, or send a schema_id")
+        };
+        let message =
+            messages.find(|message| message.ok().is_none_or(|one| one.name == name)).ok_or_else(unknown)??;
+
+        if let Some(Blob(old)) = original
+            && message.decode(&old).and_then(|json| message.encode(&json)).is_ok_and(|again| again.len() < old.len())
+        {
+            self.warnings.insert(LOST_FIELDS.to_owned());
+        }
+        message.encode(json)
     }
 
     fn read_back(&mut self, record: &RawRecord) -> ReadBack {

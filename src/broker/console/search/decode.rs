@@ -7,10 +7,12 @@ use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use std::borrow::Cow;
 use std::fmt::Write;
+use std::sync::Arc;
 
 use super::fields::{self, Dialect, Path};
 use crate::console::Visit;
 use crate::console::changes::dead_letters;
+use crate::console::proto_files::Message;
 use crate::console::schemas::Schemas;
 use crate::protocol::record_batch::BatchHeader;
 use crate::protocol::records::Record;
@@ -169,11 +171,25 @@ impl<'a> Decoded<'a> {
 pub struct Decoder {
     style: Style,
     pub(in crate::console) schemas: Schemas,
+    /// From `.proto` files, for the key and the value.
+    messages: [Option<Result<Arc<Message>, String>>; 2],
 }
 
 impl Decoder {
     pub fn new(visit: &Visit, topic: &str, style: Style) -> Self {
-        Self { style, schemas: Schemas::new(visit, topic) }
+        let messages = [Part::Key, Part::Value].map(|part| visit.console.proto_files.message_for(topic, part));
+        Self { style, schemas: Schemas::new(visit, topic), messages }
+    }
+
+    /// The message that the configuration names for this topic.
+    pub(in crate::console) fn message(&self, part: Part) -> Option<Result<&Message, &String>> {
+        let [key, value] = &self.messages;
+        Some((if part == Part::Key { key } else { value }).as_ref()?.as_deref())
+    }
+
+    /// Why records may have stayed undecoded although their schema exists.
+    pub(super) fn outage(&self) -> Option<&String> {
+        self.schemas.outage().or_else(|| self.messages.iter().flatten().find_map(|message| message.as_ref().err()))
     }
 
     pub fn show(&mut self, partition: i32, batch: &BatchHeader, record: &Record<'_>, of: Option<Transaction>) -> Shown {
@@ -207,7 +223,7 @@ impl Decoder {
     pub fn part(&mut self, part: Part, bytes: &[u8], schema_header: Option<&[u8]>) -> Data {
         let Style { max_bytes, readable, .. } = self.style;
         let format = self.format(part, bytes, schema_header);
-        let (decoded, failure) = match self.decode(bytes, format, schema_header, max_bytes, readable) {
+        let (decoded, failure) = match self.decode(part, bytes, format, schema_header, max_bytes, readable) {
             Ok(decoded) => (decoded, None),
             Err(why) => (text_or_hex(bytes, max_bytes), Some(Failure { format, why })),
         };
@@ -235,7 +251,7 @@ impl Decoder {
         let (bytes, format, header) = self.find(part, record)?;
         let decoded = match format {
             Format::Auto | Format::Json | Format::Text => None,
-            _ => self.decode(bytes, format, header, usize::MAX, self.style.readable).ok().map(|one| one.text),
+            _ => self.decode(part, bytes, format, header, usize::MAX, self.style.readable).ok().map(|one| one.text),
         };
         decoded.or_else(|| Some(binary_integer(bytes)?.to_string().into()))
     }
@@ -249,7 +265,7 @@ impl Decoder {
     ) -> Option<(Cow<'a, str>, Dialect)> {
         match self.find(part, record)? {
             (bytes, format @ (Format::Schema | Format::Msgpack), header) => {
-                let decoded = self.decode(bytes, format, header, usize::MAX, times_as_text).ok()?;
+                let decoded = self.decode(part, bytes, format, header, usize::MAX, times_as_text).ok()?;
                 Some((decoded.text, Dialect::of(decoded.format)))
             }
             (bytes, ..) => Some((str::from_utf8(bytes).ok()?.into(), Dialect::Plain)),
@@ -283,7 +299,7 @@ impl Decoder {
     /// What the user or the beginning of the bytes suggests.
     fn format(&self, part: Part, bytes: &[u8], schema_header: Option<&[u8]>) -> Format {
         match (self.chosen(part), bytes) {
-            (Format::Auto, _) if schema_header.is_some() => Format::Schema,
+            (Format::Auto, _) if schema_header.is_some() || self.message(part).is_some() => Format::Schema,
             // No schema has the id 0, but small 64-bit numbers begin like this.
             (Format::Auto, [0, 0, 0, 0, 0, ..]) => Format::Auto,
             (Format::Auto, [0, _, _, _, _, ..]) => Format::Schema,
@@ -313,6 +329,7 @@ impl Decoder {
     /// The text may end anywhere after `max_bytes`.
     fn decode<'a>(
         &mut self,
+        part: Part,
         bytes: &'a [u8],
         format: Format,
         schema_header: Option<&[u8]>,
@@ -322,6 +339,13 @@ impl Decoder {
         let (format, text) = match format {
             Format::Auto => return Ok(text_or_hex(bytes, max_bytes)),
             Format::Schema => {
+                // No Protobuf message begins like the registry's framing.
+                let is_bare = schema_header.is_none() && !matches!(bytes, [0 | 1, ..]);
+                if is_bare && let Some(message) = self.message(part).transpose()? {
+                    let decoded = Decoded::plain("protobuf", message.decode(bytes)?.into());
+                    return Ok(Decoded { message: Some(message.name.clone()), ..decoded });
+                }
+
                 let notation = if times_as_text { Notation::Readable } else { Notation::Numeric };
                 let by = self.schemas.decode(bytes, schema_header, notation)?;
                 return Ok(Decoded {

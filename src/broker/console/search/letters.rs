@@ -79,7 +79,7 @@ impl Matcher {
     }
 
     fn outage(&self) -> Option<&String> {
-        self.filter.as_ref()?.1.schemas.outage()
+        self.filter.as_ref()?.1.outage()
     }
 }
 

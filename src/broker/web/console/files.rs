@@ -28,6 +28,7 @@ macro_rules! page_files {
 
 page_files![
     "changes/access.js",
+    "changes/connectors.js",
     "changes/dead-letters.js",
     "changes/groups.js",
     "changes/plan.js",
@@ -67,6 +68,7 @@ page_files![
     "views/brokers.js",
     "views/clients.js",
     "views/configuration.js",
+    "views/connectors.js",
     "views/flow.js",
     "views/groups.js",
     "views/login.js",

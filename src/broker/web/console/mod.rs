@@ -21,7 +21,7 @@ use super::routes::{Right, Routes};
 use crate::console::configs::Configured::{Broker, Group, Topic};
 use crate::console::search::{self, download};
 use crate::console::{
-    Console, Fault, access, brokers, changes, clients, configs, groups, overview, topics, transactions,
+    Console, Fault, access, brokers, changes, clients, configs, connect, groups, overview, topics, transactions,
 };
 use request::Asked;
 
@@ -72,6 +72,14 @@ static API: &[(Method, &str, Handler)] = api! { it:
     DELETE "/api/groups/{group}/offsets/{topic}" change changes::groups::delete_offsets(it.name("group")?, it.topic()?);
     GET "/api/groups/{group}/configs" view configs::describe(Group(it.name("group")?));
     POST "/api/groups/{group}/configs" change changes::configs::alter(Group(it.name("group")?), it.body()?);
+
+    GET "/api/connectors" view connect::list();
+    POST "/api/connectors" change changes::connectors::create(it.body()?);
+    GET "/api/connectors/{connector}" view connect::describe(it.name("connector")?);
+    DELETE "/api/connectors/{connector}" change changes::connectors::delete(it.name("connector")?);
+    POST "/api/connectors/{connector}/config" change changes::connectors::edit(it.name("connector")?, it.body()?);
+    POST "/api/connectors/{connector}/actions" change changes::connectors::act(it.name("connector")?, it.body()?);
+    GET "/api/connector-plugins" view connect::plugins();
 
     GET "/api/clients" view clients::list(it.query()?);
     GET "/api/transactions" view transactions::list();

@@ -13,6 +13,7 @@ import { Access } from "./views/access.js";
 import { Brokers } from "./views/brokers.js";
 import { Clients, Transactions } from "./views/clients.js";
 import { Configuration } from "./views/configuration.js";
+import { Connector, Connectors } from "./views/connectors.js";
 import { Flow } from "./views/flow.js";
 import { Group, Groups } from "./views/groups.js";
 import { brand, Login } from "./views/login.js";
@@ -38,6 +39,13 @@ const VIEWS = [
   { path: "clients", key: "c", all: Clients, isOffered: () => may("describe") },
   { path: "transactions", key: "x", all: Transactions },
   { path: "schemas", key: "s", all: Subjects, one: Subject, isOffered: () => Boolean(session.get()?.registry) },
+  {
+    path: "connectors",
+    key: "e",
+    all: Connectors,
+    one: Connector,
+    isOffered: () => Boolean(cluster.get()?.has_connect),
+  },
   { path: "brokers", key: "b", all: Brokers },
   { path: "configuration", key: "n", all: Configuration, isOffered: () => may("describe_configs") },
   { path: "access", key: "a", all: Access, isOffered: () => may("describe") },

@@ -13,6 +13,13 @@ import { button } from "../ui/parts.js";
 import { planSendBack } from "./dead-letters.js";
 import { integer, planned } from "./plan.js";
 
+/**
+ * @typedef {object} SchemaChoice
+ * @property {string} subject
+ * @property {string | null} fromFile The Protobuf message that the broker's configuration names for the topic.
+ * @property {string} [message] The one that the user names.
+ */
+
 const ENCODINGS = {
   text: "Text",
   schema: "JSON, encoded by schema",
@@ -62,13 +69,13 @@ function homeOf(old, from, to) {
 
 /**
  * What was not edited keeps its bytes.
- * @type {(text: string, encoding: string, subject: string, old?: Api.Data | null, message?: string)
- *   => Promise<Api.Encoded | null>}
+ * @type {(text: string, encoding: string, schema: SchemaChoice, old?: Api.Data | null) => Promise<Api.Encoded | null>}
  */
-async function encoded(text, encoding, subject, old, message) {
+async function encoded(text, encoding, { subject, fromFile, message }, old) {
   const hasOtherMessage = message && message !== old?.message;
   if (old && isUnchanged(text, encoding, old) && !hasOtherMessage) return { base64: old.base64 };
   if (encoding === "schema") {
+    if (fromFile && !old?.schema_id) return { text, message: message ?? fromFile, original: old?.base64 };
     return {
       text,
       schema_id: old?.schema_id ?? (await versionOf(subject, "latest")).id,
@@ -108,22 +115,27 @@ function headersIn(lines, old = []) {
 /**
  * An empty key and value. They use the topic's schemas, because plain text would stop its consumers.
  * @param {string} topic
+ * @param {(string | null)[]} messages
  */
-async function blanks(topic) {
+async function blanks(topic, messages) {
   /** @type {string[]} */
   const subjects = session.get()?.registry
     ? await request("GET", address(["subjects"], { subjectPrefix: `${topic}-` })).catch(() => [])
     : [];
-  return ["key", "value"].map((part) => ({
+  return ["key", "value"].map((part, at) => ({
     text: "",
-    encoding: subjects.includes(`${topic}-${part}`) ? "schema" : "text",
+    encoding: messages[at] || subjects.includes(`${topic}-${part}`) ? "schema" : "text",
   }));
 }
 
-/** @type {(name: string, old?: Api.Record) => Promise<void>} */
-export async function produce(name, old) {
-  const [key, value] = old ? [editable(old.key), editable(old.value)] : await blanks(name);
-  const newest = !old && value.encoding === "schema" && (await versionOf(`${name}-value`, "latest").catch(() => null));
+/** @type {(topic: Api.Topic, old?: Api.Record) => Promise<void>} */
+export async function produce({ name, key_message: keyMessage, value_message: valueMessage }, old) {
+  const [key, value] = old ? [editable(old.key), editable(old.value)] : await blanks(name, [keyMessage, valueMessage]);
+  const newest =
+    !old &&
+    !valueMessage &&
+    value.encoding === "schema" &&
+    (await versionOf(`${name}-value`, "latest").catch(() => null));
   const isProtobuf = newest ? newest.schemaType === "PROTOBUF" : Boolean(old?.value?.message);
   openChange({
     title: old ? "Produce an edited copy" : `Produce to ${name}`,
@@ -158,9 +170,15 @@ export async function produce(name, old) {
       if (!topic || (form.valueAs === "schema" && !form.value)) return null;
       const hasKey = form.key || old?.key?.size_bytes === 0;
       const keepsKey = old && isUnchanged(form.key, form.keyAs, old.key);
+      const keySchema = { subject: `${topic}-key`, fromFile: keyMessage };
+      const valueSchema = {
+        subject: `${topic}-value`,
+        fromFile: valueMessage,
+        message: form.message.trim() || undefined,
+      };
       const record = {
-        key: hasKey ? await encoded(form.key, form.keyAs, `${topic}-key`, old?.key) : null,
-        value: await encoded(form.value, form.valueAs, `${topic}-value`, old?.value, form.message.trim() || undefined),
+        key: hasKey ? await encoded(form.key, form.keyAs, keySchema, old?.key) : null,
+        value: await encoded(form.value, form.valueAs, valueSchema, old?.value),
         headers: headersIn(form.headers, old?.headers),
         partition: integer(form.partition) ?? (keepsKey ? homeOf(old, name, topic) : undefined),
       };

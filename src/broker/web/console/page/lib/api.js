@@ -76,7 +76,7 @@ export function urlOf(route, values = {}) {
     const [, place] = part.match(/^\{(.*)\}$/) ?? [];
     if (!place) return part;
     query[place] = null;
-    if (place !== "group" && place !== "user") return String(values[place]);
+    if (!["group", "user", "connector"].includes(place)) return String(values[place]);
     // These can have names that no path carries, such as "..".
     query.name = values[place];
     return "-";

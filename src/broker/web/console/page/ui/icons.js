@@ -12,6 +12,7 @@ const PATHS = {
   clients: "M6 1.5V5M10 1.5V5M4 5h8v2.5a4 4 0 0 1-8 0zM8 11.5v3",
   transactions: "M2.5 5h11L11 2.5M13.5 11h-11L5 13.5",
   schemas: "M5.5 2.5C2 2.5 5.5 8 2 8c3.5 0 0 5.5 3.5 5.5M10.5 2.5C14 2.5 10.5 8 14 8c-3.5 0 0 5.5-3.5 5.5",
+  connectors: "M6 10l4-4M7 4l1.3-1.3a3.5 3.5 0 0 1 5 5L12 9M9 12l-1.3 1.3a3.5 3.5 0 0 1-5-5L4 7",
   brokers: "M2 2.5h12V7H2zM2 9.5h12V14H2zM4.5 4.8h.5M4.5 11.8h.5",
   configuration: "M2 4.5h6M11 4.5h3M11 2.5v4M2 11.5h3M8 11.5h6M5 9.5v4",
   access: "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2M8 10v1",

@@ -41,6 +41,7 @@ function subjectOf({ about, name }) {
     topic: ["Topic", link(["topics", name], { tab: "partitions" })],
     group: ["Group", link(["groups", name])],
     client: ["Client", link(["clients"], { q: name })],
+    connector: [name ? "Connector" : "Connectors", link(["connectors", name])],
   }[about];
   return html`<a href=${target}>${label} ${name}</a>`;
 }

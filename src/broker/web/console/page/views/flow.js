@@ -56,6 +56,28 @@ function groupBox({ name, stuck, ...group }) {
 }
 
 /**
+ * Puts each connector in the place of its own clients, which Kafka Connect names after it.
+ * @type {(clients: Box[], connectors: Api.Connector[]) => Box[]}
+ */
+function withConnectors(clients, connectors) {
+  /** @param {Box} client */
+  const ownerOf = ({ name }) => (name.match(/^connector-producer-(.*)-\d+$/) ?? name.match(/^connect-(.*)$/))?.[1];
+  const boxes = connectors.map(({ name, failed, state, topics = [] }) => {
+    const own = clients.filter((client) => ownerOf(client) === name);
+    const tone = failed || own.some((client) => client.tone) ? "bad" : "";
+    const rates = new Map(topics.map((topic) => [topic, 0]));
+    for (const { topic, perSecond } of own.flatMap((client) => client.lines)) {
+      rates.set(topic, (rates.get(topic) ?? 0) + perSecond);
+    }
+
+    const lines = [...rates].map(([topic, perSecond]) => ({ topic, perSecond, tone }));
+    const note = `connector · ${failed ? "failed" : words(state)}${own.length === 1 ? ` · ${own[0].note}` : ""}`;
+    return { name, target: link(["connectors", name]), note, tone, lines, place: 0 };
+  });
+  return [...boxes, ...clients.filter((client) => !boxes.some((box) => box.name === ownerOf(client)))];
+}
+
+/**
  * Puts each box as near to its neighbours as the others allow. So few lines cross.
  * @type {(boxes: Box[], neighbours: (box: Box) => Box[], rows: number) => void}
  */
@@ -72,7 +94,13 @@ function align(boxes, neighbours, rows) {
 
 /** @param {Api.Flow} flow */
 function layOut(flow) {
-  const columns = [flow.producers.map(producerBox), flow.topics.map(topicBox), flow.groups.map(groupBox)];
+  const sinks = flow.connectors.filter((one) => one.kind === "sink");
+  const sources = flow.connectors.filter((one) => one.kind !== "sink");
+  const columns = [
+    withConnectors(flow.producers.map(producerBox), sources),
+    flow.topics.map(topicBox),
+    withConnectors(flow.groups.map(groupBox), sinks),
+  ];
   // Only names and lines decide, so the boxes stay where they are when the rates change.
   const [producers, topics, groups] = columns.map((boxes) => boxes.sort((a, b) => a.name.localeCompare(b.name)));
   const rows = Math.max(...columns.map((boxes) => boxes.length));
@@ -131,7 +159,7 @@ export function Flow() {
     heading("Flow"),
     row(filter("Filter the flow"), quiet("Wider lines carry more records. Dashed ones carry none.")),
     loaded(useGet("flow", { filter: q?.trim(), limit: MAX_BOXES }), (flow) => [
-      flow.topics.length > 0
+      flow.topics.length + flow.connectors.length > 0
         ? html`<${Picture} flow=${flow} />`
         : empty(
             q

@@ -66,6 +66,7 @@ export function Overview() {
         Partitions: count(all.partitions),
         Groups: count(all.groups),
         Clients: all.clients !== null && count(all.clients),
+        Connectors: all.connectors != null && count(all.connectors),
         Offsets: count(all.records),
         [all.bucket_bytes > 0 ? "On disk" : "Size"]: bytes(all.size_bytes),
         "In the bucket": all.bucket_bytes > 0 && bytes(all.bucket_bytes),

@@ -92,7 +92,7 @@ export function RecordPanel({ topic, place }) {
       row(
         isWritable() &&
           button(record.original_topic ? "Send back" : "Send again", () => resend(name, record), { key: "s" }),
-        isWhole && may("write", topic) && button("Edit a copy", () => produce(name, record), { key: "e" }),
+        isWhole && may("write", topic) && button("Edit a copy", () => produce(topic, record), { key: "e" }),
         button("Link", copyLink, { key: "y" }),
       ),
       facts([

@@ -136,7 +136,7 @@ const actionsOn = (topic) =>
       button("Empty", () => emptyTopic(topic.name), { key: "E" }),
     ],
     may("create") && may("describe_configs", topic) && button("Copy settings", () => copyTopic(topic), { key: "C" }),
-    may("write", topic) && button("Produce", () => produce(topic.name), { key: "p", look: "primary" }),
+    may("write", topic) && button("Produce", () => produce(topic), { key: "p", look: "primary" }),
   ];
 
 /**
