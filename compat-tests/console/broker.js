@@ -30,10 +30,10 @@ export async function cleanUp() {
 
 /**
  * Repeats a check until it throws nothing.
- * @type {<T>(check: () => T | Promise<T>) => Promise<T>}
+ * @type {<T>(check: () => T | Promise<T>, limitMs?: number) => Promise<T>}
  */
-export async function eventually(check) {
-  for (const endMs = Date.now() + LIMIT_MS; ; await sleep(100)) {
+export async function eventually(check, limitMs = LIMIT_MS) {
+  for (const endMs = Date.now() + limitMs; ; await sleep(100)) {
     try {
       return await check();
     } catch (error) {

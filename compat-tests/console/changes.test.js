@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import { after, afterEach, test } from "node:test";
 import kafkajs from "kafkajs";
-import { cleanUp, eventually, framed, startBroker } from "./broker.js";
+import { cleanUp, cleanups, eventually, framed, startBroker } from "./broker.js";
 import { visit } from "./browser.js";
+import { startProxy } from "./proxy.js";
 
 const { TOPIC, BROKER } = kafkajs.ConfigResourceTypes;
 const broker = await startBroker({ "node.id": 1 });
@@ -244,6 +245,70 @@ test("register a schema, produce with it, change the rules, and delete it", asyn
   await visitor.fill({ "Type counts-value to confirm": "counts-value" });
   await visitor.submit(/DELETE.*versions\/2/);
   assert.deepEqual(await broker.http("subjects/counts-value/versions"), [1]);
+});
+
+test("Enter does not save what deletes records", async () => {
+  await write("precious");
+  await visitor.open("topics/precious?tab=configuration");
+  await visitor.click("retention.ms");
+  await visitor.type("30");
+  await visitor.press("Enter");
+  await visitor.sees("may delete records", "dialog:not(:has(button:disabled))");
+  await visitor.press("Enter");
+  await visitor.inspect("dangerous");
+  assert.notEqual(await configOf("precious", "retention.ms"), "30");
+  await visitor.submit(/retention.ms=30/);
+  assert.equal(await configOf("precious", "retention.ms"), "30");
+});
+
+test("typed and picked times mean the browser's zone, in winter and in summer", async () => {
+  await admin.createTopics({ topics: [{ topic: "calls", configEntries: [{ name: "retention.ms", value: "-1" }] }] });
+  const times = { winter: "2024-01-15T14:02:30+01:00", summer: "2024-07-15T14:02:30+02:00" };
+  const messages = Object.entries(times).map(([value, time]) => ({ value, timestamp: `${Date.parse(time)}` }));
+  await producer.send({ topic: "calls", messages });
+  for (const line of ["from:2024-01-15 14:00 to:14:02", "from:2024-01-15 to:2024-01-15"]) {
+    await visitor.open(`topics/calls?q=${line}`);
+    await visitor.sees("winter", "tbody tr:only-child");
+  }
+  await visitor.click("Time");
+  await visitor.fill({ From: "2024-07-15T14:02", To: "2024-07-15T14:02" });
+  await visitor.inspect("times");
+  await visitor.click("Apply");
+  await visitor.sees("summer", "tbody tr:only-child");
+  await visitor.sees("from 2024-07-15 14:02:00 UTC+2", ".understood");
+});
+
+test("a topic shows its own part of a group's lag, and the group can forget it", async () => {
+  for (const [topic, length] of Object.entries({ few: 3, many: 777 })) {
+    await write(topic, length);
+    await admin.setOffsets({ groupId: "both", topic, partitions: [{ partition: 0, offset: "0" }] });
+  }
+  await visitor.open("topics/few?tab=groups");
+  await visitor.sees(/^3$/, "td");
+  await visitor.open("groups/both");
+  await visitor.click("Delete offsets");
+  await visitor.fill({ Topic: "many" });
+  await visitor.inspect("delete-offsets");
+  await visitor.submit(/--delete-offsets --topic many/);
+  assert.deepEqual(
+    (await admin.fetchOffsets({ groupId: "both" })).map(({ topic }) => topic),
+    ["few"],
+  );
+});
+
+test("behind a proxy, a subject may have a slash, and curl gets the proxy's address", async () => {
+  await broker.register("shop%2Fmoney", { type: "enum", name: "Unit", symbols: ["cents"] });
+  await write("proxied");
+  const proxy = await startProxy(broker.url, { fromDisk: Boolean(process.env.OTTLA_PAGE_FROM_DISK) });
+  cleanups.push(proxy.close);
+  const guest = await visit(proxy.url);
+  await guest.open("schemas/shop%2Fmoney");
+  await guest.sees("cents");
+  await guest.open("topics/proxied");
+  await guest.click("Produce");
+  await guest.type("two\nlines");
+  await guest.sees(`curl ${proxy.url}api/topics/proxied/records`);
+  await guest.page.close();
 });
 
 test("a search can be stopped, and goes on where it was", async () => {

@@ -58,6 +58,8 @@ test("the page says that a node is dead, and shows the rest", async () => {
   await visitor.open();
   await visitor.sees("2 of 3");
   await visitor.sees("Node 3", ".notice");
+  await visitor.sees("partitions are offline", ".notice");
+  await eventually(async () => assert.equal((await visitor.page.locator(".notice").allInnerTexts()).length, 1));
   await visitor.inspect("dead-overview");
   await visitor.open("brokers");
   await visitor.sees(/Node 3\s*down/, "tr");

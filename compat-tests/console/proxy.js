@@ -20,7 +20,8 @@ export async function startProxy(brokerUrl, { fromDisk = false } = {}) {
   const server = createServer((question, answer) => {
     const { url = "", method, headers } = question;
     if (!url.startsWith(PREFIX)) return answer.writeHead(404).end();
-    const path = url.slice(PREFIX.length - 1);
+    // As nginx does, it decodes the slashes in a path.
+    const path = url.slice(PREFIX.length - 1).replace(/^[^?]*/, (part) => part.replaceAll("%2F", "/"));
     const name = path === "/" ? "index.html" : path.match(/^\/console\/(\w[\w/-]*\.\w+)$/)?.[1];
     if (fromDisk && name && existsSync(new URL(name, PAGE))) {
       answer.writeHead(200, { "Content-Type": TYPES.get(extname(name)), "Content-Security-Policy": policy });

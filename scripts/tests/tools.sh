@@ -35,7 +35,7 @@ tools_of() {
         adopt | bucket) echo venv jdk mvn ;;
         go) echo go ;;
         node) echo node ;;
-        console) echo venv node curl chromium openssl ;;
+        console) echo venv jdk mvn node curl chromium openssl ;;
         rust-client) echo zlib ;;
         cluster) echo venv ;;
         security) echo venv jdk mvn go node openssl curl krb5kdc kadmin.local kinit kcat sasl-gssapi ;;

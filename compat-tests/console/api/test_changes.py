@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
+from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ConfigResource
 from console_kit import Api, wait
 
@@ -104,3 +105,55 @@ def test_offsets_are_reset(api: Api, change: Change, name: str) -> None:
         assert api.committed(group, name, 2) == offsets, reset
     change("DELETE", "groups/-", name=group)
     assert api.ask("GET", "groups/-", name=group)[0] == 404
+
+
+def test_markers_and_aborted_records_do_not_count(api: Api, name: str) -> None:
+    api.create(name)
+    producer = Producer({**api.kafka, "transactional.id": name})
+    producer.init_transactions(120)
+    for end in (producer.commit_transaction, producer.abort_transaction, producer.commit_transaction, producer.commit_transaction):
+        producer.begin_transaction()
+        producer.produce(name, "v")
+        assert producer.flush(120) == 0
+        end(120)
+    api.when(f"topics/{name}", lambda topic: topic["records"] == 8)
+    assert api.get(f"topics/{name}/count")["records"] == 3
+    assert "Delete 3 records" in api.ok("POST", f"topics/{name}/empty", {}, dry_run="true")["summary"]
+
+    api.commit(name, name, 1)
+    skipped = api.ok("POST", f"groups/{name}/offsets", {"to": "skip", "value": 1})
+    assert "skips 1 record" in skipped["summary"] and "1 aborted" in skipped["warnings"][0]
+    assert api.committed(name, name, 1) == [5]
+
+
+def test_a_group_forgets_one_topic_while_it_reads_another(api: Api, change: Change, name: str) -> None:
+    for topic in (name, old := f"{name}.old"):
+        api.create(topic)
+        api.commit(name, topic, 0)
+    with api.consumer(name) as member:
+        member.subscribe([name])
+        wait("the member has its partition", lambda: member.poll(0.1) or member.assignment())
+        assert api.ask("DELETE", f"groups/{name}/offsets/{name}")[0] == 409
+        change("DELETE", f"groups/{name}/offsets/{old}")
+    assert [one["topic"] for one in api.get(f"groups/{name}")["topics"]] == [name]
+
+
+def test_the_broker_says_what_is_dangerous(api: Api, name: str) -> None:
+    api.create(name)
+    for path, key, value, is_dangerous in [
+        (f"topics/{name}", "retention.ms", "30", True),
+        (f"topics/{name}", "unclean.leader.election.enable", "true", True),
+        (f"topics/{name}", "max.message.bytes", "5000", False),
+        ("brokers/1", "ottla.disk.budget.bytes", "5000000000", True),
+        ("brokers/1", "ottla.disk.full.policy", "delete", True),
+    ]:
+        assert api.ok("POST", f"{path}/configs", {"configs": {key: value}}, dry_run="true")["dangerous"] == is_dangerous, key
+
+
+def test_a_pasted_command_sets_no_placeholder_as_password(api: Api, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    with pytest.raises(AssertionError, match="set this variable first"):
+        api.by_command("POST", f"users/{name}", {"password": "chosen"})
+    assert name not in str(api.get("users"))
+    monkeypatch.setenv("NEW_PASSWORD", "chosen")
+    api.by_command("POST", f"users/{name}", {"password": "chosen"})
+    assert name in str(api.get("users"))

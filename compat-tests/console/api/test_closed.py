@@ -108,7 +108,8 @@ def test_changes_and_previews_need_their_right_and_are_in_the_audit_log(admin: A
 
 
 @pytest.mark.parametrize("way", ["ok", "by_command"])
-def test_users_and_acls_are_added_and_deleted(admin: Api, name: str, way: str) -> None:
+def test_users_and_acls_are_added_and_deleted(admin: Api, name: str, way: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("NEW_PASSWORD", "first")
     change, user, question = getattr(admin, way), Api(admin.node, name), acl(name, "read", "topic", "mine")
     change("POST", f"users/{name}", {"password": "first"})
     assert {"name": name, "mechanisms": ["SCRAM-SHA-256", "SCRAM-SHA-512"]} in admin.when("users", lambda found: "SHA-512" in str(found))["users"]
@@ -134,3 +135,10 @@ def test_a_schema_of_another_subject_stays_unknown(admin: Api, ann: Api) -> None
     assert "hidden" not in str(ann.search("mine")) and ann.search("mine", "hidden") == []
     admin.register("mine-value", '{"type":"record","name":"A","fields":[{"name":"hidden","type":"int"}]}')
     ann.when("topics/mine/records/0/1", lambda record: record["value"]["format"] == "avro")
+
+
+def test_connectors_and_the_group_of_dead_letters_need_rights(ann: Api) -> None:
+    changes: list[tuple[str, Any]] = [("connectors", {"name": "a", "config": {}}), ("connectors/a/config", {"config": {}}), ("connectors/a/actions", {"action": "pause"}), ("topics/mine/send-back", {})]
+    assert {ann.ask("POST", path, body, dry_run="true")[0] for path, body in changes} == {403}
+    assert {ann.ask("GET", path)[0] for path in ("connectors", "connectors/a", "connector-plugins", "topics/hidden/count")} == {403}
+    assert {ann.ask("DELETE", path)[0] for path in ("connectors/a", "groups/mine/offsets/mine")} == {403}

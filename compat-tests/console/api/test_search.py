@@ -61,6 +61,16 @@ def shop(api: Api) -> str:
         "from:2024-01-31T13:00 to:2024-01-31T16:00:00+01:00": [1, 2, 3],
         f"from:2024-01-31 to:{NOON_MS}": [0],
         "from:2h": [],
+        "jürgen": [1],
+        "JÜRGEN": [],
+        ".customer.name == 'Ann Lee'": [0],
+        ".customer.id >17": [1],
+        "customer.id=17": [0],
+        "(Ann OR Jürgen OR error) AND NOT key=421": [0, 4],
+        ".items[].n=1.5 .items[*].n>1 .items.n<2": [0],
+        "key=-7": [3],
+        "from:2024-01-31 18:00": [6, 7],
+        "from:2024-01-31 to:2024-01-31 error": [4],
     }.items(),
 )
 def test_the_search_line(api: Api, shop: str, line: str, offsets: list[int]) -> None:
@@ -73,6 +83,8 @@ def test_a_wrong_search_is_refused(api: Api, shop: str, name: str) -> None:
     cursor = api.get("topics/shop/records", limit=1)["cursor"]
     for query in [{"q": "from:soon"}, {"q": "offset:x"}, {"q": "is:new"}, {"q": "a " * 99}, {"order": "up"}, {"cursor": cursor[:-3]}, {"after": cursor}]:
         assert api.ask("GET", "topics/shop/records", **query)[0] == 400, query
+    for line in ["a OR", "(a b) OR c", "offset:1 OR offset:2", "from:1h to:2h", ".a=~b"]:
+        assert "cannot search" in api.ask("GET", "topics/shop/records", q=line)[1]["message"]
     assert api.ask("GET", f"topics/{name}/records", cursor=cursor)[0] == 400
     for path in ["topics/none/records", "topics/shop/records/1/0", "topics/shop/records/0/8", f"topics/shop/records/0/{2**63 - 1}"]:
         assert api.ask("GET", path)[0] == 404, path
@@ -230,3 +242,40 @@ def test_a_schema_decodes_and_encodes(api: Api, name: str, kind: str, schema: st
     found = [(one["offset"], one["value"]["format"], one["value"]["schema_id"]) for one in api.search(name, ".id=4711 471")]
     assert found == [(0, shown_as, schema_id), (2, shown_as, schema_id)]
     assert f"schema {schema_id}" in api.get(f"topics/{name}/records/0/1")["value"]["failures"][0]["why"]
+
+
+def test_the_caller_chooses_the_case_and_learns_how_the_line_was_read(api: Api, shop: str) -> None:
+    assert [len(api.search(shop, line, case=case)) for line, case in [("JÜRGEN", "ignore"), ("jürgen", "exact")]] == [1, 0]
+    understood = api.get("topics/shop/records", q=f"a OR .b == C from:{NOON_MS}")["understood"]
+    assert understood == {"terms": ['contains "a" in any case or field .b = "C"'], "from_ms": NOON_MS, "to_ms": None}
+
+
+@pytest.mark.parametrize("later_bytes", [1, 10_000_000])
+def test_to_finds_the_records_behind_a_later_one(api: Api, name: str, later_bytes: int) -> None:
+    api.create(name)
+    later = [{"value": "x" * (later_bytes // 20), "timestamp": NOON_MS + HOUR_MS}] * 20
+    api.produce(name, [{"value": "early", "timestamp": NOON_MS}, *later, {"value": "late", "timestamp": NOON_MS}])
+    for order in ("oldest", "newest"):
+        assert sorted(values(api.search(name, f"to:{NOON_MS}", order=order, limit=1))) == ["early", "late"]
+    assert values(api.search(name, f"to:{NOON_MS}", times_in_order=True)) == ["early"]
+
+
+@pytest.mark.parametrize("old_records", [1, 30])
+def test_old_records_at_the_end_do_not_hide_their_partition(api: Api, name: str, old_records: int) -> None:
+    api.create(name, 2)
+    records = [{"value": str(index), "partition": index % 2, "timestamp": NOON_MS + index} for index in range(400)]
+    api.produce(name, records + [{"value": "old", "partition": 1, "timestamp": 1}] * old_records)
+    assert {"399", "398"} <= set(values(api.get(f"topics/{name}/records")["records"]))
+    assert len(api.search(name, order="newest")) == 400 + old_records
+
+
+def test_readable_records_and_columns(api: Api, name: str) -> None:
+    api.create(name)
+    event = {"before": None, "after": {"id": 7, "tags": ["a", "b"]}, "source": {}, "op": "c"}
+    value = json.dumps({"schema": {"name": "x" * 5000}, "payload": event})
+    api.produce(name, [{"key": NOON_MS.to_bytes(8, "big"), "value": value, "headers": [("retry_topic-attempts", b"\0\0\0\3")]}])
+
+    (found,) = api.search(name, f".after.id=7 key={NOON_MS}", readable=True, columns=".after.tags[],.none,header.retry_topic-attempts")
+    assert found["key"] == {"format": "int", "text": str(NOON_MS), "size_bytes": 8, "cut": False}
+    assert (json.loads(found["value"]["summary"]), found["columns"]) == ({"op": "c", "after": event["after"]}, ["a, b", None, "3"])
+    assert api.search(name)[0]["key"]["format"] == "hex"

@@ -1,0 +1,84 @@
+"""What the broker sends to Kafka Connect, and what it keeps from its users. frameworks.test.js has a real worker."""
+
+import http.server
+import json
+import threading
+from collections.abc import Iterator
+from typing import Any, ClassVar
+
+import pytest
+from console_kit import Api, broker
+from nodes import free_ports
+
+SECRETS = {
+    "pin": "hush1",
+    "database.password": "hush2",
+    "connection.url": "jdbc:postgresql://db/shop?user=ann&password=hush3",
+    "uri": "mongodb://ann:hush4@db",
+    "producer.override.sasl.jaas.config": 'Module required password="hush5";',
+    "value.converter.basic.auth.user.info": "ann:hush6",
+}
+PLAIN = {"connector.class": "a.Sink", "name": "db", "key.converter": "a.Converter"}
+INFO = {"config": PLAIN | SECRETS, "type": "sink"}
+TRACE = f"Failed with {SECRETS}\nCaused by: hush3 and hush4 are wrong"
+STATUS = {"connector": {"state": "RUNNING"}, "tasks": [{"id": 0, "state": "FAILED", "trace": TRACE}]}
+ANSWERS = {
+    "/connectors?expand=info&expand=status": {"db": {"info": INFO, "status": STATUS}},
+    "/connectors/db": INFO,
+    "/connectors/db/status": STATUS,
+    "/connector-plugins/a.Sink/config": [{"name": "pin", "type": "PASSWORD"}],
+}
+
+
+class Worker(http.server.BaseHTTPRequestHandler):
+    paths: ClassVar[list[str]] = []
+    saved: ClassVar[list[Any]] = []
+
+    def answer(self, status: int, body: Any) -> None:
+        self.paths.append(self.path)
+        self.send_response(status if self.headers["Authorization"] == "Basic YTpi" else 401)
+        self.send_header("Location", "/elsewhere")
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    def do_GET(self) -> None:
+        self.answer(200 if self.path in ANSWERS else 307, ANSWERS.get(self.path))
+
+    def do_PUT(self) -> None:
+        self.saved.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
+        self.answer(400, {"message": f"invalid: {self.saved[-1]}"})
+
+
+@pytest.fixture(scope="module")
+def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Worker) as worker:
+        threading.Thread(target=worker.serve_forever, daemon=True).start()
+        # The first worker is down.
+        urls = ",".join(f"http://127.0.0.1:{port}" for port in (*free_ports(1), worker.server_port))
+        with broker(tmp_path_factory.mktemp("connect"), {"ottla.console.connect.urls": urls, "ottla.console.connect.user.info": "a:b"}) as api:
+            yield api
+        worker.shutdown()
+
+
+def test_no_view_has_a_secret(console: Api) -> None:
+    assert console.get("connectors/db")["config"] == PLAIN | dict.fromkeys(SECRETS)
+    for path in ("connectors", "connectors/db", "overview", "flow"):
+        assert "hush" not in str(console.when(path, lambda answer: "are wrong" in str(answer)))
+
+
+def test_an_edit_keeps_the_secrets_and_shows_none(console: Api) -> None:
+    config = PLAIN | dict.fromkeys(SECRETS) | {"pin": "hush1", "tasks.max": "2"}
+    preview = console.ok("POST", "connectors/db/config", {"config": config}, dry_run="true")
+    assert ([one["what"] for one in preview["effects"]], Worker.saved) == (["pin", "tasks.max"], [])
+
+    refusal = console.ask("POST", "connectors/db/config", {"config": config})
+    assert console.ask("POST", "connectors/db/config", {"config": config | {"connector.class": "a.Other"}})[0] == 400
+    assert Worker.saved == [PLAIN | SECRETS | {"tasks.max": "2"}]
+    assert "hush" not in f"{preview}{refusal}{console.node.log}"
+
+
+def test_a_name_stays_a_name(console: Api, api: Api) -> None:
+    Worker.paths.clear()
+    assert [console.ask("GET", "connectors/-", name=name)[0] for name in ("..", "a/../b", "a?b c")] == [400, 400, 503]
+    assert Worker.paths == ["/connectors/a%3Fb%20c"]
+    assert "ottla.console.connect.urls" in api.ask("GET", "connectors")[1]["message"]

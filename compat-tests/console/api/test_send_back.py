@@ -1,0 +1,114 @@
+"""Dead letters go back in their order and once, whatever interrupts that."""
+
+import concurrent.futures
+import contextlib
+import http.client
+import pathlib
+from collections.abc import Iterable
+from typing import Any
+
+from console_kit import SETTINGS, Api, broker, wait
+from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
+from nodes import Cluster, tool
+
+
+def letters(topic: str, numbers: Iterable[int], partitions: int = 1) -> list[dict[str, Any]]:
+    own = {"x-original-url": "/pay", "__connect.errors.topic": topic}
+    return [{"key": str(n), "value": "odd" if n % 2 else "even", "headers": own | {"__connect.errors.partition": str(n % partitions)}} for n in numbers]
+
+
+def drain(api: Api, topic: str, **search: Any) -> int:
+    """Returns how many it has sent. It asks again after a 503, as a person would."""
+    sent = 0
+
+    def has_ended() -> bool:
+        nonlocal sent
+        status, answer = api.ask("POST", f"topics/{topic}/send-back", search)
+        if status == 503:
+            return False
+        assert status == 200, answer
+        sent += answer["progress"]["sent"]
+        search["cursor"] = answer["progress"]["cursor"]
+        return search["cursor"] is None
+
+    wait("all are sent", has_ended)
+    return sent
+
+
+def keys(api: Api, topic: str, partition: int = 0) -> list[int]:
+    return [int(key) for key, _, _ in api.consume(topic, partition)]
+
+
+def test_searches_that_overlap_send_each_letter_once(api: Api, name: str) -> None:
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, [*letters(name, range(5000)), {"value": "no letter"}])
+    preview = api.ok("POST", f"topics/{dead}/send-back", {}, dry_run="true")
+    api.produce(dead, letters(name, [5000]))
+    assert api.ask("POST", f"topics/{dead}/send-back", {"query": "odd"})[0] == 400
+
+    assert [drain(api, dead, q=line) for line in ("offset:1", "value=odd", "value=odd")] == [1, 2499, 0]
+    assert [drain(api, dead, cursor=preview["progress"]["cursor"]), drain(api, dead), drain(api, dead)] == [2500, 1, 0]
+    assert keys(api, name) == [*range(1, 5000, 2), *range(0, 5001, 2)]
+    assert api.consume(name)[0][2] == [("x-original-url", b"/pay")]
+
+    assert "reset it" in api.ok("POST", f"topics/{dead}/send-back", {}, dry_run="true")["blocked"]
+    api.commit(f"ottla-send-back-{dead}", dead, 5000)
+    assert drain(api, dead) == 1
+
+
+def test_a_refused_letter_stops_it_until_that_is_repaired(api: Api, name: str) -> None:
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    api.create(narrow := f"{name}.narrow", configs={"max.message.bytes": "70"})
+    api.produce(dead, letters(name, [0]) + letters(narrow, [1]) + letters(name, [2]))
+    wait("it stops", lambda: "from offset 1" in api.ask("POST", f"topics/{dead}/send-back", {})[1]["message"])
+    assert drain(api, dead, q="value=even") == 1
+
+    api.ok("POST", f"topics/{name}/configs", {"configs": {"max.message.bytes": None}})
+    assert (drain(api, dead), [keys(api, name, index) for index in range(3)]) == (1, [[0, 3], [1, 4], [2, 5]])
+
+
+def test_a_round_that_was_half_written_is_completed(api: Api, name: str) -> None:
+    api.create(name, 2)
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, letters(name, [0, 2, 1], 2))
+    assert drain(api, dead, q="offset:..1") == 2
+
+    # What a broker leaves that dies between the two partitions.
+    pending = {"letters": {"offsets": {"start": 0, "end": 3}}, "partition_count": 2, "producer_id": int(api.search(name)[0]["producer_id"]), "epoch": 0}
+    with contextlib.closing(KafkaConsumer(bootstrap_servers=api.node.bootstrap, group_id=f"ottla-send-back-{dead}", enable_auto_commit=False)) as consumer:
+        consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps({"sent": [], "pending": pending}), -1)})
+    drain(api, dead)
+    assert [keys(api, name, index) for index in (0, 1)] == [[0, 2], [1]]
+
+
+def test_a_killed_broker_sends_no_letter_twice(tmp_path: pathlib.Path) -> None:
+    with broker(tmp_path) as api, concurrent.futures.ThreadPoolExecutor() as threads:
+        api.create("jobs", 2)
+        api.create("dead")
+        api.produce("dead", letters("jobs", range(1200), 2))
+        for reached in (100, 500, 900):
+            running = threads.submit(drain, api, "dead")
+            api.when("topics/jobs", lambda topic: topic["records"] >= reached)
+            api.node.kill()
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                running.result()
+            api.node.start()
+            wait("the broker is ready", api.node.is_ready)
+
+        drain(api, "dead")
+        assert [keys(api, "jobs", index) for index in (0, 1)] == [list(range(index, 1200, 2)) for index in (0, 1)]
+
+
+def test_two_people_on_two_brokers_at_once() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS | {"offsets.topic.replication.factor": 2}) as cluster, concurrent.futures.ThreadPoolExecutor() as threads:
+        apis = [Api(node) for node in cluster.nodes.values()]
+        apis[0].when("overview", lambda overview: overview["brokers_up"] == 2)
+        for topic in ("jobs", "dead"):
+            tool("topics", "--create", "--topic", topic, "--replica-assignment", "1,2", node=apis[0].node)
+        apis[0].produce("dead", (one | {"partition": index // 50} for index, one in enumerate(letters("jobs", range(100), 2))))
+
+        list(threads.map(lambda api: drain(api, "dead"), apis))
+        assert [keys(apis[0], "jobs", index) for index in (0, 1)] == [list(range(index, 100, 2)) for index in (0, 1)]
+        assert apis[1].get("topics/jobs/count")["records"] == 100
