@@ -37,6 +37,7 @@ use thiserror::Error;
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 
+use crate::adopt::meeting::{Met, Presence};
 use crate::adopt::{AdoptError, Adopted};
 use crate::api::dispatch::Dispatcher;
 use crate::api::local_client::LocalClients;
@@ -165,11 +166,12 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
         .enable_all()
         .build()
         .map_err(|source| NodeError::Io { what: "starting threads", source })?;
+    let mut meeting = adoption::Meeting::default();
     let ended = runtime.block_on(async {
         let mut signals =
             Signals::listen().map_err(|source| NodeError::Io { what: "listening for signals", source })?;
         let node = tokio::select! {
-            node = Node::start_logging(Arc::clone(&config), loggers) => node?,
+            node = async { Node::start_logging(meeting.attend(config).await?, loggers).await } => node?,
             // No client has been served yet, so leaving now loses nothing.
             signal = signals.next() => {
                 info!(signal = signal.name, "asked to stop while starting: exiting at once");
@@ -185,6 +187,10 @@ pub fn run(config: Arc<BrokerConfig>) -> Result<(), NodeError> {
             why = node.broker.cluster.refused() => {
                 node.stop().await;
                 return Err(ClusterError::Start(why).into());
+            }
+            refusal = meeting.refused() => {
+                node.stop().await;
+                return Err(refusal.into());
             }
         };
         info!(signal = signal.name, "stopping");
@@ -247,6 +253,7 @@ struct Beginning {
     loggers: Arc<dyn Loggers>,
     declared: Vec<DeclaredTopic>,
     identity: Identity,
+    presence: Option<Arc<Presence>>,
     unusable: Unusable,
     channels: Arc<ChannelSecurity>,
     server: Server,
@@ -256,24 +263,28 @@ struct Beginning {
 impl Node {
     /// Starts everything. When this returns, the node serves clients.
     pub async fn start(config: Arc<BrokerConfig>) -> Result<Self, NodeError> {
-        Self::start_logging(config, Arc::new(logging::OthersLog)).await
+        Self::start_logging(Met::nobody(config), Arc::new(logging::OthersLog)).await
     }
 
     /// As [`Self::start`], in a program whose log levels clients may change.
-    async fn start_logging(config: Arc<BrokerConfig>, loggers: Arc<dyn Loggers>) -> Result<Self, NodeError> {
+    async fn start_logging(met: Met, loggers: Arc<dyn Loggers>) -> Result<Self, NodeError> {
+        let Met { config, presence } = met;
         let declared = bootstrap::declared(&config)?;
         let adopted = adoption::prepare(&config).await?;
         let (directories, unusable) = directories(&config)?;
         backups::check_restore(&config, &directories)?;
         let identity = Identity::settle(&config, &directories, adopted)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
+        if let Some(presence) = &presence {
+            presence.settled(&identity.cluster_id)?;
+        }
         let channels = Arc::new(ChannelSecurity::new(&config)?);
         let server = Server::bind(&endpoints(&config.listeners, &channels), NetSettings::of(&config))?;
         let status = Status::new(Arc::clone(&config), server.limits(), server.memory(), channels.clone());
         logging::register_metrics(&status.metrics);
         bucket::open(&status)?;
         let http = http::start(&status, channels.web_tls(&config)).await?;
-        let beginning = Beginning { config, loggers, declared, identity, unusable, channels, server, status };
+        let beginning = Beginning { config, loggers, declared, identity, presence, unusable, channels, server, status };
         match Self::open(beginning).await {
             Ok(node) => Ok(Self { http, ..node }),
             Err(error) => {
@@ -287,7 +298,7 @@ impl Node {
 
     /// Opens all layers, from the store up, and serves clients.
     async fn open(beginning: Beginning) -> Result<Self, NodeError> {
-        let Beginning { config, loggers, declared, identity, unusable, channels, server, status } = beginning;
+        let Beginning { config, loggers, declared, identity, presence, unusable, channels, server, status } = beginning;
         let metrics = Arc::clone(&status.metrics);
         let bound: HashMap<Arc<str>, SocketAddr> =
             server.listeners().iter().map(|listener| (Arc::clone(&listener.name), listener.address)).collect();
@@ -365,7 +376,8 @@ impl Node {
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
         providers.spawn(backups::keep_advancing_history(Arc::clone(&config), stores.clone()));
         providers.spawn(backups::tell_moments(stores));
-        let mut begun = Self::begin(Arc::clone(&broker), &channels, server, status, &declared, identity.adopted).await;
+        let mut begun =
+            Self::begin(Arc::clone(&broker), &channels, server, status, &declared, identity.adopted, presence).await;
         match &mut begun {
             Ok(node) => {
                 node.tasks.spawn(channel_security::watch(channels, broker));
@@ -387,6 +399,7 @@ impl Node {
         status: Arc<Status>,
         declared: &[DeclaredTopic],
         adopted: Arc<Adopted>,
+        presence: Option<Arc<Presence>>,
     ) -> Result<Self, NodeError> {
         let config = broker.config();
         let (limits, progress) = (server.limits(), &status.progress);
@@ -447,6 +460,10 @@ impl Node {
             trial.judge(&broker)?;
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
             progress.takes(Step::MakingDeclaredTopics);
+            if let Some(presence) = presence {
+                presence.joined();
+                bootstrap::wait_for_brokers(&broker, declared).await;
+            }
             bootstrap::apply(&broker, declared).await?;
         }
         if let Some(keeper) = broker.keeper.get() {

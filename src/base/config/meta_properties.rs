@@ -33,6 +33,13 @@ pub const OLDER_BACKUP: &str = "backup";
 /// Exists beside the secrets of a node that came with a token (`cli/secure.rs`). Its cluster exists, so it never begins one alone.
 pub const JOINED: &str = "secure/joined";
 
+/// Names the brokers that this one has met at a ZooKeeper (`adopt/meeting`).
+pub const MET_BROKERS: &str = ".brokers.json";
+
+/// Files by which the data folders of databases are known. Kafka ignores plain files, so start scripts leave some.
+/// The last is of a store that has lost [`OWN`], and with it the version of its format.
+const OF_DATABASES: &[&str] = &["PG_VERSION", "ibdata1", "WiredTiger", "dump.rdb", "CURRENT", "has-spool"];
+
 /// Names the broker's last registration (`node/last_run.rs`).
 pub const LAST_REGISTRATION: &str = "last.registration";
 
@@ -154,7 +161,7 @@ pub fn has_metadata_again(directory: &Path) {
 }
 
 /// The files and folders that a backup needs beside records and metadata.
-pub const BACKED_UP: &[&str] = &[FILE, FIRST_USERS, REPAIRED, METADATA_LOST, SIBLINGS, "secure"];
+pub const BACKED_UP: &[&str] = &[FILE, FIRST_USERS, REPAIRED, METADATA_LOST, SIBLINGS, MET_BROKERS, "secure"];
 
 /// Says in each log directory which ones the node has: a line with id and path for each. Hidden, so that older versions do not take it for a file of another program.
 const SIBLINGS: &str = ".log.dirs";
@@ -250,14 +257,10 @@ pub fn check_owner(directory: &Path) -> Result<(), MetaError> {
         let entry = entry.map_err(wrong)?;
         let name = entry.file_name().to_string_lossy().into_owned();
         own |= name == OWN;
-        // A broker that was killed while it wrote one of its files leaves a temporary file.
-        match name.strip_suffix(".tmp").unwrap_or(&name) {
-            OWN | FILE | LAST_RUN | LAST_REGISTRATION | REPAIRED | FIRST_USERS | "bootstrap.checkpoint" | "LOCK" => {}
-            FIRST_FEATURES => {}
-            _ if KAFKAS.contains(&name.as_str()) => kafkas = Some(name),
-            // Folders and hidden files may belong to the volume, for example lost+found.
-            _ if !name.starts_with('.') && entry.file_type().is_ok_and(|kind| kind.is_file()) => others = Some(name),
-            _ => {}
+        if KAFKAS.contains(&name.as_str()) {
+            kafkas = Some(name);
+        } else if OF_DATABASES.contains(&name.as_str()) {
+            others = Some(name);
         }
     }
     let path = directory.to_owned();
@@ -464,6 +467,7 @@ mod tests {
         for of_a_killed_broker in [OWN, FILE, LAST_RUN, FIRST_USERS] {
             fs::write(folder.path().join(format!("{of_a_killed_broker}.tmp")), "").unwrap();
         }
+        fs::write(folder.path().join("my-id"), "").unwrap();
         check_owner(folder.path()).unwrap();
         fs::write(folder.path().join("PG_VERSION"), "15").unwrap();
         let message = settle(&directories, 1, None).unwrap_err().to_string();

@@ -96,7 +96,9 @@ fn unknown_name_notice(name: &str, origin: &Origin) -> Option<String> {
         return None;
     }
     if name == "zookeeper.connect" {
-        return Some(format!("{name} ({origin}) is only used to adopt Kafka's log directories"));
+        return Some(format!(
+            "{name} ({origin}) is only used to meet other brokers, and to adopt Kafka's log directories"
+        ));
     }
     let hint = nearest(name).map(|near| format!(", did you mean {near}?")).unwrap_or_default();
     Some(format!("{name} ({origin}) is unknown and ignored{hint}"))

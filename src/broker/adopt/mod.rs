@@ -9,6 +9,7 @@ mod guards;
 pub mod histories;
 mod kraft;
 mod lacks;
+pub mod meeting;
 mod metadata;
 mod plan;
 #[cfg(test)]

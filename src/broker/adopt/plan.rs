@@ -212,7 +212,7 @@ impl Plan {
                 "Kafka's quorum has {voters} voters. Name all of them in controller.quorum.voters or controller.quorum.bootstrap.servers"
             )),
             Source::KRaft | Source::ZooKeeper(_) if named == 0 && !self.other_brokers().is_empty() => Some(format!(
-                "the cluster also has the brokers {}. Give all nodes process.roles, controller.quorum.voters and a listener for controllers (docs/replace-kafka.md)",
+                "the cluster also has the brokers {}. Let them meet at a running ZooKeeper (zookeeper.connect), or give all nodes process.roles, controller.quorum.voters and a listener for controllers (docs/replace-kafka.md)",
                 some_of(self.other_brokers())
             )),
             Source::Folders if !self.is_alone(config) => {
@@ -317,7 +317,7 @@ pub fn check(config: &BrokerConfig, is_whole: bool, say: Say) -> Result<(Vec<Str
         return Ok((lines, true));
     }
     let plan = Plan::new(config, &folders, say)?;
-    let demands = plan.demands(config);
+    let demands = plan.demands(super::meeting::rehearse(config).as_ref().unwrap_or(config));
     let works = plan.obstacles.is_empty() && (demands.is_empty() || !is_whole);
     let mut lines = vec![format!("{}.", plan.origin())];
     let of_demands = if is_whole {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{NodeError, last_run};
+use crate::adopt::meeting::{self, Met, Presence};
 use crate::adopt::{self, AdoptError, Adopted};
 use crate::api::Broker;
 use crate::cluster::MetadataImage;
@@ -20,6 +21,34 @@ async fn blocking<T: Send + 'static>(
 ) -> Result<T, NodeError> {
     let failed = |error| NodeError::Io { what: "adopting Kafka's log directories", source: io::Error::other(error) };
     Ok(tokio::task::spawn_blocking(work).await.map_err(failed)??)
+}
+
+/// This node among the brokers that share its ZooKeeper. It leaves when this is dropped.
+#[derive(Default)]
+pub(super) struct Meeting(Option<Arc<Presence>>);
+
+impl Meeting {
+    pub async fn attend(&mut self, config: Arc<BrokerConfig>) -> Result<Met, NodeError> {
+        let met = blocking(move || meeting::attend(config)).await?;
+        self.0.clone_from(&met.presence);
+        Ok(met)
+    }
+
+    /// Why the node must stop, if that ever happens.
+    pub async fn refused(&self) -> AdoptError {
+        match &self.0 {
+            Some(presence) => presence.refused().await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
+impl Drop for Meeting {
+    fn drop(&mut self) {
+        if let Some(presence) = &self.0 {
+            presence.leave();
+        }
+    }
 }
 
 /// Adopts Kafka's folders at the first start. At later ones, checks that Kafka has not run meanwhile.

@@ -12,6 +12,7 @@ use kafka_protocol::messages::{CreatePartitionsRequest, IncrementalAlterConfigsR
 use kafka_protocol::protocol::StrBytes;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 use thiserror::Error;
 use tracing::{info, warn};
 
@@ -49,6 +50,22 @@ pub(super) fn declared(config: &BrokerConfig) -> Result<Vec<DeclaredTopic>, Conf
         }
     }
     Ok(declared)
+}
+
+/// Brokers that meet at a ZooKeeper join one by one. The first gives the others time, so that new topics get all replicas.
+pub(super) async fn wait_for_brokers(broker: &Broker, declared: &[DeclaredTopic]) {
+    const LIMIT: Duration = Duration::from_secs(10);
+    const PAUSE: Duration = Duration::from_millis(100);
+
+    let lacks_brokers = |wanted: &DeclaredTopic| {
+        let image = broker.cluster.image();
+        let replicas = wanted.replicas.and_then(|replicas| usize::try_from(replicas).ok()).unwrap_or(1);
+        image.topic(&wanted.name).is_none() && image.brokers().count() < replicas
+    };
+    let began = Instant::now();
+    while declared.iter().any(lacks_brokers) && began.elapsed() < LIMIT {
+        tokio::time::sleep(PAUSE).await;
+    }
 }
 
 /// Creates or changes the declared topics. Returns when their partitions have leaders.

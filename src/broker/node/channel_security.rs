@@ -170,6 +170,9 @@ impl ChannelSecurity {
 
     fn keys<'a>(&'a self, config: &'a BrokerConfig, listener: &'a str) -> Keys<'a> {
         static NOTHING: Stored = Stored::new();
+        // Ottla adds this listener by itself, so it must be as closed as the one between brokers.
+        let listener =
+            if listener == crate::adopt::meeting::LISTENER { &config.listeners.inter_broker } else { listener };
         Keys { config, stored: &NOTHING, listener, jaas_file: self.jaas_file.as_deref() }
     }
 

@@ -13,7 +13,7 @@ use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 use super::{NodeError, backups, last_run};
-use crate::adopt::Adopted;
+use crate::adopt::{Adopted, meeting};
 use crate::api::Broker;
 use crate::cluster::decide::features;
 use crate::cluster::decide::losses::Losses;
@@ -275,6 +275,9 @@ pub(super) async fn open_cluster(
 /// Pause between two looks at whether this controller has its vote.
 const VOTE_CHECK: Duration = Duration::from_millis(500);
 
+/// More voters would only slow the quorum down.
+const MAX_MET_VOTERS: usize = 5;
+
 /// The version of AddRaftVoter that a controller sends.
 const ADD_VOTER_VERSION: i16 = 0;
 
@@ -304,6 +307,11 @@ pub(super) async fn seek_vote(broker: Arc<Broker>) {
         else {
             continue;
         };
+        // Nobody has chosen the voters among brokers that met at a ZooKeeper. Two bear no more failures than one.
+        let is_useful = status.voters.len() < MAX_MET_VOTERS && status.voters.len() + status.observers.len() > 2;
+        if !is_useful && config.listeners.get(meeting::LISTENER).is_some() {
+            continue;
+        }
         let request = request.clone().with_voter_directory_id(own.directory_id);
         let Some(answer) = broker.quorum_leader.ask(&request, ADD_VOTER_VERSION, Caller::NODE).await else {
             continue;

@@ -1,11 +1,13 @@
 //! The metadata of a Kafka with ZooKeeper: from ZooKeeper's files, from a running one, or guessed from Kafka's folders.
 
-mod client;
+pub(super) mod client;
 pub mod files;
 mod nodes;
+pub mod stand_in;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use super::metadata::{Metadata, Partition, Topic, derived_id};
 use super::records::KafkaLog;
@@ -18,7 +20,7 @@ use crate::types::BrokerId;
 use crate::types::topic_name::is_internal;
 
 /// The value of `ottla.adopt.zookeeper.connect` that asks nobody.
-const NONE: &str = "none";
+pub(super) const NONE: &str = "none";
 
 const WAYS_OUT: &str = "Let Kafka's ZooKeeper run at zookeeper.connect, with its own image, until Ottla has started once. Or name its dataDir and dataLogDir in ottla.adopt.zookeeper.dirs. \
     If it is lost, ottla.adopt.zookeeper.connect=none adopts the topics without their settings, and without users and ACLs";
@@ -112,10 +114,13 @@ pub(super) fn find(
 }
 
 /// ZooKeeper's container may start at the same time as this one.
-fn patience(config: &BrokerConfig) -> std::time::Duration {
-    let given =
-        config.static_settings().get("zookeeper.connection.timeout.ms").and_then(|ms| ms.trim().parse::<u32>().ok());
-    std::time::Duration::from_millis(given.unwrap_or(30_000).into())
+pub(super) fn patience(config: &BrokerConfig) -> Duration {
+    given_patience(config).unwrap_or(Duration::from_secs(30))
+}
+
+pub(super) fn given_patience(config: &BrokerConfig) -> Option<Duration> {
+    let ms: u32 = config.static_settings().get("zookeeper.connection.timeout.ms")?.trim().parse().ok()?;
+    Some(Duration::from_millis(ms.into()))
 }
 
 /// What the folders of a single broker tell.
