@@ -106,7 +106,7 @@ impl Scrape {
         Some(&mut family.lines)
     }
 
-    pub(super) fn page(mut self) -> String {
+    pub fn page(mut self) -> String {
         let left_out = self.left_out;
         self.set(&table::SERIES_LEFT_OUT, &[], left_out as f64);
         let bytes: usize =

@@ -217,6 +217,18 @@ metrics! {
         "Time that the requests of such clients take, in percent of one thread's time.";
     QUOTA_THROTTLE_TIME, "kafka_server_quota_throttle_time", Gauge, ["resource", "user", "clientid"], NAMES,
         "Milliseconds that such a client was last told to wait; 0 when none was lately.";
+    PRODUCE_QUOTA_BYTE_RATE, "kafka_server_produce_byte_rate", Gauge, ["user", "client_id"], NAMES,
+        "kafka_server_quota_byte_rate of the resource Produce, as Confluent's dashboards name it.";
+    PRODUCE_QUOTA_THROTTLE_TIME, "kafka_server_produce_throttle_time", Gauge, ["user", "client_id"], NAMES,
+        "kafka_server_quota_throttle_time of the resource Produce, as Confluent's dashboards name it.";
+    FETCH_QUOTA_BYTE_RATE, "kafka_server_fetch_byte_rate", Gauge, ["user", "client_id"], NAMES,
+        "kafka_server_quota_byte_rate of the resource Fetch, as Confluent's dashboards name it.";
+    FETCH_QUOTA_THROTTLE_TIME, "kafka_server_fetch_throttle_time", Gauge, ["user", "client_id"], NAMES,
+        "kafka_server_quota_throttle_time of the resource Fetch, as Confluent's dashboards name it.";
+    REQUEST_QUOTA_REQUEST_TIME, "kafka_server_request_request_time", Gauge, ["user", "client_id"], NAMES,
+        "kafka_server_quota_request_time of the resource Request, as Confluent's dashboards name it.";
+    REQUEST_QUOTA_THROTTLE_TIME, "kafka_server_request_throttle_time", Gauge, ["user", "client_id"], NAMES,
+        "kafka_server_quota_throttle_time of the resource Request, as Confluent's dashboards name it.";
     CLIENT_METRICS_INSTANCES, "kafka_server_client_metrics_instance_count", Gauge, [], 1,
         "Clients that asked which metrics they shall push.";
     BROKER_STATE, "kafka_server_kafkaserver_brokerstate", Gauge, [], 1,
@@ -403,6 +415,12 @@ metrics! {
     TRANSACTION_LOAD_TIME_MAX, "kafka_server_transactioncoordinatormetrics_partition_load_time_max"
         | "kafka_server_transaction_coordinator_metrics_partition_load_time_max", Gauge, [], 1,
         "The longest of these times.";
+    TRANSACTIONAL_IDS, "kafka_server_transaction_coordinator_metrics_transactional_id_count", Gauge, [], 1,
+        "Transactional ids that this broker coordinates.";
+    OLDEST_TRANSACTION_MS, "kafka_server_transaction_coordinator_metrics_active_transaction_total_time_max", Gauge, [], 1,
+        "Milliseconds for which the oldest of their transactions has been open.";
+    TRANSACTION_LOG_BYTES, "kafka_server_transaction_coordinator_metrics_partitions_total_size", Gauge, [], 1,
+        "Bytes in the partitions of __transaction_state that this broker leads.";
     UNKNOWN_DESTINATION_QUEUE_SIZE, "kafka_coordinator_transaction_transactionmarkerchannelmanager_unknowndestinationqueuesize", Gauge, [], 1,
         "End markers of transactions that wait until their partition has a leader.";
     LOG_APPEND_RETRY_QUEUE_SIZE, "kafka_coordinator_transaction_transactionmarkerchannelmanager_logappendretryqueuesize", Gauge, [], 1,
@@ -486,9 +504,11 @@ metrics! {
         | "kafka_server_fetchsessioncache_incrementalfetchsessionevictionspersec", Counter, [], 1,
         "Fetch sessions that were removed to make room for others.";
     BROKERS, "kafka_brokers", Gauge, [], 1,
-        "Brokers of the cluster.";
+        "Brokers of the cluster that are not fenced.";
+    MISSING_BROKERS, "ottla_cluster_metrics_missing_brokers", Gauge, [], 1,
+        "On /metrics?cluster=true: brokers that have not answered, so that their offsets and groups are missing.";
     BROKER_INFO, "kafka_broker_info", Gauge, ["id", "address"], NAMES,
-        "1 for each broker.";
+        "1 for each broker that is not fenced.";
     TOPIC_PARTITIONS, "kafka_topic_partitions", Gauge, ["topic"], NAMES,
         "Partitions of a topic.";
     TOPIC_PARTITION_CURRENT_OFFSET, "kafka_topic_partition_current_offset", Gauge, ["topic", "partition"], PARTITIONS,
@@ -589,9 +609,13 @@ metrics! {
         "Subjects of the schema registry that are not deleted. Shown if the topic _schemas exists.";
     REGISTRY_SCHEMAS, "ottla_registry_schemas", Gauge, ["type"], CLOSED,
         "Schema ids in the registry, by format.";
+    REGISTRY_REGISTERED, "kafka_schema_registry_registered_count", Gauge, [], 1,
+        "Schema ids in the registry.";
+    REGISTRY_SCHEMAS_BY_TYPE, "kafka_schema_registry_schemas" | "kafka_schema_registry_schemas_created", Gauge, ["schema_type"], CLOSED,
+        "ottla_registry_schemas, as Confluent's dashboards name it.";
     REGISTRY_REQUESTS, "ottla_registry_requests_total", Counter, ["method", "status"], CLOSED,
         "Requests that the schema registry has answered, by HTTP method and status.";
-    REGISTRY_LEADER, "ottla_registry_leader", Gauge, [], 1,
+    REGISTRY_LEADER, "ottla_registry_leader" | "kafka_schema_registry_master_slave_role", Gauge, [], 1,
         "1 if this node leads the topic _schemas, and so decides the registry's changes.";
     STRAY_PARTITIONS, "ottla_stray_partitions", Gauge, [], 1,
         "Partitions in the log directories whose topic does not exist.";

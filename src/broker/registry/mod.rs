@@ -276,7 +276,18 @@ impl SchemaRegistry {
         scrape.set(&table::REGISTRY_SUBJECTS, &[], state.live_subject_count() as f64);
         for format in Format::ALL {
             scrape.set(&table::REGISTRY_SCHEMAS, &[("type", format.name())], state.id_count(format) as f64);
+            let schema_type = format.name().to_lowercase();
+            scrape.set(
+                &table::REGISTRY_SCHEMAS_BY_TYPE,
+                &[("schema_type", &schema_type)],
+                state.id_count(format) as f64,
+            );
         }
+        scrape.set(
+            &table::REGISTRY_REGISTERED,
+            &[],
+            Format::ALL.into_iter().map(|format| state.id_count(format) as f64).sum(),
+        );
         scrape.set(&table::REGISTRY_LEADER, &[], f64::from(self.led().is_ok()));
     }
 }

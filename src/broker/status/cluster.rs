@@ -67,6 +67,7 @@ pub enum Asker {
 pub(super) enum Subject {
     Why(WhyAsked),
     Lag,
+    Exporter,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -178,6 +179,8 @@ impl Status {
         }
         let is_allowed = match question.asker {
             _ if !is_closed(&self.config) => true,
+            // `/metrics` shows the same names.
+            _ if matches!(question.subject, Subject::Exporter) && !self.config.http_login_required => true,
             Asker::Anybody => false,
             Asker::OnNode => true,
             Asker::User { principal, address } => clients.connect(principal, address).may_describe_cluster().await,
@@ -187,6 +190,7 @@ impl Status {
         }
         let json = match question.subject {
             Subject::Why(asked) => serde_json::to_vec(&self.why(asked).await.map_err(|error| error.to_string())?),
+            Subject::Exporter => serde_json::to_vec(&self.exporter_share().await?),
             Subject::Lag => serde_json::to_vec(&self.lag().await.map_err(|error| error.to_string())?),
         };
         json.map(Bytes::from).map_err(|error| error.to_string())

@@ -21,6 +21,8 @@ use crate::group::share::ShareGroupState;
 use crate::metrics::{Metric, Scrape, table};
 use crate::replica::Partition;
 use crate::store::Health;
+use crate::transaction::state::Phase;
+use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 
 /// A transaction is late if its last record is older than `transaction.max.timeout.ms` and this. Kafka adds the same.
 const LATE_TRANSACTION_MS: i64 = 5 * 60 * 1000;
@@ -98,6 +100,7 @@ pub fn register(broker: &Arc<Broker>, workers: &Arc<Workers>, lags: &Arc<Lags>) 
         groups(&broker, &lags, with_partitions, scrape);
         share_groups(&broker, with_partitions, scrape);
         transactions(&broker, scrape);
+        transactional_ids(&broker, scrape);
         scrape.set(&table::FETCH_SESSIONS, &[], broker.fetch_sessions.len() as f64);
         scrape.set(&table::FETCH_SESSION_PARTITIONS, &[], broker.fetch_sessions.partitions() as f64);
         scrape.set(&table::FETCH_SESSION_EVICTIONS, &[], broker.fetch_sessions.evictions() as f64);
@@ -299,21 +302,15 @@ fn cluster(broker: &Broker, scrape: &mut Scrape) {
     scrape.set(&table::TIMED_OUT_BROKER_HEARTBEAT_COUNT, &[], broker.cluster.timed_out_heartbeats() as f64);
     // Only one broker reports these metrics of kafka_exporter, so that sums over brokers are correct.
     if leads {
-        scrape.set(&table::BROKERS, &[], image.brokers().count() as f64);
+        super::exporter::brokers_and_topics(&image, scrape);
         for known in image.brokers() {
-            let endpoint = known.endpoints.first();
-            let address = endpoint.map_or_else(String::new, |endpoint| format!("{}:{}", endpoint.host, endpoint.port));
             let id = known.id.to_string();
-            scrape.set(&table::BROKER_INFO, &[("id", &id), ("address", &address)], 1.0);
             let state = match (known.fenced, known.in_controlled_shutdown) {
                 (true, _) => 10.0,
                 (false, true) => 20.0,
                 (false, false) => 30.0,
             };
             scrape.set(&table::BROKER_REGISTRATION_STATE, &[("broker", &id)], state);
-        }
-        for topic in image.topics() {
-            scrape.set(&table::TOPIC_PARTITIONS, &[("topic", &topic.name)], f64::from(topic.partition_count()));
         }
     }
     let quorum = broker.cluster.quorum_status();
@@ -372,15 +369,18 @@ fn groups(broker: &Broker, lags: &Lags, with_partitions: bool, scrape: &mut Scra
     let offsets = survey.groups.iter().flat_map(|group| &group.offsets).map(|(_, committed)| committed.len());
     scrape.set(&table::NUM_OFFSETS, &[], offsets.sum::<usize>() as f64);
     for group in &survey.groups {
-        let lag = lag::of(broker, lags, group);
-        let labels: &[(&'static str, &str)] = &[("consumergroup", &lag.group)];
-        scrape.set(&table::CONSUMER_GROUP_MEMBERS, labels, lag.members as f64);
-        if let Some(seconds) = lag.lag_seconds {
-            scrape.set(&table::CONSUMER_GROUP_LAG_SECONDS, labels, seconds as f64);
-        }
-        for topic in &lag.topics {
-            topic_lag(&lag.group, topic, with_partitions, scrape);
-        }
+        group_lag(&lag::of(broker, lags, group), with_partitions, scrape);
+    }
+}
+
+pub(super) fn group_lag(lag: &lag::GroupLag, with_partitions: bool, scrape: &mut Scrape) {
+    let labels: &[(&'static str, &str)] = &[("consumergroup", &lag.group)];
+    scrape.set(&table::CONSUMER_GROUP_MEMBERS, labels, lag.members as f64);
+    if let Some(seconds) = lag.lag_seconds {
+        scrape.set(&table::CONSUMER_GROUP_LAG_SECONDS, labels, seconds as f64);
+    }
+    for topic in &lag.topics {
+        topic_lag(&lag.group, topic, with_partitions, scrape);
     }
 }
 
@@ -393,6 +393,23 @@ fn transactions(broker: &Broker, scrape: &mut Scrape) {
     scrape.set(&table::UNKNOWN_DESTINATION_QUEUE_SIZE, &[], markers.without_leader() as f64);
     scrape.set(&table::LOG_APPEND_RETRY_QUEUE_SIZE, &[], 0.0);
     scrape.set(&table::UNFINISHED_TRANSACTIONS, &[], markers.unfinished().len() as f64);
+}
+
+/// What Confluent's dashboard of the transaction coordinator shows.
+fn transactional_ids(broker: &Broker, scrape: &mut Scrape) {
+    /// A coordinator may wait for its replicas, but a scrape must not.
+    const LIMIT: Duration = Duration::from_millis(200);
+
+    let all = broker.replicas.partitions();
+    let led = all.iter().filter(|one| one.topic()[..] == *TRANSACTION_STATE_TOPIC && one.check_leader(-1).is_ok());
+    scrape.set(&table::TRANSACTION_LOG_BYTES, &[], led.map(|one| one.log().size_bytes()).sum::<u64>() as f64);
+
+    let listing = async { tokio::time::timeout(LIMIT, broker.transactions.list()).await.ok()?.ok() };
+    let Some(ids) = Handle::try_current().ok().and_then(|runtime| runtime.block_on(listing)) else { return };
+    let open = ids.iter().filter(|(_, transaction)| transaction.phase == Phase::Ongoing);
+    let oldest_ms = open.map(|(_, transaction)| broker.clock.wall_ms() - transaction.started_ms).fold(0, i64::max);
+    scrape.set(&table::TRANSACTIONAL_IDS, &[], ids.len() as f64);
+    scrape.set(&table::OLDEST_TRANSACTION_MS, &[], oldest_ms as f64);
 }
 
 /// Kafka's `SharePartitionMetrics` and `ShareCoordinatorMetrics`.

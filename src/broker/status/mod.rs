@@ -5,6 +5,7 @@
 
 pub mod bucket;
 pub mod cluster;
+mod exporter;
 pub mod few_replicas;
 pub mod gauges;
 pub mod health;

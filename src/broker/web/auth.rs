@@ -116,6 +116,7 @@ pub async fn admit(web: Arc<Web>, right: Right, request: Request, next: Next) ->
         }
         Right::Metrics => {
             let asker = monitor(&web, peer, headers, |guard| guard.closes_metrics).await;
+            given.insert(asker.as_ref().map_or(Asker::Anybody, Clone::clone));
             given.insert(asker.map_or_else(|refusal| Names::Hidden { why: refusal.why }, |_| Names::Shown));
             Ok(())
         }

@@ -68,11 +68,25 @@ fn code_of(condition: &Condition) -> StatusCode {
     if condition.is_good() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }
 }
 
-async fn metrics(State(web): State<Arc<Web>>, Extension(names): Extension<Names>) -> Page {
-    let made = web.status.report(move |status| match names {
-        Names::Shown => status.metrics.render(),
-        Names::Hidden { why } => {
-            format!("# Series with names are left out: {why}{}", without_names(&status.metrics.render()))
+async fn metrics(
+    State(web): State<Arc<Web>>,
+    Extension(names): Extension<Names>,
+    Extension(asker): Extension<Asker>,
+    RawQuery(query): RawQuery,
+) -> Page {
+    let mut of_cluster = None;
+    if Query(query).is_for_cluster() {
+        of_cluster = web.status.exporter_page(&asker).await;
+        if of_cluster.is_none() {
+            return web.status.report(readiness).await.map(unavailable);
+        }
+    }
+
+    let made = web.status.report(move |status| {
+        let page = of_cluster.unwrap_or_else(|| status.metrics.render());
+        match names {
+            Names::Shown => page,
+            Names::Hidden { why } => format!("# Series with names are left out: {why}{}", without_names(&page)),
         }
     });
     Ok(response::with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", made.await?))

@@ -144,10 +144,25 @@ impl ClientQuotas {
 
     /// Kafka's metrics of clients that have a quota.
     pub fn collect(&self, scrape: &mut Scrape) {
-        for (used, resource, metric) in [
-            (Used::Produced, "Produce", &table::QUOTA_BYTE_RATE),
-            (Used::Fetched, "Fetch", &table::QUOTA_BYTE_RATE),
-            (Used::Time, "Request", &table::QUOTA_REQUEST_TIME),
+        for (used, resource, metric, [rate, throttle_time]) in [
+            (
+                Used::Produced,
+                "Produce",
+                &table::QUOTA_BYTE_RATE,
+                [&table::PRODUCE_QUOTA_BYTE_RATE, &table::PRODUCE_QUOTA_THROTTLE_TIME],
+            ),
+            (
+                Used::Fetched,
+                "Fetch",
+                &table::QUOTA_BYTE_RATE,
+                [&table::FETCH_QUOTA_BYTE_RATE, &table::FETCH_QUOTA_THROTTLE_TIME],
+            ),
+            (
+                Used::Time,
+                "Request",
+                &table::QUOTA_REQUEST_TIME,
+                [&table::REQUEST_QUOTA_REQUEST_TIME, &table::REQUEST_QUOTA_THROTTLE_TIME],
+            ),
         ] {
             if !self.has(used.key()) {
                 continue;
@@ -161,6 +176,12 @@ impl ClientQuotas {
                     [("resource", resource)].into_iter().chain(names).collect();
                 scrape.set(metric, &labels, shown.rate);
                 scrape.set(&table::QUOTA_THROTTLE_TIME, &labels, f64::from(shown.throttle_time_ms));
+
+                let names = [("user", shown.user), ("client_id", shown.client_id)];
+                let labels: SmallVec<[(&'static str, &str); 2]> =
+                    names.iter().filter_map(|(label, name)| Some((*label, (*name)?))).collect();
+                scrape.set(rate, &labels, shown.rate);
+                scrape.set(throttle_time, &labels, f64::from(shown.throttle_time_ms));
             }
         }
     }
