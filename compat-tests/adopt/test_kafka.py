@@ -101,7 +101,7 @@ if IS_LONG:
             if site.kind.zookeeper:
                 site.start_zookeeper()
             for node in site.nodes:
-                node.changes = {**node.quorum()}
+                node.changes = {}
             with site.ottla():
                 until("all replicas in sync", lambda: content.is_in_sync(site))
                 content.write(site.bootstrap, "again", ["by Ottla"])

@@ -63,6 +63,10 @@ def test_it_logs_in_itself_unless_it_asks_its_callers(tmp_path: pathlib.Path) ->
     with broker:
         with stand_in(tmp_path, keys) as port:
             assert Registry(port).get("/subjects") == []
+        (tmp_path / "jaas").write_text(f"KafkaClient {{ {keys.pop('kafkastore.sasl.jaas.config')} }};")
+        keys["opts"] = f"-Djava.security.auth.login.config={tmp_path}/jaas"
+        with stand_in(tmp_path, keys) as port:
+            assert Registry(port).get("/subjects") == []
         with stand_in(tmp_path, keys | authority.settings("broker") | {"authentication.method": "BASIC"}, "https") as port:
             assert Registry(port, tls=trust).error("GET", "/subjects") == 401
             assert Registry(port, {"Authorization": "Basic " + base64.b64encode(b"alice:b").decode()}, trust).get("/subjects") == []
@@ -72,3 +76,14 @@ def test_it_logs_in_itself_unless_it_asks_its_callers(tmp_path: pathlib.Path) ->
 def test_it_refuses_a_setting_that_it_cannot_honour(broker: Broker, key: str) -> None:
     ran = subprocess.run(START, env=variables({"kafkastore.bootstrap.servers": broker.bootstrap, key: "other"}), capture_output=True, text=True, timeout=60, check=False)
     assert ran.returncode == 2 and next(iter(variables({key: ""}))) in ran.stderr, ran.stderr
+
+
+def test_it_checks_callers_by_its_own_password_file(broker: Broker, tmp_path: pathlib.Path) -> None:
+    (tmp_path / "users").write_text("alice: a,admin\nbob: b,guest\n")
+    (tmp_path / "jaas").write_text(f'Own {{ org.eclipse.jetty.jaas.spi.PropertyFileLoginModule required file="{tmp_path}/users"; }};')
+    keys = {"authentication.method": "BASIC", "authentication.realm": "Own", "authentication.roles": "admin"}
+    keys |= {"kafkastore.bootstrap.servers": broker.bootstrap, "opts": f"-Djava.security.auth.login.config={tmp_path}/jaas"}
+    with stand_in(tmp_path, keys) as port:
+        allowed, *others = (Registry(port, {"Authorization": "Basic " + base64.b64encode(login).decode()}) for login in (b"alice:a", b"alice:b", b"bob:b"))
+        assert "compatibilityLevel" in allowed.get("/config")
+        assert [other.error("GET", "/config") for other in (*others, Registry(port))] == [401] * 3

@@ -331,7 +331,9 @@ impl Formatting<'_> {
 fn metadata_directory(parsed: &Parsed, config: &BrokerConfig) -> Result<(&'static str, Option<Uuid>), Fault> {
     let has_voters = !config.voters.is_empty();
     let initial = parsed.value(INITIAL_CONTROLLERS)?;
-    if has_voters && (parsed.has(STANDALONE) || initial.is_some()) {
+    // Kafka 3's sample file names its only voter, and Kafka 4's does not.
+    let is_sample = parsed.value(CONFIG)?.is_some_and(|path| crate::config::container::is_sample(Path::new(path)));
+    if has_voters && ((parsed.has(STANDALONE) && !is_sample) || initial.is_some()) {
         return Err(Fault::thrown(
             "You cannot specify controller.quorum.voters and format the node with --initial-controllers or --standalone. If you want to use dynamic quorum, \
              please remove controller.quorum.voters and specify controller.quorum.bootstrap.servers instead.",

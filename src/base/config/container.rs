@@ -4,6 +4,7 @@
 //! settings. [`ContainerImage::decide`] finds out whose rules apply.
 
 mod backslashes;
+pub mod compose;
 mod listeners;
 mod secrets;
 mod security;
@@ -311,7 +312,7 @@ impl Reading {
         }
         if !gone.is_empty() {
             self.notices.push(format!(
-                "{}: ignored, because Ottla needs ZooKeeper only to adopt Kafka's data",
+                "{}: Ottla uses only ZooKeeper's address, to meet other brokers and to adopt Kafka's data",
                 gone.join(", ")
             ));
         }
@@ -378,6 +379,13 @@ fn is_secret(name: &str) -> bool {
 pub fn is_for_logins(variable: &str) -> bool {
     let base = variable.strip_suffix("_FILE").unwrap_or(variable);
     java_options::VARIABLES.contains(&base) || SECURITY.contains(&base)
+}
+
+/// Whether this is the image's sample `server.properties`. It serves scripts for all versions of Kafka.
+pub fn is_sample(path: &std::path::Path) -> bool {
+    let head = b"# The configuration of a container without any settings.";
+    // A pipe can be read only once.
+    path.is_file() && std::fs::read(path).is_ok_and(|bytes| bytes.starts_with(head))
 }
 
 /// Whether the broker or a plug-in of Kafka has this key.

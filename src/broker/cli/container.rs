@@ -1,9 +1,11 @@
 //! `ottla container`: called by the start scripts of the container image. It turns environment variables into a properties
 //! file for the broker, as the scripts of Kafka's images do.
 
-use super::{Secure, data_folder, registry_proxy};
-use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known};
+use super::mounts::Mounts;
+use super::{Secure, data_folder, image_guess, registry_proxy, zookeeper};
+use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known, is_sample};
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, kafka_folder};
+use crate::security::tls::ServerTls;
 use clap::Subcommand;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -23,6 +25,11 @@ pub(super) enum ContainerCommand {
         /// Variables to set first, as for `run` of apache/kafka and cp-kafka.
         #[arg(value_name = "VARIABLE=value")]
         variables: Vec<String>,
+    },
+    /// Stand in for ZooKeeper, so that brokers can meet and health checks pass.
+    Zookeeper {
+        #[arg(value_name = "zookeeper.properties")]
+        file: Option<PathBuf>,
     },
     /// Check the environment and write it to a properties file.
     Configure {
@@ -60,12 +67,36 @@ pub(super) fn is_property(variable: &str) -> bool {
     variable.starts_with("KAFKA_") && !is_for_broker && !is_for_logins(variable)
 }
 
-/// Whether the container replaces ZooKeeper, because a user replaced all images in a compose file.
-fn is_for_zookeeper(environment: &BTreeMap<String, String>) -> bool {
-    // ZOOKEEPER_CONNECT tells a broker where ZooKeeper is (debezium/kafka).
-    let names = || environment.keys().filter(|name| *name != "ZOOKEEPER_CONNECT");
-    let any = |prefixes: &[&str]| names().any(|name| prefixes.iter().any(|prefix| name.starts_with(prefix)));
-    any(&["ZOOKEEPER_", "ZOO_", "ALLOW_ANONYMOUS_LOGIN"]) && !is_for_broker(environment)
+/// Where the start scripts write the broker's file. The first is for when the user's own file has the usual place.
+pub(super) const WRITTEN_FILES: [&str; 4] = [
+    "/tmp/kafka-server.properties",
+    "/etc/kafka/kafka.properties",
+    "/opt/bitnami/kafka/config/server.properties",
+    "/opt/kafka/config/server.properties",
+];
+
+/// `/opt/ottla/own-file` in the image knows this line too.
+const WRITTEN_HEAD: &str = "# Written at start, from the container's environment and configuration files.\n";
+
+pub(super) fn is_written(path: &Path) -> bool {
+    fs::read(path).is_ok_and(|bytes| bytes.starts_with(WRITTEN_HEAD.as_bytes()))
+}
+
+fn is_users(path: &str, mounts: &Mounts) -> bool {
+    let path = Path::new(path);
+    path.is_file() && (mounts.has(path) || !(is_written(path) || is_sample(path)))
+}
+
+fn is_ubuntus_file_mounted() -> bool {
+    let path = Path::new("/etc/kafka/server.properties");
+    path.is_file() && !fs::read(path).is_ok_and(|bytes| bytes.starts_with(b"#!/opt/ottla/ubuntu"))
+}
+
+/// Before Kafka 4, the sample `config/server.properties` was for ZooKeeper. Commands for Strimzi's image override it.
+pub(super) fn fitting_sample(file: PathBuf, overrides: &[String]) -> PathBuf {
+    let names_zookeeper = overrides.iter().any(|given| given.starts_with("zookeeper.connect="));
+    let is_unchanged = || fs::read(&file).ok() == fs::read("/etc/kafka/docker/server.properties").ok();
+    if names_zookeeper && is_sample(&file) && is_unchanged() { "/etc/kafka/server.properties".into() } else { file }
 }
 
 pub(super) fn is_for_broker(environment: &BTreeMap<String, String>) -> bool {
@@ -91,16 +122,26 @@ pub(super) fn start(variables: &[String], environment: Vec<(String, String)>) ->
     if registry_proxy::is_wanted(&environment) {
         return registry_proxy::run(&environment).map_err(ContainerError::Registry);
     }
-    if is_for_zookeeper(&environment) {
-        let path = "/usr/bin/zookeeper-server-start";
+
+    let mounts = Mounts::of_this_process();
+    let (image, because) = image_guess::guess(&environment, &mounts, |path| is_users(path, &mounts))?;
+    let is_for_ubuntu = environment.contains_key("ZOOKEEPER_HOST") || is_ubuntus_file_mounted();
+    let other_script = if zookeeper::is_wanted(&environment) || zookeeper::is_named_so(&environment) {
+        Some("/usr/bin/zookeeper-server-start")
+    } else {
+        (is_for_ubuntu
+            && image == ContainerImage::Apache
+            && !Path::new("/mnt/shared/config/server.properties").exists()
+            && !is_for_broker(&environment))
+        .then_some("/opt/ottla/ubuntu")
+    };
+    if let Some(path) = other_script {
         let source = Command::new(path).env_clear().envs(environment).exec();
         return Err(ContainerError::Script { path, source });
     }
-    let (image, because) = ContainerImage::decide(&environment)?;
+
     match because {
-        Some(variable) => {
-            println!("===> Starting by the rules of the {} image, because {variable} is set", image.name())
-        }
+        Some(reason) => println!("===> Starting by the rules of the {} image, because {reason}", image.name()),
         None => println!("===> Starting by the rules of the {} image", image.name()),
     }
     let (path, arguments): (&'static str, &[&str]) = match image {
@@ -141,14 +182,24 @@ pub(super) fn configure(
         None if from_environment.is_empty() => defaults.map_or(Ok(()), |path| settings.load_file(path))?,
         None => {}
     }
+    let may_be_old_bitnami = !environment.iter().any(|(name, _)| name.starts_with("KAFKA_TLS_"));
+    // Older images of Bitnami lay the variables over a file in their own folder. They may be what closes the broker.
+    let is_only_a_base = |path: &Path| {
+        path.starts_with("/opt/bitnami")
+            && (!settings.contains("listeners") || closes_more(&from_environment, &settings))
+    };
     match (image, mounted) {
-        (Some(ContainerImage::Bitnami), Some(path)) => {
+        (Some(ContainerImage::Bitnami), Some(path)) if !is_only_a_base(path) => {
             eprintln!("ottla: {} exists, so environment variables are ignored", path.display());
         }
         _ => settings.load_environment(environment)?,
     }
+    if may_be_old_bitnami && asks_for_certificates_in_vain(&settings) {
+        eprintln!("ottla: the truststore has no password, so TLS clients need no certificate, as in bitnami/kafka 2");
+        settings.set("ssl.client.auth", "none", Origin::Ottla);
+    }
     if let (Some(image), false) = (image, settings.contains("log.dirs") || settings.contains("log.dir")) {
-        data_folder::set_for(image, &mut settings);
+        data_folder::set_for(image, &mut settings, data_folder::User::NewBroker);
     }
     if let (Some((variable, address)), false) = (of_java_agent, settings.contains("metrics.address")) {
         eprintln!("ottla: metrics are served at {address}, the address of Prometheus' Java agent in {variable}");
@@ -172,6 +223,35 @@ pub(super) fn configure(
         let advice = advice(&source, own);
         ContainerError::Output { path: output.to_owned(), source, advice }
     })
+}
+
+/// Whether only the variables ask for authentication, TLS or ACLs.
+fn closes_more(variables: &Settings, file: &Settings) -> bool {
+    let is_closed = |settings: &Settings| {
+        let map = settings.get("listener.security.protocol.map").unwrap_or_default();
+        let mut names = settings.get("listeners").unwrap_or_default().split(',').filter_map(|one| one.split_once(':'));
+        names.any(|(name, _)| {
+            let mapped =
+                map.split(',').filter_map(|entry| entry.split_once(':')).find(|one| one.0.trim() == name.trim());
+            !mapped.map_or(name, |(_, protocol)| protocol).trim().eq_ignore_ascii_case("PLAINTEXT")
+        })
+    };
+    let has_authorizer = |settings: &Settings| settings.contains("authorizer.class.name");
+    !is_closed(file) && (is_closed(variables) || (has_authorizer(variables) && !has_authorizer(file)))
+}
+
+/// Newer images of Bitnami ask all TLS clients for certificates. Those from the time of ZooKeeper leave listeners with
+/// Kafka's own names alone. With a truststore that nobody can read, only they have served clients.
+fn asks_for_certificates_in_vain(settings: &Settings) -> bool {
+    let is_derived = |key: &str| settings.origin(key) == Some(Origin::ContainerImage(ContainerImage::Bitnami));
+    let is_for_old_image = settings.zookeeper_connect().is_some()
+        && is_derived("ssl.client.auth")
+        && is_derived("ssl.truststore.location")
+        && !is_derived("ssl.keystore.location")
+        && !settings.contains("ssl.truststore.password")
+        && settings.get("listeners").is_some_and(|listeners| listeners.contains("SSL://"));
+    let tls = || ServerTls::new(&|key| settings.get(key).map(Into::into));
+    is_for_old_image && tls().is_err_and(|error| error.to_string().contains("needs its password"))
 }
 
 /// What to do if the file cannot be written. `own` is the place for a user's own file.
@@ -209,7 +289,7 @@ fn address_of_java_agent(environment: &[(String, String)]) -> Option<(&'static s
 }
 
 fn write<'a>(output: &Path, entries: impl Iterator<Item = (&'a str, &'a str, Origin)>) -> std::io::Result<()> {
-    let mut text = String::from("# Written at start, from the container's environment and configuration files.\n");
+    let mut text = String::from(WRITTEN_HEAD);
     for (name, value, origin) in entries {
         let _ = writeln!(text, "# {origin}\n{name}={}", escaped(value));
     }
@@ -269,11 +349,12 @@ mod tests {
 
     #[test]
     fn a_zookeeper_is_known_by_its_variables() {
-        let is = |pairs: &[(&str, &str)]| is_for_zookeeper(&variables(pairs).into_iter().collect());
+        let is = |pairs: &[(&str, &str)]| zookeeper::is_wanted(&variables(pairs).into_iter().collect());
         assert!(is(&[("ZOOKEEPER_CLIENT_PORT", "2181"), ("KAFKA_OPTS", "-Dx=y"), ("KAFKA_HOME", "/opt/kafka")]));
         assert!(is(&[("ALLOW_ANONYMOUS_LOGIN", "yes")]));
         assert!(!is(&[("KAFKA_ZOOKEEPER_CONNECT", "z:2181")]) && !is(&[]));
         assert!(!is(&[("ZOOKEEPER_CONNECT", "z:2181"), ("BROKER_ID", "1")]));
+        assert!(!is(&[("ZOOKEEPER_HOST", "z"), ("ZOOKEEPER_PORT", "2181")]));
         assert!(!is(&[("ZOO_LOG", "x"), ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092")]));
     }
 

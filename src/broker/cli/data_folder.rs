@@ -1,40 +1,95 @@
 //! The default data folder: for users by the XDG base directory specification, for containers the volume of the image.
 
-use crate::config::kafka_folder::HOME;
+use super::mounts::Mounts;
+use crate::config::kafka_folder::{HOME, KafkaIdentity, home_of};
 use crate::config::{ContainerImage, Origin, Settings, meta_properties};
+use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 /// The volume of Ottla's image, apache/kafka and cp-kafka.
 const VOLUME: &str = "/var/lib/kafka/data";
-/// Where Kafka's images keep their data. That of wurstmeister has a folder for each host name in /kafka.
-const KAFKAS_PLACES: [&str; 4] = [VOLUME, "/bitnami/kafka/data", "/tmp/kraft-combined-logs", "/tmp/kafka-logs"];
+/// Where the images keep their data. That of wurstmeister has a folder for each host name in /kafka.
+const PLACES: [&str; 6] = [
+    VOLUME,
+    "/bitnami/kafka/data",
+    "/tmp/kraft-combined-logs",
+    "/tmp/kafka-logs",
+    "/var/lib/redpanda/data/ottla",
+    // For a volume at /var/lib/kafka. The image's own volume hides its folder `data`.
+    "/var/lib/kafka/kafka-logs",
+];
+
+/// Who looks for the folder.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum User {
+    /// A folder in which a broker runs cannot be its own.
+    NewBroker,
+    AnyCommand,
+}
 
 /// Sets `log.dirs` in a container that replaces `image`.
-pub(super) fn set_for(image: ContainerImage, settings: &mut Settings) {
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User) {
+    let mounts = Mounts::of_this_process();
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let mut folder = of_image(image, &mount_points(&mounts), &host_name);
-    // The variables do not always tell whose image it was, and a new container has a new host name.
-    if !folder.join(meta_properties::FILE).exists()
-        && last_use(&folder).is_none()
-        && let Some(found) = left_by_kafka()
-    {
-        let path = found.display();
-        eprintln!(
-            "ottla: using {path}, the folder that Kafka used last. Set log.dirs to it before you go back to Kafka"
-        );
-        folder = found;
+    let usual = in_volume(image, &mounts, &host_name, is_writable);
+
+    // An earlier start may have guessed another image, and a new container has a new host name.
+    let folder = if any_last_use(&usual).is_some() { None } else { used_before(settings, &host_name, user) };
+    if let Some(folder) = &folder {
+        let path = folder.display();
+        eprintln!("ottla: using {path}, the folder that was used last. Set log.dirs to it before you go back to Kafka");
+        if mounts.keeps(&usual) && !mounts.keeps(folder) {
+            let usual = usual.display();
+            eprintln!(
+                "ottla: {path} is outside your volume, and ends with this container. Stop it, and copy the files to {usual}"
+            );
+        }
+    }
+
+    let folder = folder.unwrap_or(usual);
+    let unused = places_for(&mounts, &host_name).find(|place| mounts.keeps(place) && !is_writable(place));
+    if let Some(place) = unused.filter(|_| !mounts.keeps(&folder)) {
+        let hint = meta_properties::hint(&std::io::ErrorKind::PermissionDenied.into());
+        eprintln!("ottla: cannot write {}, so the records are outside that volume{hint}", place.display());
     }
     settings.set("log.dirs", folder.to_string_lossy(), Origin::ContainerImage(image));
 }
 
-/// The folder that one of Kafka's images has used last.
-pub(super) fn left_by_kafka() -> Option<PathBuf> {
+fn is_writable(folder: &Path) -> bool {
+    folder.ancestors().find(|path| path.exists()).is_some_and(|path| access(path, Access::WRITE_OK).is_ok())
+}
+
+fn existing_places() -> impl Iterator<Item = PathBuf> {
     let by_host = std::fs::read_dir("/kafka").into_iter().flatten().flatten();
     let by_host = by_host.filter(|entry| entry.file_name().to_string_lossy().starts_with("kafka-logs"));
-    let folders = by_host.map(|entry| entry.path()).chain(KAFKAS_PLACES.map(PathBuf::from));
-    folders.filter_map(|folder| Some((last_use(&folder)?, folder))).max().map(|(_, folder)| folder)
+    by_host.map(|entry| entry.path()).chain(PLACES.map(PathBuf::from))
+}
+
+/// The folder that one of Kafka's images has used last.
+pub(super) fn left_by_kafka() -> Option<PathBuf> {
+    existing_places().filter_map(|folder| Some((last_use(&folder)?, folder))).max().map(|(_, folder)| folder)
+}
+
+/// The folder that this broker has used last, as Kafka or as Ottla.
+fn used_before(settings: &Settings, host_name: &str, user: User) -> Option<PathBuf> {
+    let own_id = settings.get("node.id").or(settings.get("broker.id")).and_then(|id| id.trim().parse::<i32>().ok());
+    // Several brokers can share wurstmeister's volume.
+    let is_of_other_broker = |folder: &PathBuf| {
+        let has_other_id = KafkaIdentity::read(folder).is_ok_and(|found| own_id.is_some_and(|id| id != found.node_id));
+        let is_locked = || std::fs::File::open(home_of(folder).join("LOCK")).is_ok_and(|file| file.try_lock().is_err());
+        let is_of_other_host = folder.starts_with("/kafka") && *folder != of_host(host_name);
+        is_of_other_host && (has_other_id || (user == User::NewBroker && is_locked()))
+    };
+    let own = existing_places().filter(|folder| !is_of_other_broker(folder));
+    own.filter_map(|folder| Some((any_last_use(&folder)?, folder))).max().map(|(_, folder)| folder)
+}
+
+/// `None` if neither Kafka nor Ottla has run in the folder.
+fn any_last_use(folder: &Path) -> Option<SystemTime> {
+    let traces = [meta_properties::OWN, meta_properties::LAST_RUN, meta_properties::QUORUM];
+    let by_ottla = traces.iter().filter_map(|name| folder.join(name).metadata().ok()?.modified().ok());
+    by_ottla.chain(last_use(folder)).max()
 }
 
 /// `None` if Kafka has never run in the folder.
@@ -43,26 +98,32 @@ fn last_use(folder: &Path) -> Option<SystemTime> {
     traces.iter().filter_map(|name| folder.join(name).metadata().ok()?.modified().ok()).max()
 }
 
-/// The data folder in a container that replaces `image`. `mounts` are the container's mount points.
-///
-/// apache/kafka uses one of two folders in `/tmp`. Use one of them only if it is a volume: other data is lost with the
-/// container.
-fn of_image(image: ContainerImage, mounts: &[PathBuf], host_name: &str) -> PathBuf {
-    match image {
-        ContainerImage::Apache => {
-            let below_tmp = ["/tmp/kraft-combined-logs", "/tmp/kafka-logs"].map(PathBuf::from);
-            below_tmp.into_iter().find(|folder| mounts.contains(folder)).unwrap_or_else(|| VOLUME.into())
-        }
-        ContainerImage::Confluent => VOLUME.into(),
-        ContainerImage::Bitnami => "/bitnami/kafka/data".into(),
-        ContainerImage::Wurstmeister => Path::new("/kafka").join(format!("kafka-logs-{host_name}")),
-    }
+fn of_host(host_name: &str) -> PathBuf {
+    Path::new("/kafka").join(format!("kafka-logs-{host_name}"))
 }
 
-/// The mount points in `/proc/self/mountinfo`.
-fn mount_points(text: &str) -> Vec<PathBuf> {
-    let of_line = |line: &str| line.split(' ').nth(4).map(|path| PathBuf::from(path.replace("\\040", " ")));
-    text.lines().filter_map(of_line).collect()
+fn places_for(mounts: &Mounts, host_name: &str) -> impl Iterator<Item = PathBuf> {
+    let by_host = mounts.volumes().filter(|path| path.to_string_lossy().starts_with("/kafka/kafka-logs"));
+    PLACES.map(PathBuf::from).into_iter().chain([of_host(host_name)]).chain(by_host.map(Path::to_owned))
+}
+
+/// The folder of a new broker: that of its image, unless only another image's place is in a volume of the user.
+fn in_volume(image: ContainerImage, mounts: &Mounts, host_name: &str, is_writable: fn(&Path) -> bool) -> PathBuf {
+    let own = match image {
+        // Its folders in /tmp are lost with the container, unless they are volumes.
+        ContainerImage::Apache => ["/tmp/kraft-combined-logs", "/tmp/kafka-logs"]
+            .into_iter()
+            .find(|path| mounts.keeps(path))
+            .unwrap_or(VOLUME)
+            .into(),
+        ContainerImage::Confluent => VOLUME.into(),
+        ContainerImage::Bitnami => "/bitnami/kafka/data".into(),
+        ContainerImage::Wurstmeister => of_host(host_name),
+    };
+    if mounts.keeps(&own) {
+        return own;
+    }
+    places_for(mounts, host_name).find(|place| mounts.keeps(place) && is_writable(place)).unwrap_or(own)
 }
 
 /// `$XDG_DATA_HOME/ottla` or `~/.local/share/ottla`. Relative paths are ignored, as the specification says.
@@ -86,13 +147,18 @@ mod tests {
 
     #[test]
     fn a_containers_data_goes_to_a_volume() {
-        let mounts = mount_points(
-            "1 2 0:1 / / rw - overlay overlay rw\n3 1 8:1 /v/_data /tmp/kafka-logs rw,relatime - ext4 /dev/sda1 rw\n",
-        );
-        assert_eq!(mounts, [PathBuf::from("/"), PathBuf::from("/tmp/kafka-logs")]);
-        assert_eq!(of_image(ContainerImage::Apache, &mounts, "h"), PathBuf::from("/tmp/kafka-logs"));
-        assert_eq!(of_image(ContainerImage::Apache, &[], "h"), PathBuf::from(VOLUME));
-        assert_eq!(of_image(ContainerImage::Wurstmeister, &mounts, "h"), PathBuf::from("/kafka/kafka-logs-h"));
+        for (volume, wanted) in [
+            (VOLUME, VOLUME),
+            ("/tmp/kafka-logs", "/tmp/kafka-logs"),
+            ("/bitnami", "/bitnami/kafka/data"),
+            ("/kafka", "/kafka/kafka-logs-h"),
+            ("/var/lib/kafka", "/var/lib/kafka/kafka-logs"),
+        ] {
+            for image in ContainerImage::ALL {
+                assert_eq!(in_volume(image, &Mounts::with(&[volume]), "h", |_| true), Path::new(wanted), "{image:?}");
+            }
+        }
+        assert_eq!(in_volume(ContainerImage::Apache, &Mounts::with(&["/tmp"]), "h", |_| true), Path::new(VOLUME));
     }
 
     #[test]

@@ -7,15 +7,19 @@ mod bucket;
 mod container;
 mod data_folder;
 mod file_owner;
+mod image_guess;
 mod join;
 mod lost_disk;
+mod mounts;
 mod registry_port;
 pub mod registry_proxy;
+mod registry_users;
 mod secure;
 mod server_start;
 mod store;
 mod volume_owner;
 mod why;
+mod zookeeper;
 
 use crate::config::broker::broker_key;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, docs};
@@ -87,6 +91,12 @@ enum Command {
     Bucket(bucket::BucketCommand),
     /// Check Apache Kafka's log directories before a swap, give them back, or keep them for good.
     Adopt(adopt::Adopt),
+    /// Print an override file that swaps Kafka for Ottla: docker compose config | ottla compose > ottla.yml
+    Compose {
+        /// The name of Ottla's image.
+        #[arg(long, default_value = "ottla")]
+        image: String,
+    },
     /// Measure a broker under load.
     #[command(subcommand)]
     Bench(bench::Workload),
@@ -167,7 +177,7 @@ pub fn run<E: Display>(
         return server_start(version, environment, serve, is_refusal);
     }
     if let Some((tool, arguments)) = tools::called(&words) {
-        return ExitCode::from(tools::run(tool, &arguments, &mut Terminal::standard()));
+        return run_tool(tool, arguments, &environment);
     }
     let mut command = Arguments::command().version(version);
     let matches = command.try_get_matches_from_mut(words);
@@ -192,6 +202,7 @@ pub fn run<E: Display>(
         Some(Command::Man { tool }) => return print_man(tool.as_deref()),
         Some(Command::Adopt(asked)) => return asked.run(environment),
         Some(Command::Bucket(command)) => return command.run(),
+        Some(Command::Compose { image }) => return print_override(&image),
         Some(Command::Why(asked)) => return why::run(&asked),
         Some(Command::Store(command)) => return command.run(|| folders_only(command.config_file(), environment)),
         Some(Command::Bench(workload)) => {
@@ -210,6 +221,19 @@ pub fn run<E: Display>(
         None => (None, arguments.overrides.overrides, Secure::default()),
     };
     serve_with(configuration_of(file, environment, &overrides, secure), serve, is_refusal)
+}
+
+fn run_tool(tool: &'static tools::Tool, arguments: Vec<String>, environment: &[(String, String)]) -> ExitCode {
+    // The image also replaces those of Kafka 2. Elsewhere, the tools are those of Kafka 4.
+    let is_in_container = environment.iter().any(|(name, _)| name == crate::config::container::RULES);
+    let arguments = if is_in_container { zookeeper::to_bootstrap_server(arguments) } else { Ok(arguments) };
+    match arguments {
+        Ok(arguments) => ExitCode::from(tools::run(tool, &arguments, &mut Terminal::standard())),
+        Err(why) => {
+            eprintln!("ottla: {why}");
+            ExitCode::from(FAILED)
+        }
+    }
 }
 
 /// What the user probably meant: a properties file without `serve`, or a configuration key without `--override`.
@@ -284,6 +308,7 @@ fn server_start<E: Display>(
         }
         Err(message) => return refused(format!("{message}\n{}", server_start::USAGE)),
     };
+    let file = container::fitting_sample(file, &overrides);
     environment.retain(|(name, _)| !container::is_property(name));
     serve_with(configuration(Some(file), environment, &overrides), serve, is_refusal)
 }
@@ -291,6 +316,10 @@ fn server_start<E: Display>(
 fn for_container(command: ContainerCommand, environment: Vec<(String, String)>) -> ExitCode {
     let done = match &command {
         ContainerCommand::Start { variables } => container::start(variables, environment).map(|never| match never {}),
+        ContainerCommand::Zookeeper { file } => {
+            let Err(why) = zookeeper::stand_in(file.as_deref(), &environment.into_iter().collect());
+            return refused(why);
+        }
         ContainerCommand::Configure { mounted, defaults, output } => {
             container::configure(mounted.as_deref(), defaults.as_deref(), output, environment)
         }
@@ -354,7 +383,7 @@ fn settings_of(
     }
     if !settings.contains("log.dirs") && !settings.contains("log.dir") {
         match (settings.container_image(), data_folder) {
-            (Some(image), _) => data_folder::set_for(image, &mut settings),
+            (Some(image), _) => data_folder::set_for(image, &mut settings, data_folder::User::AnyCommand),
             (None, Some(folder)) => settings.set("log.dirs", folder.to_string_lossy(), Origin::Ottla),
             (None, None) => {
                 let message =
@@ -397,6 +426,21 @@ fn print(text: &str) -> ExitCode {
             eprintln!("ottla: {error}");
             ExitCode::from(FAILED)
         }
+    }
+}
+
+fn print_override(image: &str) -> ExitCode {
+    if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
+        return refused("write: docker compose config | ottla compose > ottla.yml");
+    }
+
+    let text = std::io::read_to_string(std::io::stdin()).map_err(|error| format!("standard input: {error}"));
+    match text.and_then(|text| crate::config::container::compose::override_for(&text, image)) {
+        Ok(made) => {
+            made.notes.iter().for_each(|note| eprintln!("{note}"));
+            print(&made.yaml)
+        }
+        Err(why) => refused(why),
     }
 }
 

@@ -2,7 +2,7 @@
 //! passes each request on to a broker. It stores nothing.
 
 use axum::body::Body;
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,6 +21,8 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
+use super::registry_users::Users;
+use crate::config::java_options;
 use crate::config::listener::{HostPort, SecurityProtocol, parse_host_port};
 use crate::security::dial::Dialer;
 use crate::security::sasl::jaas;
@@ -63,14 +65,18 @@ pub(super) fn run(environment: &Environment) -> Result<Infallible, String> {
 
 struct Proxy {
     listeners: Vec<(HostPort, Option<Arc<ServerTls>>)>,
-    brokers: Vec<HostPort>,
+    brokers: arc_swap::ArcSwap<Vec<HostPort>>,
+    /// Where the brokers meet, if no variable names them.
+    zookeeper: Option<Arc<str>>,
+    protocol: SecurityProtocol,
     /// The broker to ask first, as an index that wraps around.
     preferred: AtomicUsize,
     dialer: Dialer,
     /// How the replaced registry logged in to Kafka.
     own_login: Option<HeaderValue>,
-    /// Whether it asked its callers for a login. Then the broker checks theirs.
+    /// Whether it asked its callers for a login. The broker checks those who are not among `users`.
     asks_callers: bool,
+    users: Option<Users>,
     compatibility: Option<String>,
 }
 
@@ -85,27 +91,45 @@ impl Proxy {
                 "{PREFIX}KAFKASTORE_TOPIC is {topic}, but Ottla keeps schemas in _schemas. Copy the topic's records there and remove the variable, or keep Confluent's image for this service"
             ));
         }
-        let brokers = of_store("bootstrap.servers").ok_or(format!("set {BROKERS} to the address of a broker"))?;
-        let brokers = brokers.split(',').map(|entry| parse_host_port(BROKERS, entry.trim()));
+        let brokers = of_store("bootstrap.servers");
+        let zookeeper = of_store("connection.url").filter(|_| brokers.is_none());
+        if brokers.is_none() && zookeeper.is_none() {
+            return Err(format!("set {BROKERS} to the address of a broker"));
+        }
         let protocol = of_store("security.protocol").unwrap_or_else(|| "PLAINTEXT".into());
         let protocol = SecurityProtocol::of(&protocol, "kafkastore.security.protocol").map_err(text)?;
         let asks_callers = key("authentication.method").is_some_and(|method| !method.eq_ignore_ascii_case("NONE"));
-        if asks_callers && !protocol.has_login() {
+        let users = match own_users(environment, &key) {
+            _ if !asks_callers => None,
+            Err(why) if protocol.has_login() => {
+                eprintln!("ottla: only the broker's users can log in: {why}");
+                None
+            }
+            users => users?,
+        };
+        if asks_callers && users.is_none() && !protocol.has_login() {
             return Err(format!(
-                "{PREFIX}AUTHENTICATION_METHOD asks for logins. Ottla's registry takes the broker's users, so name a listener with SASL in {BROKERS} and {PREFIX}KAFKASTORE_SECURITY_PROTOCOL"
+                "{PREFIX}AUTHENTICATION_METHOD asks for logins. Name a JAAS file with a PropertyFileLoginModule in {PREFIX}OPTS, and its section in {PREFIX}AUTHENTICATION_REALM. For the broker's users, name a listener with SASL in {BROKERS} and {PREFIX}KAFKASTORE_SECURITY_PROTOCOL"
             ));
         }
         let transport = if protocol.is_encrypted() { SecurityProtocol::Ssl } else { SecurityProtocol::Plaintext };
-        let own_login = of_store(jaas::CONFIG_KEY).and_then(|config| jaas::user_and_password(&config));
+        let own_login = match of_store(jaas::CONFIG_KEY) {
+            None if protocol.has_login() => jaas_section(environment, jaas::CLIENT_SECTION)?,
+            given => given,
+        };
+        let own_login = own_login.and_then(|config| jaas::user_and_password(&config));
         let own_login = own_login.map(|(user, password)| STANDARD.encode(format!("{user}:{password}")));
         let listeners = key("listeners").unwrap_or_else(|| "http://0.0.0.0:8081".into());
         Ok(Self {
             listeners: listeners.split(',').map(|url| listener(url.trim(), &key)).collect::<Result<_, _>>()?,
-            brokers: brokers.collect::<Result<_, _>>().map_err(text)?,
+            brokers: Arc::new(brokers.as_deref().map(addresses).transpose()?.unwrap_or_default()).into(),
+            zookeeper,
+            protocol,
             preferred: AtomicUsize::new(0),
             dialer: Dialer::new(transport, &of_store).map_err(text)?,
             own_login: own_login.and_then(|login| format!("Basic {login}").parse().ok()),
             asks_callers,
+            users,
             compatibility: (key("schema.compatibility.level").or_else(|| key("avro.compatibility.level")))
                 .map(|level| level.to_uppercase()),
         })
@@ -186,8 +210,16 @@ impl Proxy {
     }
 
     async fn answer(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Body>, axum::http::Error> {
-        if !self.asks_callers {
+        let is_own_user = self.users.as_ref().is_some_and(|users| users.admit(request.headers().get(AUTHORIZATION)));
+        if is_own_user {
+            request.headers_mut().remove(AUTHORIZATION);
+        }
+        if is_own_user || !self.asks_callers {
             self.log_in(&mut request);
+        } else if !self.protocol.has_login() {
+            let response = Response::builder().status(StatusCode::UNAUTHORIZED).header(CONTENT_TYPE, MEDIA_TYPE);
+            let body = json!({ "error_code": 401, "message": "Unauthorized" });
+            return response.header(WWW_AUTHENTICATE, "Basic realm=\"Ottla\"").body(Body::from(body.to_string()));
         }
         self.pass_on(request).await.or_else(|why| {
             let response = Response::builder().status(StatusCode::INTERNAL_SERVER_ERROR);
@@ -200,8 +232,9 @@ impl Proxy {
     async fn pass_on(&self, mut request: Request<Body>) -> Result<Response<Body>, String> {
         request.headers_mut().insert(REGISTRY_ONLY, HeaderValue::from_static("true"));
         let first = self.preferred.load(Ordering::Relaxed);
-        let mut why = String::new();
-        for (index, broker) in self.brokers.iter().enumerate().cycle().skip(first).take(self.brokers.len()) {
+        let mut why = "no broker is known yet".to_owned();
+        let brokers = self.brokers.load_full();
+        for (index, broker) in brokers.iter().enumerate().cycle().skip(first).take(brokers.len()) {
             let failed = |error: io::Error| {
                 self.preferred.store(index + 1, Ordering::Relaxed);
                 format!("no Ottla broker answers at {}:{}: {error}", broker.host, broker.port)
@@ -211,8 +244,42 @@ impl Proxy {
                 Err(error) => why = failed(error),
             }
         }
+        self.find_brokers().await?;
         Err(why)
     }
+
+    /// Asks ZooKeeper, for the next request.
+    async fn find_brokers(&self) -> Result<(), String> {
+        let Some(connect) = self.zookeeper.clone() else { return Ok(()) };
+        let protocol = self.protocol;
+        let found = tokio::task::spawn_blocking(move || super::zookeeper::brokers(&connect, protocol)).await;
+        let found = found.map_err(text)?.map_err(|why| format!("{why}. {BROKERS} needs no ZooKeeper"))?;
+        self.brokers.store(Arc::new(addresses(&found)?));
+        Ok(())
+    }
+}
+
+fn addresses(list: &str) -> Result<Vec<HostPort>, String> {
+    list.split(',').map(|entry| parse_host_port(BROKERS, entry.trim()).map_err(text)).collect()
+}
+
+/// A section of the JAAS file that the options for Java name.
+fn jaas_section(environment: &Environment, name: &str) -> Result<Option<Arc<str>>, String> {
+    let variables = ["SCHEMA_REGISTRY_OPTS", "SCHEMA_REGISTRY_JMX_OPTS", "JAVA_TOOL_OPTIONS", "KAFKA_OPTS"];
+    let mut all = variables.into_iter().filter_map(|variable| environment.get(variable));
+    let Some((path, options)) = all.find_map(|options| Some((java_options::jaas_file(options)?, options))) else {
+        return Ok(None);
+    };
+
+    let file = crate::config::text::read(&path);
+    let file = file.map_err(|error| format!("cannot read the JAAS file {}: {error}", path.display()))?;
+    jaas::section(&file, &[name], &|key| java_options::system_property(options, key).map(Arc::from)).map_err(text)
+}
+
+fn own_users(environment: &Environment, key: &dyn Fn(&str) -> Option<Arc<str>>) -> Result<Option<Users>, String> {
+    let Some(realm) = key("authentication.realm") else { return Ok(None) };
+    let Some(section) = jaas_section(environment, &realm)? else { return Ok(None) };
+    Users::of_section(&section, key("authentication.roles").as_deref().unwrap_or("*"))
 }
 
 async fn exchange(stream: crate::security::dial::Stream, request: Request<Body>) -> io::Result<Response<Body>> {

@@ -25,7 +25,12 @@ const CAP_SETUID: u32 = 1 << 7;
 const FOLDER_VARIABLES: [&str; 5] =
     ["KAFKA_LOG_DIRS", "KAFKA_LOG_DIR", "KAFKA_LOGS_DIRS", "KAFKA_CFG_LOG_DIRS", "KAFKA_CFG_LOG_DIR"];
 /// Where users of apache/kafka and bitnami put their own settings.
-const MOUNTED_FILES: [&str; 2] = ["/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties"];
+const MOUNTED_FILES: [&str; 4] = [
+    "/opt/bitnami/kafka/config/server.properties",
+    "/opt/kafka/config/server.properties",
+    "/mnt/shared/config/server.properties",
+    "/bitnami/kafka/config/server.properties",
+];
 /// Enough for any meta.properties.
 const MOST_READ_BYTES: u64 = 4096;
 /// Set for the process without the capability. A sandbox that grants it again must not cause an endless loop.

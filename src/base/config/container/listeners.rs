@@ -54,7 +54,7 @@ pub(super) fn of_hosts_and_ports(reading: &mut Reading) -> Result<(), ConfigErro
     let has_listeners = reading.get("KAFKA_LISTENERS").is_some();
     let has_advertised = reading.get("KAFKA_ADVERTISED_LISTENERS").is_some();
     // The image ignores these variables if listeners are given.
-    if !is_any_given || (has_listeners && has_advertised) {
+    if !is_any_given || has_advertised {
         return Ok(());
     }
     let origin = |variable: &str| Origin::Environment(variable.to_owned());
@@ -86,7 +86,7 @@ pub(super) fn of_hosts_and_ports(reading: &mut Reading) -> Result<(), ConfigErro
     if !has_listeners {
         reading.properties.insert("listeners".into(), (listeners.join(","), origin("KAFKA_PORT")));
     }
-    if !has_advertised && !advertised.is_empty() {
+    if !advertised.is_empty() {
         let value = (advertised.join(","), origin("KAFKA_ADVERTISED_HOST_NAME"));
         reading.properties.insert("advertised.listeners".into(), value);
     }
