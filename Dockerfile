@@ -25,10 +25,10 @@ COPY ottla /ottla
 FROM ${BINARY} AS binary
 
 FROM ${RUNTIME_IMAGE}
-# curl, nc and netstat are for users' health checks. bash, sed, awk and hostname are in the base image.
+# curl, nc, netstat and pgrep are for users' health checks. bash, sed, awk and hostname are in the base image.
 # ca-certificates is for a bucket in a cloud.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends ca-certificates curl libcap2-bin netcat-openbsd net-tools \
+    && apt-get install -y --no-install-recommends ca-certificates curl libcap2-bin netcat-openbsd net-tools procps \
     && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/*
 
 COPY deploy/image/rootfs /
@@ -40,7 +40,9 @@ RUN --mount=from=binary,source=/ottla,target=/tmp/ottla install /tmp/ottla /usr/
 # This script makes a link for each tool that the binary contains.
 RUN /tmp/setup && rm /tmp/setup
 
-ENV OTTLA_IMAGE=auto \
+# Whose rules apply: apache, confluent, bitnami or wurstmeister. With auto, each container finds out.
+ARG RULES=auto
+ENV OTTLA_IMAGE=${RULES} \
     KAFKA_HOME=/opt/kafka \
     PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin
 EXPOSE 9092

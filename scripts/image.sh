@@ -5,6 +5,8 @@
 #   scripts/image.sh -t NAME           builds it under another name
 #   scripts/image.sh --measure [-t NAME]   builds nothing: prints the size, and for five starts the time until the broker is ready
 #   OTTLA_BIN=path scripts/image.sh    uses this binary
+#
+# It also makes a tag for each image that Ottla replaces: ottla:confluent, or ottla:1.0-confluent for -t ottla:1.0.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$ROOT"
@@ -66,4 +68,9 @@ cp -a Dockerfile .dockerignore "$CONTEXT"
 cp -a deploy/image "$CONTEXT/deploy/image"
 strip -o "$CONTEXT/ottla" "$BINARY" 2>/dev/null || cp "$BINARY" "$CONTEXT/ottla"
 DOCKER_BUILDKIT=1 "$ENGINE" build --quiet --build-arg BINARY=given -t "$NAME" "$CONTEXT" >/dev/null
+PREFIX="${NAME%:latest}"
+if [[ "${PREFIX##*/}" = *:* ]]; then PREFIX+=-; else PREFIX+=:; fi
+for rules in apache confluent bitnami wurstmeister; do
+    DOCKER_BUILDKIT=1 "$ENGINE" build --quiet --build-arg BINARY=given --build-arg "RULES=$rules" -t "$PREFIX$rules" "$CONTEXT" >/dev/null
+done
 print_size

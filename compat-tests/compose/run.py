@@ -128,8 +128,13 @@ class Project:
         self.folder = tempfile.TemporaryDirectory()
         self.changed = pathlib.Path(self.folder.name) / "docker-compose.yml"
         self.changed.write_text(self.file.read_text().replace("image: example/application", f"image: {APPLICATION}"))
-        if self.replaces:
+        if self.replaces == "override":
+            typed = documented_command("docker compose config").replace("docker compose", " ".join(self.command))
+            subprocess.run(typed, shell=True, check=True, cwd=self.folder.name)
+            self.changed.write_text(self.run("--file", f"{self.folder.name}/ottla.yml", "config"))
+        elif self.replaces:
             subprocess.run(documented_command("sed "), shell=True, check=True, cwd=self.folder.name)
+        if self.replaces:
             # ZooKeeper's images cannot be pulled everywhere, and a new broker needs none.
             self.changed.write_text(re.sub(r"image: \S*zookeeper\S*", f"image: {IMAGE}", self.changed.read_text()))
         if docker("ps", "--all", "--quiet", self.filter) or docker("volume", "ls", "--quiet", self.filter):
@@ -519,6 +524,34 @@ def check_registry(command):
                 raise Broken(f"{address} has the subjects {found}")
 
 
+def check_untidy(command: list[str]) -> None:
+    """Swaps with `ottla compose`. Topics survive new containers, and a mounted file closes its broker."""
+    login = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="app" password="placeholder";'
+    as_chart = f""". /opt/bitnami/scripts/libkafka.sh; retry_while 'pgrep -f kafka-server-star[t]'; wait-for-port --timeout=60 9092
+        kafka_common_conf_set /tmp/c security.protocol SASL_PLAINTEXT; kafka_common_conf_set /tmp/c sasl.mechanism PLAIN
+        kafka_common_conf_set /tmp/c sasl.jaas.config '{login}'; replace_in_file /tmp/c placeholder secret
+        kafka-topics.sh --bootstrap-server localhost:9092 --command-config /tmp/c --list"""
+    scripts = {
+        "leftover": "kafka-topics --zookeeper zookeeper:2181/leftover --create --topic kept; cub sr-ready registry 8081 60",
+        "hintless": "kafka-topics.sh --zookeeper zookeeper:2181/hintless --create --topic kept",
+        "closed": as_chart,
+        "redpanda": "rpk cluster info; rpk cluster health; rpk topic create kept -p 2; cub sr-ready localhost 18081 60",
+        "strimzi": "ub kafka-ready 1 60 -b ubuntu:9092",
+        "ubuntu": "cub kafka-ready 1 60 -z zookeeper:2181/strimzi",
+    }
+    with Project(command, "untidy", replaces="override") as project:
+        for service, script in scripts.items():
+            wait_started(project.container(service), 1)
+            docker("exec", project.container(service), "bash", "-ec", script)
+
+        keeping = ["leftover", "hintless", "redpanda"]
+        project.run("rm", "--stop", "--force", "-v", *keeping)
+        project.run("up", "--detach", *keeping)
+        for service in keeping:
+            wait_started(project.container(service), 1)
+            docker("exec", project.container(service), "kafka-topics", "--bootstrap-server", "localhost:9092", "--describe", "--topic", "kept")
+
+
 def check_swap(command, name):
     swapping.build(name)
     with Project(command, f"swap/{name}", replaces=False) as project:
@@ -622,7 +655,7 @@ def check_ports():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, bucket, swap-IMAGE")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, bucket, swap-IMAGE")
     wanted = parser.parse_args().names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
@@ -632,7 +665,7 @@ def main():
     checks = {name: lambda name=name: check_file(command, name) for name in FILES}
     checks |= {name: lambda name=name: check_secure(command, name) for name in SECURE}
     checks |= {name: lambda name=name: check_cluster(command, name) for name in CLUSTERS}
-    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users, "registry": check_registry}.items():
+    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users, "registry": check_registry, "untidy": check_untidy}.items():
         checks[name] = lambda check=check: check(command)
     if shutil.which("minio"):
         checks["bucket"] = lambda: check_bucket(command)

@@ -26,9 +26,11 @@ if [[ -n "$BROKER_ID_COMMAND" && -z "$KAFKA_BROKER_ID" ]]; then
   KAFKA_BROKER_ID="$(eval "$BROKER_ID_COMMAND")"
   export KAFKA_BROKER_ID
 fi
-ottla container configure --output "$KAFKA_HOME/config/server.properties" || exit
+. /opt/ottla/own-file
+file="$KAFKA_HOME/config/server.properties"
+ottla container configure --mounted "$(ottla_mounted_file /mnt/shared/config/server.properties "$file")" --output "$(ottla_broker_file "$file")" || exit
 if [[ -n "$CUSTOM_INIT_SCRIPT" ]]; then
   eval "$CUSTOM_INIT_SCRIPT"
 fi
 OTTLA_INITDB_VOLUME=/kafka . /opt/ottla/initdb || exit
-exec "$KAFKA_HOME/bin/kafka-server-start.sh" "$KAFKA_HOME/config/server.properties"
+exec "$KAFKA_HOME/bin/kafka-server-start.sh" "$(ottla_started_file "$KAFKA_HOME/config/server.properties")"

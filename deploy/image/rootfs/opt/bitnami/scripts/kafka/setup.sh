@@ -11,5 +11,8 @@ for name in NODE_ID BROKER_ID CONTROLLER_QUORUM_VOTERS; do
     export "KAFKA_CFG_$name=$(eval "${!command}")"
   fi
 done
-ottla container configure --mounted "$KAFKA_MOUNTED_CONF_DIR/server.properties" --output "$KAFKA_CONF_FILE"
+. /opt/ottla/own-file
+ottla container configure \
+  --mounted "$(ottla_mounted_file "$KAFKA_MOUNTED_CONF_DIR/server.properties" "$KAFKA_CONF_FILE" "$KAFKA_BASE_DIR/conf/server.properties")" \
+  --output "$(ottla_broker_file "$KAFKA_CONF_FILE")"
 OTTLA_INITDB_VOLUME="$KAFKA_VOLUME_DIR" . /opt/ottla/initdb
