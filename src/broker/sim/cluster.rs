@@ -8,6 +8,7 @@
 
 mod archives;
 mod damage;
+mod divergence;
 mod faults;
 mod full_disks;
 mod late_brokers;

@@ -198,7 +198,7 @@ async fn load_chunk(
     if from_offset >= end_offset {
         return Ok(LoadChunk::default());
     }
-    if partition.checked_end(end_offset) < end_offset {
+    if partition.checked_end(from_offset..end_offset) < end_offset {
         return Err(LoadError::Damaged("other replicas are asked for the records that a repair has removed".into()));
     }
     let mut range =

@@ -297,7 +297,7 @@ impl ShareLeaders {
                 }
                 delivery.next_offset()
             };
-            let end_offset = led.partition.checked_end(led.end_offset(limits));
+            let end_offset = led.partition.checked_end(from_offset..led.end_offset(limits));
             let max_bytes = max_bytes.min(led.bytes_for(wish.max_records));
             let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: memory_bytes };
             let Archived { records, aborted } = match led.partition.read_anywhere(&range, limits.read_committed).await {

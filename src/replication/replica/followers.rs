@@ -31,6 +31,8 @@ struct Follower {
     caught_up_at: Option<Instant>,
     /// When its last fetch came, and where the leader's log ended then.
     last_fetch: Option<(Instant, i64)>,
+    /// It has all its records from this leader, and has not been in sync with them yet.
+    is_new_copy: bool,
 }
 
 impl Follower {
@@ -42,6 +44,7 @@ impl Follower {
             log_start_offset: UNKNOWN,
             caught_up_at,
             last_fetch: None,
+            is_new_copy: false,
         }
     }
 }
@@ -201,6 +204,11 @@ impl Followers {
         self.isr.contains(&id)
     }
 
+    /// Whether the follower has begun with an empty log at this leader, and is still catching up.
+    pub fn is_new_copy(&self, id: BrokerId) -> bool {
+        self.followers.iter().any(|follower| follower.id == id && follower.is_new_copy)
+    }
+
     pub fn contains(&self, id: BrokerId) -> bool {
         self.followers.iter().any(|follower| follower.id == id)
     }
@@ -215,6 +223,8 @@ impl Followers {
         follower.end_offset = fetch.fetch_offset;
         follower.broker_epoch = fetch.broker_epoch;
         follower.log_start_offset = fetch.log_start_offset;
+        let is_empty = fetch.fetch_offset <= fetch.log_start_offset;
+        follower.is_new_copy = is_empty || (follower.is_new_copy && !self.isr.contains(&follower.id));
         if is_absent {
             return;
         }

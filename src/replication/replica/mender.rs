@@ -249,6 +249,9 @@ impl<'a> Attempt<'a> {
                 (Outcome::Lost, Some(error)) => {
                     error!(%topic, partition = index, from, to, %error, "no replica has these damaged records; to go on without them, stop one of the brokers and run `ottla store repair`");
                 }
+                (Outcome::Hole { is_skippable }, _) => {
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, consumers_wait = !is_skippable, "a repair has removed records that a replica may have which does not answer; start its broker, or give the records up with `ottla cluster unregister` if it is gone for good");
+                }
                 (Outcome::Awaited, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer");
                 }
@@ -294,16 +297,29 @@ impl<'a> Attempt<'a> {
         let is_final = |(id, answer): &(BrokerId, Answer)| {
             *answer == Answer::Whole && (is_leader(*id) || all_have_answered || self.is_compacted)
         };
-        let is_last = self.state.leader == self.replicator.replicas.broker_id()
-            && !self.others.iter().any(|id| is_counted_on(&self.state, *id));
         Ok(match is_damaged {
             _ if answers.iter().any(is_final) => Outcome::Done,
             // People have agreed to lose these records.
-            false if all_have_answered || is_last => Outcome::Done,
+            false if all_have_answered => Outcome::Done,
+            false => self.unfilled_hole(&answers),
             // Records that are not committed go when another replica leads.
             true if all_have_answered && patch.offsets.end <= self.partition.high_watermark() => Outcome::Lost,
             _ => Outcome::Awaited,
         })
+    }
+
+    /// The outcome for a hole that a silent replica may be able to fill.
+    fn unfilled_hole(&self, answers: &[(BrokerId, Answer)]) -> Outcome {
+        let is_last = self.state.leader == self.replicator.replicas.broker_id()
+            && !self.others.iter().any(|id| is_counted_on(&self.state, *id));
+        #[cfg(any(test, feature = "testing"))]
+        if is_last && crate::sim::old_bugs::OldBug::ForgottenHoles.is_back() {
+            return Outcome::Done;
+        }
+
+        let image = self.replicator.cluster.image();
+        let may_answer_soon = answers.iter().any(|(id, answer)| *answer == Answer::Silent && image.is_active(*id));
+        Outcome::Hole { is_skippable: is_last && !may_answer_soon }
     }
 
     /// Adds what one replica has to the patch.

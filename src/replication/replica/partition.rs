@@ -17,6 +17,7 @@ mod replication;
 mod space;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod transactions;
 
 use damage::Gap;

@@ -239,6 +239,7 @@ impl History {
             now_ms: self.now_ms,
             delete_retention_ms: DELETE_RETENTION_MS,
             // Half of the time there are more keys than room.
+            keeps_tombstones: false,
             key_bytes: KEY_BYTES * if self.random.once_in(2) { 4 } else { 1000 },
             load_factor: 0.9,
             truncations: 0,
@@ -414,6 +415,7 @@ fn a_truncated_part_must_be_compacted_again() {
         cleanable_end: end,
         now_ms: 0,
         delete_retention_ms: 0,
+        keeps_tombstones: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: 0,
@@ -454,6 +456,7 @@ fn runs_that_were_joined_on_disk_but_not_in_memory_are_compacted() {
         cleanable_end: end,
         now_ms: history.now_ms,
         delete_retention_ms: DELETE_RETENTION_MS,
+        keeps_tombstones: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: 0,

@@ -12,6 +12,16 @@ pub enum OldBug {
     CopiesCount,
     /// After a power failure of all machines, the last leader led, even if another replica had more on its disk.
     LastLeaderLeads,
+    /// Compaction removed the first batch of a leader epoch, so a copy of the log did not know where the epoch began.
+    LateEpochStarts,
+    /// Compaction removed tombstones and markers that an offline replica did not have.
+    EarlyTombstoneRemoval,
+    /// A replica from an old backup kept records whose tombstones the others had removed since.
+    MissedTombstones,
+    /// After an unclean election, the leader forgot the hole of a repair, although offline replicas had the records.
+    ForgottenHoles,
+    /// Readers skipped the hole of a repair while a replica that had the records did not answer.
+    SkippedHoles,
     /// A batch that came after the end of its transaction was taken, and opened one that nobody ended (KAFKA-14884).
     LateBatches,
     /// A marker that was sent again was refused, so its transaction was never complete (KAFKA-19999).

@@ -90,7 +90,7 @@ impl Chunk {
         max_bytes: usize,
         patience: Patience,
     ) -> Result<Self, Fault> {
-        if wanted.end > partition.checked_end(partition.high_watermark()) {
+        if wanted.end > partition.checked_end(wanted.start..partition.high_watermark()) {
             return Err(failed(format!("its leader cannot serve the offsets up to {} now", wanted.end)));
         }
         // Before the read: all transactions below the stable offset have ended.

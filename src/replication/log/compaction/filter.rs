@@ -7,6 +7,7 @@ use std::collections::HashMap;
 
 use super::key_map::KeyMap;
 use super::markers::Markers;
+use crate::log::epochs::EpochEntry;
 use crate::protocol::batch_builder;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::{BatchHeader, BatchView};
@@ -34,6 +35,10 @@ pub struct Filter<'a> {
     pub last_writes: &'a LastWrites,
     pub now_ms: i64,
     pub delete_retention_ms: i64,
+    /// See [`super::pass::Order::keeps_tombstones`].
+    pub keeps_tombstones: bool,
+    /// The leader epochs of the log, in order.
+    pub epochs: &'a [EpochEntry],
 }
 
 /// What is left of a batch.
@@ -77,13 +82,27 @@ impl Filter<'_> {
         Fate {
             drops_records: is_aborted || (marks_nothing && self.is_over(header)),
             marks_nothing,
-            keeps_header: self.is_last_write(header) || header.last_offset() + 1 == self.cleanable_end,
+            keeps_header: self.is_last_write(header)
+                || self.begins_epoch(header)
+                || header.last_offset() + 1 == self.cleanable_end,
         }
     }
 
     /// Whether the tombstones and markers of a batch may go (KIP-534).
-    fn is_over(&self, header: &BatchHeader) -> bool {
-        header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
+    pub(super) fn is_over(&self, header: &BatchHeader) -> bool {
+        !self.keeps_tombstones && header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
+    }
+
+    /// Whether a follower needs this batch to know where the leader epoch before it ended. Without it, that follower
+    /// would later, as leader, let an old leader keep records there that were never committed.
+    fn begins_epoch(&self, header: &BatchHeader) -> bool {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::LateEpochStarts.is_back() {
+            return false;
+        }
+
+        let next = self.epochs.partition_point(|entry| entry.start_offset < header.base_offset);
+        self.epochs.get(next).is_some_and(|entry| entry.epoch > 0 && entry.start_offset <= header.last_offset())
     }
 
     /// Whether a follower needs this batch to know the last sequence of its producer.

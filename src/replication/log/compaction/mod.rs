@@ -33,7 +33,26 @@ pub(super) fn clean_end_row(offset: Option<i64>) -> StateRow {
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(CLEAN_END), value }
 }
 
+/// The key of the row that holds [`PartitionLog::purged_end`].
+const PURGED_END: &[u8] = b"purged-end";
+
+fn purged_end_row(offset: i64) -> StateRow {
+    let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
+    StateRow { kind: StateKind::Partition, key: Bytes::from_static(PURGED_END), value }
+}
+
 impl PartitionLog {
+    /// The offset after the last tombstone or marker that compaction has removed because its time was over. 0 if there
+    /// is none. Blocks for an index read.
+    pub fn purged_end(&self) -> Result<i64, LogError> {
+        let place = self.place();
+        let rows = place.store.state(place.local_id, StateKind::Partition)?;
+        let Some((_, value)) = rows.iter().find(|(key, _)| key == PURGED_END) else { return Ok(0) };
+
+        let offset = value.as_ref().try_into().map(i64::from_be_bytes);
+        offset.map_err(|_| LogError::DamagedState { id: self.id(), what: "the end of the removed tombstones" })
+    }
+
     /// The end of the compacted part. If the log was never compacted, this is its start. Blocks for an index read.
     pub fn clean_end(&self) -> Result<i64, LogError> {
         let place = self.place();

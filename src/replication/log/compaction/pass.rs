@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use thiserror::Error;
 
-use super::clean_end_row;
 use super::filter::{Filter, LastWrite, LastWrites, Left};
 use super::key_map::KeyMap;
 use super::markers::Markers;
+use super::{clean_end_row, purged_end_row};
 use crate::log::partition_log::Place;
 use crate::log::read::open;
 use crate::log::transactions::{self, AbortedTransaction};
@@ -43,6 +43,8 @@ pub struct Order {
     pub cleanable_end: i64,
     pub now_ms: i64,
     pub delete_retention_ms: i64,
+    /// Tombstones and markers stay even after that time, because another replica may not have them yet.
+    pub keeps_tombstones: bool,
     /// The memory for keys (`log.cleaner.dedupe.buffer.size`), and how much of it may be filled.
     pub key_bytes: usize,
     pub load_factor: f64,
@@ -88,7 +90,17 @@ pub async fn compact(
     go_on: impl AsyncFn(u64) -> bool,
 ) -> Result<Report, CompactionError> {
     let Some(_unmoved) = log.keep_content() else { return Err(CompactionError::Stopped) };
-    let pass = Pass { log, place: log.place(), order, opened, go_on, reads_memory: true, report: Report::default() };
+    let purged_end = log.purged_end()?;
+    let pass = Pass {
+        log,
+        place: log.place(),
+        order,
+        purged_end,
+        opened,
+        go_on,
+        reads_memory: true,
+        report: Report::default(),
+    };
     pass.run().await
 }
 
@@ -96,6 +108,8 @@ struct Pass<'a, G> {
     log: &'a PartitionLog,
     place: Arc<Place>,
     order: &'a Order,
+    /// [`PartitionLog::purged_end`] before this pass.
+    purged_end: i64,
     /// For decompressed batches.
     opened: &'a Budget,
     go_on: G,
@@ -122,6 +136,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         let aborted = self.log.aborted_transactions(&self.place)?;
         let mapped_end = self.note_keys(&mut newest, &aborted).await?;
         self.report.key_memory_used = newest.utilization();
+        let epochs = self.log.epochs()?;
         let filter = Filter {
             newest: &newest,
             mapped_end,
@@ -129,6 +144,8 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
             last_writes: &self.last_writes()?,
             now_ms: self.order.now_ms,
             delete_retention_ms: self.order.delete_retention_ms,
+            keeps_tombstones: self.order.keeps_tombstones,
+            epochs: epochs.entries(),
         };
         self.filter_runs(&filter, &aborted).await?;
         self.check_not_truncated()?;
@@ -265,7 +282,11 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
                 continue;
             }
             let fate = filter.fate(&batch, markers);
-            match open(&batch, self.opened, |most_bytes| filter.left_of(&batch, fate, most_bytes)).await? {
+            let rest = open(&batch, self.opened, |most_bytes| filter.left_of(&batch, fate, most_bytes)).await?;
+            if rest != Left::Whole && filter.is_over(header) && header.last_offset() >= self.purged_end {
+                left.purged_end = Some(header.last_offset() + 1);
+            }
+            match rest {
                 Left::Whole => left.batches.push(LeftBatch::new(bytes)?),
                 Left::Part(part) => {
                     left.batches.push(LeftBatch::new(part)?);
@@ -388,6 +409,8 @@ struct LeftRun {
     batches: Vec<LeftBatch>,
     is_changed: bool,
     state: Vec<StateRow>,
+    /// Set if [`PartitionLog::purged_end`] rises.
+    purged_end: Option<i64>,
 }
 
 /// Runs to replace, and the new runs.
@@ -399,6 +422,8 @@ struct Step {
     batches: BytesMut,
     new_bytes: usize,
     state: Vec<StateRow>,
+    /// Set if [`PartitionLog::purged_end`] rises.
+    purged_end: Option<i64>,
 }
 
 impl Step {
@@ -413,6 +438,7 @@ impl Step {
     fn take(&mut self, replaced: RunInfo, left: LeftRun) {
         self.replaced.push(replaced);
         self.state.extend(left.state);
+        self.purged_end = self.purged_end.max(left.purged_end);
         for batch in left.batches {
             self.new_bytes += batch.bytes.len();
             if self.batches.len() + batch.bytes.len() > RUN_TARGET_BYTES {
@@ -442,6 +468,7 @@ impl Step {
 
     fn finish(mut self, local_id: LocalId) -> Replacement {
         self.finish_run();
+        self.state.extend(self.purged_end.map(purged_end_row));
         Replacement { local_id, replaced: self.replaced, runs: self.runs, state: self.state }
     }
 }

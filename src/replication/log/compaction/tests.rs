@@ -42,6 +42,8 @@ impl Log {
             last_writes: &self.last_writes,
             now_ms: self.now_ms,
             delete_retention_ms: RETENTION_MS,
+            keeps_tombstones: false,
+            epochs: &[],
         };
         let view = BatchView::parse(batch).unwrap();
         let fate = filter.fate(&view, &mut self.markers);

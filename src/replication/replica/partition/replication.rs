@@ -70,6 +70,9 @@ impl Partition {
         });
         if is_replica {
             self.progress.low_watermark.notify_waiters();
+            if location == Location::Continues {
+                location = self.locate_among_tombstones(fetch)?;
+            }
             return Ok(location);
         }
         let (topic, partition) = (Arc::clone(&self.topic), self.id().partition);

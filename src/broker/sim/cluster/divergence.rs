@@ -1,0 +1,231 @@
+//! Histories after which replicas could differ although all are in sync: compaction while one is offline, and a repair
+//! before an unclean election. Each must fail when its old bug is put back.
+
+use super::*;
+use crate::cluster::decide::elections::elect_unclean;
+use crate::cluster::decide::log_ends::LogEnds;
+use crate::log::compaction::pass::{Order, compact};
+use crate::protocol::batch_builder::BatchBuilder;
+use crate::protocol::records::RecordReader;
+use crate::replica::waiters::OffsetWait;
+use crate::types::budget::Budget;
+
+/// After this time, the quorum has fenced dead brokers, and the others have caught up.
+const SETTLED: Duration = Duration::from_secs(20);
+
+fn replica(world: &World, id: BrokerId) -> Arc<Partition> {
+    world.processes.lock()[&id].replicas.partition(world.topic_id, 0).expect("a replica")
+}
+
+/// The leader first.
+fn roles(world: &World) -> [BrokerId; 3] {
+    let image = world.newest_image().expect("metadata");
+    let state = image.partition(&TopicIdPartition { topic_id: world.topic_id, partition: 0 }).expect("a partition");
+    let mut ids = BROKERS;
+    ids.sort_by_key(|id| *id != state.leader);
+    ids
+}
+
+fn begin_write(world: &World, key: &str, value: Option<&str>) -> OffsetWait {
+    let mut builder = BatchBuilder::default();
+    builder.add(1, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    let batch = builder.build().expect("a batch");
+    let info = BatchInfo::new(0, &BatchView::parse(&batch).expect("a batch").header, None);
+
+    let leader = replica(world, roles(world)[0]);
+    leader.append(batch, &[info], AppendOrigin::Client, Acks::All, -1, None).expect("appended").1
+}
+
+async fn write(world: &World, key: &str, value: Option<&str>) {
+    begin_write(world, key, value).done().await.expect("acknowledged");
+}
+
+/// Compacts the leader's log until `delete.retention.ms` is over.
+async fn compact_leader(world: &World) {
+    let leader = replica(world, roles(world)[0]);
+    let mut config = (*leader.config()).clone();
+    config.cleanup_compact = true;
+    leader.set_config(Arc::new(config));
+
+    let log = leader.log();
+    for now_ms in [10, 20] {
+        let order = Order {
+            clean_end: log.clean_end().expect("rows"),
+            cleanable_end: leader.last_stable_offset(),
+            now_ms,
+            delete_retention_ms: 1,
+            keeps_tombstones: leader.keeps_tombstones(),
+            key_bytes: 1 << 16,
+            load_factor: 0.9,
+            truncations: log.truncations(),
+        };
+        compact(log, &order, &Budget::new(1 << 30), async |_| true).await.expect("compacted");
+    }
+}
+
+/// The newest value of a key. `Some(None)` is a tombstone.
+fn newest(replica: &Partition, key: &str) -> Option<Option<String>> {
+    let log = replica.log();
+    let end_offset = log.end_offset();
+    let range = ReadRange { from_offset: 0, end_offset, max_bytes: 1 << 30, at_least_one: true, most_bytes: 1 << 30 };
+    let bytes = now(log.read(&range)).expect("records").pieces.concat();
+
+    let mut newest = None;
+    for batch in Batches::new(&bytes) {
+        let batch = batch.expect("a batch");
+        let mut records = RecordReader::new(&batch, 1 << 20).expect("records");
+        while let Some(record) = records.next() {
+            let record = record.expect("a record");
+            if record.key == Some(key.as_bytes()) {
+                newest = Some(record.value.map(|value| String::from_utf8_lossy(value).into_owned()));
+            }
+        }
+    }
+    newest
+}
+
+async fn check_all_have(world: &mut World, key: &str, value: Option<&str>) {
+    world.heal().await;
+    for id in BROKERS {
+        assert_eq!(newest(&replica(world, id), key).flatten().as_deref(), value, "replicas differ: broker {id}");
+    }
+}
+
+/// The history must pass, and with the bug it must fail with this message.
+fn check(bug: OldBug, message: &str, history: impl AsyncFn(&mut World)) {
+    let run = || {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+        runtime.expect("runtime").block_on(async {
+            let mut world = World::new(1).await;
+            world.heal().await;
+            write(&world, "key", Some("acknowledged")).await;
+            history(&mut world).await;
+            for id in BROKERS {
+                world.kill(id).await;
+            }
+        });
+    };
+    run();
+
+    let failure = bug.put_back(|| std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)));
+    let failure = failure.expect_err("the bug is not found");
+    assert!(failure.downcast_ref::<String>().is_some_and(|said| said.contains(message)), "another failure");
+}
+
+#[test]
+fn an_old_leader_drops_its_failed_write_if_a_copy_of_a_compacted_log_leads() {
+    check(OldBug::LateEpochStarts, "replicas differ", async |world| {
+        let [old_leader, ..] = roles(world);
+        world.quorum.isolate(old_leader);
+        drop(begin_write(world, "key", Some("failed")));
+        world.kill(old_leader).await;
+        sleep(SETTLED).await;
+        world.quorum.heal();
+        // Only as a voter, so that the quorum keeps its majority.
+        world.quorum.up(old_leader).await;
+
+        for _ in 0..3 {
+            write(world, "hot", Some("value")).await;
+        }
+        compact_leader(world).await;
+
+        let [leader, ..] = roles(world);
+        let copy = BROKERS.into_iter().find(|id| ![old_leader, leader].contains(id)).expect("a third broker");
+        world.stop(copy).await;
+        world.machines.lock().get_mut(&copy).expect("a machine").empty(&mut Random::new(2));
+        world.start(copy).await;
+        sleep(SETTLED).await;
+        world.stop(leader).await;
+        world.start(leader).await;
+        sleep(SETTLED).await;
+        assert_eq!(roles(world)[0], copy);
+
+        world.quorum.down(old_leader).await;
+        check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+#[test]
+fn tombstones_stay_until_an_offline_replica_has_them() {
+    check(OldBug::EarlyTombstoneRemoval, "the tombstone is gone", async |world| {
+        let [leader, _, offline] = roles(world);
+        world.stop(offline).await;
+        write(world, "key", None).await;
+        compact_leader(world).await;
+        assert_eq!(newest(&replica(world, leader), "key"), Some(None), "the tombstone is gone");
+
+        check_all_have(world, "key", None).await;
+        compact_leader(world).await;
+        assert_eq!(newest(&replica(world, leader), "key"), None);
+    });
+}
+
+#[test]
+fn a_replica_from_a_backup_that_has_missed_tombstones_is_copied_anew() {
+    check(OldBug::MissedTombstones, "replicas differ", async |world| {
+        let [.., restored] = roles(world);
+        // More than one fetch takes.
+        for number in 0..40 {
+            write(world, &number.to_string(), Some("stays")).await;
+        }
+        let backup = world.machines.lock()[&restored].copy_of_running();
+        write(world, "key", None).await;
+        compact_leader(world).await;
+
+        world.stop(restored).await;
+        world.machines.lock().insert(restored, backup);
+        check_all_have(world, "key", None).await;
+        check_all_have(world, "0", Some("stays")).await;
+    });
+}
+
+/// A repair removes the first record from the disk of a broker that does not run.
+async fn cut_hole(world: &mut World, id: BrokerId) {
+    let disks = world.machines.lock()[&id].disks();
+    disks.iter().filter(|disk| !disk.run_starts().is_empty()).for_each(|disk| disk.break_run(0));
+    world.repair(id).await;
+}
+
+/// Only broker 1 runs, with a hole. Node 2 only votes.
+async fn leave_repaired_replica_alone(world: &mut World) {
+    write(world, "later", Some("value")).await;
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    cut_hole(world, 1).await;
+    world.quorum.up(2).await;
+    sleep(SETTLED).await;
+    world.start(1).await;
+    sleep(SETTLED).await;
+}
+
+#[test]
+fn a_hole_is_filled_when_replicas_return_after_an_unclean_election() {
+    check(OldBug::ForgottenHoles, "replicas differ", async |world| {
+        leave_repaired_replica_alone(world).await;
+        let elect = |image: &MetadataImage| elect_unclean(image, &LogEnds::default(), |_| true, usize::MAX);
+        world.quorum.leader().await.propose(elect).await.expect("elected");
+        sleep(SETTLED).await;
+        assert_eq!(replica(world, 1).leadership().leader, 1);
+        assert_eq!(replica(world, 1).checked_end(0..2), 2, "the election lets consumers go on");
+
+        // An empty replica comes first. It must not copy the hole.
+        world.quorum.down(2).await;
+        world.machines.lock().get_mut(&2).expect("a machine").empty(&mut Random::new(2));
+        world.start(2).await;
+        sleep(SETTLED).await;
+        check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+#[test]
+fn readers_wait_at_a_hole_while_a_replica_that_has_the_records_is_silent() {
+    check(OldBug::SkippedHoles, "readers skip", async |world| {
+        leave_repaired_replica_alone(world).await;
+        assert_eq!(replica(world, 1).checked_end(0..2), 0, "readers skip the hole");
+
+        world.quorum.down(2).await;
+        check_all_have(world, "key", Some("acknowledged")).await;
+        assert_eq!(replica(world, 1).checked_end(0..2), 2);
+    });
+}

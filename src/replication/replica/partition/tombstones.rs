@@ -1,0 +1,53 @@
+//! Every replica must see each tombstone and each marker of a transaction. One that misses them keeps deleted keys, and
+//! takes aborted records for committed ones.
+
+use tracing::debug;
+
+use super::{Location, Partition};
+use crate::log::LogError;
+use crate::replica::followers::FollowerFetch;
+#[cfg(any(test, feature = "testing"))]
+use crate::sim::old_bugs::OldBug;
+
+impl Partition {
+    /// Whether compaction must keep tombstones and markers, because a replica may lack some committed records. Ask
+    /// after you have chosen the part to compact.
+    pub fn keeps_tombstones(&self) -> bool {
+        #[cfg(any(test, feature = "testing"))]
+        if OldBug::EarlyTombstoneRemoval.is_back() {
+            return false;
+        }
+
+        let leadership = self.leadership();
+        // Without a lease, this broker may not have heard that the ISR has shrunk.
+        let all_are_in_sync = leadership.in_sync == leadership.replicas && !self.lease.is_over();
+        leadership.replicas != 1 && !all_are_in_sync
+    }
+
+    /// For a follower whose log is a beginning of this leader's. If it ends before tombstones that are gone here, it
+    /// must copy the log anew. That happens if it comes from a backup, or has begun its copy at another leader.
+    pub(super) fn locate_among_tombstones(&self, fetch: &FollowerFetch) -> Result<Location, LogError> {
+        #[cfg(any(test, feature = "testing"))]
+        if OldBug::MissedTombstones.is_back() {
+            return Ok(Location::Continues);
+        }
+
+        // So no replica is ever emptied that could win a clean election.
+        let lacks_committed = fetch.fetch_offset < self.high_watermark();
+        if !lacks_committed || fetch.last_fetched_epoch < 0 || !self.config.load().cleanup_compact {
+            return Ok(Location::Continues);
+        }
+
+        let is_new_copy = self.progress.followers.lock().as_ref().is_none_or(|known| known.is_new_copy(fetch.replica));
+        if is_new_copy || fetch.fetch_offset >= self.log.purged_end()? {
+            return Ok(Location::Continues);
+        }
+
+        debug!(partition = %self.id(), follower = fetch.replica, "a follower has missed tombstones, and must copy the log anew");
+        // The follower may have the only copy of what this log lacks. Then it removes nothing, and asks again.
+        if self.gap().is_some() {
+            return Err(LogError::Truncating(self.id()));
+        }
+        Ok(Location::Diverges { epoch: fetch.last_fetched_epoch, end_offset: fetch.log_start_offset.max(0) })
+    }
+}
