@@ -389,7 +389,7 @@ fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -
     if removed > 0 || lost_writes {
         // Only the metadata know which topic id is that of `__transaction_state`.
         println!(
-            "If they have none and you use transactions, the coordinator may have forgotten an open one. Before producers start, look for it with `ottla transactions find-hanging --max-transaction-timeout 0`, and end it with `ottla transactions abort`."
+            "If they have none and you use transactions, the broker aborts those that their coordinator has forgotten, and fences their producers: restart these."
         );
     }
     Ok(0)

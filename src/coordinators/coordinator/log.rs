@@ -66,6 +66,8 @@ pub struct LoadChunk {
     pub next_offset: Option<i64>,
     /// The reserved memory for the batches.
     pub memory: Option<Arc<Reservation>>,
+    /// Set if records below this offset may be lost, by damage or by its repair.
+    pub lost_below: Option<i64>,
 }
 
 /// What a coordinator appends.

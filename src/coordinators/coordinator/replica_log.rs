@@ -20,7 +20,7 @@ use crate::peers::leader::LeaderChannel;
 use crate::protocol::record_batch::BatchView;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::{Partition, ReplicaManager, rows};
-use crate::store::StoreError;
+use crate::store::{Durability, StoreError, Write};
 use crate::types::budget::Budget;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{LeaderEpoch, TopicIdPartition};
@@ -134,7 +134,12 @@ impl CoordinatorLog for ReplicaLog {
             }
             let found = log.partition(partition, leader_epoch);
             let found = found.map_err(|_| LoadError::NotLeader { partition, leader_epoch })?;
-            load_chunk(&found, leader_epoch, from_offset, &log.load_memory).await
+            let mut chunk = load_chunk(&found, leader_epoch, from_offset, &log.load_memory).await?;
+            if log.topic == TRANSACTION_STATE_TOPIC && chunk.next_offset.is_none() {
+                let repaired = repaired_below(&found).map_err(|error| LoadError::Storage(error.to_string()))?;
+                chunk.lost_below = chunk.lost_below.max(repaired);
+            }
+            Ok(chunk)
         })
     }
 }
@@ -148,6 +153,25 @@ pub fn shares_fate(
 ) -> bool {
     let state = image.topic_id(TRANSACTION_STATE_TOPIC).and_then(|id| replicas.partition(id, state_partition));
     state.is_some_and(|state| state.shares_fate_with(partition))
+}
+
+/// Where the log ended when `ottla store repair` last removed records that no other replica had.
+fn repaired_below(partition: &Partition) -> Result<Option<i64>, StoreError> {
+    let place = partition.log().place();
+    let noted = rows::read(&*place.store, place.local_id)?;
+    if partition.leadership().replicas > 1 || noted.number(rows::GAP).is_none() {
+        return Ok(noted.number(rows::LOST_BELOW));
+    }
+
+    // This is the first load after the repair. Later ones must not doubt what is written from now on.
+    let end_offset = Some(partition.log().end_offset());
+    let state =
+        vec![rows::row(rows::LOST_BELOW, end_offset), rows::row(rows::GAP, None), rows::row(rows::LOST_END, None)];
+    let write = Write::State { local_id: place.local_id, state };
+    if let Err(error) = place.store.submit(write, Durability::Written, Box::new(|_| {})) {
+        tracing::debug!(%error, "cannot note where a repaired log ended; the next load does it");
+    }
+    Ok(end_offset)
 }
 
 fn begin_append(
@@ -220,7 +244,7 @@ async fn load_chunk(
                 tracing::error!(partition = partition.id().partition, %error, "groups are loaded without damaged records");
                 let next_offset = run.last_offset + 1;
                 let next_offset = (next_offset < end_offset).then_some(next_offset);
-                return Ok(LoadChunk { next_offset, ..LoadChunk::default() });
+                return Ok(LoadChunk { next_offset, lost_below: Some(run.last_offset + 1), ..LoadChunk::default() });
             }
             Err(error) => match error.long_run_bytes().filter(|needed| *needed > range.most_bytes) {
                 Some(needed) => range.most_bytes = needed,
@@ -236,7 +260,7 @@ async fn load_chunk(
         None => end_offset,
     };
     let next_offset = (next_offset < end_offset).then_some(next_offset);
-    Ok(LoadChunk { batches: records.pieces, next_offset, memory: Some(Arc::new(memory)) })
+    Ok(LoadChunk { batches: records.pieces, next_offset, memory: Some(Arc::new(memory)), lost_below: None })
 }
 
 #[cfg(test)]
@@ -248,7 +272,7 @@ mod tests {
     use crate::metrics::{Registry, table};
     use crate::replica::partition::{IsrMetrics, PartitionParts};
     use crate::sim::memory_store::MemoryStore;
-    use crate::store::{Durability, LocalId, LogStore, Write};
+    use crate::store::{LocalId, LogStore};
     use crate::types::lease::Lease;
     use std::time::Duration;
 

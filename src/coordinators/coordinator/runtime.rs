@@ -61,6 +61,8 @@ pub trait Shard: Send + Sized + 'static {
     fn replay(&mut self, replayed: Replayed<'_>);
     /// The log was adopted from Kafka at this time. Before that, no broker may have run for long.
     fn adopted(&mut self, _at_ms: i64) {}
+    /// Records below this offset may be lost. So a key whose last record is below it may have had a newer one.
+    fn lost_records(&mut self, _below_offset: i64) {}
     /// All records were replayed.
     fn loaded(&mut self, effects: &mut Effects<Self>);
     fn timer(&mut self, timer: Self::Timer, effects: &mut Effects<Self>);
@@ -511,6 +513,9 @@ impl<S: Shard> Worker<S> {
             }
             // Another thread reads the next chunk while this one is decoded.
             reading = chunk.next_offset.map(read);
+            if let Some(offset) = chunk.lost_below {
+                self.shard.lost_records(offset);
+            }
             for batches in &chunk.batches {
                 decode_batches(batches, &mut |replayed| self.shard.replay(replayed))?;
             }

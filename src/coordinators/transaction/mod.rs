@@ -3,6 +3,7 @@
 //! [`state`] has the rules of one id, [`shard`] applies them to the ids of one partition, and [`records`] has their format in the log. [`markers`] ends
 //! transactions in the partitions that have their records.
 
+pub mod hanging;
 pub mod markers;
 pub mod records;
 pub mod shard;
@@ -15,6 +16,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::markers::{Markers, Written, longer};
@@ -43,6 +45,8 @@ pub struct TransactionCoordinator {
     runtime: Runtime<TransactionShard>,
     pub markers: Markers,
     pub metrics: TransactionMetrics,
+    /// See [`Surroundings::lost_records`].
+    lost_records: Arc<Notify>,
 }
 
 /// Kafka's `AddPartitionsToTxnManager`: what leaders ask the coordinators of transactions.
@@ -108,6 +112,7 @@ impl TransactionCoordinator {
         let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(1).max(1));
         Arc::new_cyclic(|coordinator: &Weak<Self>| {
             let coordinator = Weak::clone(coordinator);
+            let lost_records = Arc::new(Notify::new());
             let around = Arc::new(Surroundings {
                 feature_level: Box::new(move || cluster.image().feature_level(TRANSACTION_VERSION).unwrap_or(0)),
                 share_fate: Box::new(share_fate),
@@ -120,11 +125,12 @@ impl TransactionCoordinator {
                 expiry_interval: millis(config.transaction_remove_expired_transaction_cleanup_interval_ms),
                 expiration_ms: i64::from(config.transactional_id_expiration_ms),
                 endings: AtomicU64::new(0),
+                lost_records: Arc::clone(&lost_records),
             });
             let make =
                 move |partition, leader_epoch| TransactionShard::new(partition, leader_epoch, Arc::clone(&around));
             let runtime = Runtime::new(Arc::clone(&log), clock, Compression::None, make);
-            Self { log, runtime, markers, metrics }
+            Self { log, runtime, markers, metrics, lost_records }
         })
     }
 

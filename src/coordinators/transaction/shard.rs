@@ -7,7 +7,7 @@ use kafka_protocol::ResponseError;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 use super::markers::longer;
 use super::records;
@@ -32,6 +32,8 @@ pub struct Surroundings {
     /// `transactional.id.expiration.ms`
     pub expiration_ms: i64,
     pub endings: AtomicU64,
+    /// Notified when a shard has loaded a log that has lost records.
+    pub lost_records: Arc<Notify>,
 }
 
 /// A decided end of a transaction.
@@ -74,14 +76,19 @@ struct Known {
     pause: Duration,
     /// Requests that wait until the transaction is complete.
     waiting: Vec<oneshot::Sender<()>>,
+    /// The offset of its last record when the log was loaded.
+    loaded_offset: Option<i64>,
 }
 
 pub struct TransactionShard {
     partition: i32,
+    leader_epoch: LeaderEpoch,
     coordinator_epoch: Arc<AtomicI32>,
     around: Arc<Surroundings>,
     known: HashMap<Arc<str>, Known>,
     is_ours: Arc<AtomicBool>,
+    /// See [`Shard::lost_records`].
+    lost_below: Option<i64>,
 }
 
 /// Why a request is not answered now.
@@ -105,7 +112,15 @@ impl TransactionShard {
     pub fn new(partition: i32, leader_epoch: LeaderEpoch, around: Arc<Surroundings>) -> Self {
         let is_ours = Arc::new(AtomicBool::new(true));
         let coordinator_epoch = Arc::new(AtomicI32::new(leader_epoch));
-        Self { partition, coordinator_epoch, around, known: HashMap::default(), is_ours }
+        Self {
+            partition,
+            leader_epoch,
+            coordinator_epoch,
+            around,
+            known: HashMap::default(),
+            is_ours,
+            lost_below: None,
+        }
     }
 
     fn get(&self, id: &str) -> Option<&Transaction> {
@@ -168,7 +183,13 @@ impl TransactionShard {
         match self.known.get_mut(id) {
             Some(known) => Some(std::mem::replace(&mut known.transaction, next)),
             None => {
-                let known = Known { transaction: next, ending: None, pause: Duration::ZERO, waiting: Vec::new() };
+                let known = Known {
+                    transaction: next,
+                    ending: None,
+                    pause: Duration::ZERO,
+                    waiting: Vec::new(),
+                    loaded_offset: None,
+                };
                 self.known.insert(Arc::clone(id), known);
                 None
             }
@@ -316,6 +337,36 @@ impl TransactionShard {
         effects.set_timer(Due::TimedOut, self.around.sweep_interval);
     }
 
+    /// Raises the epoch of an id, and aborts what it has open. Does nothing while a transaction ends.
+    pub(super) fn fence(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
+        let Some(known) = self.get(id).filter(|known| !matches!(known.phase, Phase::Prepared(_))) else { return };
+        let next = known.fenced(effects.now_ms);
+        tracing::warn!(%id, producer_id = next.producer.id, "a producer is fenced, because records about its transaction may be lost; restart it if it still runs");
+
+        effects.cut();
+        if let Err(error) = self.change(id, next, effects) {
+            tracing::error!(%id, %error, "cannot fence a producer");
+        }
+    }
+
+    /// A producer whose newest record may be lost must not commit: its transaction may have partitions that this
+    /// coordinator does not know.
+    fn fence_doubtful(&mut self, effects: &mut TransactionEffects) {
+        let Some(lost_below) = self.lost_below else { return };
+        let is_doubtful = |known: &Known| known.loaded_offset.is_some_and(|offset| offset < lost_below);
+        let doubtful = self.known.iter().filter(|(_, known)| is_doubtful(known));
+        let mut ids: Vec<Arc<str>> = doubtful.map(|(id, _)| Arc::clone(id)).collect();
+        ids.sort();
+
+        ids.iter().for_each(|id| self.fence(id, effects));
+        self.around.lost_records.notify_one();
+    }
+
+    /// The leader epoch in which this shard was loaded.
+    pub(super) fn leader_epoch(&self) -> LeaderEpoch {
+        self.leader_epoch
+    }
+
     fn forget_expired(&mut self, effects: &mut TransactionEffects) {
         let (now_ms, expiration_ms) = (effects.now_ms, self.around.expiration_ms);
         for id in self.some(|transaction| transaction.is_forgotten(now_ms, expiration_ms)) {
@@ -350,13 +401,22 @@ impl Shard for TransactionShard {
     fn replay(&mut self, replayed: Replayed<'_>) {
         let Replayed::Record { key, value, offset, .. } = replayed else { return };
         match records::read(key, value) {
-            Ok(Some((id, Some(transaction)))) => drop(self.put(&id, Arc::new(transaction))),
+            Ok(Some((id, Some(transaction)))) => {
+                self.put(&id, Arc::new(transaction));
+                if let Some(known) = self.known.get_mut(&id) {
+                    known.loaded_offset = Some(offset);
+                }
+            }
             Ok(Some((id, None))) => drop(self.known.remove(&id)),
             Ok(None) => {}
             Err(error) => {
                 tracing::error!(partition = self.partition, offset, %error, "skipped an invalid record of a transaction");
             }
         }
+    }
+
+    fn lost_records(&mut self, below_offset: i64) {
+        self.lost_below = self.lost_below.max(Some(below_offset));
     }
 
     fn loaded(&mut self, effects: &mut Effects<Self>) {
@@ -368,6 +428,7 @@ impl Shard for TransactionShard {
             "transactions loaded"
         );
         prepared.iter().for_each(|id| self.write_markers(id));
+        self.fence_doubtful(effects);
         effects.set_timer(Due::TimedOut, self.around.sweep_interval);
         effects.set_timer(Due::Expired, self.around.expiry_interval);
     }

@@ -492,7 +492,14 @@ impl PartitionLog {
         Ok(self.loaded(&mut state)?.producers.iter().map(|(id, entry)| (id, entry.clone())).collect())
     }
 
-    pub(crate) fn producer(&self, producer_id: i64) -> Result<Option<ProducerEntry>, LogError> {
+    /// The producers that have a transaction open.
+    pub fn producers_in_transaction(&self) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
+        let mut state = self.state.lock();
+        let open = self.loaded(&mut state)?.producers.iter().filter(|(_, one)| one.current_txn_first_offset.is_some());
+        Ok(open.map(|(id, entry)| (id, entry.clone())).collect())
+    }
+
+    pub fn producer(&self, producer_id: i64) -> Result<Option<ProducerEntry>, LogError> {
         let mut state = self.state.lock();
         Ok(self.loaded(&mut state)?.producers.get(producer_id).cloned())
     }

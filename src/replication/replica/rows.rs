@@ -18,6 +18,8 @@ pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 pub const GAP: &[u8] = crate::store::check::GAP;
 /// Set if the log may have been longer before the repair.
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
+/// Replaces [`GAP`] in the only replica of a coordinator's partition: records below this offset may be lost for good.
+pub const LOST_BELOW: &[u8] = b"lost-below";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

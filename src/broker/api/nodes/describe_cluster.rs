@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 
-use super::{bucket_task, console_task, make_room, node_status, schemas};
+use super::{bucket_task, console_task, make_room, node_status, open_transactions, schemas};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised::{self, Node};
@@ -21,6 +21,9 @@ pub async fn handle(
 ) -> DescribeClusterResponse {
     if let Some(question) = request.unknown_tagged_fields.get(&node_status::TAG) {
         return node_status::handle(broker, context, question.clone()).await;
+    }
+    if let Some(question) = request.unknown_tagged_fields.get(&open_transactions::TAG) {
+        return open_transactions::handle(broker, context, question).await;
     }
     if let Some(task) = request.unknown_tagged_fields.get(&console_task::TAG) {
         return console_task::handle(broker, context, task.clone()).await;

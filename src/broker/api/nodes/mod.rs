@@ -8,6 +8,7 @@ pub mod describe_log_dirs;
 pub mod describe_quorum;
 pub mod make_room;
 pub mod node_status;
+mod open_transactions;
 pub mod raft_voters;
 mod schemas;
 pub mod unregister;

@@ -69,10 +69,12 @@ impl Broker {
         adds: bool,
     ) -> Result<(), ResponseError> {
         let (metrics, began) = (&self.transactions.metrics, Instant::now());
-        let confirmed = self.ask_coordinator(id, producer, partitions, adds).await;
+        let confirmed = self.ask_coordinator(id, producer, partitions.clone(), adds).await;
         metrics.verification_ms.record(began.elapsed().as_secs_f64() * 1000.0);
         metrics.verification_failures.increment(u64::from(confirmed.is_err()));
-        confirmed
+        confirmed?;
+
+        self.transactions.abort_older(producer, &partitions).await
     }
 
     async fn ask_coordinator(

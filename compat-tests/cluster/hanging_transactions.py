@@ -1,0 +1,65 @@
+"""Transactions that their coordinator has forgotten, because `ottla store repair` has removed its records."""
+
+from confluent_kafka import KafkaException, Producer
+from damage import record_files, values
+from disks import store
+from losses import create
+from nodes import Cluster, Node, eventually
+
+SETTINGS = {"transaction.state.log.num.partitions": 1, "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1}
+
+
+def begin(node: Node, transactional_id: str, value: str) -> Producer:
+    settings = {"transactional.id": transactional_id, "transaction.timeout.ms": 600_000, "reconnect.backoff.max.ms": 500}
+    producer = Producer({"bootstrap.servers": node.bootstrap, "log_level": 0, **settings})
+    producer.init_transactions(60)
+    producer.begin_transaction()
+    producer.produce("records", value)
+    assert producer.flush(60) == 0
+    return producer
+
+
+def damage_last(node: Node, text: bytes) -> None:
+    path = [path for path in record_files(node) if text in path.read_bytes()][-1]
+    content = bytearray(path.read_bytes())
+    content[content.rfind(text)] ^= 1
+    path.write_bytes(content)
+
+
+def test_transactions_that_their_coordinator_has_lost_are_aborted() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
+        first = cluster.nodes[1]
+        Producer({"bootstrap.servers": first.bootstrap, "transactional.id": "first-of-all", "log_level": 0}).init_transactions(60)
+        leader, coordinator = sorted(
+            cluster.nodes.values(), key=lambda node: any(b"first-of-all" in path.read_bytes() for path in record_files(node))
+        )
+        create(first, "records", str(leader.node_id))
+
+        producers = {name: begin(first, name, "never committed") for name in ("restarts", "vanishes")}
+        survivor = begin(first, "survives", "before")
+        survivor.commit_transaction(60)
+        survivor.begin_transaction()
+        survivor.produce("records", "never committed")
+        assert survivor.flush(60) == 0
+
+        assert coordinator.stop() == 0
+        # One id loses both of its records.
+        for name in (*producers, "vanishes", "survives"):
+            damage_last(coordinator, name.encode())
+        assert "removed" in store(coordinator, "repair", "--yes")
+        cluster.restart(coordinator)
+
+        try:
+            survivor.commit_transaction(60)
+        except KafkaException as error:
+            assert error.args[0].fatal(), error
+        else:
+            raise AssertionError("a forgotten transaction is reported as committed")
+
+        # This one stays open while the others are aborted, and through a restart of its coordinator.
+        restarted = begin(first, "restarts", "after")
+        eventually("all three are aborted", lambda: leader.log.count("ended a hanging transaction") == 3)
+        assert coordinator.stop() == 0
+        cluster.restart(coordinator)
+        restarted.commit_transaction(60)
+        eventually("only committed records are read", lambda: values(first) == ["before", "after"])

@@ -1,0 +1,314 @@
+//! Ends hanging transactions: those that are open in a partition, but that no coordinator will ever end (KIP-664). A
+//! repair, a restore or an unclean election can leave them. They stop `read_committed` consumers, and their producer's
+//! next commit would include them.
+//!
+//! The partition's leader asks all coordinators. It ends nothing unless every partition of `__transaction_state` has
+//! answered.
+
+use bytes::Bytes;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::DescribeClusterRequest;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use tracing::{debug, warn};
+
+use super::TransactionCoordinator;
+use super::markers::MarkerError;
+use super::shard::TransactionShard;
+use super::state::{EPOCH_PER_TRANSACTION, NO_PRODUCER_EPOCH, Partitions, Phase, Producer, Transaction};
+use crate::cluster::metadata::format::{decode, encode};
+use crate::coordinator::log::TransactionEnd;
+use crate::coordinator::runtime::Effects;
+use crate::log::producers::ProducerEntry;
+use crate::protocol::end_marker::EndMarker;
+use crate::replica::Partition;
+use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
+use crate::types::{BrokerId, LeaderEpoch};
+
+/// The tagged field of DescribeCluster that carries question and answer. Older brokers ignore it.
+pub const TAG: i32 = 20_070;
+
+/// The coordinators are asked about a transaction that stays open from one check to the next.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Replaces it for some checks after a coordinator has lost records.
+const URGENT_INTERVAL: Duration = Duration::from_millis(200);
+const URGENT_CHECKS: usize = 10;
+/// A marker may wait for replicas for ever. The next check finds out what became of it.
+const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A transaction that is open in a partition. The order of the fields is part of the format, here and below.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Open {
+    topic: Arc<str>,
+    partition: i32,
+    leader_epoch: LeaderEpoch,
+    first_offset: i64,
+    producer_id: i64,
+    producer_epoch: i16,
+    coordinator_epoch: i32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Question {
+    /// Partitions of `__transaction_state`, each with the oldest leader epoch that may answer.
+    shards: Vec<(i32, LeaderEpoch)>,
+    open: Vec<Open>,
+    /// Whether to fence the producers of unknown transactions, so that they cannot commit the rest.
+    fences: bool,
+}
+
+/// What a coordinator says about an open transaction. Of several, the highest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+enum Verdict {
+    Unknown,
+    /// It was committed, and the partition has lost its marker.
+    Committed,
+    /// The coordinator will end it, or cannot tell yet.
+    Pending,
+}
+
+impl Open {
+    fn of(partition: &Partition, producer_id: i64, entry: &ProducerEntry) -> Option<Self> {
+        Some(Self {
+            first_offset: entry.current_txn_first_offset?,
+            leader_epoch: partition.check_leader(-1).ok()?.leader_epoch,
+            topic: Arc::clone(partition.topic()),
+            partition: partition.id().partition,
+            producer_id,
+            producer_epoch: entry.producer_epoch,
+            coordinator_epoch: entry.coordinator_epoch,
+        })
+    }
+
+    /// `known` is the state of the transactional id that has this producer id.
+    fn verdict(&self, known: &Transaction) -> Verdict {
+        let is_last_ended =
+            known.version >= EPOCH_PER_TRANSACTION && self.producer_epoch.checked_add(1) == Some(known.producer.epoch);
+        // A truncation can take the epoch with it.
+        let is_older = self.producer_epoch != NO_PRODUCER_EPOCH && self.producer_epoch < known.producer.epoch;
+
+        match known.phase {
+            Phase::Prepared(_) => Verdict::Pending,
+            Phase::Ongoing if known.has(&self.topic, self.partition) && !is_older => Verdict::Pending,
+            Phase::Complete(true) if is_last_ended => Verdict::Committed,
+            Phase::Empty | Phase::Ongoing | Phase::Complete(_) => Verdict::Unknown,
+        }
+    }
+}
+
+impl Question {
+    fn put_to(&self, shard: &mut TransactionShard, effects: &mut Effects<TransactionShard>) -> Vec<Verdict> {
+        let wanted: BTreeSet<i64> = self.open.iter().map(|open| open.producer_id).collect();
+        let found = shard.all().filter(|(_, known)| wanted.contains(&known.producer.id));
+        let found: HashMap<_, _> =
+            found.map(|(id, known)| (known.producer.id, (Arc::clone(id), Arc::clone(known)))).collect();
+
+        let judge = |open: &Open| {
+            let Some((id, known)) = found.get(&open.producer_id) else { return Verdict::Unknown };
+            let verdict = open.verdict(known);
+            if self.fences && verdict == Verdict::Unknown && known.producer.epoch <= open.producer_epoch {
+                shard.fence(id, effects);
+            }
+            verdict
+        };
+        self.open.iter().map(judge).collect()
+    }
+}
+
+fn merge(verdicts: &mut [Verdict], more: Vec<Verdict>) {
+    for (verdict, other) in verdicts.iter_mut().zip(more) {
+        *verdict = other.max(*verdict);
+    }
+}
+
+impl TransactionCoordinator {
+    /// Ends hanging transactions in the partitions that this broker leads. Runs until it is dropped.
+    pub async fn end_hanging(self: Arc<Self>) {
+        let mut before = BTreeSet::new();
+        let mut urgent_checks = 0;
+        loop {
+            let pause = if urgent_checks > 0 { URGENT_INTERVAL } else { CHECK_INTERVAL };
+            urgent_checks = match timeout(pause, self.lost_records.notified()).await {
+                Ok(()) => URGENT_CHECKS,
+                Err(_) => usize::saturating_sub(urgent_checks, 1),
+            };
+            if self.markers.brokers.cluster.image().topic(TRANSACTION_STATE_TOPIC).is_none() {
+                continue;
+            }
+
+            let coordinator = Arc::clone(&self);
+            let listed = tokio::task::spawn_blocking(move || coordinator.list_open(urgent_checks > 0));
+            let now = listed.await.unwrap_or_default();
+            self.end_forgotten(now.intersection(&before).cloned().collect()).await;
+            before = now;
+        }
+    }
+
+    /// Blocks. Leaves out partitions that nobody has used since the start, unless it `reads_idle` ones.
+    fn list_open(&self, reads_idle: bool) -> BTreeSet<Open> {
+        let mut open = BTreeSet::new();
+        for partition in self.markers.replicas.partitions() {
+            let may_have_some = reads_idle || partition.known_stable_offset() < partition.high_watermark();
+            if may_have_some && partition.check_leader(-1).is_ok() {
+                let producers = partition.log().producers_in_transaction().unwrap_or_default();
+                open.extend(producers.iter().filter_map(|(id, entry)| Open::of(&partition, *id, entry)));
+            }
+        }
+        open
+    }
+
+    /// The producer's open transaction in a partition that this broker leads.
+    fn find_open(&self, topic: &str, index: i32, producer_id: i64) -> Option<Open> {
+        let topic_id = self.markers.brokers.cluster.image().topic_id(topic)?;
+        let partition = self.markers.replicas.partition(topic_id, index)?;
+        Open::of(&partition, producer_id, &partition.log().producer(producer_id).ok()??)
+    }
+
+    fn is_still_open(&self, open: &Open) -> bool {
+        self.find_open(&open.topic, open.partition, open.producer_id).as_ref() == Some(open)
+    }
+
+    async fn end_forgotten(&self, suspects: Vec<Open>) {
+        // Nor does a coordinator know a transaction that has just ended. So the first question fences nobody.
+        let mut forgotten = self.not_pending(suspects, false).await.unwrap_or_default();
+        forgotten.retain(|(open, _)| self.is_still_open(open));
+        // A deposed leader does not see the markers that its successor takes. Its lease ends first.
+        if self.markers.brokers.cluster.lease().is_over() {
+            return;
+        }
+
+        let forgotten = forgotten.into_iter().map(|(open, _)| open).collect();
+        for (open, verdict) in self.not_pending(forgotten, true).await.unwrap_or_default() {
+            if self.is_still_open(&open)
+                && let Err(error) = self.end_open(&open, verdict == Verdict::Committed).await
+            {
+                debug!(topic = %open.topic, partition = open.partition, %error, "cannot end a hanging transaction yet");
+            }
+        }
+    }
+
+    /// Those that no coordinator will end. `None` unless all have answered.
+    async fn not_pending(&self, open: Vec<Open>, fences: bool) -> Option<Vec<(Open, Verdict)>> {
+        if open.is_empty() {
+            return Some(Vec::new());
+        }
+
+        let mut coordinators: BTreeMap<BrokerId, Vec<(i32, LeaderEpoch)>> = BTreeMap::new();
+        let image = self.markers.brokers.cluster.image();
+        for (index, state) in (0..).zip(&image.topic(TRANSACTION_STATE_TOPIC)?.partitions) {
+            coordinators.entry(state.leader).or_default().push((index, state.leader_epoch));
+        }
+
+        let mut verdicts = vec![Verdict::Unknown; open.len()];
+        for (broker, shards) in coordinators {
+            let answer = self.ask(broker, Question { shards, open: open.clone(), fences }).await;
+            merge(&mut verdicts, answer.filter(|answer| answer.len() == open.len())?);
+        }
+        Some(open.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict != Verdict::Pending).collect())
+    }
+
+    async fn ask(&self, broker: BrokerId, question: Question) -> Option<Vec<Verdict>> {
+        if broker == self.markers.brokers.own_id {
+            return self.judge(question).await.ok();
+        }
+
+        let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, encode(&question).ok()?.into());
+        let response = self.markers.brokers.send_alone(broker, &request).await.ok()?;
+        decode("an answer about open transactions", response.unknown_tagged_fields.get(&TAG)?).ok()
+    }
+
+    /// Answers another broker's question about its open transactions.
+    ///
+    /// # Errors
+    /// `InvalidRequest`, and those of a coordinator.
+    pub async fn answer_about_open(&self, question: &[u8]) -> Result<Bytes, ResponseError> {
+        let question = decode("a question about open transactions", question);
+        let verdicts = self.judge(question.map_err(|_| ResponseError::InvalidRequest)?).await?;
+        encode(&verdicts).map(Bytes::from).map_err(|_| ResponseError::UnknownServerError)
+    }
+
+    async fn judge(&self, question: Question) -> Result<Vec<Verdict>, ResponseError> {
+        let question = Arc::new(question);
+        let mut verdicts = vec![Verdict::Unknown; question.open.len()];
+        for &(partition, leader_epoch) in &question.shards {
+            let question = Arc::clone(&question);
+            let decided = self.runtime.decide(partition, move |shard, effects| {
+                if shard.leader_epoch() < leader_epoch {
+                    return Err(ResponseError::NotCoordinator);
+                }
+                Ok(question.put_to(shard, effects))
+            });
+            merge(&mut verdicts, decided.await?);
+        }
+        Ok(verdicts)
+    }
+
+    /// The coordinator has confirmed a transaction of `producer` in these partitions, so it is done with all earlier
+    /// epochs. Aborts what those have left open. Otherwise it would become a part of the new transaction.
+    ///
+    /// # Errors
+    /// `CoordinatorNotAvailable` if a marker cannot be written now.
+    pub async fn abort_older(&self, producer: Producer, partitions: &Partitions) -> Result<(), ResponseError> {
+        for (topic, indexes) in partitions {
+            for index in indexes {
+                let open = self.find_open(topic, *index, producer.id);
+                if let Some(older) = open.filter(|open| (0..producer.epoch).contains(&open.producer_epoch)) {
+                    self.end_open(&older, false).await.map_err(|_| ResponseError::CoordinatorNotAvailable)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn end_open(&self, open: &Open, committed: bool) -> Result<(), MarkerError> {
+        let Open { partition, first_offset, producer_id, coordinator_epoch, .. } = *open;
+        // With the next epoch and the rules of version 2, the log refuses the marker if a newer transaction is open.
+        let producer_epoch = open.producer_epoch.saturating_add(1);
+        let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch, committed };
+        let end = TransactionEnd { marker, version_2: true, repeated_by: None };
+
+        let written = timeout(MARKER_TIMEOUT, self.markers.write_here(&open.topic, partition, end)).await;
+        written.map_err(|_| MarkerError::Coordinator(ResponseError::RequestTimedOut))??;
+        warn!(topic = %open.topic, partition, first_offset, producer_id, committed, "ended a hanging transaction, which no coordinator had open");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::state::Begun;
+    use super::*;
+
+    #[test]
+    fn only_a_transaction_that_its_coordinator_will_not_end_hangs() {
+        let Ok(Begun::Ready(new)) = Transaction::begin(None, None, 1000, Some(7), 0) else { panic!("not begun") };
+        let open = Open {
+            topic: "orders".into(),
+            partition: 0,
+            leader_epoch: 0,
+            first_offset: 0,
+            producer_id: 7,
+            producer_epoch: 5,
+            coordinator_epoch: 0,
+        };
+
+        for (phase, epoch, partition, version, expected) in [
+            (Phase::Ongoing, 5, 0, 0, Verdict::Pending),
+            (Phase::Ongoing, 5, 1, 0, Verdict::Unknown),
+            (Phase::Ongoing, 6, 0, 0, Verdict::Unknown),
+            (Phase::Prepared(true), 6, 0, 2, Verdict::Pending),
+            (Phase::Complete(true), 6, 0, 2, Verdict::Committed),
+            (Phase::Complete(true), 5, 0, 2, Verdict::Unknown),
+            (Phase::Complete(true), 6, 0, 0, Verdict::Unknown),
+            (Phase::Complete(false), 6, 0, 2, Verdict::Unknown),
+            (Phase::Empty, 5, 0, 0, Verdict::Unknown),
+        ] {
+            let partitions = [("orders".into(), [partition].into())].into();
+            let known = Transaction { phase, producer: Producer { id: 7, epoch }, partitions, version, ..new.clone() };
+            assert_eq!(open.verdict(&known), expected, "{known:?}");
+        }
+    }
+}
