@@ -29,6 +29,7 @@ use request::connections::Connections;
 use request::context::{Connection, Scope};
 use request::fetch_session::FetchSessions;
 use request::old_clients::OldClients;
+use request::producer_churn::ProducerChurn;
 use request::quotas::ClientQuotas;
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -90,6 +91,7 @@ pub struct Broker {
     pub loggers: Arc<dyn Loggers>,
     pub client_software: Arc<SoftwareCounts>,
     pub old_clients: OldClients,
+    pub producer_churn: ProducerChurn,
     pub client_metrics: ClientMetrics,
     /// The address of each listener by name. It differs from the configuration if a port is 0.
     pub bound: HashMap<Arc<str>, SocketAddr>,
@@ -183,6 +185,7 @@ impl Broker {
             loggers,
             client_software: Arc::default(),
             old_clients: OldClients::default(),
+            producer_churn: ProducerChurn::default(),
             client_metrics: ClientMetrics::default(),
             bound,
             quorum_directory_id,

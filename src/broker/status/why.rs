@@ -30,6 +30,7 @@ use super::shared_addresses::{DIFFERENT_ADDRESSES, shared_addresses};
 use crate::api::Broker;
 use crate::api::request::connections::Closed;
 use crate::api::request::context::{Connection, api_name};
+use crate::api::request::producer_churn;
 use crate::net::limits::{Blocked, BlockedBy, ConnectionLimits};
 use crate::store::Health;
 use groups::{GroupReport, Statuses};
@@ -272,6 +273,9 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
     let shared = shared_addresses(&broker.cluster.image(), broker.id);
     findings.extend(shared.into_iter().map(|sentence| Finding::new("shared_address", sentence, DIFFERENT_ADDRESSES)));
     findings.extend(transactions::unfinished(broker));
+    let churn = broker.producer_churn.sentences();
+    findings
+        .extend(churn.into_iter().map(|sentence| Finding::new("many_producer_ids", sentence, producer_churn::ADVICE)));
     findings.extend(uncreated_partitions(broker).map(|sentence| {
         let advice = "make space in the log directories or repair them; the broker then creates the partitions by itself. Until then their clients get KAFKA_STORAGE_ERROR and retry";
         Finding::new("partitions_not_created", sentence, advice)

@@ -29,7 +29,7 @@ pub enum AppendError {
     NotLeader { partition: i32, leader_epoch: LeaderEpoch },
     #[error("partition {partition} does not exist")]
     UnknownPartition { partition: i32 },
-    #[error("a batch of {bytes} bytes; at most {max_bytes} are allowed")]
+    #[error("a batch of {bytes} bytes; at most {max_bytes} are allowed (max.message.bytes of the internal topic)")]
     TooLarge { bytes: usize, max_bytes: usize },
     #[error("too few replicas are in sync: {0}")]
     NotEnoughReplicas(String),

@@ -78,7 +78,9 @@ impl CoordinatorLog for ReplicaLog {
 
     fn max_batch_bytes(&self) -> usize {
         let image = self.quorum_leader.cluster.image();
-        let led = image.topic(self.topic).and_then(|topic| self.replicas.partition(topic.id, 0));
+        let led = image.topic(self.topic).and_then(|topic| {
+            (0..topic.partition_count()).find_map(|partition| self.replicas.partition(topic.id, partition))
+        });
         let config = led.map_or_else(|| Arc::clone(&self.config.load().topic_defaults), |partition| partition.config());
         usize::try_from(config.max_message_bytes).unwrap_or(0)
     }

@@ -379,6 +379,16 @@ impl Shard for GroupShard {
     }
 
     fn appended(&mut self, followup: Followup, result: Result<(), &AppendError>, effects: &mut GroupEffects) {
+        if let Err(AppendError::TooLarge { bytes, max_bytes }) = result
+            && let Followup::Group { group_id, .. }
+            | Followup::Changes { group_id, .. }
+            | Followup::ShareChanges { group_id, .. }
+            | Followup::StreamsChanges { group_id, .. } = &followup
+        {
+            let wanted_bytes = bytes.saturating_mul(2);
+            tracing::warn!(group = %group_id, bytes, max_bytes, "a group cannot rebalance, because its subscriptions and assignments do not fit into one batch; run `ottla configs --bootstrap-server HOST:PORT --alter --topic __consumer_offsets --add-config max.message.bytes={wanted_bytes}`");
+        }
+
         let error = result.err().map(client_error);
         match (followup, error) {
             (Followup::Group { group_id, then }, error) => self.classic_stored(&group_id, then, error, effects),

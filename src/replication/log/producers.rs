@@ -185,6 +185,8 @@ impl Producers {
         for id in &expired {
             self.entries.remove(id);
         }
+        // Gives back the memory of a flood of producers.
+        self.entries.shrink_to(2 * self.entries.len());
         expired
     }
 

@@ -19,6 +19,7 @@ pub mod login;
 pub mod needs;
 pub mod old_clients;
 pub mod passed_on;
+pub mod producer_churn;
 pub mod quotas;
 pub mod reply;
 pub mod request_metrics;

@@ -3,6 +3,7 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{NOT_YET, are_on, for_old_clients, producer};
 use crate::api::Broker;
@@ -36,6 +37,11 @@ pub async fn handle(
     };
     match begun {
         Ok(Producer { id, epoch }) => {
+            let is_new_id = epoch == 0;
+            if is_new_id {
+                let expiration = Duration::from_millis(broker.config().producer_id_expiration_ms.unsigned_abs().into());
+                broker.producer_churn.count(context.connection.client_address.ip(), &context.client_id, expiration);
+            }
             InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(epoch)
         }
         Err(error) if context.api_version < FENCED_VERSION => failed(for_old_clients(error)),
