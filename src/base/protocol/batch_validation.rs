@@ -15,6 +15,10 @@ pub const MAX_RECORD_ERRORS: usize = 1000;
 /// First produce version that supports zstd (KIP-110).
 const ZSTD_PRODUCE_VERSION: i16 = 7;
 
+/// A header's largest timestamp is believed if it is at most this far from the broker's clock. Retention goes by that
+/// timestamp, and some clients write none, or a wrong one.
+const PLAUSIBLE_SKEW_MS: u64 = 60_000;
+
 /// The settings of the topic and the broker for batches.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchRules {
@@ -122,12 +126,16 @@ fn check_header(header: &BatchHeader) -> Result<(), BatchError> {
 }
 
 /// Whether a compressed batch must be decompressed: because a setting concerns single records, or because the header
-/// shows that one will be refused, which the response must name.
+/// shows that one will be refused, which the response must name, or because its timestamp may be wrong.
 pub fn needs_records(header: &BatchHeader, rules: &BatchRules) -> bool {
     let from_the_header_out_of_range = rules.timestamp_type == TimestampType::CreateTime
         && (rules.before_max_ms < i64::MAX
             || (header.max_timestamp_ms != NO_TIMESTAMP && out_of_range(header.max_timestamp_ms, rules)));
+    let is_implausible = rules.timestamp_type == TimestampType::CreateTime
+        && (header.max_timestamp_ms < header.base_timestamp_ms
+            || header.max_timestamp_ms.abs_diff(rules.now_ms) > PLAUSIBLE_SKEW_MS);
     rules.open_compressed
+        || is_implausible
         || rules.compacted
         || rules.max_decompressed_record_bytes.is_some()
         || header.timestamp_type() == TimestampType::LogAppendTime

@@ -276,6 +276,7 @@ fn timestamps() {
         for lie in [NO_TIMESTAMP, 5, NOW_MS - 99, i64::MAX] {
             let lies = with_header(sample(compression), |h| h.max_timestamp_ms = lie);
             assert_eq!(check(&lies, &BatchRules { open_compressed: true, ..rules() }), Ok(NOW_MS));
+            assert_eq!(check(&lies, &rules()), Ok(NOW_MS), "also if only headers are checked");
         }
     }
     let mut none = BatchBuilder::default();

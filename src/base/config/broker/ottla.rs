@@ -59,7 +59,7 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
     "ottla.metrics.partition.series", Boolean, Is("true"), Any, Low, PerBroker, Works:
         "Whether /metrics has series for each partition, and for each partition of each group. If not, it has only those of brokers, topics and groups.";
     "ottla.record.validation", String, Is("full"), OneOf(&["headers", "full"]), Medium, ReadOnly, Works:
-        "How closely produced batches are checked. full: every record, as in Kafka. headers: compressed batches are not opened, which takes less time. Then their records have wrong times if a producer writes wrong headers, as some do.";
+        "How closely produced batches are checked. full: every record, as in Kafka. headers: a compressed batch is not opened if the timestamp in its header is within a minute of the broker's clock, which takes less time.";
     "ottla.recovery.wait.ms", Long, Is("120000"), AtLeast(0.0), Low, ReadOnly, Works:
         "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run. Controllers read this.";
     "ottla.registry.address", String, Is(""), Valid::HttpAddress, Low, ReadOnly, Works:
