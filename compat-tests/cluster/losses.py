@@ -130,6 +130,10 @@ def test_after_an_unclean_election_all_get_in_sync() -> None:
         until_in_sync(cluster, 2, "records")
         assert read(quorum, "records", "before") == RECORDS
 
+        (saved,) = log_dirs(first)[0].glob("truncated/records-0/*.log")
+        printed = subprocess.run([OTTLA, "dump-log", "--print-data-log", "--files", saved], capture_output=True, text=True, check=True)
+        assert "lost-0" in printed.stdout and "before" not in printed.stdout, printed.stdout
+
 
 def test_a_lost_disk_and_no_power_at_the_same_time() -> None:
     """Nobody is left that was in sync for sure. Two replicas must have each record, so the other two have all of them together."""

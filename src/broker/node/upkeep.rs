@@ -14,7 +14,7 @@ use crate::api::Broker;
 use crate::cluster::decide::tokens;
 use crate::metrics::registry::UPKEEP;
 use crate::replica::compactor::{Compactor, CompactorParts};
-use crate::replica::{Chosen, Partition};
+use crate::replica::{Chosen, Partition, truncated};
 use crate::status::few_replicas;
 use crate::status::gauges::{self, Workers};
 use crate::status::lag::{self, Lags};
@@ -142,6 +142,14 @@ async fn strays(broker: Arc<Broker>) {
         let (image, now_ms) = (broker.cluster.image(), broker.clock.wall_ms());
         if let Err(error) = broker.replicas.remove_strays(&image, now_ms, delay_ms).await {
             warn!(%error, "cannot remove partitions that were set aside");
+        }
+
+        for store in broker.replicas.stores() {
+            let log_dir = store.path().to_owned();
+            let delay = Duration::from_millis(delay_ms.unsigned_abs());
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, delay)).await {
+                warn!(log_dir = %store.path().display(), %error, "cannot delete old files of truncated records");
+            }
         }
     }
 }

@@ -23,6 +23,7 @@ pub mod rows;
 pub mod space;
 pub mod stalls;
 pub mod throttle;
+pub mod truncated;
 pub mod waiters;
 
 pub use chosen::Chosen;

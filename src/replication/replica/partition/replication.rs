@@ -14,6 +14,7 @@ use crate::log::removal::Reason;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::followers::{Awaited, FollowerFetch, Followers};
 use crate::replica::stalls;
+use crate::replica::truncated;
 use crate::replica::waiters::OffsetWait;
 use crate::store::BoxFuture;
 use crate::store::StoreError;
@@ -254,6 +255,11 @@ impl Partition {
 
     /// Adapts this log to the leader's: removes what the leader does not have, or takes over its high watermark and start.
     pub async fn follow_leader(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        if leader.location != Location::Continues {
+            // In a box, so that other answers need no space for it.
+            Box::pin(truncated::save(self, leader)).await?;
+        }
+
         let (id, log) = (self.id(), &self.log);
         let changed: Option<BoxFuture<Result<(), LogError>>> = {
             // The change is queued before this broker can become the leader.

@@ -1,0 +1,146 @@
+//! Saves the end of a follower's log to a file before it is truncated. After an unclean election, it may be the only
+//! copy of acknowledged records. The follower cannot tell: its high watermark is behind that of its last leader.
+//!
+//! The files are `truncated/TOPIC-PARTITION/OFFSET.EPOCH.log` in the log directory, in the format of Kafka's segments.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+use tracing::{error, info, warn};
+
+use super::Partition;
+use super::partition::{LeaderLog, Location};
+use crate::log::LogError;
+use crate::log::read::ReadRange;
+use crate::store::Health;
+use crate::types::blocking::may_block;
+use crate::types::limits::RUN_TARGET_BYTES;
+
+const FOLDER: &str = "truncated";
+/// The largest file. Other partitions of the same leader are not copied while it is written.
+const MOST_BYTES: u64 = 1024 * 1024 * 1024;
+/// A file takes at most one of so many parts of the free space.
+const FREE_SPACE_PARTS: u64 = 10;
+
+/// Saves the records that following this leader removes. If that fails, replication must still go on.
+pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<(), LogError> {
+    let log = partition.log();
+    let cut = match leader.location {
+        Location::Continues => return Ok(()),
+        Location::Diverges { epoch, end_offset } => log.diverges_at(epoch, end_offset)?,
+        Location::Outside => leader.log_end_offset,
+    };
+    let offsets = cut.max(log.start_offset())..log.end_offset();
+    let log_dir = log.place().store.path().to_owned();
+    // A store in memory has no folder.
+    if offsets.is_empty() || !may_block(|| log_dir.join("records").is_dir()) {
+        return Ok(());
+    }
+
+    let topic = partition.topic();
+    let index = partition.id().partition;
+    let epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
+    let path = log_dir.join(format!("{FOLDER}/{topic}-{index}/{:020}.{epoch}.log", offsets.start));
+    let was_committed = offsets.start < partition.high_watermark();
+
+    let written = write(partition, offsets.clone(), &path, was_committed).await;
+    let file = path.display();
+    match written {
+        Ok(()) if was_committed => {
+            warn!(%topic, partition = index, ?offsets, %file, "saved committed records before truncating them; `ottla dump-log --print-data-log --files FILE` prints them");
+        }
+        Ok(()) => info!(%topic, partition = index, ?offsets, %file, "saved records before truncating them"),
+        Err(error) if was_committed => {
+            error!(%topic, partition = index, ?offsets, %file, %error, "cannot save all committed records before truncating them");
+        }
+        Err(error) => {
+            warn!(%topic, partition = index, ?offsets, %file, %error, "cannot save all records before truncating them")
+        }
+    }
+    Ok(())
+}
+
+/// `syncs` is false for what every failover leaves: an fsync for each partition would delay the broker's return.
+async fn write(partition: &Partition, mut offsets: Range<i64>, path: &Path, syncs: bool) -> io::Result<()> {
+    let log = partition.log();
+    let (mut file, mut room_bytes) = may_block(|| create(path))?;
+    while !offsets.is_empty() {
+        let range = ReadRange {
+            from_offset: offsets.start,
+            end_offset: offsets.end,
+            max_bytes: RUN_TARGET_BYTES,
+            at_least_one: true,
+            most_bytes: usize::MAX,
+        };
+        let records = log.read_once(&range).await.map_err(io::Error::other)?;
+        if records.bytes == 0 {
+            break;
+        }
+
+        let is_writable = log.place().store.health() == Health::Writable;
+        let left_bytes = room_bytes.checked_sub(records.bytes as u64).filter(|_| is_writable);
+        room_bytes = left_bytes.ok_or_else(|| io::Error::other(format!("no room from offset {} on", offsets.start)))?;
+        may_block(|| records.pieces.iter().try_for_each(|piece| file.write_all(piece)))?;
+        offsets.start = records.end_offset;
+    }
+
+    if syncs {
+        // The file, and the three folders that may have a new entry.
+        may_block(|| path.ancestors().take(4).try_for_each(|path| File::open(path)?.sync_all()))?;
+    }
+    Ok(())
+}
+
+/// Also returns how many bytes the file may take.
+fn create(path: &Path) -> io::Result<(File, u64)> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    let file = File::create(path)?;
+    let volume = rustix::fs::fstatvfs(&file)?;
+    let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
+    Ok((file, MOST_BYTES.min(free_bytes / FREE_SPACE_PARTS)))
+}
+
+/// Deletes the saved files of a log directory that are older than `delay`. Blocks.
+///
+/// # Errors
+/// A folder cannot be read, or a file cannot be deleted.
+pub fn remove_old(log_dir: &Path, delay: Duration) -> io::Result<()> {
+    let root = log_dir.join(FOLDER);
+    if !root.is_dir() {
+        return Ok(());
+    }
+
+    for folder in fs::read_dir(root)? {
+        let folder = folder?.path();
+        for file in fs::read_dir(&folder)? {
+            let file = file?;
+            if file.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= delay) {
+                fs::remove_file(file.path())?;
+                info!(file = %file.path().display(), "deleted truncated records after ottla.stray.delete.delay.ms");
+                // This fails unless it was the last file.
+                let _ = fs::remove_dir(&folder);
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::SystemTime;
+
+    #[test]
+    fn only_old_files_are_deleted() {
+        let log_dir = tempfile::tempdir().unwrap();
+        let delay = Duration::from_secs(3600);
+        let [old, new] = ["old-0", "new-0"].map(|name| log_dir.path().join(FOLDER).join(name));
+        create(&old.join("0.0.log")).unwrap().0.set_modified(SystemTime::now() - 2 * delay).unwrap();
+        create(&new.join("0.0.log")).unwrap();
+
+        remove_old(log_dir.path(), delay).unwrap();
+        assert!(!old.exists() && new.join("0.0.log").exists());
+    }
+}
