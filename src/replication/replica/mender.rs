@@ -250,7 +250,7 @@ impl<'a> Attempt<'a> {
                     error!(%topic, partition = index, from, to, %error, "no replica has these damaged records; to go on without them, stop one of the brokers and run `ottla store repair`");
                 }
                 (Outcome::Hole { is_skippable }, _) => {
-                    warn!(%topic, partition = index, from, to, replicas = ?self.others, consumers_wait = !is_skippable, "a repair has removed records that a replica may have which does not answer; start its broker, or give the records up with `ottla cluster unregister` if it is gone for good");
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, consumers_wait = !is_skippable, "a repair has removed records, and a replica or the bucket that may have them does not answer; bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
                 }
                 (Outcome::Awaited, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer");
@@ -283,7 +283,8 @@ impl<'a> Attempt<'a> {
             match archive::copy(&self.replicator.replicas, self.partition, patch).await? {
                 Some(Answer::Whole) => return Ok(Outcome::Done),
                 Some(Answer::Silent) if patch.first_missing(patch.offsets.start).is_some() => {
-                    return Ok(Outcome::Awaited);
+                    let is_hole = has_holes && !is_damaged;
+                    return Ok(if is_hole { Outcome::Hole { is_skippable: false } } else { Outcome::Awaited });
                 }
                 _ => {}
             }
