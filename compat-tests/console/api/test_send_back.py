@@ -3,10 +3,12 @@
 import concurrent.futures
 import contextlib
 import http.client
+import json
 import pathlib
 from collections.abc import Iterable
 from typing import Any
 
+from confluent_kafka import TopicPartition
 from console_kit import SETTINGS, Api, broker, wait
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from nodes import Cluster, tool
@@ -58,12 +60,12 @@ def test_searches_that_overlap_send_each_letter_once(api: Api, name: str) -> Non
 
 
 def test_a_refused_letter_stops_it_until_that_is_repaired(api: Api, name: str) -> None:
-    api.create(name)
+    api.create(name, 3, configs={"max.message.bytes": "500"})
     api.create(dead := f"{name}.dead")
-    api.create(narrow := f"{name}.narrow", configs={"max.message.bytes": "70"})
-    api.produce(dead, letters(name, [0]) + letters(narrow, [1]) + letters(name, [2]))
-    wait("it stops", lambda: "from offset 1" in api.ask("POST", f"topics/{dead}/send-back", {})[1]["message"])
-    assert drain(api, dead, q="value=even") == 1
+    api.produce(dead, (one | {"value": "x" * 600} if one["key"] == "4" else one for one in letters(name, range(6), 3)))
+    for _ in range(2):
+        wait("it stops", lambda: "from offset 1" in api.ask("POST", f"topics/{dead}/send-back", {})[1]["message"])
+    assert drain(api, dead, q="-key=4") == 3
 
     api.ok("POST", f"topics/{name}/configs", {"configs": {"max.message.bytes": None}})
     assert (drain(api, dead), [keys(api, name, index) for index in range(3)]) == (1, [[0, 3], [1, 4], [2, 5]])
@@ -77,8 +79,8 @@ def test_a_round_that_was_half_written_is_completed(api: Api, name: str) -> None
 
     # What a broker leaves that dies between the two partitions.
     pending = {"letters": {"offsets": {"start": 0, "end": 3}}, "partition_count": 2, "producer_id": int(api.search(name)[0]["producer_id"]), "epoch": 0}
-    with contextlib.closing(KafkaConsumer(bootstrap_servers=api.node.bootstrap, group_id=f"ottla-send-back-{dead}", enable_auto_commit=False)) as consumer:
-        consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps({"sent": [], "pending": pending}), -1)})
+    with api.consumer(f"ottla-send-back-{dead}") as consumer:
+        consumer.commit(offsets=[TopicPartition(dead, 0, 0, json.dumps({"sent": [], "pending": pending}))], asynchronous=False)
     drain(api, dead)
     assert [keys(api, name, index) for index in (0, 1)] == [[0, 2], [1]]
 
@@ -87,8 +89,8 @@ def test_a_killed_broker_sends_no_letter_twice(tmp_path: pathlib.Path) -> None:
     with broker(tmp_path) as api, concurrent.futures.ThreadPoolExecutor() as threads:
         api.create("jobs", 2)
         api.create("dead")
-        api.produce("dead", letters("jobs", range(1200), 2))
-        for reached in (100, 500, 900):
+        api.produce("dead", letters("jobs", range(6000), 2))
+        for reached in (1, 2500):
             running = threads.submit(drain, api, "dead")
             api.when("topics/jobs", lambda topic: topic["records"] >= reached)
             api.node.kill()
@@ -98,7 +100,7 @@ def test_a_killed_broker_sends_no_letter_twice(tmp_path: pathlib.Path) -> None:
             wait("the broker is ready", api.node.is_ready)
 
         drain(api, "dead")
-        assert [keys(api, "jobs", index) for index in (0, 1)] == [list(range(index, 1200, 2)) for index in (0, 1)]
+        assert [keys(api, "jobs", index) for index in (0, 1)] == [list(range(index, 6000, 2)) for index in (0, 1)]
 
 
 def test_two_people_on_two_brokers_at_once() -> None:

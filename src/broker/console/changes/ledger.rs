@@ -11,7 +11,7 @@ use crate::console::fault::{check, only};
 use crate::console::search::letters::Selection;
 use crate::console::{Fault, FaultKind, Visit};
 
-/// Leaves room for a [`Pending`] batch in the default `offset.metadata.max.bytes`, so that all can still be sent.
+/// Leaves room for a [`Pending`] round in the default `offset.metadata.max.bytes`, so that all can still be sent.
 const MAX_SELECTIONS_BYTES: usize = 3500;
 /// With the usual week, dead letters that are kept longer would be sent again.
 const RETENTION_MS: i64 = 100 * 365 * 86_400_000;
@@ -22,13 +22,15 @@ pub fn group_of(topic: &str) -> String {
     format!("ottla-send-back-{topic}")
 }
 
-/// A batch that may or may not be written. With the same producer id and sequence, its leader takes it only once.
+/// A round that may or may not be written: one batch for each partition of a topic, with the sequence 0. With the same
+/// producer id and epoch, a leader takes its batch only once.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Pending {
     pub letters: Selection,
-    pub partition: i32,
+    /// Of the topic, when the round began.
+    pub partition_count: i32,
     pub producer_id: i64,
-    pub sequence: i32,
+    pub epoch: i16,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -89,7 +91,7 @@ impl Ledger {
             !joins
         });
 
-        if new.filter.is_none() && new.offsets.start <= self.offset {
+        if new.filter.is_none() && new.only.is_none() && new.offsets.start <= self.offset {
             self.offset = self.offset.max(new.offsets.end);
         }
         self.sent.push(new);
@@ -98,5 +100,6 @@ impl Ledger {
 }
 
 fn can_join(one: &Selection, other: &Selection) -> bool {
-    one.filter == other.filter && one.offsets.start <= other.offsets.end && other.offsets.start <= one.offsets.end
+    let is_alike = one.filter == other.filter && one.only == other.only;
+    is_alike && one.offsets.start <= other.offsets.end && other.offsets.start <= one.offsets.end
 }

@@ -1,16 +1,16 @@
 //! Sends all dead letters that a search finds back to their topics: in order, in slices, and each once.
 //!
 //! ```text
-//! note the batch as pending -> write it as an idempotent producer -> note it as sent, with the next pending one
+//! note a round as pending -> write it as an idempotent producer -> note it as sent, with the next pending one
 //! ```
 //!
-//! Whoever finds a pending batch in the [`Ledger`] writes it again first. All slices run on the coordinator of the
+//! Whoever finds a pending round in the [`Ledger`] writes it again first. All slices run on the coordinator of the
 //! ledger's group, one at a time, so two people can press the button at once.
 
 use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,12 +22,11 @@ use super::produce::{Append, BATCH_BYTES};
 use super::{Change, Outcome, Plan};
 use crate::api::request::access::Resource;
 use crate::client::admin::text;
-use crate::client::producer::partitioner;
 use crate::cluster::Topic;
 use crate::console::fault::check;
 use crate::console::nodes::Task;
 use crate::console::search::count::Spans;
-use crate::console::search::letters::{Filter, FindLetters, Found, Letter, Scope, Selection};
+use crate::console::search::letters::{Filter, FindLetters, FirstPartitions, Found, Letter, Scope, Selection};
 use crate::console::search::{self, Blob, cursor};
 use crate::console::topics::{self, Logs};
 use crate::console::{Fault, FaultKind, Visit, counted};
@@ -40,6 +39,8 @@ const SLICE_TIME: Duration = Duration::from_secs(1);
 /// For a coordinator that is new or loads its groups, and for another slice.
 const PATIENCE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Each can need a write of its own, and a slice ends only between rounds.
+const ROUND_LETTERS: usize = 200;
 
 /// A misspelled `q` must not send everything.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -211,8 +212,7 @@ impl Task for Drain {
             source: visit.topic(Operation::Read, &self.topic)?,
             task: &self,
             until: None,
-            producer_id: None,
-            sequences: HashMap::new(),
+            producer: None,
             drained: Drained::default(),
         };
 
@@ -234,9 +234,8 @@ struct Sender<'a> {
     task: &'a Drain,
     /// Set by the first progress, so that each slice makes some.
     until: Option<Instant>,
-    producer_id: Option<i64>,
-    /// The next one for each topic and partition.
-    sequences: HashMap<(Arc<str>, i32), i32>,
+    /// The id and the epoch of the last round.
+    producer: Option<(i64, i16)>,
     drained: Drained,
 }
 
@@ -250,7 +249,7 @@ impl Sender<'_> {
     }
 
     fn selection(&self, offsets: Range<i64>) -> Selection {
-        Selection { offsets, filter: self.task.filter.clone() }
+        Selection { offsets, filter: self.task.filter.clone(), only: None }
     }
 
     /// Returns the offset that it has reached.
@@ -275,10 +274,10 @@ impl Sender<'_> {
             let found = self.find(partition, &ledger, self.selection(offset..span.end)).await?;
             let mut rest = found.letters.as_slice();
             while !self.is_late()
-                && let Some(batch) = next_batch(self.visit, partition, &mut rest)
+                && let Some(round) = next_round(&mut rest)
             {
                 offset = rest.first().map_or(found.end_offset, |next| next.offset);
-                self.send(partition, &mut ledger, batch, offset).await?;
+                self.send(partition, &mut ledger, round, offset).await?;
                 ledger.note_sent(self.selection(span.start..offset));
                 has_sent = true;
                 self.note_progress();
@@ -337,22 +336,14 @@ impl Sender<'_> {
             return Ok(());
         }
 
-        let producer_id = match self.producer_id {
-            Some(id) => id,
-            None => patiently(|| new_producer_id(self.visit)).await?,
+        let (producer_id, epoch) = match self.producer {
+            Some((id, epoch)) if epoch < i16::MAX => (id, epoch + 1),
+            _ => (patiently(|| new_producer_id(self.visit)).await?, 0),
         };
-        self.producer_id = Some(producer_id);
-        let to_partition = partition_for(first, &target, partition);
-        let next_sequence = self.sequences.entry((Arc::clone(&target.name), to_partition)).or_default();
-        let sequence = *next_sequence;
-        *next_sequence += letters.len() as i32;
+        self.producer = Some((producer_id, epoch));
 
-        let pending = Pending {
-            letters: self.selection(first.offset..end_offset),
-            partition: to_partition,
-            producer_id,
-            sequence,
-        };
+        let selection = self.selection(first.offset..end_offset);
+        let pending = Pending { letters: selection, partition_count: target.partition_count(), producer_id, epoch };
         ledger.pending = Some(pending.clone());
         ledger.save(self.visit, &self.task.topic, partition).await?;
         self.write(partition, ledger, &pending, letters).await
@@ -365,7 +356,7 @@ impl Sender<'_> {
         self.visit.topic(Operation::Write, &letter.topic)
     }
 
-    /// The batch stays pending only if it is unknown whether it is written.
+    /// The round stays pending only if it is unknown whether it is written.
     async fn write(
         &self,
         partition: i32,
@@ -373,28 +364,40 @@ impl Sender<'_> {
         pending: &Pending,
         letters: &[Letter],
     ) -> Result<(), Fault> {
-        ledger.pending = None;
-        let Some(first) = letters.first() else { return Ok(()) };
-        let Err(fault) = self.append(first, pending, letters).await else { return Ok(()) };
-
-        let is_deleted = self.visit.broker().cluster.image().topic(&first.topic).is_none();
-        if fault.kind == FaultKind::Invalid || is_deleted {
-            ledger.save(self.visit, &self.task.topic, partition).await?;
+        let partition_count = pending.partition_count;
+        let mut batches: BTreeMap<i32, Vec<&Letter>> = BTreeMap::new();
+        for letter in letters {
+            batches.entry(letter.partition_among(partition_count)).or_default().push(letter);
         }
-        Err(stopped_at(partition, first, fault))
+
+        ledger.pending = None;
+        for (to, batch) in batches {
+            let Some(&first) = batch.first() else { continue };
+            let Err(fault) = self.append(first, pending, &batch).await else { continue };
+
+            let is_deleted = self.visit.broker().cluster.image().topic(&first.topic).is_none();
+            if fault.kind == FaultKind::Invalid || is_deleted {
+                let only = Some(FirstPartitions { below: to, partition_count });
+                ledger.note_sent(Selection { only, ..pending.letters.clone() });
+                ledger.save(self.visit, &self.task.topic, partition).await?;
+            }
+            return Err(stopped_at(partition, first, fault));
+        }
+        Ok(())
     }
 
-    async fn append(&self, first: &Letter, pending: &Pending, letters: &[Letter]) -> Result<i64, Fault> {
+    async fn append(&self, first: &Letter, pending: &Pending, letters: &[&Letter]) -> Result<i64, Fault> {
         let target = self.target(first)?;
         let now_ms = self.visit.broker().clock.wall_ms();
-        let mut batch = BatchBuilder::default().producer(pending.producer_id, 0, pending.sequence);
+        let mut batch = BatchBuilder::default().producer(pending.producer_id, pending.epoch, 0);
         for Letter { record, .. } in letters {
             batch.add(now_ms, record.key(), record.value(), &record.headers().collect::<Vec<_>>());
         }
 
         let batch = Blob(batch.build().map_err(|error| FaultKind::Invalid.because(error))?.into());
-        let append = Append { topic: Arc::clone(&target.name), partition: pending.partition, batch };
-        self.visit.ask(topics::leader(&target, pending.partition)?, append).await
+        let partition = first.partition_among(pending.partition_count);
+        let append = Append { topic: Arc::clone(&target.name), partition, batch };
+        self.visit.ask(topics::leader(&target, partition)?, append).await
     }
 }
 
@@ -405,23 +408,13 @@ fn stopped_at(partition: i32, Letter { offset, topic, .. }: &Letter, Fault { kin
     ))
 }
 
-/// The partition in its headers comes first, because clients differ in how they choose one for a key.
-fn partition_for(letter: &Letter, target: &Topic, own_partition: i32) -> i32 {
-    let named = letter.partition.filter(|index| target.partition(*index).is_some());
-    let by_key = || Some(partitioner::of_key(letter.record.key()?, target.partitions.len()) as i32);
-    named.or_else(by_key).unwrap_or(own_partition % target.partition_count().max(1))
-}
-
-/// Takes the first letters that go to the same partition.
-fn next_batch<'a>(visit: &Visit, own_partition: i32, letters: &mut &'a [Letter]) -> Option<&'a [Letter]> {
+/// Takes the first letters that go to the same topic.
+fn next_round<'a>(letters: &mut &'a [Letter]) -> Option<&'a [Letter]> {
     let first = letters.first()?;
-    let image = visit.broker().cluster.image();
-    let place = |letter: &Letter| Some(partition_for(letter, image.topic(&letter.topic)?, own_partition));
-
     let mut bytes = 0;
-    let together = letters.iter().take_while(|letter| {
+    let together = letters.iter().take(ROUND_LETTERS).take_while(|letter| {
         bytes += letter.record.size_bytes();
-        bytes <= BATCH_BYTES && letter.topic == first.topic && place(letter) == place(first)
+        bytes <= BATCH_BYTES && letter.topic == first.topic
     });
     let count = together.count().max(1);
     letters.split_off(..count)

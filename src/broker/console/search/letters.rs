@@ -10,6 +10,7 @@ use super::needle::Case;
 use super::pace::SMALL_READ_BYTES;
 use super::query::Query;
 use super::read::{Chunk, Patience, RawRecord, charge, failed, led};
+use crate::client::producer::partitioner;
 use crate::console::changes::dead_letters;
 use crate::console::nodes::Task;
 use crate::console::{Fault, FaultKind, Visit};
@@ -56,26 +57,40 @@ pub struct Selection {
     pub offsets: Range<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub filter: Option<Filter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<FirstPartitions>,
+}
+
+/// The letters for the partitions before the one that has refused its batch.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct FirstPartitions {
+    pub below: i32,
+    pub partition_count: i32,
 }
 
 struct Matcher {
     offsets: Range<i64>,
+    only: Option<FirstPartitions>,
     filter: Option<(Query, Decoder)>,
 }
 
 impl Matcher {
-    fn new(visit: &Visit, topic: &str, Selection { offsets, filter }: Selection) -> Result<Self, Fault> {
+    fn new(visit: &Visit, topic: &str, Selection { offsets, filter, only }: Selection) -> Result<Self, Fault> {
         let Some(Filter { q, now_ms, case, key, value, readable }) = filter else {
-            return Ok(Self { offsets, filter: None });
+            return Ok(Self { offsets, only, filter: None });
         };
         let query = Query::parse(&q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
         let decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
-        Ok(Self { offsets, filter: Some((query, decoder)) })
+        Ok(Self { offsets, only, filter: Some((query, decoder)) })
     }
 
     fn has(&mut self, record: &Record<'_>, transaction: Option<Transaction>) -> bool {
         self.offsets.contains(&record.offset)
             && self.filter.as_mut().is_none_or(|(query, decoder)| query.matches(record, transaction, decoder))
+    }
+
+    fn covers(&self, letter: &Letter) -> bool {
+        self.only.is_none_or(|only| letter.partition_among(only.partition_count) < only.below)
     }
 
     fn outage(&self) -> Option<&String> {
@@ -87,18 +102,28 @@ impl Matcher {
 pub struct Letter {
     pub offset: i64,
     pub topic: String,
-    pub partition: Option<i32>,
+    partition: Option<i32>,
+    /// In the dead-letter topic.
+    own_partition: i32,
     /// Without the headers about its failure.
     pub record: RawRecord,
 }
 
 impl Letter {
     /// `None` if it names no topic, is too large, or has no content. Share groups copy that only if they are told so.
-    fn of(found: &Record<'_>) -> Option<Self> {
+    fn of(found: &Record<'_>, own_partition: i32) -> Option<Self> {
         let (topic, partition) = dead_letters::origin(found.headers.iter())?;
         let mut record = RawRecord::of(found).filter(|record| record.key.is_some() || record.value.is_some())?;
         dead_letters::forget_failure(&mut record);
-        Some(Self { offset: found.offset, topic, partition, record })
+        Some(Self { offset: found.offset, topic, partition, own_partition, record })
+    }
+
+    /// The partition in its headers comes first, because clients differ in how they choose one for a key.
+    pub fn partition_among(&self, partition_count: i32) -> i32 {
+        let count = partition_count.max(1);
+        let named = self.partition.filter(|index| (0..count).contains(index));
+        let by_key = || Some(partitioner::of_key(self.record.key()?, count as usize) as i32);
+        named.or_else(by_key).unwrap_or(self.own_partition % count)
     }
 }
 
@@ -163,9 +188,9 @@ impl FindLetters {
             if transaction == Some(Transaction::Aborted) || !wanted.has(record, transaction) {
                 return;
             }
-            match Letter::of(record) {
+            match Letter::of(record, self.partition) {
                 None => found.left_out.push(record.offset),
-                Some(_) if sent.iter_mut().any(|one| one.has(record, transaction)) => {
+                Some(letter) if sent.iter_mut().any(|one| one.covers(&letter) && one.has(record, transaction)) => {
                     found.sent_before.push(record.offset)
                 }
                 Some(letter) => {
