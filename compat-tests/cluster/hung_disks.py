@@ -2,11 +2,12 @@
 
 import pathlib
 import subprocess
+import time
 import urllib.error
 
-from load import Writer
+from load import Writer, read_all
 from losses import RECORDS, create, read, write
-from nodes import Cluster, Node, free_ports, until
+from nodes import Cluster, Node, free_ports, pause, resume, tool, until
 from replication import SHORT_SESSIONS, Load, in_sync, until_in_sync
 from runner import Schedule
 from status_pages import page
@@ -79,3 +80,32 @@ def test_a_broker_with_a_hung_disk_leaves_the_isr_and_obeys_sigterm() -> None:
         until_in_sync(cluster, 2)
         assert read(sick, "records", "before") == RECORDS
         assert read(sick, "records", "meanwhile") == len(writer.acked)
+
+
+@Schedule(seconds=10)
+def test_a_former_leader_drops_the_write_that_its_hung_disk_completes_late() -> None:
+    """The leader changes long before ottla.disk.stall.timeout.ms."""
+    cluster = Cluster(voters=1, outside=1, settings=SHORT_SESSIONS)
+    well, sick = cluster.nodes.values()
+    switch = prepare(cluster, sick, "data/records")
+    with cluster:
+        create(well, "records", "2:1")
+        write(well, "records", "before", 1)
+
+        switch.touch()
+        once = [f"--producer-property={setting}" for setting in ("acks=1", "retries=0", "request.timeout.ms=1000")]
+        tool("console-producer", "--topic", "records", *once, node=well, given="late\n", check=False)
+        pause(sick)
+        until("it is fenced", lambda: "broker fenced" in well.log)
+        write(well, "records", "first", 1)
+        write(well, "records", "second", 1)
+        resume(sick)
+        until("it knows its successor", lambda: "Leader: 1" in tool("topics", "--describe", "--topic", "records", node=sick))
+        # Time for a fetch that must not happen.
+        time.sleep(0.5)
+
+        switch.unlink()
+        write(well, "records", "after", 1)
+        until_in_sync(cluster, 2)
+        values = [record.value for record in read_all(well.bootstrap, "records", 1, "rack-2")]
+        assert values == ["before-0", "first-0", "second-0", "after-0"], values

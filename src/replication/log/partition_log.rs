@@ -281,6 +281,13 @@ impl PartitionLog {
         self.end_offset.load(Ordering::Acquire)
     }
 
+    /// Whether records are queued that will still be written. [`Self::end_offset`] does not show them yet.
+    pub fn has_queued_records(&self) -> bool {
+        let next_offset = self.state.lock().next_offset;
+        next_offset > self.end_offset()
+            && !matches!(self.place.load().store.health(), crate::store::Health::ReadOnly { .. })
+    }
+
     /// Bytes of live records.
     pub fn size_bytes(&self) -> u64 {
         let place = self.place.load();

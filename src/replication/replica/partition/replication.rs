@@ -21,6 +21,8 @@ use crate::store::StoreError;
 use crate::types::topic_name::is_internal;
 use crate::types::{BrokerId, LeaderEpoch};
 
+const QUEUED_RECORDS_CHECK: Duration = Duration::from_millis(20);
+
 /// How a follower's log ends, as its leader sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Location {
@@ -150,6 +152,11 @@ impl Partition {
         if self.pending_changes.stalled.has(&self.log) {
             // The leader of an idle partition would take it back into the ISR.
             return stalls::CHECK_INTERVAL;
+        }
+        if self.log.has_queued_records() {
+            // They may be from an earlier leader. This one would not see that the logs diverge, and its records at
+            // these offsets would be skipped.
+            return QUEUED_RECORDS_CHECK;
         }
         match self.listed.as_follower.load(Ordering::Relaxed) && self.replica_lag().is_some_and(|lag| lag > 0) {
             true => self.throttles.follower.wait(),
