@@ -109,3 +109,24 @@ def test_a_former_leader_drops_the_write_that_its_hung_disk_completes_late() -> 
         until_in_sync(cluster, 2)
         values = [record.value for record in read_all(well.bootstrap, "records", 1, "rack-2")]
         assert values == ["before-0", "first-0", "second-0", "after-0"], values
+
+
+@Schedule(seconds=10)
+def test_a_hung_disk_does_not_stop_the_other_log_directory() -> None:
+    cluster = Cluster(voters=1, outside=1, settings=SETTINGS, log_dirs=2)
+    well, sick = cluster.nodes.values()
+    switch = prepare(cluster, sick, "more/records")
+    with cluster:
+        # One in each directory. They share a fetcher.
+        for topic in ("one", "two"):
+            create(well, topic, "1:2")
+            write(well, topic, "before", 1)
+
+        switch.touch()
+        for topic in ("one", "two", "one"):
+            write(well, topic, "meanwhile", 1)
+        assert sorted(in_sync(well, "one") + in_sync(well, "two")) == [1, 2]
+
+        for topic in ("new", "newer"):
+            create(well, topic, "2")
+            write(well, topic, "meanwhile", 1)

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, error, info, warn};
 
-use super::ReplicaManager;
+use super::{Partition, ReplicaManager};
 use crate::cluster::Cluster;
 use crate::log::{LogError, PartitionLog};
 use crate::store::{RecordStore, StoreError};
@@ -29,7 +29,11 @@ pub struct Stalled {
 
 impl Stalled {
     pub(super) fn has(&self, log: &PartitionLog) -> bool {
-        self.has_any.load(Ordering::Acquire) && self.paths.lock().iter().any(|path| path == log.place().store.path())
+        self.has_any.load(Ordering::Acquire) && self.has_directory(log.place().store.path())
+    }
+
+    pub(super) fn has_directory(&self, path: &Path) -> bool {
+        self.paths.lock().iter().any(|stalled| stalled == path)
     }
 
     /// Waiting writes would take the request memory that other log directories need.
@@ -87,6 +91,7 @@ impl StallWatch {
         loop {
             if self.hangs() {
                 may_have_left |= self.leave_isr().await;
+                self.partitions().filter(|one| one.leadership().replicas > 1).for_each(|one| one.end_hung_writes());
             } else if !may_have_left || self.cluster.is_up_to_date().await {
                 return;
             }
@@ -109,6 +114,10 @@ impl StallWatch {
         true
     }
 
+    fn partitions(&self) -> impl Iterator<Item = Arc<Partition>> {
+        self.replicas.partitions().into_iter().filter(|partition| partition.log().is_in(&self.store))
+    }
+
     /// The partitions of this directory whose ISR has this broker and another one.
     fn shared_partitions(&self) -> Vec<TopicIdPartition> {
         let image = self.cluster.image();
@@ -116,8 +125,6 @@ impl StallWatch {
         let is_shared = |id: &TopicIdPartition| {
             image.partition(id).is_some_and(|state| state.isr.len() > 1 && state.isr.contains(&own_id))
         };
-
-        let here = self.replicas.partitions().into_iter().filter(|partition| partition.log().is_in(&self.store));
-        here.map(|partition| partition.id()).filter(is_shared).collect()
+        self.partitions().map(|partition| partition.id()).filter(is_shared).collect()
     }
 }

@@ -189,6 +189,9 @@ impl ReplicaManager {
         let config = self.options.config.load();
         let mut open: Vec<usize> =
             (0..).zip(stores).filter(|(_, s)| !config.is_cordoned(s.path())).map(|(at, _)| at).collect();
+        open.retain(|at| {
+            stores.get(*at).is_some_and(|store| !self.pending_changes.stalled.has_directory(store.path()))
+        });
         if open.is_empty() {
             open = (0..stores.len()).collect();
         }

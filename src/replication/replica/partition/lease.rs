@@ -31,6 +31,14 @@ impl Partition {
         }
     }
 
+    /// Ends the waits for a disk that hangs. Producers look for the new leader, and a fetcher goes on with the partitions
+    /// of other log directories.
+    pub(in crate::replica) fn end_hung_writes(&self) {
+        let error = self.not_leader();
+        self.progress.written.interrupt(&error);
+        self.progress.committed.interrupt(&error);
+    }
+
     /// Whether only the quorum could move the high watermark: too few replicas are in sync, or none of the others has
     /// fetched for this time.
     pub(super) fn commits_nothing(&self, silence: Duration) -> bool {
