@@ -17,8 +17,9 @@ def test_an_open_transaction_stops_only_its_own_topic(folder):
         producer.begin_transaction()
         blocked.write([0], producer)
 
-        end = write_until_refused(blocked, 1, 6000)
-        eventually("/why names the cause", lambda: "open transaction" in why(site.node))
+        blocked.write(range(1, 1500))
+        eventually("/why names the cause early", lambda: "open transaction" in why(site.node))
+        end = write_until_refused(blocked, 1500, 6000)
         # More than the disk has left.
         other.write(range(1000))
 

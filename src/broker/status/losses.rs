@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::metrics::{Scrape, table};
+use crate::replica::space::TailCause;
 use crate::types::BrokerId;
 
 /// How long a loss appears on `/why`.
@@ -42,6 +43,8 @@ pub struct DiskWarning {
     /// The topic that fills it.
     pub topic: Arc<str>,
     pub topic_bytes: u64,
+    /// Why its records do not leave for the bucket, if they should.
+    pub tail_cause: Option<TailCause>,
     /// Whether that topic's oldest records may be deleted.
     pub deletes: bool,
     pub has_kafka_files: bool,

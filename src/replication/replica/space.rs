@@ -45,6 +45,8 @@ pub enum TailCause {
     OpenTransaction { first_offset: i64 },
     #[error("damaged records at offset {offset} hold back the uploads")]
     Damage { offset: i64 },
+    #[error("the bucket has lost an object, so the disk keeps its copy")]
+    LostObject,
     #[error("uploads fail")]
     UploadsFail,
     #[error("the bucket cannot be used")]
@@ -143,6 +145,8 @@ impl ReplicaManager {
             TailCause::UploadsFail
         } else if !archiving.may_upload.load(Ordering::Acquire) || !archiving.may_evict() {
             TailCause::NoBucket
+        } else if partition.is_suspect(partition.log().start_offset()..i64::MAX) {
+            TailCause::LostObject
         } else if is_mostly_unstable {
             TailCause::OpenTransaction { first_offset }
         } else {

@@ -32,7 +32,7 @@ pub fn uses_bucket(partition: &Partition) -> bool {
 }
 
 /// About how much of the local log is not in the bucket yet.
-pub fn tail_bytes(partition: &Partition) -> u64 {
+fn tail_bytes(partition: &Partition) -> u64 {
     partition.estimated_bytes_from(partition.archive().map_or(0, |archive| archive.end_offset()))
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
-use super::cache::tail_bytes;
 use super::deletion::Policy;
 use super::pool::{Level, Pool};
 use crate::api::Broker;
@@ -15,6 +14,8 @@ use crate::status::losses::{DiskWarning, Obstacle};
 
 /// From this share of the space on there is a warning, and new partitions go elsewhere.
 const NEARLY_FULL_PERCENT: u64 = 75;
+/// They also go elsewhere if other programs have left less than this, and less than a quarter of the disk.
+const CROWDED_BYTES: u64 = 1024 * 1024 * 1024;
 /// From this share on, there is one if the disk will be full within [`HORIZON`]. Below, a short burst would cause one.
 const WATCHED_PERCENT: u64 = 25;
 const HORIZON: Duration = Duration::from_secs(4 * 3600);
@@ -83,7 +84,9 @@ pub fn look(broker: &Broker, pool: &mut Pool, level: &Level, obstacle: Option<Ob
     let forecast = &mut pool.forecast;
     let is_nearly_full = forecast.warning.as_ref().is_some_and(|one| one.used_percent >= NEARLY_FULL_PERCENT);
     for member in &pool.limited {
-        member.set_nearly_full(is_full || is_nearly_full);
+        let total_bytes = member.store.space().map_or(0, |space| space.total_bytes);
+        let is_crowded = !level.is_budget && level.capacity_bytes < CROWDED_BYTES.min(total_bytes / 4);
+        member.set_nearly_full(is_full || is_nearly_full || is_crowded);
     }
 
     // Where old records make room for new ones, the disk is meant to stay nearly full.
@@ -107,7 +110,7 @@ fn renew(broker: &Broker, pool: &mut Pool, level: &Level, keeps_sample: bool) ->
         let size_bytes = partition.log().size_bytes();
         let lasting_bytes = match partition.drains_to_bucket() {
             true if broker.replicas.tail_cause(partition) == TailCause::Slow => 0,
-            _ if partition.is_tiered() => tail_bytes(partition),
+            _ if partition.is_tiered() => partition.estimated_bytes_from(partition.evictable_end()),
             _ => size_bytes,
         };
         now.bytes = now.bytes.saturating_sub(size_bytes.saturating_sub(lasting_bytes));
@@ -125,6 +128,11 @@ fn renew(broker: &Broker, pool: &mut Pool, level: &Level, keeps_sample: bool) ->
 
     let Outlook { used_percent, full_in, topic } = outlook(forecast.samples.front()?, &now, level.capacity_bytes)?;
     let policy = Policy::current(broker);
+    let tail_cause = partitions
+        .iter()
+        .filter(|one| *one.topic() == topic && one.drains_to_bucket())
+        .map(|one| broker.replicas.tail_cause(one))
+        .find(|cause| *cause != TailCause::Slow);
     let paths = pool.limited.iter().map(|one| kafka_folder::configured(one.store.path()).display().to_string());
     Some(DiskWarning {
         log_dirs: paths.collect(),
@@ -132,7 +140,8 @@ fn renew(broker: &Broker, pool: &mut Pool, level: &Level, keeps_sample: bool) ->
         used_percent,
         full_in,
         topic_bytes: now.topic_bytes.get(&topic).copied().unwrap_or(0),
-        deletes: partitions.iter().any(|one| *one.topic() == topic && policy.may_delete(one)),
+        tail_cause,
+        deletes: partitions.iter().any(|one| *one.topic() == topic && policy.may_delete(one) && !one.is_catching_up()),
         topic,
         has_kafka_files: pool.stores().any(|store| store.borrowed_bytes() > 0),
         obstacle: None,

@@ -44,7 +44,7 @@ fn held_producers(broker: &Broker, partition: &Partition) -> Option<Finding> {
         TailCause::Damage { .. } => {
             "start a broker that has another replica. If there is none, stop this one and run `ottla store repair`".into()
         }
-        TailCause::UploadsFail | TailCause::NoBucket | TailCause::Slow => {
+        TailCause::UploadsFail | TailCause::NoBucket | TailCause::LostObject | TailCause::Slow => {
             "run `ottla bucket check`, and repair what it finds. To gain time, enlarge the disk or ottla.disk.budget.bytes".into()
         }
     };
@@ -97,7 +97,8 @@ impl DiskWarning {
 
         let log_dirs = self.log_dirs.join(", ");
         let megabytes = self.topic_bytes / 1_000_000;
-        format!("{limit} {log_dirs} {state}: topic {} fills it, with {megabytes} MB. {effect}", self.topic)
+        let cause = self.tail_cause.as_ref().map(|cause| format!(", because {cause}")).unwrap_or_default();
+        format!("{limit} {log_dirs} {state}: topic {} fills it, with {megabytes} MB{cause}. {effect}", self.topic)
     }
 
     pub fn advice(&self) -> String {
