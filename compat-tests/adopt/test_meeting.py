@@ -62,9 +62,9 @@ def test_new_brokers_meet_once(tmp_path: pathlib.Path) -> None:
 
             # The way back in for a broker that has lost its disk.
             stand_in(site)
-            lost = {1, 1001, 1002} - set(broker_ids(site.node))
+            lost = (site.nodes[1].folders[0] / "meta.properties").read_text().split("node.id=")[1].split()[0]
             shutil.rmtree(site.nodes[1].folders[0])
-            site.nodes[1].changes["broker.id"] = str(lost.pop())
+            site.nodes[1].changes["broker.id"] = lost
             site.nodes[1].spawn_ottla().wait_for("all replicas in sync", lambda: content.is_in_sync(site))
 
 

@@ -14,7 +14,9 @@ use crate::config::{BrokerConfig, meta_properties};
 use crate::types::BrokerId;
 
 /// How long a broker waits for ZooKeeper if it may be the only one. People may have removed that service.
-const PATIENCE_ALONE: Duration = Duration::from_secs(8);
+const PATIENCE_ALONE: Duration = Duration::from_secs(12);
+/// An ensemble takes connections while it elects its leader, and closes them.
+const PATIENCE_WITH_ELECTION: Duration = Duration::from_secs(40);
 /// How long it waits for ZooKeeper otherwise, and for each obstacle to go away.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// After ZooKeeper's start, running brokers need this time to post their entries.
@@ -97,6 +99,10 @@ impl<'a> Newcomer<'a> {
         loop {
             let delay = if began.elapsed() > TIME_TO_POST { TIME_TO_POST } else { Duration::ZERO };
             let tried = Board::open(self.connect).and_then(|board| self.take_turns(board, delay, &mut has_company));
+            let closes = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
+            let is_electing = tried.as_ref().is_err_and(|error| closes.contains(&error.kind()));
+            let patience = if is_electing { patience.max(PATIENCE_WITH_ELECTION) } else { patience };
+
             match tried {
                 Ok(met) => return met.map(Outcome::Placed),
                 // Who has seen others never starts alone.
