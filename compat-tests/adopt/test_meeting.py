@@ -62,6 +62,7 @@ def test_new_brokers_meet_once(tmp_path: pathlib.Path) -> None:
 
             # The way back in for a broker that has lost its disk.
             stand_in(site)
+            subprocess.run([OTTLA, "topics", "--zookeeper", site.zookeeper_connect, "--list"], env={"OTTLA_IMAGE": "auto"}, check=True)
             lost = (site.nodes[1].folders[0] / "meta.properties").read_text().split("node.id=")[1].split()[0]
             shutil.rmtree(site.nodes[1].folders[0])
             site.nodes[1].changes["broker.id"] = lost
@@ -83,6 +84,19 @@ def test_the_added_listener_is_as_closed_as_the_one_between_brokers(tmp_path: pa
             wait_for_votes(site)
             described = ottla("configs", "--bootstrap-server", site.bootstrap, "--describe", "--all", "--broker", "1")
             assert "OTTLA_CONTROLLER:SASL_PLAINTEXT" in described and "OTTLA_CONTROLLER://127.0.0.1:" in described
+
+
+def test_a_single_broker_starts_from_its_backup(tmp_path: pathlib.Path) -> None:
+    with Site(tmp_path, Kind("2.8.2", zookeeper=True)) as site:
+        site.node.changes = {"broker.id": "1", "auto.create.topics.enable": "true"}
+        stand_in(site)
+        with site.ottla():
+            content.write(site.bootstrap, "plain", ["a"])
+            ottla("store", "backup", str(tmp_path / "backup"), str(site.node.folders[0]))
+
+        site.node.folders = [tmp_path / "backup"]
+        with site.ottla():
+            assert content.values(site.bootstrap, "plain") == ["a"]
 
 
 def test_there_are_never_two_clusters_in_silence(tmp_path: pathlib.Path) -> None:

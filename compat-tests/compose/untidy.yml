@@ -27,7 +27,7 @@ services:
   # As Bitnami's Helm chart starts it.
   closed:
     image: bitnami/kafka:4.0
-    user: "1001:1001"
+    user: "1001:0"
     read_only: true
     tmpfs: [/tmp, "/bitnami/kafka:mode=1777"]
     volumes: ["./config/closed.properties:/opt/bitnami/kafka/config/server.properties:ro"]

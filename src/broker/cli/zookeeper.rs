@@ -15,7 +15,7 @@ use crate::adopt::zookeeper::stand_in::StandIn;
 use crate::config::listener::SecurityProtocol;
 use crate::config::{BrokerConfig, Settings, properties};
 
-const LOOKUP_LIMIT: Duration = Duration::from_millis(200);
+const LOOKUP_LIMIT: Duration = Duration::from_secs(1);
 const BROKER_PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
 

@@ -89,7 +89,8 @@ fn online_directories(config: &BrokerConfig, stores: &[Arc<dyn RecordStore>]) ->
 /// naming them. `controller.quorum.voters` always names all.
 pub(super) fn may_have_grown(config: &BrokerConfig, store: &dyn QuorumStorage) -> Result<bool, NodeError> {
     let is_restored = Backup::is_in(store)?;
-    if config.restore_alone && !is_restored {
+    let is_set_by_user = config.origin("ottla.restore.alone") != Some(crate::config::Origin::Ottla);
+    if config.restore_alone && is_set_by_user && !is_restored {
         warn!("remove ottla.restore.alone: it is not needed now, and could let a later restore begin a second cluster");
     }
 

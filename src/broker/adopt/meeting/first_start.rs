@@ -76,7 +76,7 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
 }
 
 /// A setting that makes no sense for a single broker.
-fn sign_of_others(config: &BrokerConfig) -> Option<String> {
+pub(super) fn sign_of_others(config: &BrokerConfig) -> Option<String> {
     let keys = ["default.replication.factor", "offsets.topic.replication.factor", "min.insync.replicas"];
     let of_replicas = keys.into_iter().find_map(|key| {
         let replicas: i32 = config.static_settings().get(key)?.trim().parse().ok()?;
@@ -97,7 +97,8 @@ impl<'a> Newcomer<'a> {
         let mut has_said = false;
         let mut has_company = false;
         loop {
-            let delay = if began.elapsed() > TIME_TO_POST { TIME_TO_POST } else { Duration::ZERO };
+            let others_may_run = began.elapsed() > TIME_TO_POST || sign_of_others(self.config).is_some();
+            let delay = if others_may_run { TIME_TO_POST } else { Duration::ZERO };
             let tried = Board::open(self.connect).and_then(|board| self.take_turns(board, delay, &mut has_company));
             let closes = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
             let is_electing = tried.as_ref().is_err_and(|error| closes.contains(&error.kind()));

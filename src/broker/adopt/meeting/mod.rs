@@ -17,12 +17,14 @@ pub use listener::LISTENER;
 pub use presence::Presence;
 
 use super::zookeeper::NONE;
-use super::{AdoptError, Folder, refuse, start};
-use crate::config::BrokerConfig;
+use super::{AdoptError, Folder, failed, refuse, start};
 use crate::config::kafka_folder::KafkaIdentity;
 use crate::config::meta_properties::QUORUM;
+use crate::config::{BrokerConfig, Origin};
 use board::{Board, Entry};
 use note::Note;
+
+const RESTORE_ALONE: &str = "ottla.restore.alone";
 
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -116,12 +118,17 @@ fn again(config: &BrokerConfig, mut note: Note) -> Result<Met, AdoptError> {
     let own = listener::own_address(config);
     let has_moved = note.controllers.insert(note.node_id, own.clone()) != Some(own);
 
+    let mut is_single = note.is_alone() && first_start::sign_of_others(config).is_none();
     if note.is_alone()
         && let Some(connect) = address(config)
-        && let Ok(entries) = Board::open(connect).and_then(|mut board| board.entries())
-        && let Some(other) = entries.iter().find(|other| note.yields_to(&other.note) && other.note.is_reachable())
+        && let Ok(mut board) = Board::open(connect)
     {
-        return refuse(second_cluster(connect, other));
+        // The presence looks again if this fails.
+        let entries = board.entries().unwrap_or_default();
+        if let Some(other) = entries.iter().find(|other| note.yields_to(&other.note) && other.note.is_reachable()) {
+            return refuse(second_cluster(connect, other));
+        }
+        is_single &= !board.had_several().unwrap_or(true);
     }
 
     let searches = has_moved && !note.is_alone() && address(config).is_some();
@@ -134,8 +141,14 @@ fn again(config: &BrokerConfig, mut note: Note) -> Result<Met, AdoptError> {
         }
     }
 
-    let config = Arc::new(listener::configure(config, &presence.note(), true)?);
-    Ok(Met { config, presence: Some(presence) })
+    let mut config = listener::configure(config, &presence.note(), true)?;
+    if is_single && !config.static_settings().contains(RESTORE_ALONE) {
+        // Nobody has asked for the listener, so it must not make the backup of a single broker wait for others.
+        let mut settings = config.static_settings().clone();
+        settings.set(RESTORE_ALONE, "true", Origin::Ottla);
+        config = BrokerConfig::new(settings).map_err(failed)?;
+    }
+    Ok(Met { config: Arc::new(config), presence: Some(presence) })
 }
 
 fn second_cluster(connect: &str, other: &Entry) -> String {
