@@ -224,7 +224,7 @@ impl Work {
             cleanable_end: due.cleanable_end,
             now_ms: self.parts.clock.wall_ms(),
             delete_retention_ms: partition.config().delete_retention_ms,
-            keeps_tombstones: partition.keeps_tombstones(),
+            purgeable_end: partition.purgeable_end(),
             key_bytes: usize::try_from(config.compaction_memory_bytes()).unwrap_or(usize::MAX),
             load_factor: config.log_cleaner_io_buffer_load_factor,
             truncations: due.truncations,

@@ -274,13 +274,16 @@ impl<'a> Attempt<'a> {
                 answers.push((source, self.copy(source, patch).await?));
             }
         }
-        // Of a compacted log, the archive has more old values than a replica.
-        let wants_archive = match self.is_compacted {
-            true => answers.iter().all(|(_, answer)| *answer != Answer::Whole),
-            false => patch.first_missing(patch.offsets.start).is_some(),
-        };
-        if wants_archive {
-            match archive::copy(&self.replicator.replicas, self.partition, patch).await? {
+        // Of a compacted log, the archive has more old values than a replica. So it comes last.
+        let lacks_records = (is_damaged || has_holes) && patch.first_missing(patch.offsets.start).is_some();
+        let is_complete = self.is_compacted && answers.iter().any(|(_, answer)| *answer == Answer::Whole);
+        if (lacks_records && !is_complete) || self.partition.damage().follows_archive {
+            let bytes_before = patch.added_bytes();
+            let answer = archive::copy(&self.replicator.replicas, self.partition, patch).await?;
+            if self.is_compacted && patch.added_bytes() > bytes_before {
+                self.partition.follow_archive_from(patch.offsets.end);
+            }
+            match answer {
                 Some(Answer::Whole) => return Ok(Outcome::Done),
                 Some(Answer::Silent) if patch.first_missing(patch.offsets.start).is_some() => {
                     let is_hole = has_holes && !is_damaged;

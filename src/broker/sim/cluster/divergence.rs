@@ -54,7 +54,7 @@ async fn compact_leader(world: &World) {
             cleanable_end: leader.last_stable_offset(),
             now_ms,
             delete_retention_ms: 1,
-            keeps_tombstones: leader.keeps_tombstones(),
+            purgeable_end: leader.purgeable_end(),
             key_bytes: 1 << 16,
             load_factor: 0.9,
             truncations: log.truncations(),

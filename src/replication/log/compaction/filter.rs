@@ -35,8 +35,8 @@ pub struct Filter<'a> {
     pub last_writes: &'a LastWrites,
     pub now_ms: i64,
     pub delete_retention_ms: i64,
-    /// See [`super::pass::Order::keeps_tombstones`].
-    pub keeps_tombstones: bool,
+    /// See [`super::pass::Order::purgeable_end`].
+    pub purgeable_end: i64,
     /// The leader epochs of the log, in order.
     pub epochs: &'a [EpochEntry],
 }
@@ -90,7 +90,8 @@ impl Filter<'_> {
 
     /// Whether the tombstones and markers of a batch may go (KIP-534).
     pub(super) fn is_over(&self, header: &BatchHeader) -> bool {
-        !self.keeps_tombstones && header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
+        header.last_offset() < self.purgeable_end
+            && header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
     }
 
     /// Whether a follower needs this batch to know where the leader epoch before it ended. Without it, that follower

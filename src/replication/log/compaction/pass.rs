@@ -43,8 +43,8 @@ pub struct Order {
     pub cleanable_end: i64,
     pub now_ms: i64,
     pub delete_retention_ms: i64,
-    /// Tombstones and markers stay even after that time, because another replica may not have them yet.
-    pub keeps_tombstones: bool,
+    /// Tombstones and markers from this offset on stay even after that time, because another copy may lack them.
+    pub purgeable_end: i64,
     /// The memory for keys (`log.cleaner.dedupe.buffer.size`), and how much of it may be filled.
     pub key_bytes: usize,
     pub load_factor: f64,
@@ -144,7 +144,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
             last_writes: &self.last_writes()?,
             now_ms: self.order.now_ms,
             delete_retention_ms: self.order.delete_retention_ms,
-            keeps_tombstones: self.order.keeps_tombstones,
+            purgeable_end: self.order.purgeable_end,
             epochs: epochs.entries(),
         };
         self.filter_runs(&filter, &aborted).await?;

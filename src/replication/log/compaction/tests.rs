@@ -42,7 +42,7 @@ impl Log {
             last_writes: &self.last_writes,
             now_ms: self.now_ms,
             delete_retention_ms: RETENTION_MS,
-            keeps_tombstones: false,
+            purgeable_end: i64::MAX,
             epochs: &[],
         };
         let view = BatchView::parse(batch).unwrap();

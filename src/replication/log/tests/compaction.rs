@@ -16,7 +16,7 @@ fn order(log: &PartitionLog) -> Order {
         cleanable_end: log.end_offset(),
         now_ms: 10_000,
         delete_retention_ms: RETENTION_MS,
-        keeps_tombstones: false,
+        purgeable_end: i64::MAX,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: log.truncations(),

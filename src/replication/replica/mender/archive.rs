@@ -20,6 +20,10 @@ pub(super) async fn copy(
     }
     let chain = partition.archive().and_then(|archive| archive.chain);
     let Some(chain) = chain.filter(|chain| patch.offsets.start < chain.end_offset()) else { return Ok(None) };
+    if chain.whole.is_some() && partition.log().purged_end()? > chain.end_offset() {
+        // Uploads were disabled. The archive would bring back keys whose tombstones are gone.
+        return Ok(None);
+    }
     let Some(bucket) = replicas.bucket() else { return Ok(Some(Answer::Silent)) };
 
     match copy_blocks(bucket, &chain, partition, patch).await {

@@ -44,6 +44,8 @@ pub struct Damage {
     pub lost: Vec<Range<i64>>,
     /// Whether a repair has cut records out. Unlike damaged ones, they are missing without an error.
     pub has_holes: bool,
+    /// Whether the archive has given records to this log. If it is compacted, their tombstones must follow from there.
+    pub follows_archive: bool,
     was_repaired: bool,
     /// Whether a reader has met lost records since the last attempt to get them.
     wants_lost: bool,
@@ -257,6 +259,14 @@ impl Partition {
         })
     }
 
+    /// A compacted log takes archived records below this offset. All that follows must be compared with the archive.
+    pub(in crate::replica) fn follow_archive_from(&self, offset: i64) {
+        self.change_damage(|damage| {
+            damage.follows_archive = true;
+            damage.check_from(offset);
+        });
+    }
+
     /// The lost records, if somebody has wanted them since the last call.
     pub(in crate::replica) fn take_wanted(&self) -> Vec<Range<i64>> {
         self.change_damage(|damage| match std::mem::take(&mut damage.wants_lost) {
@@ -297,6 +307,7 @@ impl Partition {
         self.change_damage(|damage| {
             damage.unchecked_from = damage.unchecked_from.filter(|offset| *offset < end_offset);
             damage.has_holes &= damage.gap().is_some();
+            damage.follows_archive &= damage.gap().is_some();
         });
     }
 

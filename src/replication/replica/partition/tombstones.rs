@@ -4,15 +4,27 @@
 use tracing::debug;
 
 use super::{Location, Partition};
+use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::replica::followers::FollowerFetch;
 #[cfg(any(test, feature = "testing"))]
 use crate::sim::old_bugs::OldBug;
 
 impl Partition {
-    /// Whether compaction must keep tombstones and markers, because a replica may lack some committed records. Ask
-    /// after you have chosen the part to compact.
-    pub fn keeps_tombstones(&self) -> bool {
+    /// Compaction may remove tombstones and markers only below this offset. Ask after you have chosen the part to compact.
+    pub fn purgeable_end(&self) -> i64 {
+        if self.awaits_replicas() {
+            return 0;
+        }
+
+        // The mender may bring old values back from the archive, so that needs their tombstones too.
+        let is_uploaded = self.config.load().remote == RemoteStorage::Copy;
+        let chain = self.archive().and_then(|archive| archive.chain).filter(|_| is_uploaded);
+        chain.map_or(i64::MAX, |chain| chain.end_offset())
+    }
+
+    /// Whether a replica may lack some committed records.
+    fn awaits_replicas(&self) -> bool {
         #[cfg(any(test, feature = "testing"))]
         if OldBug::EarlyTombstoneRemoval.is_back() {
             return false;

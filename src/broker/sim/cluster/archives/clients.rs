@@ -278,7 +278,7 @@ impl Client {
                 cleanable_end,
                 now_ms: 0,
                 delete_retention_ms: 1000,
-                keeps_tombstones: replica.keeps_tombstones(),
+                purgeable_end: replica.purgeable_end(),
                 key_bytes: 1 << 16,
                 load_factor: 0.9,
                 truncations: log.truncations(),
