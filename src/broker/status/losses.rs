@@ -37,6 +37,8 @@ pub struct Loss {
 pub struct DiskWarning {
     pub log_dirs: Vec<String>,
     pub is_budget: bool,
+    /// Whether other programs have filled the disk, and not the topic.
+    pub is_taken: bool,
     pub used_percent: u64,
     /// `None` if it grows slowly, or not at all.
     pub full_in: Option<Duration>,

@@ -137,6 +137,7 @@ fn renew(broker: &Broker, pool: &mut Pool, level: &Level, keeps_sample: bool) ->
     Some(DiskWarning {
         log_dirs: paths.collect(),
         is_budget: level.is_budget,
+        is_taken: level.is_taken,
         used_percent,
         full_in,
         topic_bytes: now.topic_bytes.get(&topic).copied().unwrap_or(0),

@@ -96,6 +96,10 @@ impl DiskWarning {
         };
 
         let log_dirs = self.log_dirs.join(", ");
+        if self.is_taken {
+            return format!("the disk of {log_dirs} {state}: other programs have taken its space");
+        }
+
         let megabytes = self.topic_bytes / 1_000_000;
         let cause = self.tail_cause.as_ref().map(|cause| format!(", because {cause}")).unwrap_or_default();
         format!("{limit} {log_dirs} {state}: topic {} fills it, with {megabytes} MB{cause}. {effect}", self.topic)
@@ -103,6 +107,7 @@ impl DiskWarning {
 
     pub fn advice(&self) -> String {
         let special = match &self.obstacle {
+            _ if self.is_taken => return "remove their files, or enlarge the disk".to_owned(),
             Some(Obstacle::Reassignment) => "cancel the reassignment, or move replicas to other brokers. Or ",
             Some(Obstacle::OtherDirectory { .. }) => "add that directory to cordoned.log.dirs to allow deletion. Or ",
             Some(Obstacle::Leader { .. }) => "give all brokers the same version and ottla.disk.full.policy. Or ",
