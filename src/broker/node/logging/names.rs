@@ -40,6 +40,7 @@ pub const ROOMS: &[Room] = &[
     Room { name: "bucket", module: "ottla_replication::bucket", folders: &[] },
     Room { name: "cluster", module: "ottla_replication::cluster", folders: &["controller", "metadata", "quorum"] },
     Room { name: "config", module: "ottla_base::config", folders: &[] },
+    Room { name: "console", module: "ottla::console", folders: &[] },
     Room { name: "coordinator", module: "ottla_coordinators::coordinator", folders: &[] },
     Room { name: "group", module: "ottla_coordinators::group", folders: &[] },
     Room { name: "log", module: "ottla_replication::log", folders: &[] },
