@@ -552,6 +552,19 @@ def check_untidy(command: list[str]) -> None:
             docker("exec", project.container(service), "kafka-topics", "--bootstrap-server", "localhost:9092", "--describe", "--topic", "kept")
 
 
+def check_stays_closed(_: list[str]) -> None:
+    """Bitnami's rules drop neither a variable that closes the broker, nor client certificates that can be checked."""
+    folder = "/opt/bitnami/kafka/config"
+    keys = ["ZOOKEEPER_CONNECT=zookeeper", "LISTENERS=PLAINTEXT://:9092,SSL://:9094", "SSL_KEYSTORE_LOCATION=/keys/key-java.p12", "SSL_KEYSTORE_PASSWORD=store-secret"]
+    options = [f"--volume={ROOT}/src/base/security/tls/fixtures:/keys:ro", *(f"--env=KAFKA_CFG_{key}" for key in keys)]
+    for truststore, wanted in [("trust-java.p12", "none"), ("trust-open.p12", "required")]:
+        script = f"""cp /keys/{truststore} {folder}/certs/kafka.truststore.jks; echo listeners=PLAINTEXT://:9092 >{folder}/server.properties
+            /opt/bitnami/scripts/kafka/setup.sh; cat /tmp/kafka-server.properties"""
+        written = docker("run", "--rm", *options, IMAGE, "bash", "-ec", script)
+        if f"ssl.client.auth={wanted}" not in written or "SSL://:9094" not in written:
+            raise Broken(f"with {truststore}, the broker would start with:\n{written}")
+
+
 def check_swap(command, name):
     swapping.build(name)
     with Project(command, f"swap/{name}", replaces=False) as project:
@@ -655,7 +668,7 @@ def check_ports():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, bucket, swap-IMAGE")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, closed, bucket, swap-IMAGE")
     wanted = parser.parse_args().names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
@@ -665,7 +678,7 @@ def main():
     checks = {name: lambda name=name: check_file(command, name) for name in FILES}
     checks |= {name: lambda name=name: check_secure(command, name) for name in SECURE}
     checks |= {name: lambda name=name: check_cluster(command, name) for name in CLUSTERS}
-    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users, "registry": check_registry, "untidy": check_untidy}.items():
+    for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users, "registry": check_registry, "untidy": check_untidy, "closed": check_stays_closed}.items():
         checks[name] = lambda check=check: check(command)
     if shutil.which("minio"):
         checks["bucket"] = lambda: check_bucket(command)
