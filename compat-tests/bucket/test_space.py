@@ -1,6 +1,6 @@
 """Records that wait for the bucket cost other topics neither their space nor their records."""
 
-from kit import MIB, Site, same, says, why
+from kit import MIB, Site, same, why
 from nodes import eventually
 from runner import Schedule
 from test_faults import write_until_refused
@@ -40,7 +40,7 @@ def test_an_outage_costs_a_topic_outside_the_bucket_nothing(folder):
         with folder.away():
             write_until_refused(tiered, 200, 6000)
             local.write(range(100, 200))
-            says(why(site.node), "producers of tiered-0")
+            eventually("/why names the cause", lambda: "because uploads fail" in why(site.node))
             local.check(range(200))
 
 
