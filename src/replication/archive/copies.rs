@@ -149,7 +149,7 @@ impl<'a> Copies<'a> {
 
     async fn read_object(&self, segment: &Segment, offsets: Range<i64>) -> Result<Found, ArchiveError> {
         let id = self.partition.id();
-        let bucket = self.archiver.replicas.archiving().bucket()?;
+        let bucket = self.archiver.replicas.archiving().bucket()?.retrying();
         let Some(footer) = unless_lost(bucket.footer(id, segment).await)? else { return Ok(NOTHING) };
         let Some(block) = footer.blocks.iter().find(|block| block.end_offset > offsets.start) else {
             return Ok(NOTHING);

@@ -67,7 +67,7 @@ pub(super) async fn audit(
     epochs: Epochs,
 ) -> Result<Vec<Range<i64>>, ArchiveError> {
     let _alone = partition.chain_lock().write().await;
-    let bucket = archiver.replicas.archiving().bucket()?;
+    let bucket = &archiver.replicas.archiving().bucket()?.retrying();
     let archive = &*partition.archive().unwrap_or_default();
     let suspects = partition.suspects();
     let is_whole = archive.chain.map_or(partition.stays_whole(), |chain| chain.whole.is_some());
@@ -92,7 +92,7 @@ pub(super) async fn audit(
     let is_lost = |offset: i64| holes.iter().any(|hole| hole.contains(&offset));
     suspects.into_iter().filter(|offset| !is_lost(*offset)).for_each(|offset| partition.clear_suspect(offset));
     if holes.is_empty() {
-        bucket.forget_lost(partition.id());
+        archiver.replicas.archiving().bucket()?.forget_lost(partition.id());
     }
     archiver.replicas.archiving().to_evict.add(partition.id());
     Ok(holes)

@@ -7,6 +7,7 @@ pub mod cloud;
 mod footers;
 pub mod inventory;
 pub mod objects;
+mod retrying;
 pub mod segment;
 #[cfg(test)]
 mod tests;
@@ -50,7 +51,7 @@ pub struct Bucket {
     objects: Arc<dyn Objects>,
     cluster_id: Arc<str>,
     config: Arc<ArcSwap<BrokerConfig>>,
-    footers: Footers,
+    footers: Arc<Footers>,
     cache: Cache,
     /// For segments between their first batch and the end of their upload.
     pub upload_memory: Budget,
@@ -61,7 +62,7 @@ pub struct Bucket {
 impl Bucket {
     pub fn new(objects: Arc<dyn Objects>, cluster_id: Arc<str>, config: Arc<ArcSwap<BrokerConfig>>) -> Arc<Self> {
         let eighth_bytes = usize::try_from(config.load().bucket_memory_bytes / 8).unwrap_or(0);
-        let (footers, cache) = (Footers::new(eighth_bytes), Cache::new(4 * eighth_bytes));
+        let (footers, cache) = (Arc::new(Footers::new(eighth_bytes)), Cache::new(4 * eighth_bytes));
         Arc::new(Self {
             objects,
             cluster_id,
@@ -71,6 +72,19 @@ impl Bucket {
             sight: Mutex::default(),
             upload_memory: Budget::new(3 * eighth_bytes),
         })
+    }
+
+    /// The same bucket with the same footers and memory, but it repeats failed requests. Not for consumers.
+    pub fn retrying(&self) -> Self {
+        Self {
+            objects: Arc::new(retrying::Retrying(Arc::clone(&self.objects))),
+            cluster_id: Arc::clone(&self.cluster_id),
+            config: Arc::clone(&self.config),
+            footers: Arc::clone(&self.footers),
+            cache: Cache::new(0),
+            sight: Mutex::default(),
+            upload_memory: self.upload_memory.clone(),
+        }
     }
 
     pub fn objects(&self) -> &Arc<dyn Objects> {
