@@ -29,6 +29,14 @@ def spoil_record(content, number):
     return content.replace(b"record%09d" % number, b"Record%09d" % number)
 
 
+def spoil_disk(node, number):
+    """Stops the node first."""
+    same(node.stop(), 0)
+    for path in (node.folder / "data" / "records").iterdir():
+        if path.suffix in (".rec", ".moved"):
+            path.write_bytes(spoil_record(path.read_bytes(), number))
+
+
 def with_tail_only_leader(site):
     """Broker 2 leads, and only broker 1 has the first records on its disk. Returns the topic and its committed records."""
     topic = site.create("letters", WARM, replicas="1")
@@ -150,10 +158,7 @@ def test_a_repaired_compacted_log_takes_its_records_from_the_bucket(folder):
     with Site(folder) as site:
         topic = site.create("table", WARM | {"cleanup.policy": "compact"})
         fill(topic, 3, keys=300)
-        same(site.node.stop(), 0)
-        for path in (site.node.folder / "data" / "records").iterdir():
-            if path.suffix in (".rec", ".moved"):
-                path.write_bytes(spoil_record(path.read_bytes(), 150))
+        spoil_disk(site.node, 150)
         ottla("store", "check", "--config", site.node.write_properties(), code=1)
         ottla("store", "repair", "--yes", "--config", site.node.write_properties())
         site.start_again()
@@ -193,3 +198,38 @@ def test_a_timestamp_in_the_future_keeps_nothing_on_the_disk(folder):
         topic.write(range(1, 100))
         topic.until_evicted(100)
         topic.check(range(100))
+
+
+def test_a_restart_does_not_forget_a_damaged_object(folder):
+    with Site(folder) as site:
+        topic = site.create("letters", WARM)
+        fill(topic, 3)
+        key = topic.segments(folder)[0]
+        folder.put(key, spoil_record(folder.get(key), 0))
+        site.start_again({"log.local.retention.ms": 1})
+        topic.until_evicted(300)
+        topic.check(range(300))
+
+
+def test_a_damaged_disk_is_mended_before_its_topic_leaves_the_bucket(folder):
+    with Site(folder) as site:
+        topic = site.create("letters", WARM)
+        fill(topic, 3)
+        spoil_disk(site.node, 150)
+        site.start_again()
+        site.alter(topic, "remote.storage.enable=false,remote.log.delete.on.disable=true")
+        eventually("the topic has left the bucket", lambda: not topic.segments(folder))
+        topic.check(range(300))
+
+
+@Schedule(seconds=10)
+def test_a_reassignment_does_not_remove_the_last_copy(folder):
+    with Site(folder, outside=1) as site:
+        topic, committed = with_tail_only_leader(site)
+        folder.delete(topic.segments(folder)[0])
+        plan = site.file_with({"version": 1, "partitions": [{"topic": "letters", "partition": 0, "replicas": [2]}]})
+        says(site.tool("reassign-partitions", "--execute", "--reassignment-json-file", plan, check=False), "last copy")
+        until_intact(site)
+        site.reassign(topic, [2])
+        until_in_sync(topic, {2})
+        topic.check(committed)

@@ -10,6 +10,7 @@ mod rebuild;
 mod recovery;
 mod repair;
 mod retention;
+mod shrinking;
 mod tails;
 mod untiering;
 mod upload;
@@ -26,6 +27,7 @@ use tracing::{debug, info, warn};
 
 pub use keeper::Keeper;
 pub use retention::delete_records;
+pub use shrinking::check_shrinking;
 
 use crate::bucket::BucketError;
 use crate::cluster::{Cluster, ClusterError};
@@ -138,6 +140,7 @@ impl Archiver {
                         Work::Retention => "cannot delete old records in the bucket; trying again",
                         Work::Repair => "the bucket lacks records; disks that have them keep them. See `ottla why`",
                         Work::Untiering => "the partition cannot leave the bucket yet; trying again",
+                        Work::Recovery if matches!(error, ArchiveError::Waits(_)) => "this replica waits for a repair",
                         Work::Recovery => {
                             "this replica lacks records that are in the bucket, and waits for them; check this node's ottla.bucket.url and the bucket. To give them up, set the topic's remote.storage.enable=false and remote.log.delete.on.disable=true"
                         }

@@ -12,7 +12,7 @@ use crate::log::patch::PATCH_BYTES;
 use crate::log::transactions::AbortedTransaction;
 use crate::protocol::record_batch::Batches;
 use crate::replica::mender::{Connections, REPORTS_LOST_OBJECT};
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 pub(super) struct Peers<'a> {
     /// The other replicas. A broker that people have unregistered does not come back, and is left out.
@@ -78,6 +78,16 @@ impl<'a> Peers<'a> {
     pub async fn read(&mut self, peer: BrokerId, offset: i64) -> Reply {
         let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(PATCH_BYTES as i32);
         self.connections.fetch(peer, wanted).await.map_or(Reply::Silent, Reply::from)
+    }
+
+    /// Whether a log that ends at this offset, in this leader epoch, is a beginning of the peer's.
+    pub async fn continues(&mut self, peer: BrokerId, end_offset: i64, last_epoch: LeaderEpoch) -> bool {
+        let wanted = FetchPartition::default()
+            .with_fetch_offset(end_offset)
+            .with_last_fetched_epoch(last_epoch)
+            .with_partition_max_bytes(PATCH_BYTES as i32);
+        let answer = self.connections.fetch(peer, wanted).await;
+        answer.is_some_and(|data| data.error_code == 0 && data.diverging_epoch.epoch < 0)
     }
 
     /// Tells all of them that the object with this offset is missing or damaged.

@@ -15,9 +15,9 @@ use super::builder::producers_of;
 use super::copies::Copies;
 use super::peers::Peers;
 use super::{ArchiveError, Archiver, catching_panics, repair, retention};
-use crate::bucket::Bucket;
 use crate::bucket::inventory::unless_lost;
-use crate::bucket::segment::Footer;
+use crate::bucket::segment::{Footer, Segment};
+use crate::bucket::{Bucket, BucketError};
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
@@ -70,8 +70,11 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
                 // After an error too: the leader may still have the records on its disk.
                 partition.end_skipping();
                 archiver.note(&partition, Work::Recovery, &result);
-                if result.is_err() {
-                    sleep(RETRY_AFTER).await;
+                match result {
+                    // A repair needs a round, and each look at it costs requests.
+                    Err(ArchiveError::Waits(_)) => sleep(RETRY_AFTER.max(2 * archiver.interval())).await,
+                    Err(_) => sleep(RETRY_AFTER).await,
+                    Ok(()) => {}
                 }
                 id
             });
@@ -109,7 +112,9 @@ async fn skip_archive(archiver: &Archiver, partition: &Partition) -> Result<(), 
 }
 
 fn awaits_upload(offset: i64) -> ArchiveError {
-    ArchiveError::Waits(format!("only a disk has offset {offset}, so the leader must first upload it again"))
+    ArchiveError::Waits(format!(
+        "only a disk has offset {offset}, so the leader must first upload it again. During an upgrade, it does that once the upgrade is finalised"
+    ))
 }
 
 /// The first of these offsets that the bucket has lost, and that some replica still has.
@@ -127,10 +132,29 @@ async fn only_on_disks(
     let bucket = archiver.replicas.archiving().bucket()?;
     let offsets = offsets.start.max(archive.start_offset)..offsets.end.min(archive.end_offset());
     let Some(chain) = archive.chain.filter(|_| !offsets.is_empty()) else { return Ok(None) };
-    if has_all_footers(bucket, partition, &chain, &offsets).await? {
+    // A known loss comes first. Otherwise each try would download the old objects again.
+    if partition.is_suspect(offsets.clone())
+        && let Some(offset) = first_uncovered_copy(archiver, partition, archive, offsets.clone(), epochs).await?
+    {
+        return Ok(Some(offset));
+    }
+    if has_all_footers(&bucket.retrying(), partition, &chain, &offsets).await? {
         return Ok(None);
     }
+    first_uncovered_copy(archiver, partition, archive, offsets, epochs).await
+}
 
+/// The same by a list of the partition's objects.
+async fn first_uncovered_copy(
+    archiver: &Archiver,
+    partition: &Partition,
+    archive: &Archive,
+    offsets: Range<i64>,
+    epochs: &Epochs,
+) -> Result<Option<i64>, ArchiveError> {
+    commit_own_records(archiver, partition, epochs, archive.end_offset()).await?;
+
+    let bucket = archiver.replicas.archiving().bucket()?;
     let inventory = repair::verified_inventory(bucket, partition, archive, offsets.start).await?;
     let mut copies = Copies::new(archiver, partition, epochs.clone());
     for lost in inventory.uncovered(offsets) {
@@ -140,6 +164,29 @@ async fn only_on_disks(
         }
     }
     Ok(None)
+}
+
+/// The stored high watermark is from before the last append. If the log is a beginning of the archive, all of it is
+/// committed, and counts as a copy.
+async fn commit_own_records(
+    archiver: &Archiver,
+    partition: &Partition,
+    epochs: &Epochs,
+    archive_end: i64,
+) -> Result<(), LogError> {
+    let end_offset = partition.log().end_offset().min(archive_end);
+    let Some(own_epoch) = partition.log().epoch_at(end_offset - 1)? else { return Ok(()) };
+
+    let mut peers = Peers::new(archiver, partition.id());
+    let leader = partition.leadership().leader;
+    let is_beginning = match epochs.epoch_at(end_offset - 1) {
+        Some(epoch) => epoch == own_epoch,
+        None => peers.ids.contains(&leader) && peers.continues(leader, end_offset, own_epoch).await,
+    };
+    if is_beginning {
+        partition.commit_archived(end_offset);
+    }
+    Ok(())
 }
 
 /// Looks at the segments whose records this replica would drop, and at the others if they are few. Returns whether that
@@ -162,15 +209,19 @@ async fn has_all_footers(
     }
 
     for some in segments.chunks(SEGMENTS_AT_ONCE) {
-        let footers = join_all(some.iter().map(|segment| bucket.download_footer(id, segment))).await;
-        for (segment, footer) in some.iter().zip(footers) {
-            if unless_lost(footer)?.is_none() {
-                partition.suspect(segment.base_offset.max(offsets.start));
-                has_all = false;
-            }
+        for is_intact in join_all(some.iter().map(|segment| is_intact(bucket, partition, segment))).await {
+            has_all &= is_intact?;
         }
     }
     Ok(has_all && !partition.is_suspect(offsets.clone()))
+}
+
+async fn is_intact(bucket: &Bucket, partition: &Partition, segment: &Segment) -> Result<bool, BucketError> {
+    if unless_lost(bucket.download_footer(partition.id(), segment).await)?.is_none() {
+        partition.suspect(segment.base_offset.max(partition.log().start_offset()));
+        return Ok(false);
+    }
+    partition.verify_if_old(bucket, segment).await
 }
 
 /// For a new leader that lacks the end of a tiered chain. It first uploads what only its disk has.
@@ -282,7 +333,9 @@ async fn download(
     let last_offset = log.end_offset() - 1;
     let is_prefix = (start_offset.max(log.start_offset())..chain.end_offset()).contains(&last_offset)
         && log.epoch_at(last_offset)? == epochs_of(&newest).epoch_at(last_offset);
-    if is_prefix {
+    // Below this offset, the archive may lack the tombstones of keys that this log still has.
+    let compacted_end = chain.whole.map_or(0, |whole| whole.clean_end);
+    if is_prefix && log.end_offset() >= compacted_end {
         // Removes epochs without records.
         log.truncate(log.end_offset()).await?;
     } else {

@@ -42,9 +42,15 @@ async fn check_suspects(archiver: &Archiver, partition: &Partition) -> Result<()
 
     let mut verified_end = 0;
     for offset in partition.suspects() {
-        if let Some(chain) = archive.tiered().filter(|_| own.contains(&offset) && offset >= verified_end) {
+        if let Some(chain) = archive.tiered().filter(|_| !own.is_empty() && (verified_end..own.end).contains(&offset)) {
             let verify = async {
-                let segment = bucket.find(id, &chain.newest, offset, |_| true).await?.unwrap_or(chain.newest.segment);
+                let segment = bucket
+                    .find(id, &chain.newest, offset.max(archive.start_offset), |_| true)
+                    .await?
+                    .unwrap_or(chain.newest.segment);
+                if segment.end_offset <= own.start {
+                    return Ok(segment.end_offset);
+                }
                 bucket.verify(id, &segment).await.map(|()| segment.end_offset)
             };
             let verified = verify.await;

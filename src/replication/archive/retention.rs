@@ -7,6 +7,7 @@ use tokio::time::{Instant, sleep};
 use tracing::info;
 
 use super::tails::measure;
+use super::untiering::verify_disk;
 use super::{ArchiveError, Archiver, millis};
 use crate::bucket::segment::Segment;
 use crate::cluster::Cluster;
@@ -78,6 +79,7 @@ async fn retain(archiver: &Archiver, partition: &Partition, checks_age: bool) ->
     let archive = partition.archive().unwrap_or_default();
     let Some(chain) = archive.chain else { return Ok(()) };
     if config.remote == RemoteStorage::Delete && chain.whole.is_some() {
+        verify_disk(partition, partition.start_offset()).await?;
         return clear(&archiver.cluster, partition, leader_epoch, partition.start_offset()).await;
     }
     if !partition.unarchived_gap().is_empty() {

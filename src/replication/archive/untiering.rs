@@ -1,7 +1,7 @@
 //! Takes a partition out of the bucket, because its topic has disabled tiered storage or has become compacted.
 //!
 //! Replicas have different local starts. So each one first brings back the records that stay: all of a compacted
-//! topic, and otherwise those that any replica has. The leader gives the archive up when all replicas have them.
+//! topic, and otherwise those that any in-sync replica has. The leader gives the archive up when all replicas have them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,13 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tracing::info;
 
+use super::builder::BLOCK_BYTES;
 use super::copies::{Copies, Found};
 use super::peers::{Peers, Reply};
 use super::{ArchiveError, Archiver, retention};
 use crate::config::topic::RemoteStorage;
 use crate::log::partition_log::Backfill;
+use crate::log::read::ReadRange;
 use crate::log::removal::Reason;
 use crate::replica::Partition;
 use crate::types::BrokerId;
@@ -56,15 +58,42 @@ pub(super) async fn run(archiver: &Archiver, partition: &Partition, turns: &Sema
         return backfill(archiver, partition, kept_from).await;
     }
 
+    partition.set_lacks_room(false);
     let Ok(leadership) = leadership else { return Ok(()) };
     if let Some((id, _)) = others.iter().find(|(_, start)| start.is_none_or(|start| start > kept_from)) {
         let why = format!("broker {id} must first be in sync, and have the records from offset {kept_from} on");
         return Err(ArchiveError::Waits(why));
     }
-    if partition.gap().is_some() || !Arc::ptr_eq(&config, &partition.config()) {
+    verify_disk(partition, kept_from).await?;
+    if log.start_offset() > kept_from || !Arc::ptr_eq(&config, &partition.config()) {
         return Ok(());
     }
     retention::clear(&archiver.cluster, partition, leadership.leader_epoch, kept_from).await
+}
+
+/// Reads the archived records from the disk. Once the archive is given up, the mender cannot use it any more.
+pub(super) async fn verify_disk(partition: &Partition, mut from_offset: i64) -> Result<(), ArchiveError> {
+    let log = partition.log();
+    let end_offset = partition.archive().map_or(0, |archive| archive.end_offset()).min(log.end_offset());
+    while from_offset < end_offset && partition.gap().is_none() {
+        let range =
+            ReadRange { from_offset, end_offset, max_bytes: BLOCK_BYTES, at_least_one: true, most_bytes: usize::MAX };
+        from_offset = match log.read_once(&range).await {
+            Ok(records) if records.bytes == 0 => end_offset,
+            Ok(records) => records.end_offset,
+            Err(error) => {
+                partition.read_failed(&error);
+                // The loop goes on only if the mender has found no copy.
+                error.failed_run().ok_or(error)?.last_offset + 1
+            }
+        };
+        tokio::task::yield_now().await;
+    }
+
+    if let Some(offset) = partition.gap() {
+        return Err(ArchiveError::Waits(format!("damaged records from offset {offset} on must be mended first")));
+    }
+    Ok(log.flush().await?)
 }
 
 /// Of each other replica. `None` if it is not in sync, or does not answer.
@@ -98,12 +127,24 @@ async fn local_starts(
 
 async fn backfill(archiver: &Archiver, partition: &Partition, start_offset: i64) -> Result<(), ArchiveError> {
     let log = partition.log();
-    check_room(archiver, partition, start_offset)?;
+    let room = check_room(archiver, partition, start_offset);
+    partition.set_lacks_room(room.is_err());
+    room?;
+
     let mut copies = Copies::new(archiver, partition, log.epochs()?);
     let chain = partition.archive().and_then(|archive| archive.tiered().copied());
     if let Some((bucket, chain)) = archiver.replicas.bucket().zip(chain) {
         // Without the bucket, the other replicas may be enough.
-        copies.objects = bucket.reachable_segments(log.id(), &chain.newest, start_offset).await.unwrap_or_default();
+        let inventory = bucket.inventory(log.id(), Some(chain.newest), start_offset).await.unwrap_or_default();
+        copies.objects = [&inventory.intact[..], &inventory.lost].concat();
+
+        // Otherwise each try would download everything before a hole.
+        for lost in inventory.uncovered(start_offset..log.start_offset()) {
+            if let Found::NothingBelow(next) = copies.read(lost.clone()).await? {
+                partition.suspect(lost.start);
+                return Err(ArchiveError::NoCopy(lost.start..next));
+            }
+        }
     }
 
     if partition.gap().is_some() {
@@ -159,7 +200,10 @@ fn check_room(archiver: &Archiver, partition: &Partition, start_offset: i64) -> 
     let allowed_bytes = space_bytes / stores.len() as u64 / 100 * MOST_USED_PERCENT;
     let room_bytes = (allowed_bytes + cached_bytes).saturating_sub(store.live_bytes());
     if needed_bytes > room_bytes {
-        let why = format!("its records need {needed_bytes} bytes on this broker, which has room for {room_bytes}");
+        let why = format!(
+            "its records need {needed_bytes} bytes on this broker, which has room for {room_bytes}. It needs none if you delete the records below offset {}",
+            log.start_offset()
+        );
         return Err(ArchiveError::Waits(why));
     }
     Ok(())

@@ -107,6 +107,7 @@ impl Bucket {
     /// Downloads the whole segment, and compares its checksums.
     pub async fn verify(&self, id: TopicIdPartition, segment: &Segment) -> Result<(), BucketError> {
         for block in &self.download_footer(id, segment).await?.blocks {
+            let _memory = self.upload_memory.reserve(block.bytes as usize).await;
             self.block(id, segment, block).await?;
         }
         Ok(())

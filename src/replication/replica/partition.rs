@@ -331,7 +331,7 @@ impl Partition {
             will_be_alone: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
             gap: Gap::default(),
-            archive: archive::ArchiveState::default(),
+            archive: archive::ArchiveState::new(row.log_end_offset),
             recovery: recovery::Recovery::default(),
             gone: AtomicBool::new(false),
         }

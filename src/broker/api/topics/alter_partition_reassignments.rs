@@ -1,5 +1,6 @@
 //! AlterPartitionReassignments v0-1 (KIP-455, KIP-860).
 
+use futures_util::future::join_all;
 use kafka_protocol::messages::alter_partition_reassignments_request::ReassignableTopic;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -11,9 +12,13 @@ use std::sync::Arc;
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
 use crate::api::request::decision::{code_and_message, deadline, within};
+use crate::archive::check_shrinking;
 use crate::cluster::ApiError;
 use crate::cluster::decide::elections;
 use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
+
+/// Each check may list a folder of the bucket.
+const CHECKS_AT_ONCE: usize = 32;
 
 pub async fn handle(
     broker: &Arc<Broker>,
@@ -29,6 +34,9 @@ pub async fn handle(
         .with_allow_replication_factor_change(allow_change)
         .with_error_message(None);
     let wishes: Vec<Reassignment> = request.topics.iter().flat_map(wishes).collect();
+    let checks = check_all(broker, &wishes).await;
+    let wishes: Vec<_> =
+        wishes.into_iter().zip(&checks).filter(|(_, check)| check.is_ok()).map(|(wish, _)| wish).collect();
     let (node, allows_unclean) = (broker.id, broker.config().topic_defaults.unclean_leader_election_enable);
     let proposal = broker.cluster.propose(move |image| {
         let allowed = Permissions {
@@ -38,11 +46,26 @@ pub async fn handle(
         reassignments::alter(image, &wishes, &allowed)
     });
     match within(deadline(request.timeout_ms), proposal).await {
-        Ok(results) => response.with_responses(responses(&request.topics, results)),
+        Ok(decided) => {
+            let mut decided = decided.into_iter();
+            let results =
+                checks.into_iter().filter_map(|check| if check.is_ok() { decided.next() } else { Some(check) });
+            response.with_responses(responses(&request.topics, results.collect()))
+        }
         Err(ApiError { error, message }) => {
             response.with_error_code(error.code()).with_error_message(message.map(StrBytes::from_string))
         }
     }
+}
+
+async fn check_all(broker: &Broker, wishes: &[Reassignment]) -> Vec<Result<(), ApiError>> {
+    let image = broker.cluster.image();
+    let mut results = Vec::new();
+    for some in wishes.chunks(CHECKS_AT_ONCE) {
+        let checks = join_all(some.iter().map(|wish| check_shrinking(broker.replicas.archiving(), &image, wish)));
+        results.extend(checks.await);
+    }
+    results
 }
 
 fn wishes(topic: &ReassignableTopic) -> impl Iterator<Item = Reassignment> {

@@ -35,6 +35,12 @@ pub(super) struct ArchiveState {
     chain_lock: RwLock<()>,
 }
 
+impl ArchiveState {
+    pub(super) fn new(log_end_offset: i64) -> Self {
+        Self { evidence: Evidence::new(log_end_offset), ..Self::default() }
+    }
+}
+
 pub(super) struct Known {
     pub archive: Arc<Archive>,
     pub archiving: Arc<Archiving>,

@@ -2,6 +2,9 @@
 //!
 //! An offset is **suspect** if its object may be missing or damaged. Eviction stops there until `archive/repair.rs` has
 //! found the object intact, or has replaced it.
+//!
+//! A replica does not know what was found while it was offline. So it downloads whole objects for the records that it
+//! had at its start, and only footers for later ones.
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -12,6 +15,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Partition;
 use crate::bucket::inventory::unless_lost;
+use crate::bucket::segment::Segment;
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::metadata::archive::Chain;
 use crate::log::LogError;
@@ -19,6 +23,7 @@ use crate::log::removal::Reason;
 use crate::store::Retention;
 
 const SEGMENTS_AT_ONCE: usize = 16;
+const DOWNLOADS_AT_ONCE: usize = 4;
 /// A full disk cannot wait longer for the bucket.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// The disk budget evicts in small steps. They share one look at a segment.
@@ -33,8 +38,19 @@ struct Findings {
     suspects: BTreeSet<i64>,
     /// Whether the archive should be compared with the bucket at once.
     wants_audit: bool,
+    /// Offsets from before the start whose objects were not downloaded yet.
+    unverified: Range<i64>,
+    /// The log belongs on the disk, but does not fit.
+    lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
     seen: Option<(Range<i64>, Instant)>,
+}
+
+impl Evidence {
+    /// For a log that is opened with records below `end_offset`.
+    pub(super) fn new(end_offset: i64) -> Self {
+        Self(Mutex::new(Findings { unverified: 0..end_offset, ..Findings::default() }))
+    }
 }
 
 impl Partition {
@@ -70,6 +86,22 @@ impl Partition {
         std::mem::take(&mut self.archive.evidence.0.lock().wants_audit)
     }
 
+    /// A log that has become compacted evicts only while its records do not fit on the disk.
+    pub(crate) fn set_lacks_room(&self, lacks_room: bool) {
+        self.archive.evidence.0.lock().lacks_room = lacks_room;
+    }
+
+    /// Downloads the segment if this replica may have missed news of its damage. Returns whether it counts as intact.
+    pub(crate) async fn verify_if_old(&self, bucket: &Bucket, segment: &Segment) -> Result<bool, BucketError> {
+        let unverified = self.archive.evidence.0.lock().unverified.clone();
+        let is_old = segment.base_offset < unverified.end && segment.end_offset > unverified.start;
+        if is_old && unless_lost(bucket.verify(self.id(), segment).await)?.is_none() {
+            self.suspect(segment.base_offset.max(self.log.start_offset()));
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
     /// No eviction goes beyond this offset. May block for an index read.
     pub fn evictable_end(&self) -> i64 {
         let Some(known) = self.known_archive().filter(|_| self.config.load().remote.is_enabled()) else { return 0 };
@@ -80,6 +112,9 @@ impl Partition {
         // A log that may differ from the archive keeps the record that shows it.
         let end_offset = chain.end_offset() - i64::from(self.may_diverge_from(chain));
         let findings = self.archive.evidence.0.lock();
+        if self.belongs_on_disk() && !findings.lacks_room {
+            return 0;
+        }
         let first_suspect = findings.suspects.range(self.log.start_offset()..).next().copied();
         end_offset.min(self.high_watermark()).min(first_suspect.unwrap_or(i64::MAX))
     }
@@ -151,22 +186,43 @@ impl Partition {
             return Ok(seen.end);
         }
 
-        let no_answer = || Err(BucketError::Unavailable("the bucket does not answer".to_owned()));
+        let no_answer = || BucketError::Unavailable("the bucket does not answer".to_owned());
         if known.archiving.is_in_outage() {
-            return no_answer();
+            return Err(no_answer());
         }
         let began = Instant::now();
         let look = self.look_at_segments(known.archiving.bucket()?, chain, offsets.clone());
-        let result = timeout(ANSWER_WITHIN, look).await.unwrap_or_else(|_| no_answer());
+        let result = timeout(ANSWER_WITHIN, look).await.unwrap_or_else(|_| Err(no_answer()));
         known.archiving.note_look(began, result.is_ok());
 
-        let end_offset = result?;
+        let end_offset = self.verified_end(known.archiving.bucket()?, &result?).await?.max(offsets.start);
         self.archive.evidence.0.lock().seen = Some((offsets.start..end_offset, Instant::now()));
         Ok(end_offset)
     }
 
-    /// One request for each segment.
-    async fn look_at_segments(&self, bucket: &Bucket, chain: &Chain, offsets: Range<i64>) -> Result<i64, BucketError> {
+    /// Where the first of these adjacent segments end that are intact. It has no time limit: a slow bucket is no outage.
+    async fn verified_end(&self, bucket: &Bucket, segments: &[Segment]) -> Result<i64, BucketError> {
+        let mut end_offset = 0;
+        for some in segments.chunks(DOWNLOADS_AT_ONCE) {
+            let results = join_all(some.iter().map(|segment| self.verify_if_old(bucket, segment))).await;
+            for (segment, is_intact) in some.iter().zip(results) {
+                if !is_intact? {
+                    return Ok(end_offset);
+                }
+                end_offset = segment.end_offset;
+                self.archive.evidence.0.lock().unverified.start = end_offset;
+            }
+        }
+        Ok(end_offset)
+    }
+
+    /// The first segments with these offsets whose footers the bucket has. One request for each.
+    async fn look_at_segments(
+        &self,
+        bucket: &Bucket,
+        chain: &Chain,
+        offsets: Range<i64>,
+    ) -> Result<Vec<Segment>, BucketError> {
         let mut segments = Vec::new();
         let mut next = offsets.start;
         while next < offsets.end && segments.len() < SEGMENTS_AT_ONCE {
@@ -192,6 +248,7 @@ impl Partition {
                 }
             }
         }
-        Ok(seen_end)
+        segments.retain(|segment| segment.end_offset <= seen_end);
+        Ok(segments)
     }
 }

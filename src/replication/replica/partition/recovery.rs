@@ -146,7 +146,7 @@ impl Partition {
     }
 
     /// What is in the archive is committed.
-    fn commit_archived(&self, end_offset: i64) {
+    pub(crate) fn commit_archived(&self, end_offset: i64) {
         self.progress.written.with_reached(|written| self.progress.commit(end_offset.min(written), 0));
     }
 }
