@@ -406,6 +406,12 @@ impl ReplicaManager {
                 partition.skip_archive();
             }
         }
+        if archive.is_some()
+            && partition.stays_whole()
+            && let Err(error) = partition.resume_following_archive()
+        {
+            warn!(partition = %row.id, %error, "cannot read whether records were being mended");
+        }
         partition.set_leadership(&wanted.state);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
         if archive.is_some() {

@@ -27,7 +27,7 @@ use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
-use crate::store::Replacement;
+use crate::store::{Replacement, StateRow};
 use crate::types::task::JoinSet;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -281,13 +281,16 @@ impl<'a> Attempt<'a> {
             let bytes_before = patch.added_bytes();
             let answer = archive::copy(&self.replicator.replicas, self.partition, patch).await?;
             if self.is_compacted && patch.added_bytes() > bytes_before {
+                if !self.partition.damage().follows_archive {
+                    let first = self.partition.gap().unwrap_or(i64::MAX).min(patch.offsets.start);
+                    self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, Some(first))]).await?;
+                }
                 self.partition.follow_archive_from(patch.offsets.end);
             }
             match answer {
                 Some(Answer::Whole) => return Ok(Outcome::Done),
                 Some(Answer::Silent) if patch.first_missing(patch.offsets.start).is_some() => {
-                    let is_hole = has_holes && !is_damaged;
-                    return Ok(if is_hole { Outcome::Hole { is_skippable: false } } else { Outcome::Awaited });
+                    return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole { is_skippable: false } });
                 }
                 _ => {}
             }
@@ -384,13 +387,21 @@ impl<'a> Attempt<'a> {
                 return Ok(());
             }
             if damage.awaited.is_empty() {
-                // Not as a write: a crash that takes the patches back must bring these rows back too.
-                let state = vec![rows::row(rows::GAP, None), rows::row(rows::LOST_END, None)];
-                let done = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
-                place.store.replace(done).await.map_err(LogError::from)?;
+                self.store_rows(vec![rows::row(rows::GAP, None), rows::row(rows::LOST_END, None)]).await?;
             }
         }
+        if damage.follows_archive && damage.awaited.is_empty() {
+            self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, None)]).await?;
+        }
         self.partition.note_checked(end_offset);
+        Ok(())
+    }
+
+    /// Not as a write: a crash that takes the patches back must take these rows back too.
+    async fn store_rows(&self, state: Vec<StateRow>) -> Result<(), LogError> {
+        let place = self.partition.log().place();
+        let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
+        place.store.replace(change).await?;
         Ok(())
     }
 

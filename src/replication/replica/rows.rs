@@ -20,6 +20,8 @@ pub const GAP: &[u8] = crate::store::check::GAP;
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
 /// Replaces [`GAP`] in the only replica of a coordinator's partition: records below this offset may be lost for good.
 pub const LOST_BELOW: &[u8] = b"lost-below";
+/// From here on, a compacted log has taken old values from its archive, and may not have all their tombstones yet.
+pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

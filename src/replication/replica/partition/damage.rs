@@ -234,7 +234,7 @@ impl Partition {
         }
 
         let first_doubtful = self.look_at_damage(|damage| {
-            let unchecked_from = damage.unchecked_from.filter(|_| damage.has_holes);
+            let unchecked_from = damage.unchecked_from.filter(|_| damage.has_holes || damage.follows_archive);
             #[cfg(any(test, feature = "testing"))]
             if crate::sim::old_bugs::OldBug::SkippedHoles.is_back() {
                 return unchecked_from;
@@ -265,6 +265,16 @@ impl Partition {
             damage.follows_archive = true;
             damage.check_from(offset);
         });
+    }
+
+    /// Goes on with that after a restart. Blocks.
+    pub(in crate::replica) fn resume_following_archive(&self) -> Result<(), StoreError> {
+        let place = self.log.place();
+        if let Some(offset) = rows::read(&*place.store, place.local_id)?.number(rows::FOLLOWS_ARCHIVE) {
+            self.follow_archive_from(offset);
+            self.pending_changes.mend.add(self.id());
+        }
+        Ok(())
     }
 
     /// The lost records, if somebody has wanted them since the last call.
