@@ -112,6 +112,12 @@ pub(super) fn is_for_broker(environment: &BTreeMap<String, String>) -> bool {
     environment.keys().any(|name| OF_A_BROKER.iter().any(|prefix| name.starts_with(prefix)))
 }
 
+/// Ubuntu's rules would drop such a variable, and it may name the authorizer or the log directories.
+fn sets_known_key(environment: &BTreeMap<String, String>) -> bool {
+    let mut keys = environment.keys().filter_map(|name| name.strip_prefix("KAFKA_"));
+    keys.any(|key| is_known(&key.to_lowercase().replace('_', ".")))
+}
+
 /// Replaces this process with the start script. Returns only if that fails.
 pub(super) fn start(variables: &[String], environment: Vec<(String, String)>) -> Result<Infallible, ContainerError> {
     let mut environment: BTreeMap<String, String> = environment.into_iter().collect();
@@ -132,7 +138,8 @@ pub(super) fn start(variables: &[String], environment: Vec<(String, String)>) ->
         (is_for_ubuntu
             && image == ContainerImage::Apache
             && !Path::new("/mnt/shared/config/server.properties").exists()
-            && !is_for_broker(&environment))
+            && !is_for_broker(&environment)
+            && !sets_known_key(&environment))
         .then_some("/opt/ottla/ubuntu")
     };
     if let Some(path) = other_script {
@@ -189,6 +196,13 @@ pub(super) fn configure(
             && (!settings.contains("listeners") || closes_more(&from_environment, &settings))
     };
     match (image, mounted) {
+        (Some(ContainerImage::Bitnami), Some(path)) if path.starts_with("/opt/bitnami") && !is_only_a_base(path) => {
+            eprintln!(
+                "ottla: {} exists, so environment variables are ignored, except for logs and ACLs",
+                path.display()
+            );
+            keep_logs_and_acls(&from_environment, &mut settings);
+        }
         (Some(ContainerImage::Bitnami), Some(path)) if !is_only_a_base(path) => {
             eprintln!("ottla: {} exists, so environment variables are ignored", path.display());
         }
@@ -223,6 +237,19 @@ pub(super) fn configure(
         let advice = advice(&source, own);
         ContainerError::Output { path: output.to_owned(), source, advice }
     })
+}
+
+/// Version 0.2.0 ignored the file. Without these variables, an upgrade would lose records or open the broker.
+fn keep_logs_and_acls(variables: &Settings, file: &mut Settings) {
+    const OF_ACLS: [&str; 3] = ["authorizer.class.name", "super.users", "allow.everyone.if.no.acl.found"];
+    let lacks_authorizer = !file.contains("authorizer.class.name");
+
+    for (key, value, origin) in variables.entries() {
+        let is_of_logs = key.starts_with("log.") && matches!(origin, Origin::Environment(_));
+        if is_of_logs || (lacks_authorizer && OF_ACLS.contains(&key)) {
+            file.set(key, value, origin);
+        }
+    }
 }
 
 /// Whether only the variables ask for authentication, TLS or ACLs.

@@ -54,7 +54,8 @@ pub(super) fn of_hosts_and_ports(reading: &mut Reading) -> Result<(), ConfigErro
     let has_listeners = reading.get("KAFKA_LISTENERS").is_some();
     let has_advertised = reading.get("KAFKA_ADVERTISED_LISTENERS").is_some();
     // The image ignores these variables if listeners are given.
-    if !is_any_given || has_advertised {
+    let binds = host.is_some() || port.is_some();
+    if !is_any_given || (has_advertised && (has_listeners || !binds)) {
         return Ok(());
     }
     let origin = |variable: &str| Origin::Environment(variable.to_owned());
@@ -86,7 +87,7 @@ pub(super) fn of_hosts_and_ports(reading: &mut Reading) -> Result<(), ConfigErro
     if !has_listeners {
         reading.properties.insert("listeners".into(), (listeners.join(","), origin("KAFKA_PORT")));
     }
-    if !advertised.is_empty() {
+    if !has_advertised && !advertised.is_empty() {
         let value = (advertised.join(","), origin("KAFKA_ADVERTISED_HOST_NAME"));
         reading.properties.insert("advertised.listeners".into(), value);
     }
