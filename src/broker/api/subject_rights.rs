@@ -2,7 +2,6 @@
 //! own name. The subject's context does not count. The settings of a whole context belong to the cluster.
 
 use crate::api::Broker;
-use crate::api::local_client::LocalClient;
 use crate::api::request::access::{Access, Grant, Resource};
 use crate::api::request::context::RequestContext;
 use crate::cluster::{ConfigResource, MetadataImage};
@@ -19,11 +18,6 @@ const STORE: Resource<'static> = Resource::Topic(SCHEMAS_TOPIC);
 
 /// The format version of the first release with a registry.
 const REGISTRY_SINCE: u8 = 6;
-
-/// For lists: it writes nothing to the audit log.
-pub fn may_read(client: &LocalClient, subject: &str) -> bool {
-    client.is_unlimited() || SubjectRights::of(client.broker(), &client.context()).may_read(subject)
-}
 
 /// The rights of one request's caller. Only [`Self::check`] writes to the audit log.
 pub struct SubjectRights<'a> {

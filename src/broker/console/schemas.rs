@@ -7,7 +7,7 @@ use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use super::Visit;
-use crate::api::subject_rights;
+use crate::api::subject_rights::SubjectRights;
 use crate::registry::SchemaId;
 use crate::schema::{self, Format, Notation, Schema};
 
@@ -128,7 +128,11 @@ impl Schemas {
         let (registry, client, subject) = (&self.visit.broker().schemas, &self.visit.client, &self.subject);
         let find = || {
             let found = registry.find(id, subject)?;
-            registry.subjects_of(&found).iter().any(|one| subject_rights::may_read(client, one)).then_some(found)
+            let context = client.context();
+            let rights = SubjectRights::of(client.broker(), &context);
+            let may_read = registry.subjects_of(&found).iter().any(|one| rights.may_read(one));
+            // Decoded records show the fields of referenced schemas.
+            (may_read && !rights.has_denied_reference(&registry.state(), &found.version)).then_some(found)
         };
         if find().is_none() {
             let catch_up = || Handle::current().block_on(registry.catch_up()).map_err(|why| why.to_string());

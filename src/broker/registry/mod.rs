@@ -73,7 +73,7 @@ pub struct Found {
     pub id: i32,
     /// Whether the subject in the question has this schema. A soft-deleted version counts.
     pub is_in_subject: bool,
-    version: Version,
+    pub version: Version,
 }
 
 impl Found {

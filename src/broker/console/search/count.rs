@@ -133,7 +133,7 @@ impl Amount {
 impl std::ops::AddAssign for Amount {
     fn add_assign(&mut self, other: Self) {
         self.records = self.records.saturating_add(other.records);
-        self.is_upper_bound |= other.is_upper_bound;
+        self.is_upper_bound = self.is_upper_bound || other.is_upper_bound;
     }
 }
 
