@@ -98,7 +98,12 @@ impl Folder {
     /// Fails if the folder is gone, or if it is empty although it should be in use.
     fn check(&self, expects_use: bool) -> Result<(), Failure> {
         let expects_use = expects_use || self.was_in_use.load(Ordering::Acquire);
-        let exists = |path: &Path| path.try_exists().map_err(|error| self.failed("read", &error));
+        let exists = |path: &Path| {
+            path.try_exists().map_err(|error| {
+                self.has_vanished.fetch_or(error.kind() == ErrorKind::NotADirectory, Ordering::AcqRel);
+                self.failed("read", &error)
+            })
+        };
         for name in WITNESSES {
             if exists(&self.root.join(name))? {
                 self.was_in_use.store(true, Ordering::Release);
