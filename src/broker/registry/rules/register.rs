@@ -133,7 +133,9 @@ impl<'a> Rules<'a> {
 
     fn next_version(self, subject: &str) -> Result<i32> {
         let last = self.state.versions(subject, Filter::All).next_back().map_or(0, |version| version.number);
-        last.checked_add(1).ok_or_else(|| {
+        // A soft-deleted schema may still refer to a removed version. A new text there would change what its id means.
+        let free = (last..=i32::MAX).skip(1).find(|number| !self.state.is_referred_to(subject, *number));
+        free.ok_or_else(|| {
             RegistryError::not_permitted(format!("No version can follow {last}. Delete that one permanently"))
         })
     }

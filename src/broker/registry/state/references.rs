@@ -12,6 +12,12 @@ impl State {
         self.all_referrers(version).filter(|from| !from.is_deleted)
     }
 
+    /// Whether some schema refers to this version, which may be deleted for good.
+    pub fn is_referred_to(&self, subject: &str, number: i32) -> bool {
+        let place = (Arc::from(subject), number);
+        self.references.range((place.clone(), first_place())..).next().is_some_and(|(to, _)| *to == place)
+    }
+
     fn all_referrers<'a>(&'a self, version: &Version) -> impl Iterator<Item = &'a Version> + use<'a> {
         let place = (Arc::clone(&version.subject), version.number);
         let pairs = self.references.range((place.clone(), first_place())..).take_while(move |(to, _)| *to == place);

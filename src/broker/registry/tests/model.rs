@@ -97,7 +97,14 @@ impl Model {
         let known =
             self.versions.iter().find(|((name, _), old)| context(name) == context(subject) && old.schema == schema);
         let id = known.map_or(new_id, |(_, old)| old.id);
-        let number = self.of(subject, Filter::All).last().map_or(1, |(last, _)| last + 1);
+        let mut number = self.of(subject, Filter::All).last().map_or(1, |(last, _)| last + 1);
+        while self
+            .versions
+            .iter()
+            .any(|((from, _), old)| referenced_subject(from) == subject && old.schema.reference == Some(number))
+        {
+            number += 1;
+        }
 
         self.versions.retain(|(name, _), old| *name != subject || old.id != id);
         self.versions.insert((subject, number), Entry { schema, id, is_deleted: false });
