@@ -8,7 +8,6 @@ import pathlib
 from collections.abc import Iterable
 from typing import Any
 
-from confluent_kafka import TopicPartition
 from console_kit import SETTINGS, Api, broker, wait
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from nodes import Cluster, tool
@@ -79,8 +78,8 @@ def test_a_round_that_was_half_written_is_completed(api: Api, name: str) -> None
 
     # What a broker leaves that dies between the two partitions.
     pending = {"letters": {"offsets": {"start": 0, "end": 3}}, "partition_count": 2, "producer_id": int(api.search(name)[0]["producer_id"]), "epoch": 0}
-    with api.consumer(f"ottla-send-back-{dead}") as consumer:
-        consumer.commit(offsets=[TopicPartition(dead, 0, 0, json.dumps({"sent": [], "pending": pending}))], asynchronous=False)
+    with contextlib.closing(KafkaConsumer(bootstrap_servers=api.node.bootstrap, group_id=f"ottla-send-back-{dead}", enable_auto_commit=False)) as consumer:
+        consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps({"sent": [], "pending": pending}), -1)})
     drain(api, dead)
     assert [keys(api, name, index) for index in (0, 1)] == [[0, 2], [1]]
 
