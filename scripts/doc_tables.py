@@ -6,7 +6,7 @@
     scripts/doc_tables.py bench FILE.json                                   from the results of scripts/bench.sh; a table that was not measured stays
     scripts/doc_tables.py ... --check                                       writes nothing; fails if the table is out of date
 
-A Rust test (src/tidy.rs) compares the table of APIs with src/broker/api/table.rs.
+A Rust test (src/tidy.rs) compares the table of APIs with src/server/api/table.rs.
 """
 
 import argparse

@@ -9,26 +9,24 @@
 //! To change Ottla, read `ARCHITECTURE.md` first: how a record and a change of the metadata flow through these modules, and where to add things.
 
 // Every file names a room as `crate::ROOM`, whichever crate has it.
+use ottla_adopt as adopt;
 use ottla_base::{client, config, metrics, protocol, security, types};
+use ottla_console as console;
 use ottla_coordinators::{coordinator, group, share, transaction};
+use ottla_registry as registry;
 use ottla_replication::{archive, bucket, cluster, log, peers, replica};
 use ottla_schema as schema;
+use ottla_server::{api, net, status};
 use ottla_store as store;
 use ottla_tools as tools;
 
-mod adopt;
-mod api;
 mod cli;
-mod console;
 mod embedded;
 #[doc(hidden)]
 pub mod inside;
-mod net;
 mod node;
-mod registry;
 #[cfg(test)]
 mod sim;
-mod status;
 mod web;
 
 pub use embedded::EmbeddedBroker;

@@ -469,7 +469,7 @@ impl Node {
         if let Some(keeper) = broker.keeper.get() {
             tasks.spawn(Arc::clone(keeper).run());
         }
-        let workers = Arc::new(Workers::new());
+        let workers = Arc::new(Workers::of_this_runtime());
         gauges::register(&broker, &workers, &status.lags);
         // Guards that were set while the cluster ran hold from the first client on: truststores, and limits of addresses.
         broker.cluster.wait_published(broker.cluster.image().offset()).await;

@@ -251,8 +251,10 @@ mod tests {
     #[test]
     fn levels_come_from_the_nearest_logger_above() {
         let own = own(&[("root", LogLevel::Warn), ("ottla::net", LogLevel::Debug)]);
-        let levels_by_name =
-            levels(&own, &BTreeSet::from(["ottla::net::listener", "ottla::api::records::fetch", "hyper::proto"]));
+        let levels_by_name = levels(
+            &own,
+            &BTreeSet::from(["ottla_server::net::listener", "ottla_server::api::records::fetch", "hyper::proto"]),
+        );
         for (name, level) in [
             ("root", LogLevel::Warn),
             ("ottla", LogLevel::Warn),
@@ -265,8 +267,8 @@ mod tests {
             assert_eq!(levels_by_name.get(name), Some(&level), "{name}");
         }
         let filter = targets(&own);
-        assert!(filter.would_enable("ottla::net::listener", &tracing::Level::DEBUG));
-        assert!(!filter.would_enable("ottla::api", &tracing::Level::INFO));
+        assert!(filter.would_enable("ottla_server::net::listener", &tracing::Level::DEBUG));
+        assert!(!filter.would_enable("ottla_server::api", &tracing::Level::INFO));
     }
 
     #[test]
@@ -277,7 +279,7 @@ mod tests {
         let log = OwnLog { handle, own: Mutex::new(before), seen: seen.clone() };
         let subscriber = tracing_subscriber::registry().with(filter).with(seen);
         tracing::subscriber::with_default(subscriber, || {
-            let is_on = || tracing::enabled!(target: "ottla::net::listener", tracing::Level::DEBUG);
+            let is_on = || tracing::enabled!(target: "ottla_server::net::listener", tracing::Level::DEBUG);
             assert!(!is_on());
             log.set("ottla.net", Some(LogLevel::Debug)).unwrap();
             assert!(is_on() && log.levels()["ottla.net.listener"] == LogLevel::Debug);

@@ -14,10 +14,10 @@ use super::auth::Names;
 use super::routes::{Right, Routes};
 use super::{Web, response};
 use crate::metrics::nameless::without_names;
+use crate::status::Status;
 use crate::status::cluster::Asker;
 use crate::status::health::Condition;
 use crate::status::why::WhyAsked;
-use crate::status::{ReportFailed, Status};
 
 pub fn add_to(routes: Routes) -> Routes {
     routes
@@ -29,7 +29,7 @@ pub fn add_to(routes: Routes) -> Routes {
         .add(Method::GET, "/why", Right::Monitoring, why)
 }
 
-type Page = Result<Response, ReportFailed>;
+type Page = Result<Response, response::PageFailed>;
 
 async fn index() -> Response {
     response::text(StatusCode::OK, "Ottla: /metrics /healthz /ready /lag /why\n")
@@ -50,7 +50,7 @@ async fn ready(State(web): State<Arc<Web>>) -> Page {
 
 /// A probe takes locks, so it runs on a blocking thread. Those of the server's runtime have no other work.
 async fn probe(web: Arc<Web>, answer: fn(&Status) -> Response) -> Page {
-    tokio::task::spawn_blocking(move || answer(&web.status)).await.map_err(|_| ReportFailed)
+    tokio::task::spawn_blocking(move || answer(&web.status)).await.map_err(|_| response::PageFailed)
 }
 
 fn readiness(status: &Status) -> Response {
@@ -78,7 +78,7 @@ async fn metrics(
     if Query(query).is_for_cluster() {
         of_cluster = web.status.exporter_page(&asker).await;
         if of_cluster.is_none() {
-            return web.status.report(readiness).await.map(unavailable);
+            return Ok(unavailable(web.status.report(readiness).await?));
         }
     }
 
@@ -101,7 +101,7 @@ async fn lag(State(web): State<Arc<Web>>, Extension(asker): Extension<Asker>, Ra
     } else if let Some(report) = status.lag().await? {
         return large_json(status, report).await;
     }
-    status.report(readiness).await.map(unavailable)
+    Ok(unavailable(status.report(readiness).await?))
 }
 
 async fn why(
@@ -117,7 +117,7 @@ async fn why(
         && let Some(report) = status.cluster_why(&asker, asked.clone()).await
     {
         return match as_text {
-            true => status.report(move |_| response::text(StatusCode::OK, report.text())).await,
+            true => Ok(status.report(move |_| response::text(StatusCode::OK, report.text())).await?),
             false => large_json(status, report).await,
         };
     }
@@ -132,7 +132,7 @@ async fn why(
 
 /// A report can have megabytes, so no worker thread encodes it.
 async fn large_json(status: &Arc<Status>, report: impl Serialize + Send + 'static) -> Page {
-    status.report(move |_| response::json(StatusCode::OK, &report)).await
+    Ok(status.report(move |_| response::json(StatusCode::OK, &report)).await?)
 }
 
 fn unavailable(mut response: Response) -> Response {

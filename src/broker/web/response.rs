@@ -34,7 +34,15 @@ pub fn failed() -> Response {
     text(StatusCode::INTERNAL_SERVER_ERROR, "creating the page failed\n")
 }
 
-impl IntoResponse for ReportFailed {
+pub struct PageFailed;
+
+impl From<ReportFailed> for PageFailed {
+    fn from(_: ReportFailed) -> Self {
+        Self
+    }
+}
+
+impl IntoResponse for PageFailed {
     fn into_response(self) -> Response {
         failed()
     }

@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use axum::extract::State;
-use axum::http::{Method, StatusCode};
+use axum::http::Method;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use kafka_protocol::ResponseError;
@@ -330,7 +330,9 @@ fn probes_answer_while_pages_use_up_connections_and_threads() {
     };
     let slow = {
         let block = block.clone();
-        |State(web): State<Arc<Web>>| async move { web.status.report(move |_| block()).await.map(|()| StatusCode::OK) }
+        |State(web): State<Arc<Web>>| async move {
+            web.status.report(move |_| block()).await.map_err(super::response::PageFailed::from)
+        }
     };
     let routes = async { monitoring(Status::starting(&[])).add(Method::GET, "/slow", Right::Public, slow) };
     let (_server, address) = node.block_on(async { serve(routes.await, None).await });

@@ -19,10 +19,10 @@ pub struct Room {
 
 /// The rooms that write to the log. Their loggers exist from the start, more detailed ones after their first line.
 pub const ROOMS: &[Room] = &[
-    Room { name: "adopt", module: "ottla::adopt", folders: &[] },
+    Room { name: "adopt", module: "ottla_adopt", folders: &[] },
     Room {
         name: "api",
-        module: "ottla::api",
+        module: "ottla_server::api",
         folders: &[
             "configs",
             "groups",
@@ -40,19 +40,19 @@ pub const ROOMS: &[Room] = &[
     Room { name: "bucket", module: "ottla_replication::bucket", folders: &[] },
     Room { name: "cluster", module: "ottla_replication::cluster", folders: &["controller", "metadata", "quorum"] },
     Room { name: "config", module: "ottla_base::config", folders: &[] },
-    Room { name: "console", module: "ottla::console", folders: &[] },
+    Room { name: "console", module: "ottla_console", folders: &[] },
     Room { name: "coordinator", module: "ottla_coordinators::coordinator", folders: &[] },
     Room { name: "group", module: "ottla_coordinators::group", folders: &[] },
     Room { name: "log", module: "ottla_replication::log", folders: &[] },
     Room { name: "metrics", module: "ottla_base::metrics", folders: &[] },
-    Room { name: "net", module: "ottla::net", folders: &[] },
+    Room { name: "net", module: "ottla_server::net", folders: &[] },
     Room { name: "node", module: "ottla::node", folders: &[] },
     Room { name: "peers", module: "ottla_replication::peers", folders: &[] },
-    Room { name: "registry", module: "ottla::registry", folders: &[] },
+    Room { name: "registry", module: "ottla_registry", folders: &[] },
     Room { name: "replica", module: "ottla_replication::replica", folders: &[] },
     Room { name: "security", module: "ottla_base::security", folders: &[] },
     Room { name: "share", module: "ottla_coordinators::share", folders: &[] },
-    Room { name: "status", module: "ottla::status", folders: &[] },
+    Room { name: "status", module: "ottla_server::status", folders: &[] },
     Room {
         name: "store",
         module: "ottla_store",
@@ -112,8 +112,8 @@ mod tests {
     #[test]
     fn a_logger_has_no_crate_and_no_folder_in_its_name() {
         for (module, logger) in [
-            ("ottla::api::records::fetch::job", "ottla::api::fetch::job"),
-            ("ottla::api::dispatch", "ottla::api::dispatch"),
+            ("ottla_server::api::records::fetch::job", "ottla::api::fetch::job"),
+            ("ottla_server::api::dispatch", "ottla::api::dispatch"),
             ("ottla::node", "ottla::node"),
             ("ottla_store", "ottla::store"),
             ("ottla_store::recovery", "ottla::store::recovery"),

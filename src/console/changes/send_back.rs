@@ -1,0 +1,421 @@
+//! Sends all dead letters that a search finds back to their topics: in order, in slices, and each once.
+//!
+//! ```text
+//! note a round as pending -> write it as an idempotent producer -> note it as sent, with the next pending one
+//! ```
+//!
+//! Whoever finds a pending round in the [`Ledger`] writes it again first. All slices run on the coordinator of the
+//! ledger's group, one at a time, so two people can press the button at once.
+
+use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+use super::command::Command;
+use super::ledger::{Ledger, Pending, group_of};
+use super::produce::{Append, BATCH_BYTES};
+use super::{Change, Outcome, Plan};
+use crate::api::request::access::Resource;
+use crate::client::admin::text;
+use crate::cluster::Topic;
+use crate::fault::check;
+use crate::nodes::Task;
+use crate::protocol::batch_builder::BatchBuilder;
+use crate::search::count::Spans;
+use crate::search::letters::{Filter, FindLetters, FirstPartitions, Found, Letter, Scope, Selection};
+use crate::search::{self, Blob, cursor};
+use crate::security::acl::Operation;
+use crate::topics::{self, Logs};
+use crate::types::BrokerId;
+use crate::types::topic_name::GROUP_METADATA_TOPIC;
+use crate::{Fault, FaultKind, Visit, counted};
+
+const SLICE_TIME: Duration = Duration::from_secs(1);
+/// For a coordinator that is new or loads its groups, and for another slice.
+const PATIENCE: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Each can need a write of its own, and a slice ends only between rounds.
+const ROUND_LETTERS: usize = 200;
+
+/// A misspelled `q` must not send everything.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct SendBack {
+    q: String,
+    case: search::Case,
+    key_format: search::Format,
+    value_format: search::Format,
+    readable: bool,
+    #[serde(skip_serializing)]
+    cursor: Option<String>,
+}
+
+/// What one slice has done.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Progress {
+    sent: usize,
+    sent_before: usize,
+    left_out: usize,
+    /// Offsets.
+    remaining: i64,
+    cursor: Option<String>,
+}
+
+pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run: bool) -> Result<Plan, Fault> {
+    let topic = visit.topic(Operation::Read, &name)?;
+    visit.require(Operation::Read, Resource::Group(&group_of(&name)))?;
+    let mut change = Change::dangerous(format!("Send dead letters of topic {name} back"));
+    change.command = Command::curl(visit, &format!("/api/topics/{name}/send-back"), &json!(wanted).to_string()).text();
+    change.command += "\n# This sends for a second. Repeat it with progress.cursor as cursor, until that is null.";
+
+    let SendBack { q, case, key_format, value_format, readable, cursor } = wanted;
+    let (began_ms, rows) = cursor.map(|text| search::decoded::<3>(&topic, &text)).transpose()?.unzip();
+    let began_ms = began_ms.unwrap_or_else(|| visit.broker().clock.wall_ms());
+    let scope = Scope::of(Filter { q, now_ms: began_ms, case, key: key_format, value: value_format, readable })?;
+    let spans = match rows {
+        Some(rows) => {
+            rows.into_iter().map(|[partition, from, to]| (partition as i32, from.max(0)..to.max(0))).collect()
+        }
+        None => first_spans(visit, &topic, &scope).await?,
+    };
+    let task = Drain { topic: Arc::clone(&topic.name), filter: scope.filter, spans, is_dry_run };
+
+    if is_dry_run {
+        let drained = task.clone().at_coordinator(visit).await?;
+        describe(&mut change, &name, &drained);
+        // With this cursor, the change ends where its preview did.
+        change.progress = Some(drained.progress.before(&task.spans, &topic, began_ms));
+    }
+    let visit = visit.clone();
+    let work = async move {
+        let Drained { progress, rest, .. } = task.at_coordinator(&visit).await?;
+        Ok(Outcome::SentBack(progress.before(&rest, &topic, began_ms)))
+    };
+    Ok(Plan { change, work: Box::pin(work) })
+}
+
+impl Progress {
+    fn before(self, rest: &Spans, topic: &Topic, began_ms: i64) -> Self {
+        let rows = rest.iter().map(|(partition, span)| [i64::from(*partition), span.start, span.end]);
+        let cursor = (!rest.is_empty()).then(|| cursor::encode(topic.id, began_ms, rows));
+        let remaining = rest.values().map(|span| span.end - span.start).fold(0, i64::saturating_add);
+        Self { cursor, remaining, ..self }
+    }
+}
+
+/// They end where the topic ends now. Otherwise letters that fail again would circle forever.
+async fn first_spans(visit: &Visit, topic: &Arc<Topic>, scope: &Scope) -> Result<Spans, Fault> {
+    let logs = Logs::of(visit, topic, None).await;
+    let mut spans = Spans::new();
+    for partition in scope.partitions.clone().unwrap_or_else(|| (0..topic.partition_count()).collect()) {
+        spans.insert(partition, scope.offsets.start.max(0)..scope.offsets.end.min(logs.get(partition)?.stable_offset));
+    }
+
+    spans.retain(|_, span| !span.is_empty());
+    Ok(spans)
+}
+
+fn describe(change: &mut Change, name: &str, Drained { progress, rest, targets, deletes_keys }: &Drained) {
+    let bound = if rest.is_empty() { "" } else { "at least " };
+    change.summary = format!("Send {bound}{} of topic {name} back", counted(progress.sent, "dead letter"));
+    for (target, count) in targets {
+        change.effect(target, None, Some(format!("{bound}{}", counted(*count, "new record"))), "");
+    }
+
+    if progress.sent_before > 0 {
+        change.summary += &format!(", without the {} sent before", progress.sent_before);
+    }
+    if progress.left_out > 0 {
+        let records = counted(progress.left_out, "record");
+        change.warnings.push(format!("It leaves out {records} with no original topic, no content, or over 32 MiB."));
+    }
+    if *deletes_keys {
+        change.warnings.push("A null value deletes its key from a compacted topic.".to_owned());
+    }
+    if progress.sent == 0 && rest.is_empty() {
+        let group = group_of(name);
+        change.blocked = Some(format!(
+            "no dead letter of this search is left to send. Group {group} notes those that were sent: reset it to send them again"
+        ));
+    }
+}
+
+/// Repeats a request that changes nothing, while its coordinator is not ready.
+async fn patiently<T, F: Future<Output = Result<T, Fault>>>(ask: impl Fn() -> F) -> Result<T, Fault> {
+    let began = Instant::now();
+    loop {
+        match ask().await {
+            Err(fault) if fault.kind == FaultKind::Unavailable && began.elapsed() < PATIENCE => {}
+            answer => return answer,
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn coordinator(visit: &Visit, topic: &str) -> Result<BrokerId, Fault> {
+    let response = visit.client.call(3, &FindCoordinatorRequest::default().with_key(text(group_of(topic)))).await?;
+    check(response.error_code, response.error_message.as_deref()).map(|()| response.node_id.0)
+}
+
+async fn new_producer_id(visit: &Visit) -> Result<i64, Fault> {
+    let response = visit.client.call(1, &InitProducerIdRequest::default().with_transactional_id(None)).await?;
+    check(response.error_code, None).map(|()| response.producer_id.0)
+}
+
+/// One slice.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Drain {
+    topic: Arc<str>,
+    filter: Option<Filter>,
+    spans: Spans,
+    is_dry_run: bool,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Drained {
+    progress: Progress,
+    rest: Spans,
+    /// The number of letters for each topic.
+    targets: BTreeMap<Arc<str>, usize>,
+    deletes_keys: bool,
+}
+
+impl Drain {
+    /// Before the first group, to ask for a coordinator creates a topic. A dry run must not.
+    fn needs_no_ledger(&self, visit: &Visit) -> bool {
+        self.is_dry_run && visit.broker().cluster.image().topic(GROUP_METADATA_TOPIC).is_none()
+    }
+
+    async fn at_coordinator(self, visit: &Visit) -> Result<Drained, Fault> {
+        let node_id = match self.needs_no_ledger(visit) {
+            true => visit.broker().id,
+            false => patiently(|| coordinator(visit, &self.topic)).await?,
+        };
+        visit.ask(node_id, self).await
+    }
+}
+
+impl Task for Drain {
+    const NAME: &'static str = "drain";
+    type Answer = Drained;
+
+    async fn run(self, visit: Visit) -> Result<Drained, Fault> {
+        let busy = |_| FaultKind::Unavailable.because("other dead letters are being sent back: try again");
+        let _alone = timeout(PATIENCE, visit.console.sending_back.lock()).await.map_err(busy)?;
+        let mut sender = Sender {
+            visit: &visit,
+            source: visit.topic(Operation::Read, &self.topic)?,
+            task: &self,
+            until: None,
+            producer: None,
+            drained: Drained::default(),
+        };
+
+        for (partition, mut span) in self.spans.clone() {
+            if !sender.is_late() {
+                span.start = sender.drain(partition, span.clone()).await?;
+            }
+            if !span.is_empty() {
+                sender.drained.rest.insert(partition, span);
+            }
+        }
+        Ok(sender.drained)
+    }
+}
+
+struct Sender<'a> {
+    visit: &'a Visit,
+    source: Arc<Topic>,
+    task: &'a Drain,
+    /// Set by the first progress, so that each slice makes some.
+    until: Option<Instant>,
+    /// The id and the epoch of the last round.
+    producer: Option<(i64, i16)>,
+    drained: Drained,
+}
+
+impl Sender<'_> {
+    fn is_late(&self) -> bool {
+        self.until.is_some_and(|until| Instant::now() >= until)
+    }
+
+    fn note_progress(&mut self) {
+        self.until.get_or_insert_with(|| Instant::now() + SLICE_TIME);
+    }
+
+    fn selection(&self, offsets: Range<i64>) -> Selection {
+        Selection { offsets, filter: self.task.filter.clone(), only: None }
+    }
+
+    /// Returns the offset that it has reached.
+    async fn drain(&mut self, partition: i32, span: Range<i64>) -> Result<i64, Fault> {
+        let mut ledger = match self.task.needs_no_ledger(self.visit) {
+            true => Ledger::default(),
+            false => patiently(|| Ledger::load(self.visit, &self.task.topic, partition)).await?,
+        };
+        if !self.task.is_dry_run {
+            self.repeat_pending(partition, &mut ledger).await?;
+        }
+        if !ledger.has_room_for(&self.selection(span.clone())) {
+            let group = group_of(&self.task.topic);
+            return Err(FaultKind::Conflict.because(format!(
+                "group {group} cannot note another search: send back all the rest, or reset the group to forget what was sent"
+            )));
+        }
+
+        let mut offset = span.start.max(ledger.offset);
+        let mut has_sent = false;
+        while offset < span.end && !self.is_late() {
+            let found = self.find(partition, &ledger, self.selection(offset..span.end)).await?;
+            let mut rest = found.letters.as_slice();
+            while !self.is_late()
+                && let Some(round) = next_round(&mut rest)
+            {
+                offset = rest.first().map_or(found.end_offset, |next| next.offset);
+                self.send(partition, &mut ledger, round, offset).await?;
+                ledger.note_sent(self.selection(span.start..offset));
+                has_sent = true;
+                self.note_progress();
+            }
+
+            offset = rest.first().map_or(found.end_offset, |next| next.offset);
+            self.drained.progress.sent_before += found.sent_before.partition_point(|other| *other < offset);
+            self.drained.progress.left_out += found.left_out.partition_point(|other| *other < offset);
+            self.note_progress();
+        }
+
+        // Also without a hit, so that the next slice joins this one.
+        if !self.task.is_dry_run && (has_sent || !ledger.sent.is_empty()) {
+            ledger.note_sent(self.selection(span.start..offset));
+            ledger.save(self.visit, &self.task.topic, partition).await?;
+        }
+        Ok(offset)
+    }
+
+    async fn find(&self, partition: i32, ledger: &Ledger, wanted: Selection) -> Result<Found, Fault> {
+        let task = FindLetters { topic: Arc::clone(&self.task.topic), partition, wanted, sent: ledger.sent.clone() };
+        self.visit.ask(topics::leader(&self.source, partition)?, task).await
+    }
+
+    async fn repeat_pending(&mut self, partition: i32, ledger: &mut Ledger) -> Result<(), Fault> {
+        let Some(pending) = ledger.pending.clone() else { return Ok(()) };
+        let mut letters = Vec::new();
+        let mut unread = pending.letters.clone();
+        while !unread.offsets.is_empty() {
+            let found = self.find(partition, ledger, unread.clone()).await?;
+            unread.offsets.start = found.end_offset;
+            letters.extend(found.letters);
+        }
+
+        self.write(partition, ledger, &pending, &letters).await?;
+        self.drained.progress.sent += letters.len();
+        ledger.note_sent(pending.letters);
+        ledger.save(self.visit, &self.task.topic, partition).await
+    }
+
+    /// `letters` are all the unsent hits from the first of them to `end_offset`.
+    async fn send(
+        &mut self,
+        partition: i32,
+        ledger: &mut Ledger,
+        letters: &[Letter],
+        end_offset: i64,
+    ) -> Result<(), Fault> {
+        let Some(first) = letters.first() else { return Ok(()) };
+        let target = self.target(first).map_err(|fault| stopped_at(partition, first, fault))?;
+        let is_compacted = topics::cleanup(self.visit, &self.visit.broker().cluster.image(), &target).0;
+        self.drained.deletes_keys |= is_compacted && letters.iter().any(|letter| letter.record.value.is_none());
+        *self.drained.targets.entry(Arc::clone(&target.name)).or_default() += letters.len();
+        self.drained.progress.sent += letters.len();
+        if self.task.is_dry_run {
+            return Ok(());
+        }
+
+        let (producer_id, epoch) = match self.producer {
+            Some((id, epoch)) if epoch < i16::MAX => (id, epoch + 1),
+            _ => (patiently(|| new_producer_id(self.visit)).await?, 0),
+        };
+        self.producer = Some((producer_id, epoch));
+
+        let selection = self.selection(first.offset..end_offset);
+        let pending = Pending { letters: selection, partition_count: target.partition_count(), producer_id, epoch };
+        ledger.pending = Some(pending.clone());
+        ledger.save(self.visit, &self.task.topic, partition).await?;
+        self.write(partition, ledger, &pending, letters).await
+    }
+
+    fn target(&self, letter: &Letter) -> Result<Arc<Topic>, Fault> {
+        if topics::is_internal(&letter.topic) {
+            return Err(FaultKind::Invalid.because(format!("the broker keeps its own state in {}", letter.topic)));
+        }
+        self.visit.topic(Operation::Write, &letter.topic)
+    }
+
+    /// The round stays pending only if it is unknown whether it is written.
+    async fn write(
+        &self,
+        partition: i32,
+        ledger: &mut Ledger,
+        pending: &Pending,
+        letters: &[Letter],
+    ) -> Result<(), Fault> {
+        let partition_count = pending.partition_count;
+        let mut batches: BTreeMap<i32, Vec<&Letter>> = BTreeMap::new();
+        for letter in letters {
+            batches.entry(letter.partition_among(partition_count)).or_default().push(letter);
+        }
+
+        ledger.pending = None;
+        for (to, batch) in batches {
+            let Some(&first) = batch.first() else { continue };
+            let Err(fault) = self.append(first, pending, &batch).await else { continue };
+
+            let is_deleted = self.visit.broker().cluster.image().topic(&first.topic).is_none();
+            if fault.kind == FaultKind::Invalid || is_deleted {
+                let only = Some(FirstPartitions { below: to, partition_count });
+                ledger.note_sent(Selection { only, ..pending.letters.clone() });
+                ledger.save(self.visit, &self.task.topic, partition).await?;
+            }
+            return Err(stopped_at(partition, first, fault));
+        }
+        Ok(())
+    }
+
+    async fn append(&self, first: &Letter, pending: &Pending, letters: &[&Letter]) -> Result<i64, Fault> {
+        let target = self.target(first)?;
+        let now_ms = self.visit.broker().clock.wall_ms();
+        let mut batch = BatchBuilder::default().producer(pending.producer_id, pending.epoch, 0);
+        for Letter { record, .. } in letters {
+            batch.add(now_ms, record.key(), record.value(), &record.headers().collect::<Vec<_>>());
+        }
+
+        let batch = Blob(batch.build().map_err(|error| FaultKind::Invalid.because(error))?.into());
+        let partition = first.partition_among(pending.partition_count);
+        let append = Append { topic: Arc::clone(&target.name), partition, batch };
+        self.visit.ask(topics::leader(&target, partition)?, append).await
+    }
+}
+
+fn stopped_at(partition: i32, Letter { offset, topic, .. }: &Letter, Fault { kind, message }: Fault) -> Fault {
+    kind.because(format!(
+        "cannot send the dead letters from offset {offset} of partition {partition} to {topic}: {message}. \
+         Repair that and send again, or leave them out of the search"
+    ))
+}
+
+/// Takes the first letters that go to the same topic.
+fn next_round<'a>(letters: &mut &'a [Letter]) -> Option<&'a [Letter]> {
+    let first = letters.first()?;
+    let mut bytes = 0;
+    let together = letters.iter().take(ROUND_LETTERS).take_while(|letter| {
+        bytes += letter.record.size_bytes();
+        bytes <= BATCH_BYTES && letter.topic == first.topic
+    });
+    let count = together.count().max(1);
+    letters.split_off(..count)
+}

@@ -1,0 +1,210 @@
+//! Finds the next dead letters of a partition that match a search, and that no earlier search has sent back.
+
+use serde::{Deserialize, Serialize};
+use std::ops::Range;
+use std::sync::Arc;
+use tokio::task::spawn_blocking;
+
+use super::decode::{Decoder, Format, Style, Transaction};
+use super::needle::Case;
+use super::pace::SMALL_READ_BYTES;
+use super::query::Query;
+use super::read::{Chunk, Patience, RawRecord, charge, failed, led};
+use crate::changes::dead_letters;
+use crate::client::producer::partitioner;
+use crate::nodes::Task;
+use crate::protocol::records::Record;
+use crate::security::acl::Operation;
+use crate::{Fault, FaultKind, Visit};
+
+/// An answer ends with the letter that passes one of these.
+const MAX_LETTERS: usize = 2000;
+const MAX_BYTES: usize = 1024 * 1024;
+
+/// All that decides which records a search finds. It is stored, so a new field needs a default.
+#[derive(Clone, PartialEq, Serialize, Deserialize)]
+pub struct Filter {
+    pub q: String,
+    /// For terms such as `from:2h`.
+    pub now_ms: i64,
+    pub case: Case,
+    pub key: Format,
+    pub value: Format,
+    pub readable: bool,
+}
+
+/// What a search covers.
+pub struct Scope {
+    pub partitions: Option<Vec<i32>>,
+    pub offsets: Range<i64>,
+    pub filter: Option<Filter>,
+}
+
+impl Scope {
+    pub fn of(filter: Filter) -> Result<Self, Fault> {
+        let query =
+            Query::parse(&filter.q, filter.now_ms, filter.case).map_err(|why| FaultKind::Invalid.because(why))?;
+        // So the same search is the same filter on another day.
+        let now_ms = if query.has_times() { filter.now_ms } else { 0 };
+        let filter = (!query.matches_all()).then_some(Filter { now_ms, ..filter });
+        Ok(Self { partitions: query.partitions.map(Vec::from_iter), offsets: query.offsets, filter })
+    }
+}
+
+/// The records of a partition that have one of these offsets, and match the filter.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Selection {
+    pub offsets: Range<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub filter: Option<Filter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub only: Option<FirstPartitions>,
+}
+
+/// The letters for the partitions before the one that has refused its batch.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct FirstPartitions {
+    pub below: i32,
+    pub partition_count: i32,
+}
+
+struct Matcher {
+    offsets: Range<i64>,
+    only: Option<FirstPartitions>,
+    filter: Option<(Query, Decoder)>,
+}
+
+impl Matcher {
+    fn new(visit: &Visit, topic: &str, Selection { offsets, filter, only }: Selection) -> Result<Self, Fault> {
+        let Some(Filter { q, now_ms, case, key, value, readable }) = filter else {
+            return Ok(Self { offsets, only, filter: None });
+        };
+        let query = Query::parse(&q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
+        let decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
+        Ok(Self { offsets, only, filter: Some((query, decoder)) })
+    }
+
+    fn has(&mut self, record: &Record<'_>, transaction: Option<Transaction>) -> bool {
+        self.offsets.contains(&record.offset)
+            && self.filter.as_mut().is_none_or(|(query, decoder)| query.matches(record, transaction, decoder))
+    }
+
+    fn covers(&self, letter: &Letter) -> bool {
+        self.only.is_none_or(|only| letter.partition_among(only.partition_count) < only.below)
+    }
+
+    fn outage(&self) -> Option<&String> {
+        self.filter.as_ref()?.1.outage()
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Letter {
+    pub offset: i64,
+    pub topic: String,
+    partition: Option<i32>,
+    /// In the dead-letter topic.
+    own_partition: i32,
+    /// Without the headers about its failure.
+    pub record: RawRecord,
+}
+
+impl Letter {
+    /// `None` if it names no topic, is too large, or has no content. Share groups copy that only if they are told so.
+    fn of(found: &Record<'_>, own_partition: i32) -> Option<Self> {
+        let (topic, partition) = dead_letters::origin(found.headers.iter())?;
+        let mut record = RawRecord::of(found).filter(|record| record.key.is_some() || record.value.is_some())?;
+        dead_letters::forget_failure(&mut record);
+        Some(Self { offset: found.offset, topic, partition, own_partition, record })
+    }
+
+    /// The partition in its headers comes first, because clients differ in how they choose one for a key.
+    pub fn partition_among(&self, partition_count: i32) -> i32 {
+        let count = partition_count.max(1);
+        let named = self.partition.filter(|index| (0..count).contains(index));
+        let by_key = || Some(partitioner::of_key(self.record.key()?, count as usize) as i32);
+        named.or_else(by_key).unwrap_or(self.own_partition % count)
+    }
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Found {
+    pub letters: Vec<Letter>,
+    /// The offsets of the other hits.
+    pub sent_before: Vec<i64>,
+    pub left_out: Vec<i64>,
+    /// Where to go on.
+    pub end_offset: i64,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct FindLetters {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub wanted: Selection,
+    pub sent: Vec<Selection>,
+}
+
+impl Task for FindLetters {
+    const NAME: &'static str = "find_letters";
+    type Answer = Found;
+
+    async fn run(self, visit: Visit) -> Result<Found, Fault> {
+        tokio::time::sleep(charge(&visit, 0)).await;
+        let turn = super::reader_turn(&visit).await.ok_or_else(|| failed("other searches keep the broker busy"))?;
+        let find = move || {
+            let _turn = turn;
+            self.find(&visit)
+        };
+        spawn_blocking(find).await?
+    }
+}
+
+impl FindLetters {
+    /// Reads once. Blocks.
+    fn find(self, visit: &Visit) -> Result<Found, Fault> {
+        let partition = led(visit, &*visit.topic(Operation::Read, &self.topic)?, self.partition)?;
+        let offsets = self.wanted.offsets.clone();
+        if offsets.end <= partition.start_offset() {
+            return Ok(Found { end_offset: offsets.end, ..Found::default() });
+        }
+        let chunk = Chunk::read(&partition, offsets, SMALL_READ_BYTES, Patience::from_now())?;
+        charge(visit, chunk.records.bytes);
+
+        let matcher = |selection| Matcher::new(visit, &self.topic, selection);
+        let mut wanted = matcher(self.wanted)?;
+        let mut sent = self.sent.into_iter().map(matcher).collect::<Result<Vec<_>, _>>()?;
+        let mut found = Found { end_offset: chunk.offsets.end, ..Found::default() };
+        let mut bytes = 0;
+        let mut is_undecided = false;
+
+        chunk.walk(|_, record, transaction| {
+            is_undecided |= transaction == Some(Transaction::Open);
+            let hits = found.letters.len() + found.sent_before.len() + found.left_out.len();
+            if hits >= MAX_LETTERS || bytes >= MAX_BYTES {
+                found.end_offset = found.end_offset.min(record.offset);
+                return;
+            }
+            if transaction == Some(Transaction::Aborted) || !wanted.has(record, transaction) {
+                return;
+            }
+            match Letter::of(record, self.partition) {
+                None => found.left_out.push(record.offset),
+                Some(letter) if sent.iter_mut().any(|one| one.covers(&letter) && one.has(record, transaction)) => {
+                    found.sent_before.push(record.offset)
+                }
+                Some(letter) => {
+                    bytes += letter.record.size_bytes();
+                    found.letters.push(letter);
+                }
+            }
+        })?;
+
+        // A record that could not be judged now would later count as sent.
+        match sent.iter().chain([&wanted]).find_map(Matcher::outage) {
+            Some(why) => Err(failed(why)),
+            None if is_undecided => Err(failed("a transaction with dead letters is still open: try again")),
+            None => Ok(found),
+        }
+    }
+}

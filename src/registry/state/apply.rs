@@ -1,0 +1,186 @@
+//! Changes the state by the records of `_schemas`. Other programs write there too, so a record may hold anything.
+
+use bytes::Bytes;
+use serde_json::{Value, from_slice};
+use std::error::Error;
+use std::sync::Arc;
+
+use super::{Context, Filter, Place, State, Version};
+use crate::content::{SchemaJson, Stored};
+use crate::record::{self, DeleteSubjectValue, HighestIds, Key, ModeValue};
+use crate::subject;
+
+/// The error says why the record was skipped.
+type Applied = Result<(), Box<dyn Error>>;
+
+impl State {
+    pub fn apply(&mut self, key_bytes: &[u8], value: Option<&[u8]>, timestamp_ms: i64) -> Applied {
+        let Some(key) = Key::decode(key_bytes)? else { return Ok(()) };
+        let value = value.filter(|value| !value.is_empty());
+        self.note_spelling(&key, key_bytes, value.is_some());
+
+        let seq = record::redpanda_seq(key_bytes);
+        if seq.is_some_and(|seq| !self.races.admit(key_bytes, seq, value.is_none())) {
+            if let (Key::Schema(subject, _), Some(value)) = (&key, value) {
+                self.note_skipped_id(subject, value)?;
+            }
+            return Err("it has lost a race in Redpanda, which ignored it too".into());
+        }
+
+        match (key, value) {
+            (Key::Schema(subject, number), Some(value)) => {
+                let applied = self.apply_schema((Arc::clone(&subject), number), key_bytes, value, timestamp_ms);
+                if applied.is_err() {
+                    self.note_skipped_id(&subject, value)?;
+                }
+                applied?;
+            }
+            (Key::Schema(subject, number), None) => self.remove(&subject, number),
+            (Key::Config(scope), Some(value)) => _ = self.configs.insert(scope, Arc::new(from_slice(value)?)),
+            (Key::Config(scope), None) => _ = self.configs.remove(&scope),
+            (Key::Mode(scope), Some(value)) => _ = self.modes.insert(scope, from_slice::<ModeValue>(value)?.mode),
+            (Key::Mode(scope), None) => _ = self.modes.remove(&scope),
+            (Key::DeleteSubject(subject), Some(value)) => {
+                let last = from_slice::<DeleteSubjectValue>(value)?.version.unwrap_or(i32::MAX);
+                let live = self.versions(&subject, Filter::Live).filter(|version| version.number <= last);
+                let deleted: Vec<_> = live.map(|version| Version { is_deleted: true, ..version.clone() }).collect();
+                deleted.into_iter().for_each(|version| self.insert(version));
+            }
+            (Key::ClearSubject(scope), Some(_)) => {
+                let deleted: Vec<_> = self.versions_in(&scope).filter(|version| version.is_deleted).cloned().collect();
+                deleted.iter().for_each(|version| self.remove(&version.subject, version.number));
+            }
+            (Key::Context(prefix), value) => self.context_mut(&prefix).has_record = value.is_some(),
+            (Key::Noop, Some(value)) => {
+                from_slice::<HighestIds>(value)?
+                    .highest_ids
+                    .iter()
+                    .for_each(|(context, id)| self.note_id(context, *id));
+            }
+            (Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::Noop, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Records may carry the id of a schema that is skipped here.
+    fn note_skipped_id(&mut self, subject: &str, value: &[u8]) -> Applied {
+        if let Some(id) = from_slice::<Value>(value)?.get("id").and_then(Value::as_i64) {
+            self.note_id(subject::context(subject), i32::try_from(id)?);
+        }
+        Ok(())
+    }
+
+    /// No new schema gets this id, or a lower one.
+    pub fn note_id(&mut self, context: &str, id: i32) {
+        let context = self.context_mut(context);
+        context.highest_id = context.highest_id.max(id);
+    }
+
+    /// So many records are lost. Each may have given out an id.
+    pub fn skip_ids(&mut self, count: i32) {
+        let contexts: Vec<String> = self.contexts().map(str::to_owned).collect();
+        for context in &contexts {
+            self.note_id(context, self.highest_id(context).saturating_add(count));
+        }
+    }
+
+    fn context_mut(&mut self, prefix: &str) -> &mut Context {
+        self.contexts.entry(prefix.into()).or_default()
+    }
+
+    fn note_spelling(&mut self, key: &Key, bytes: &[u8], has_value: bool) {
+        if matches!(key, Key::DeleteSubject(_) | Key::ClearSubject(_) | Key::Noop) || key.encode() == bytes {
+            return;
+        }
+        let mut spellings = self.spellings.remove(key).unwrap_or_default();
+        spellings.retain(|known| known != bytes);
+        spellings.extend(has_value.then(|| Bytes::copy_from_slice(bytes)));
+        if !spellings.is_empty() {
+            spellings.shrink_to_fit();
+            self.spellings.insert(key.clone(), spellings);
+        }
+    }
+
+    fn apply_schema(&mut self, (subject, number): Place, key: &[u8], value: &[u8], timestamp_ms: i64) -> Applied {
+        let has_own_spelling = self.spellings.contains_key(&Key::Schema(Arc::clone(&subject), number));
+        let is_rewritten = has_own_spelling || record::is_from_karapace(value);
+        let value: SchemaJson = from_slice(value)?;
+        let id =
+            value.id.filter(|_| number > 0 && value.schema.is_some()).ok_or("it lacks an id, a version or a schema")?;
+        let (is_deleted, guid) = (value.deleted.unwrap_or(false), record::stored_guid(&value));
+        let content = value.into_content()?;
+        if self.races.has_won(key) {
+            self.remove_late_losers(subject::context(&subject), id, &content.text);
+        }
+        let schema = match self.uses(subject::context(&subject), id).next().map(|used| &used.schema) {
+            Some(known) if is_same_text(&known.content.text, &content.text) => Arc::clone(known),
+            Some(_) => return Err(format!("an earlier schema has the id {id}").into()),
+            None => Stored::new(content, guid),
+        };
+        let subject = self.all_versions(&subject).first().map_or(subject, |first| Arc::clone(&first.subject));
+        self.insert(Version { subject, number, id, is_deleted, is_rewritten, timestamp_ms, schema });
+        Ok(())
+    }
+
+    /// After compaction has removed the winner of a race, the loser looks valid. It shows only when Redpanda gives its
+    /// id to another schema.
+    fn remove_late_losers(&mut self, context: &str, id: i32, text: &str) {
+        let is_from_redpanda = |version: &&Version| {
+            let spellings = self.spellings.get(&Key::Schema(Arc::clone(&version.subject), version.number));
+            spellings.into_iter().flatten().any(|key| self.races.has_won(key))
+        };
+        let others = self.uses(context, id).take_while(|used| !is_same_text(&used.schema.content.text, text));
+
+        let losers: Vec<Place> = others.filter(is_from_redpanda).map(place_of).collect();
+        losers.iter().for_each(|(subject, number)| self.remove(subject, *number));
+    }
+
+    fn insert(&mut self, version: Version) {
+        self.remove(&version.subject, version.number);
+        let context = self.context_mut(subject::context(&version.subject));
+        context.highest_id = context.highest_id.max(version.id);
+        context.places.insert((version.id, place_of(&version)));
+        if context.ids.insert((version.schema.guid, version.id)).is_none() {
+            *self.id_counts.entry(version.schema.content.format).or_default() += 1;
+        }
+        self.references.extend(references_of(&version));
+        // Most subjects have one version.
+        let versions =
+            self.subjects.entry(Arc::clone(&version.subject)).or_insert_with(|| Vec::with_capacity(1).into());
+        let index = versions.partition_point(|other| other.number < version.number);
+        Arc::make_mut(versions).insert(index, version);
+    }
+
+    fn remove(&mut self, subject: &str, number: i32) {
+        let Some(versions) = self.subjects.get_mut(subject) else { return };
+        let Ok(index) = versions.binary_search_by_key(&number, |version| version.number) else { return };
+        let version = Arc::make_mut(versions).remove(index);
+        if versions.is_empty() {
+            self.subjects.remove(subject);
+        }
+        for pair in references_of(&version) {
+            self.references.remove(&pair);
+        }
+        let context = subject::context(subject);
+        self.context_mut(context).places.remove(&(version.id, place_of(&version)));
+        if self.uses(context, version.id).next().is_none() {
+            self.context_mut(context).ids.remove(&(version.schema.guid, version.id));
+            self.id_counts.entry(version.schema.content.format).and_modify(|count| *count = count.saturating_sub(1));
+        }
+    }
+}
+
+/// Karapace can write one schema with its keys in different orders.
+fn is_same_text(one: &str, other: &str) -> bool {
+    let json = |text| serde_json::from_str::<Value>(text).ok();
+    one == other || json(one).is_some_and(|one| Some(one) == json(other))
+}
+
+fn place_of(version: &Version) -> Place {
+    (Arc::clone(&version.subject), version.number)
+}
+
+fn references_of(version: &Version) -> impl Iterator<Item = (Place, Place)> {
+    let references = version.schema.content.references.iter();
+    references.map(|to| ((subject::beside(&version.subject, &to.subject).into(), to.version), place_of(version)))
+}
