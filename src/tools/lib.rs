@@ -3,67 +3,29 @@
 //!
 //! One file per tool. Parsing, help, completions and man pages are generated from its table ([`Tool`]). A tool uses
 //! [`crate::client`] and prints through a [`Terminal`]. It never starts a broker and never opens a store that a broker
-//! may use. It does not end the process itself, except in [`interrupt`].
+//! may use. It does not end the process itself, except in [`common::interrupt`].
 //!
 //! Kafka's messages depend on the order of its checks, so a tool checks in the same order.
 
 use ottla_base::{client, config, protocol, security, types};
 use ottla_store as store;
 
-mod acls;
-mod argparse;
+mod admin;
 pub mod bench;
-mod broker_api_versions;
-mod cluster;
-pub mod completions;
-mod configs;
-mod connect;
-mod console_consumer;
-mod console_producer;
-mod consumer_groups;
-mod consumer_perf;
-mod coordinator_records;
-mod delegation_tokens;
-mod delete_records;
-mod dump_log;
-mod e2e_latency;
-mod fault;
-mod features;
-mod get_offsets;
-mod help;
-mod interrupt;
-mod java;
-mod jopt;
-mod json;
-mod leader_election;
-mod line_reader;
-mod log_dirs;
-pub mod man;
-mod message_formatter;
-mod metadata_quorum;
-pub mod options;
-mod producer_perf;
-pub mod progress;
-mod reassign_partitions;
-mod schema_console;
-mod share_groups;
-mod storage;
-mod streams_groups;
-mod terminal;
+mod common;
+mod grammar;
+mod groups;
+mod offline;
+mod records;
 #[cfg(test)]
 mod tests;
-mod throttle;
-mod times;
-mod topics;
-mod transactions;
-mod verifiable_consumer;
-mod verifiable_producer;
-mod wait;
-mod zookeeper;
 
-pub use fault::Fault;
-pub use terminal::Terminal;
+pub use common::fault::Fault;
+pub use common::progress;
+pub use common::terminal::Terminal;
+pub use grammar::{completions, man, options};
 
+use grammar::{argparse, help, jopt};
 use options::{Grammar, Parsed};
 use std::ffi::OsString;
 use std::future::Future;
@@ -89,40 +51,40 @@ pub struct Tool {
 
 /// In the order of listings.
 pub static TOOLS: &[&Tool] = &[
-    &topics::TOOL,
-    &configs::TOOL,
-    &acls::TOOL,
-    &broker_api_versions::TOOL,
-    &cluster::TOOL,
-    &log_dirs::TOOL,
-    &delegation_tokens::TOOL,
-    &delete_records::TOOL,
-    &get_offsets::TOOL,
-    &leader_election::TOOL,
-    &reassign_partitions::TOOL,
-    &metadata_quorum::TOOL,
-    &features::TOOL,
-    &storage::TOOL,
-    &consumer_groups::TOOL,
-    &share_groups::TOOL,
-    &streams_groups::TOOL,
-    &transactions::TOOL,
-    &console_producer::TOOL,
-    &console_consumer::TOOL,
-    &schema_console::AVRO_PRODUCER,
-    &schema_console::AVRO_CONSUMER,
-    &schema_console::JSON_PRODUCER,
-    &schema_console::JSON_CONSUMER,
-    &schema_console::PROTOBUF_PRODUCER,
-    &schema_console::PROTOBUF_CONSUMER,
-    &verifiable_producer::TOOL,
-    &verifiable_consumer::TOOL,
-    &producer_perf::TOOL,
-    &consumer_perf::TOOL,
-    &e2e_latency::TOOL,
-    &dump_log::TOOL,
-    &zookeeper::START,
-    &zookeeper::STOP,
+    &admin::topics::TOOL,
+    &admin::configs::TOOL,
+    &admin::acls::TOOL,
+    &admin::broker_api_versions::TOOL,
+    &admin::cluster::TOOL,
+    &admin::log_dirs::TOOL,
+    &admin::delegation_tokens::TOOL,
+    &admin::delete_records::TOOL,
+    &admin::get_offsets::TOOL,
+    &admin::leader_election::TOOL,
+    &admin::reassign_partitions::TOOL,
+    &admin::metadata_quorum::TOOL,
+    &admin::features::TOOL,
+    &offline::storage::TOOL,
+    &groups::consumer_groups::TOOL,
+    &groups::share_groups::TOOL,
+    &groups::streams_groups::TOOL,
+    &admin::transactions::TOOL,
+    &records::console_producer::TOOL,
+    &records::console_consumer::TOOL,
+    &records::schema_console::AVRO_PRODUCER,
+    &records::schema_console::AVRO_CONSUMER,
+    &records::schema_console::JSON_PRODUCER,
+    &records::schema_console::JSON_CONSUMER,
+    &records::schema_console::PROTOBUF_PRODUCER,
+    &records::schema_console::PROTOBUF_CONSUMER,
+    &records::verifiable_producer::TOOL,
+    &records::verifiable_consumer::TOOL,
+    &records::producer_perf::TOOL,
+    &records::consumer_perf::TOOL,
+    &records::e2e_latency::TOOL,
+    &offline::dump_log::TOOL,
+    &offline::zookeeper::START,
+    &offline::zookeeper::STOP,
 ];
 
 /// Tools that run without arguments. All others then print their help.

@@ -1,11 +1,11 @@
-use super::options::{Command, Exclusive, Kind, Opt};
-use super::*;
+use crate::grammar::options::{Command, Exclusive, Kind, Opt};
+use crate::*;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 
 /// The output of a tool.
 #[derive(Clone, Default)]
-pub(super) struct Written(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct Written(Arc<Mutex<Vec<u8>>>);
 
 impl Write for Written {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -19,13 +19,13 @@ impl Write for Written {
 }
 
 impl Written {
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         String::from_utf8(self.0.lock().unwrap().clone()).unwrap()
     }
 }
 
 /// Runs a tool. Returns exit code, standard output and standard error.
-pub(super) fn outcome(tool: &'static Tool, arguments: &[&str]) -> (u8, String, String) {
+pub(crate) fn outcome(tool: &'static Tool, arguments: &[&str]) -> (u8, String, String) {
     let (out, err) = (Written::default(), Written::default());
     let mut terminal = Terminal::of(Box::new(out.clone()), Box::new(err.clone()));
     let arguments: Vec<String> = arguments.iter().map(|argument| (*argument).to_owned()).collect();

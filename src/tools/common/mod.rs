@@ -1,0 +1,12 @@
+//! What several tools share.
+
+pub mod connect;
+pub mod coordinator_records;
+pub mod fault;
+pub mod interrupt;
+pub mod java;
+pub mod json;
+pub mod progress;
+pub mod terminal;
+pub mod times;
+pub mod wait;

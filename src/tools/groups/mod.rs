@@ -1,0 +1,5 @@
+//! The tools for consumer groups, share groups and streams groups.
+
+pub mod consumer_groups;
+pub mod share_groups;
+pub mod streams_groups;

@@ -1,0 +1,5 @@
+//! The tools that need no running cluster.
+
+pub mod dump_log;
+pub mod storage;
+pub mod zookeeper;
