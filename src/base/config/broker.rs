@@ -246,6 +246,10 @@ broker_fields! {
     store_record_file_bytes: i32 = "ottla.store.record.file.bytes";
     adopt_allow_open: bool = "ottla.adopt.allow.open";
     adopt_zookeeper_dirs: Vec<String> = "ottla.adopt.zookeeper.dirs";
+    balance_dead_ms: i64 = "ottla.balance.dead.ms";
+    /// Only a wish for a new cluster. The switch is in the metadata.
+    balance_enable: bool = "ottla.balance.enable";
+    balance_rate_bytes: i64 = "ottla.balance.rate.bytes";
     recovery_wait_ms: i64 = "ottla.recovery.wait.ms";
     restore_alone: bool = "ottla.restore.alone";
     restore_partial: bool = "ottla.restore.partial";

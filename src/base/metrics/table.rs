@@ -617,6 +617,16 @@ metrics! {
         "Requests that the schema registry has answered, by HTTP method and status.";
     REGISTRY_LEADER, "ottla_registry_leader" | "kafka_schema_registry_master_slave_role", Gauge, [], 1,
         "1 if this node leads the topic _schemas, and so decides the registry's changes.";
+    BALANCE_MOVES_LEFT, "ottla_balance_moves_left", Gauge, [], 1,
+        "Replicas that balancing or a removal still has to move. Shown by the active controller.";
+    BALANCE_MOVES_RUNNING, "ottla_balance_moves_running", Gauge, [], 1,
+        "Moves that copy now.";
+    BALANCE_BYTES_LEFT, "ottla_balance_bytes_left", Gauge, [], 1,
+        "Bytes that these moves still have to copy.";
+    BALANCE_SECONDS_LEFT, "ottla_balance_seconds_left", Gauge, [], 1,
+        "How long that takes at ottla.balance.rate.bytes.";
+    BALANCE_OBSTACLES, "ottla_balance_obstacles", Gauge, [], 1,
+        "Reasons why replicas cannot leave a dead or leaving node, or cannot be added. /why names them.";
     STRAY_PARTITIONS, "ottla_stray_partitions", Gauge, [], 1,
         "Partitions in the log directories whose topic does not exist.";
     SERIES_LEFT_OUT, "ottla_metrics_series_left_out", Gauge, [], 1,

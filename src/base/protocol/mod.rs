@@ -33,6 +33,7 @@ pub mod message_set;
 pub mod messages;
 pub mod metadata_response;
 pub mod newer;
+pub mod nodes;
 pub mod older;
 pub mod otlp;
 pub mod produce_request;

@@ -12,6 +12,12 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "The ZooKeeper that the first start on Kafka's log directories asks for the metadata, and at which brokers without process.roles meet. Default: zookeeper.connect. none: meet nobody, and adopt the topics without their settings, and without users and ACLs.";
     "ottla.adopt.zookeeper.dirs", List, Is(""), LIST, Low, ReadOnly, Works:
         "ZooKeeper's dataDir and dataLogDir. If they are set, the first start on Kafka's log directories reads the metadata there, and no ZooKeeper has to run.";
+    "ottla.balance.dead.ms", Long, Is("900000"), AtLeast(1000.0), Medium, ClusterWide, Works:
+        "How long a broker may be down before balancing rebuilds its replicas on other brokers.";
+    "ottla.balance.enable", Boolean, Is("false"), Any, Medium, ClusterWide, Works:
+        "Whether the cluster spreads replicas and leaders by itself. In a controller's properties, true only switches on a cluster that has no topics or one broker. For others, use ottla nodes balance --on.";
+    "ottla.balance.rate.bytes", Long, Is("50000000"), AtLeast(1024.0), Medium, ClusterWide, Works:
+        "Bytes per second that each broker may send, and may receive, for balancing and for the removal of nodes. What producers write to the moving partitions is not counted.";
     "ottla.bootstrap.file", String, Null, Any, Medium, ReadOnly, Works:
         "A YAML file that declares topics with their partitions and configurations. They are created at start, before clients are served. The variable OTTLA_BOOTSTRAP_FILE also sets this.";
     "ottla.bucket.addressing.style", String, Is("auto"), OneOf(&["auto", "path", "virtual"]), Low, ReadOnly, Works:

@@ -5,12 +5,13 @@
 use std::sync::Arc;
 use uuid::Uuid;
 
+use super::change::MIN_IN_SYNC;
 use super::delta::Delta;
 use super::fence::{self, Rules};
 use super::format::DISK_POLICY_SINCE;
 use super::image::{Configs, MetadataImage, Topic};
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
-use super::record::{BrokerState, BrokerStatus, ConfigResource, Record};
+use super::record::{BrokerState, BrokerStatus, ConfigResource, Record, ResourceKind};
 use crate::types::{BrokerId, TopicIdPartition};
 
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -127,6 +128,10 @@ fn apply_one(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -> R
         Record::OwnerChanged(change) => {
             Arc::make_mut(&mut image.owner).apply(change);
             delta.owner_changed = true;
+        }
+        Record::BalanceChanged(change) => {
+            image.balance.apply(change);
+            delta.balance_changed = true;
         }
         #[cfg(test)]
         Record::MadeUp => {}
@@ -254,6 +259,13 @@ fn restart_leader(image: &mut MetadataImage, id: BrokerId, delta: &mut Delta) {
 }
 
 fn set_config(image: &mut MetadataImage, resource: &ConfigResource, key: &Arc<str>, value: Option<&Arc<str>>) {
+    if resource.kind == ResourceKind::Topic
+        && **key == *MIN_IN_SYNC
+        && let Some(topic_id) = image.topic_id(&resource.name)
+    {
+        image.balance.min_in_sync_changed(&topic_id);
+    }
+
     match value {
         Some(value) => {
             let configs = image.configs.entry(resource.clone()).or_insert_with(|| Arc::new(Configs::new()));

@@ -30,6 +30,8 @@ pub struct Delta {
     pub access_changed: bool,
     /// Whose the bucket is.
     pub owner_changed: bool,
+    /// Marks of nodes, holds, pins, wanted factors or the balancer's moves.
+    pub balance_changed: bool,
 }
 
 impl Delta {
@@ -45,6 +47,7 @@ impl Delta {
             && !self.quotas_changed
             && !self.access_changed
             && !self.owner_changed
+            && !self.balance_changed
     }
 
     pub(crate) fn topic_created(&mut self, id: Uuid) {
@@ -89,6 +92,7 @@ impl Delta {
         self.quotas_changed |= later.quotas_changed;
         self.access_changed |= later.access_changed;
         self.owner_changed |= later.owner_changed;
+        self.balance_changed |= later.balance_changed;
     }
 
     /// Compares two images. Needed when the records between them are not available, because a snapshot was installed.
@@ -127,6 +131,7 @@ impl Delta {
         let changed = new.archives().filter(|(id, archive)| old.archive(id) != Some(archive));
         delta.archives = changed.map(|(id, _)| *id).collect();
         delta.owner_changed = old.owner() != new.owner();
+        delta.balance_changed = old.balance != new.balance;
         delta.features_changed = !old.features().eq(new.features());
         delta.producer_ids_changed = old.next_producer_id() != new.next_producer_id();
         delta.quotas_changed = !old.quotas().eq(new.quotas());

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::archive::Archive;
+use super::balance::{Balance, BalanceChange};
 use super::format::{self, FormatError, decode_first, encode_as};
 use super::owner::Owner;
 use super::quota::{QuotaEntity, Quotas};
@@ -70,6 +71,7 @@ pub struct MetadataImage {
     pub(crate) archives: OrdMap<TopicIdPartition, Arc<Archive>>,
     pub(crate) owner: Arc<Owner>,
     pub(crate) refuses_when_full: bool,
+    pub(crate) balance: Balance,
 }
 
 impl Default for MetadataImage {
@@ -92,6 +94,7 @@ impl Default for MetadataImage {
             archives: OrdMap::new(),
             owner: Arc::default(),
             refuses_when_full: false,
+            balance: Balance::default(),
         }
     }
 }
@@ -303,7 +306,7 @@ impl MetadataImage {
         let tokens: StoredTokens = self.delegation_tokens().cloned().collect();
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
         let parts = (image, quotas, acls, credentials, tokens, archives, &self.owner, self.refuses_when_full);
-        encode_as(self.format_version(), &parts)
+        encode_as(self.format_version(), &(parts, self.balance.to_changes()))
     }
 
     /// # Errors
@@ -323,6 +326,7 @@ impl MetadataImage {
         let archives: StoredArchives = next_part(what, &mut rest)?;
         let owner: Arc<Owner> = next_part(what, &mut rest)?;
         let refuses_when_full: bool = next_part(what, &mut rest)?;
+        let balance: Vec<BalanceChange> = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -341,6 +345,9 @@ impl MetadataImage {
         };
         for topic in stored.topics {
             image.insert_topic(topic);
+        }
+        for change in &balance {
+            image.balance.apply(change);
         }
         Ok(image)
     }
@@ -361,6 +368,7 @@ impl MetadataImage {
         let topic = self.topics.remove(id)?;
         self.partition_count = self.partition_count.saturating_sub(topic.partitions.len());
         self.topic_ids.remove(&topic.name);
+        self.balance.forget_topic(&topic);
         for partition in 0..topic.partition_count() {
             self.archives.remove(&TopicIdPartition { topic_id: *id, partition });
         }
@@ -396,6 +404,7 @@ impl PartialEq for MetadataImage {
             && self.archives == other.archives
             && self.owner == other.owner
             && self.refuses_when_full == other.refuses_when_full
+            && self.balance == other.balance
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub mod apply;
 pub mod archive;
+pub mod balance;
 pub mod change;
 pub mod delta;
 pub(super) mod departed;

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::archive::{ARCHIVES_SINCE, Archive};
+use super::balance::{BALANCE_ENABLE, BALANCE_SINCE, BalanceChange};
 use super::format::{DISK_POLICY_SINCE, FIRST_VERSION, NEWEST_VERSION};
 use super::owner::OwnerChange;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
@@ -283,6 +284,7 @@ pub enum Record {
     },
     /// What the keeper of the bucket has done or found.
     OwnerChanged(OwnerChange),
+    BalanceChanged(BalanceChange),
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -303,6 +305,9 @@ impl Record {
             {
                 DISK_POLICY_SINCE
             }
+            // Stored earlier, the switch would take effect by surprise, when the upgrade is finalised.
+            Self::ConfigChanged { key, value: Some(_), .. } if **key == *BALANCE_ENABLE => BALANCE_SINCE,
+            Self::BalanceChanged(_) => BALANCE_SINCE,
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }

@@ -1,0 +1,235 @@
+//! What the metadata keep for balancing: marks of nodes, restart holds, pins, wanted factors and running moves.
+//!
+//! No plan is stored. Each active controller makes its own from this and the rest of the image.
+
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::image::{MetadataImage, Topic};
+use super::record::{ConfigResource, Record};
+use crate::protocol::nodes::{Consent, Goal};
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// The first format version with these records.
+pub const BALANCE_SINCE: u8 = 7;
+
+/// The switch. Only its value for all brokers in the metadata counts.
+pub const BALANCE_ENABLE: &str = "ottla.balance.enable";
+
+/// A node with any mark gets no new replicas and no vote. Append only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeMark {
+    Leaving(Consent),
+    /// It has no replicas and no vote any more.
+    Removed,
+}
+
+/// A node's permission to restart, which keeps others from getting one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Hold {
+    /// Wall-clock time.
+    pub until_ms: i64,
+    /// The broker's process that got the permission. `None` for a node that is only a controller.
+    pub incarnation_id: Option<Uuid>,
+}
+
+/// A change of one replica of a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Move {
+    /// `None` adds a replica.
+    pub from: Option<BrokerId>,
+    /// `None` drops a replica.
+    pub to: Option<BrokerId>,
+    pub goal: Goal,
+}
+
+/// How many replicas the balancer gives each partition of a topic. Append only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WantedFactor {
+    /// Nobody chose one: three, as far as there are brokers.
+    Automatic,
+    Chosen(u16),
+}
+
+impl WantedFactor {
+    pub fn replicas(self) -> usize {
+        match self {
+            Self::Automatic => 3,
+            Self::Chosen(replicas) => replicas.into(),
+        }
+    }
+}
+
+/// Append only: the order is part of the stored form. `None` removes an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BalanceChange {
+    Mark {
+        id: BrokerId,
+        mark: Option<NodeMark>,
+    },
+    Hold {
+        id: BrokerId,
+        hold: Option<Hold>,
+    },
+    Pins {
+        topic_id: Uuid,
+        partitions: Vec<i32>,
+        are_pinned: bool,
+    },
+    Factor {
+        topic_id: Uuid,
+        wanted: Option<WantedFactor>,
+    },
+    /// The partition's reassignment is the balancer's.
+    Move {
+        id: TopicIdPartition,
+        running: Option<Move>,
+    },
+    /// The controller has set the topic's `min.insync.replicas`, and may change it. Any later value ends that.
+    ProvisionalMinInSync {
+        topic_id: Uuid,
+    },
+}
+
+impl From<BalanceChange> for Record {
+    fn from(change: BalanceChange) -> Self {
+        Self::BalanceChanged(change)
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Balance {
+    marks: OrdMap<BrokerId, NodeMark>,
+    holds: OrdMap<BrokerId, Hold>,
+    pins: OrdSet<TopicIdPartition>,
+    factors: OrdMap<Uuid, WantedFactor>,
+    moves: OrdMap<TopicIdPartition, Move>,
+    provisional: OrdSet<Uuid>,
+}
+
+fn set<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+}
+
+impl Balance {
+    pub(super) fn apply(&mut self, change: &BalanceChange) {
+        match change {
+            BalanceChange::Mark { id, mark } => set(&mut self.marks, *id, *mark),
+            BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
+            BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
+            BalanceChange::Move { id, running } => set(&mut self.moves, *id, *running),
+            BalanceChange::ProvisionalMinInSync { topic_id } => {
+                self.provisional.insert(*topic_id);
+            }
+            BalanceChange::Pins { topic_id, partitions, are_pinned } => {
+                for partition in partitions {
+                    let id = TopicIdPartition { topic_id: *topic_id, partition: *partition };
+                    if *are_pinned {
+                        self.pins.insert(id);
+                    } else {
+                        self.pins.remove(&id);
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn min_in_sync_changed(&mut self, topic_id: &Uuid) {
+        self.provisional.remove(topic_id);
+    }
+
+    pub(super) fn forget_topic(&mut self, topic: &Topic) {
+        self.factors.remove(&topic.id);
+        self.provisional.remove(&topic.id);
+        for partition in 0..topic.partition_count() {
+            let id = TopicIdPartition { topic_id: topic.id, partition };
+            self.pins.remove(&id);
+            self.moves.remove(&id);
+        }
+    }
+
+    /// The changes that build this state. Snapshots store them.
+    pub(super) fn to_changes(&self) -> Vec<BalanceChange> {
+        let marks = self.marks.iter().map(|(id, mark)| BalanceChange::Mark { id: *id, mark: Some(*mark) });
+        let holds = self.holds.iter().map(|(id, hold)| BalanceChange::Hold { id: *id, hold: Some(*hold) });
+        let pins = self.pins.iter().map(|id| BalanceChange::Pins {
+            topic_id: id.topic_id,
+            partitions: vec![id.partition],
+            are_pinned: true,
+        });
+        let factors =
+            self.factors.iter().map(|(id, wanted)| BalanceChange::Factor { topic_id: *id, wanted: Some(*wanted) });
+        let moves = self.moves.iter().map(|(id, running)| BalanceChange::Move { id: *id, running: Some(*running) });
+        let provisional = self.provisional.iter().map(|id| BalanceChange::ProvisionalMinInSync { topic_id: *id });
+
+        marks.chain(holds).chain(pins).chain(factors).chain(moves).chain(provisional).collect()
+    }
+}
+
+impl MetadataImage {
+    /// Whether all nodes know the records of this module.
+    pub fn can_balance(&self) -> bool {
+        self.format_version() >= BALANCE_SINCE
+    }
+
+    /// `None` if nobody has switched balancing on or off yet.
+    pub fn balance_switch(&self) -> Option<bool> {
+        let value = self.configs(&ConfigResource::all_brokers())?.get(BALANCE_ENABLE)?;
+        Some(value.trim().eq_ignore_ascii_case("true"))
+    }
+
+    pub fn is_balancing(&self) -> bool {
+        self.can_balance() && self.balance_switch() == Some(true)
+    }
+
+    pub fn node_mark(&self, id: BrokerId) -> Option<NodeMark> {
+        self.balance.marks.get(&id).copied()
+    }
+
+    pub fn node_marks(&self) -> impl Iterator<Item = (BrokerId, NodeMark)> {
+        self.balance.marks.iter().map(|(id, mark)| (*id, *mark))
+    }
+
+    /// The active controller removes a hold within seconds after its end.
+    pub fn hold(&self, id: BrokerId) -> Option<Hold> {
+        self.balance.holds.get(&id).copied()
+    }
+
+    pub fn holds(&self) -> impl Iterator<Item = (BrokerId, Hold)> {
+        self.balance.holds.iter().map(|(id, hold)| (*id, *hold))
+    }
+
+    /// Whether people have chosen the partition's replicas. Then only the removal of a node moves them.
+    pub fn is_pinned(&self, id: &TopicIdPartition) -> bool {
+        self.balance.pins.contains(id)
+    }
+
+    pub fn pinned_count(&self) -> usize {
+        self.balance.pins.len()
+    }
+
+    pub fn wanted_factor(&self, topic_id: &Uuid) -> Option<WantedFactor> {
+        self.balance.factors.get(topic_id).copied()
+    }
+
+    pub fn wanted_factors(&self) -> impl Iterator<Item = (Uuid, WantedFactor)> {
+        self.balance.factors.iter().map(|(id, wanted)| (*id, *wanted))
+    }
+
+    /// The move that the balancer has begun. It may be complete since a moment.
+    pub fn balancer_move(&self, id: &TopicIdPartition) -> Option<Move> {
+        self.balance.moves.get(id).copied()
+    }
+
+    pub fn balancer_moves(&self) -> impl Iterator<Item = (TopicIdPartition, Move)> {
+        self.balance.moves.iter().map(|(id, running)| (*id, *running))
+    }
+
+    pub fn has_provisional_min_in_sync(&self, topic_id: &Uuid) -> bool {
+        self.balance.provisional.contains(topic_id)
+    }
+}
