@@ -43,6 +43,7 @@ pub(super) async fn keep(archiver: &Archiver) {
 async fn try_to_evict(archiver: &Archiver, partition: &Partition) -> bool {
     let Some(archive) = partition.archive() else { return false };
     let is_behind = partition.high_watermark() < archive.end_offset() || partition.gap().is_some();
+    let awaited_follower = partition.awaits_follower();
 
     match evict(archiver, partition, archive.start_offset).await {
         Ok(()) | Err(LogError::OffsetOutOfRange { .. } | LogError::Truncating(_)) => {}
@@ -53,7 +54,7 @@ async fn try_to_evict(archiver: &Archiver, partition: &Partition) -> bool {
             warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot drop archived records from the disk");
         }
     }
-    is_behind
+    is_behind || awaited_follower || partition.awaits_follower()
 }
 
 async fn evict(archiver: &Archiver, partition: &Partition, start_offset: i64) -> Result<(), LogError> {
@@ -65,7 +66,7 @@ async fn evict(archiver: &Archiver, partition: &Partition, start_offset: i64) ->
     }
     let older_than_ms = config.local_retention_ms.map(|ms| archiver.clock.wall_ms().saturating_sub(ms));
     let keep_bytes = config.local_retention_bytes;
-    if (older_than_ms.is_none() && keep_bytes.is_none()) || partition.belongs_on_disk() {
+    if (older_than_ms.is_none() && keep_bytes.is_none()) || partition.belongs_on_disk() || partition.awaits_follower() {
         return Ok(());
     }
     // Kafka's files stay until `ottla adopt --finish`, so nothing would be won.

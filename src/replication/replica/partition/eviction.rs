@@ -29,6 +29,8 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 /// The disk budget evicts in small steps. They share one look at a segment.
 const SEEN_FOR: Duration = Duration::from_millis(200);
 const MOST_SUSPECTS: usize = 4096;
+/// Enough for a follower to start over after the archive, and to fetch again.
+const CATCH_UP_TIME: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Evidence(Mutex<Findings>);
@@ -44,6 +46,8 @@ struct Findings {
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
     seen: Option<(Range<i64>, Instant)>,
+    /// When this leader began to wait for a follower that had asked for evicted records.
+    awaits_follower_since: Option<Instant>,
 }
 
 impl Evidence {
@@ -89,6 +93,25 @@ impl Partition {
     /// A log that has become compacted evicts only while its records do not fit on the disk.
     pub(crate) fn set_lacks_room(&self, lacks_room: bool) {
         self.archive.evidence.0.lock().lacks_room = lacks_room;
+    }
+
+    /// A follower has asked for evicted records. One that cannot catch up must not stop all evictions.
+    pub(super) fn await_follower(&self) {
+        let since = &mut self.archive.evidence.0.lock().awaits_follower_since;
+        if since.is_none_or(|since| since.elapsed() >= 2 * CATCH_UP_TIME) {
+            *since = Some(Instant::now());
+        }
+    }
+
+    /// Whether `local.retention.*` waits. Otherwise a follower of a busy partition could find its new start evicted
+    /// each time, and never join the ISR.
+    pub(crate) fn awaits_follower(&self) -> bool {
+        let leadership = self.leadership();
+        let since = &mut self.archive.evidence.0.lock().awaits_follower_since;
+        if leadership.in_sync == leadership.replicas {
+            *since = None;
+        }
+        since.is_some_and(|since| since.elapsed() < CATCH_UP_TIME)
     }
 
     /// Downloads the segment if this replica may have missed news of its damage. Returns whether it counts as intact.

@@ -49,6 +49,7 @@ impl Partition {
     pub fn locate(&self, fetch: &FollowerFetch) -> Result<Location, ReplicaError> {
         let log = &self.log;
         if fetch.fetch_offset < log.start_offset() {
+            self.await_follower();
             return Ok(Location::Outside);
         }
         if fetch.last_fetched_epoch >= 0
