@@ -55,11 +55,13 @@ def with_tail_only_leader(site):
     return topic, [*range(100), *range(400, 500)]
 
 
-def test_an_eviction_finds_a_lost_object_and_uploads_it_again(store):
+def test_an_eviction_finds_lost_and_damaged_objects_and_uploads_them_again(store):
     with Site(store) as site:
         topic = site.create("letters", WARM)
         fill(topic, 4)
-        store.delete(topic.segments(store)[1])
+        damaged, lost, *_ = topic.segments(store)
+        store.put(damaged, spoil_record(store.get(damaged), 0))
+        store.delete(lost)
         site.alter(topic, "local.retention.ms=1")
         topic.until_evicted(400)
         eventually("a metric says why they went", lambda: metric(site.node, "ottla_log_dropped_offsets_total", '"evicted"') == 400)

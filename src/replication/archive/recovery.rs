@@ -221,7 +221,7 @@ async fn is_intact(bucket: &Bucket, partition: &Partition, segment: &Segment) ->
         partition.suspect(segment.base_offset.max(partition.log().start_offset()));
         return Ok(false);
     }
-    partition.verify_if_old(bucket, segment).await
+    partition.verify_blocks(bucket, segment).await
 }
 
 /// For a new leader that lacks the end of a tiered chain. It first uploads what only its disk has.

@@ -1,13 +1,17 @@
 //! What the bucket really has of a partition. The metadata only says what was uploaded once.
 
 use bytes::Buf;
+use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::segment::{self, Footer, HEADER_BYTES, Link, Segment, SegmentName, TRAILER_BYTES};
+use super::segment::{self, Block, Footer, HEADER_BYTES, Link, Segment, SegmentName, TRAILER_BYTES};
 use super::{Bucket, BucketError};
 use crate::types::TopicIdPartition;
+
+/// A full disk waits for [`Bucket::verify`], so it must keep up with the uploads.
+const BLOCKS_AT_ONCE: usize = 8;
 
 /// An object in a list of segments.
 #[derive(Clone, Copy, Debug)]
@@ -106,11 +110,15 @@ impl Bucket {
 
     /// Downloads the whole segment, and compares its checksums.
     pub async fn verify(&self, id: TopicIdPartition, segment: &Segment) -> Result<(), BucketError> {
-        for block in &self.download_footer(id, segment).await?.blocks {
-            let _memory = self.upload_memory.reserve(block.bytes as usize).await;
-            self.block(id, segment, block).await?;
+        for blocks in self.download_footer(id, segment).await?.blocks.chunks(BLOCKS_AT_ONCE) {
+            try_join_all(blocks.iter().map(|block| self.verify_block(id, segment, block))).await?;
         }
         Ok(())
+    }
+
+    async fn verify_block(&self, id: TopicIdPartition, segment: &Segment, block: &Block) -> Result<(), BucketError> {
+        let _memory = self.upload_memory.reserve(block.bytes as usize).await;
+        self.block(id, segment, block).await.map(drop)
     }
 
     /// What an object says of itself. [`Segment::bytes_before`] is 0.

@@ -3,8 +3,8 @@
 //! An offset is **suspect** if its object may be missing or damaged. Eviction stops there until `archive/repair.rs` has
 //! found the object intact, or has replaced it.
 //!
-//! A replica does not know what was found while it was offline. So it downloads whole objects for the records that it
-//! had at its start, and only footers for later ones.
+//! A footer does not show damage in the blocks, so a replica downloads the whole object. Only the followers of the leader
+//! that has uploaded it leave that to their leader: it keeps its copy until the object has passed.
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
@@ -40,8 +40,10 @@ struct Findings {
     suspects: BTreeSet<i64>,
     /// Whether the archive should be compared with the bucket at once.
     wants_audit: bool,
-    /// Offsets from before the start whose objects were not downloaded yet.
-    unverified: Range<i64>,
+    /// The log's end when it was opened. A replica does not know what was found while it was offline.
+    end_at_start: i64,
+    /// The objects below this offset need no download any more.
+    verified_end: i64,
     /// The log belongs on the disk, but does not fit.
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
@@ -53,7 +55,7 @@ struct Findings {
 impl Evidence {
     /// For a log that is opened with records below `end_offset`.
     pub(super) fn new(end_offset: i64) -> Self {
-        Self(Mutex::new(Findings { unverified: 0..end_offset, ..Findings::default() }))
+        Self(Mutex::new(Findings { end_at_start: end_offset, ..Findings::default() }))
     }
 }
 
@@ -114,11 +116,20 @@ impl Partition {
         since.is_some_and(|since| since.elapsed() < CATCH_UP_TIME)
     }
 
-    /// Downloads the segment if this replica may have missed news of its damage. Returns whether it counts as intact.
-    pub(crate) async fn verify_if_old(&self, bucket: &Bucket, segment: &Segment) -> Result<bool, BucketError> {
-        let unverified = self.archive.evidence.0.lock().unverified.clone();
-        let is_old = segment.base_offset < unverified.end && segment.end_offset > unverified.start;
-        if is_old && unless_lost(bucket.verify(self.id(), segment).await)?.is_none() {
+    fn needs_download(&self, segment: &Segment) -> bool {
+        let leadership = self.leadership();
+        let findings = self.archive.evidence.0.lock();
+        let leader_verifies = leadership.leader != self.broker_id
+            && segment.leader_epoch == leadership.leader_epoch
+            && segment.base_offset >= findings.end_at_start;
+
+        !leader_verifies && segment.end_offset > findings.verified_end
+    }
+
+    /// Whether a segment with a good footer may replace this replica's copy.
+    pub(crate) async fn verify_blocks(&self, bucket: &Bucket, segment: &Segment) -> Result<bool, BucketError> {
+        let has_copy = segment.base_offset < self.log.end_offset() && segment.end_offset > self.log.start_offset();
+        if has_copy && self.needs_download(segment) && unless_lost(bucket.verify(self.id(), segment).await)?.is_none() {
             self.suspect(segment.base_offset.max(self.log.start_offset()));
             return Ok(false);
         }
@@ -227,13 +238,13 @@ impl Partition {
     async fn verified_end(&self, bucket: &Bucket, segments: &[Segment]) -> Result<i64, BucketError> {
         let mut end_offset = 0;
         for some in segments.chunks(DOWNLOADS_AT_ONCE) {
-            let results = join_all(some.iter().map(|segment| self.verify_if_old(bucket, segment))).await;
+            let results = join_all(some.iter().map(|segment| self.verify_blocks(bucket, segment))).await;
             for (segment, is_intact) in some.iter().zip(results) {
                 if !is_intact? {
                     return Ok(end_offset);
                 }
                 end_offset = segment.end_offset;
-                self.archive.evidence.0.lock().unverified.start = end_offset;
+                self.archive.evidence.0.lock().verified_end = end_offset;
             }
         }
         Ok(end_offset)
