@@ -52,6 +52,22 @@ struct Trust {
     is_partial: bool,
 }
 
+/// A replica that has fallen behind ends within open transactions. The copy of the next record tells how they have ended.
+struct Outcomes {
+    stable_end: i64,
+    /// Those whose markers the replica lacks.
+    aborted: Vec<AbortedTransaction>,
+}
+
+impl Outcomes {
+    /// Completes a replica's own list, for its records below `end_offset`.
+    fn added_to(self, mut own: Vec<AbortedTransaction>, end_offset: i64) -> Vec<AbortedTransaction> {
+        own.retain(|one| self.aborted.iter().all(|other| other.first_offset != one.first_offset));
+        own.extend(self.aborted.into_iter().filter(|one| one.first_offset < end_offset));
+        own
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Source {
     Disk,
@@ -76,7 +92,7 @@ impl<'a> Copies<'a> {
         for source in sources {
             let found = match source {
                 Source::Disk => self.read_disk(offsets.clone()).await?,
-                Source::Peer(peer) => self.read_peer(peer, offsets.clone()).await,
+                Source::Peer(peer) => self.read_peer(peer, offsets.clone()).await?,
                 Source::Object(segment) => self.read_object(&segment, offsets.clone()).await?,
             };
             match found {
@@ -97,7 +113,7 @@ impl<'a> Copies<'a> {
         Ok(offsets.start)
     }
 
-    async fn read_disk(&self, offsets: Range<i64>) -> Result<Found, ArchiveError> {
+    async fn read_disk(&mut self, offsets: Range<i64>) -> Result<Found, ArchiveError> {
         let log = self.partition.log();
         if offsets.start < log.start_offset() {
             return Ok(Found::NothingBelow(log.start_offset()));
@@ -108,8 +124,10 @@ impl<'a> Copies<'a> {
             return Ok(NOTHING);
         }
 
+        let committed_end = self.partition.committed_end();
+        let outcomes = self.outcomes(log.last_stable_offset(committed_end)?..committed_end, end_offset).await?;
         let trust = Trust {
-            stable_end: log.last_stable_offset(self.partition.committed_end())?,
+            stable_end: outcomes.stable_end,
             may_diverge: self.partition.check_leader(-1).is_err(),
             is_partial: self.partition.gap().is_some(),
         };
@@ -125,26 +143,68 @@ impl<'a> Copies<'a> {
 
         let mut found = select(&records.pieces.concat().into(), from_offset..end_offset, trust, &self.epochs);
         if let Found::Records(chunk) = &mut found {
-            chunk.aborted = log.aborted_in_read(from_offset, chunk.end_offset)?;
+            chunk.aborted = outcomes.added_to(log.aborted_in_read(from_offset, chunk.end_offset)?, chunk.end_offset);
         }
         Ok(found)
     }
 
-    async fn read_peer(&mut self, peer: BrokerId, offsets: Range<i64>) -> Found {
+    async fn read_peer(&mut self, peer: BrokerId, offsets: Range<i64>) -> Result<Found, ArchiveError> {
         let offered = match self.peers.read(peer, offsets.start).await {
             Reply::Has(offered) => offered,
-            Reply::StartsAt(offset) => return Found::NothingBelow(offset),
-            Reply::Lacks | Reply::Silent => return NOTHING,
+            Reply::StartsAt(offset) => return Ok(Found::NothingBelow(offset)),
+            Reply::Lacks | Reply::Silent => return Ok(NOTHING),
         };
 
-        let trust = Trust { stable_end: offered.last_stable_offset, may_diverge: true, is_partial: offered.is_partial };
-        match select(&offered.batches, offsets, trust, &self.epochs) {
+        let outcomes = self.outcomes(offered.last_stable_offset..offered.high_watermark, offsets.end).await?;
+        let trust = Trust { stable_end: outcomes.stable_end, may_diverge: true, is_partial: offered.is_partial };
+        Ok(match select(&offered.batches, offsets, trust, &self.epochs) {
             Found::Records(chunk) => match self.peers.aborted(peer, offered, chunk.end_offset).await {
-                Some(aborted) => Found::Records(Chunk { aborted, ..chunk }),
+                Some(own) => Found::Records(Chunk { aborted: outcomes.added_to(own, chunk.end_offset), ..chunk }),
                 None => NOTHING,
             },
             nothing => nothing,
+        })
+    }
+
+    /// `unstable`: from a replica's last stable offset to its high watermark.
+    async fn outcomes(&mut self, unstable: Range<i64>, wanted_end: i64) -> Result<Outcomes, ArchiveError> {
+        if unstable.start < unstable.end.min(wanted_end)
+            && let Some(aborted) = self.aborted_across(unstable.end).await?
+        {
+            return Ok(Outcomes { stable_end: unstable.end, aborted });
         }
+        Ok(Outcomes { stable_end: unstable.start, aborted: Vec::new() })
+    }
+
+    /// The aborted transactions that touch this offset, if any stable copy of it is left.
+    async fn aborted_across(&mut self, offset: i64) -> Result<Option<Vec<AbortedTransaction>>, ArchiveError> {
+        let id = self.partition.id();
+        let log = self.partition.log();
+        if (log.start_offset()..log.last_stable_offset(self.partition.committed_end())?).contains(&offset) {
+            return Ok(Some(log.aborted_in_read(offset, offset + 1)?));
+        }
+
+        if let Some(chain) = self.partition.archive().and_then(|archive| archive.chain) {
+            let bucket = self.archiver.replicas.archiving().bucket()?.retrying();
+            let segment = unless_lost(bucket.find(id, &chain.newest, offset, |_| true).await)?.flatten();
+            if let Some(segment) = segment.filter(|segment| segment.base_offset <= offset)
+                && let Some(footer) = unless_lost(bucket.footer(id, &segment).await)?
+            {
+                let later = footer.aborted.iter().filter(|one| one.last_offset >= offset);
+                return Ok(Some(later.copied().map(AbortedTransaction::from).collect()));
+            }
+        }
+
+        for peer in self.peers.ids.clone() {
+            if let Reply::Has(offered) = self.peers.read(peer, offset).await
+                && offered.last_stable_offset > offset
+                && !offered.is_partial
+                && let Some(aborted) = self.peers.aborted(peer, offered, offset).await
+            {
+                return Ok(Some(aborted));
+            }
+        }
+        Ok(None)
     }
 
     async fn read_object(&self, segment: &Segment, offsets: Range<i64>) -> Result<Found, ArchiveError> {

@@ -38,6 +38,7 @@ pub(super) struct Offered {
     pub aborted: Vec<(i64, i64)>,
     pub log_start_offset: i64,
     pub last_stable_offset: i64,
+    pub high_watermark: i64,
     /// Whether offsets without a batch may be damage.
     pub is_partial: bool,
 }
@@ -59,6 +60,7 @@ impl From<PartitionData> for Reply {
             aborted: aborted.collect(),
             log_start_offset: data.log_start_offset,
             last_stable_offset: data.last_stable_offset,
+            high_watermark: data.high_watermark,
             is_partial,
         })
     }

@@ -78,12 +78,13 @@ impl History {
     }
 
     /// Some objects of those that the largest disk has, the newest ones of them, or all.
-    /// `stable_ends`: below these offsets, its replicas know how each transaction has ended, also after a restart.
-    fn lose_objects(&mut self, stable_ends: &[i64]) {
+    /// `committed_ends`: its replicas are known to agree with the leaders below these offsets.
+    fn lose_objects(&mut self, committed_ends: &[i64]) {
         for number in 0..PARTITIONS {
             let kept = self.offsets_on(LARGEST, number);
             let mut objects = self.objects_of(number);
-            objects.retain(|(_, offsets)| kept.start <= offsets.start && offsets.end <= stable_ends[number as usize]);
+            objects
+                .retain(|(_, offsets)| kept.start <= offsets.start && offsets.end <= committed_ends[number as usize]);
             match self.world.random.below(3) {
                 0 => objects.retain(|_| self.world.random.once_in(2)),
                 1 => drop(objects.drain(..objects.len().saturating_sub(2))),
@@ -158,9 +159,19 @@ impl History {
         }
         self.produce(60).await;
         self.world.heal().await;
-        let stable_ends: Vec<i64> = (0..PARTITIONS).map(|number| self.offsets_on(LARGEST, number).end).collect();
-        // A replica stores its high watermark with the next append.
-        self.clients.send_to_each(batch_of(BatchBuilder::default(), self.clients.value(false))).await;
+        if kind == 1 {
+            // The largest disk's logs end within transactions.
+            self.clients.start(&mut self.world.random);
+            self.grow(30).await;
+        }
+        let mut committed_ends = vec![0; PARTITIONS as usize];
+        for (_, number, replica) in self.world.hosted().into_iter().filter(|(id, ..)| *id == LARGEST) {
+            committed_ends[number as usize] = replica.high_watermark();
+        }
+        if kind != 1 {
+            // A replica stores its high watermark with the next append.
+            self.clients.send_to_each(batch_of(BatchBuilder::default(), self.clients.value(false))).await;
+        }
 
         let other = self.world.in_any_order().into_iter().find(|id| *id != LARGEST).expect("a broker");
         let away = match kind {
@@ -169,11 +180,14 @@ impl History {
         };
         self.world.stop(away).await;
         match kind {
-            1 => self.produce(60).await,
+            1 => {
+                self.grow(60).await;
+                self.finish_clients().await;
+            }
             2 => self.empty(other),
             _ => {}
         }
-        self.lose_objects(&stable_ends);
+        self.lose_objects(&committed_ends);
 
         self.clients.start(&mut self.world.random);
         self.world.heal().await;
