@@ -5,6 +5,8 @@
 #   scripts/cargo.sh test -p ottla-store --lib FILTER    some unit tests of one crate
 #   scripts/cargo.sh clippy --workspace --all-targets
 #   scripts/cargo.sh build                               writes target/checked/release/ottla
+#
+# With OTTLA_OPTIMISED=1, the build takes longer, and the simulations run several times as fast.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
@@ -17,6 +19,7 @@ case "$command" in
     b | bench | build | c | check | clippy | d | doc | fix | r | run | rustc | rustdoc | t | test)
         # Only the programs get a folder of their own, so that they do not replace those of the release build.
         export CARGO_BUILD_BUILD_DIR="$TARGET_DIR" CARGO_TARGET_DIR="$CHECKED_DIR"
+        [ -z "${OTTLA_OPTIMISED:-}" ] || set -- --config "$ROOT/scripts/tests/optimised.toml" "$@"
         set -- --profile release --config "$ROOT/scripts/tests/checked.toml" "$@"
         ;;
 esac

@@ -34,6 +34,7 @@ case "$*" in
 esac
 for part in "${PARTS[@]}"; do
     [[ " ${KNOWN[*]} " == *" $part "* ]] || die "there is no part $part; there are: ${KNOWN[*]}"
+    if [ -z "${OTTLA_BIN:-}" ] && grep -qE "^$part .* optimised\b" scripts/tests/parts.txt; then export OTTLA_OPTIMISED=1; fi
 done
 [ -z "${OTTLA_BIN:-}" ] || [ -x "$OTTLA_BIN" ] || die "OTTLA_BIN is $OTTLA_BIN, which is no program"
 choose_seed

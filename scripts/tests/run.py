@@ -58,9 +58,9 @@ def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan
     """The plans of these parts, in their order. A build comes before the first part that needs it."""
     known = {}
     for name, cores, *marks in (line.split() for line in table.read_text().splitlines() if line[:1].isalpha()):
-        builds = {"build": BUILD} if has_program else {"build": BUILD, "program": BUILD, "release": RELEASE}
+        builds = {"build": BUILD} if has_program else {"build": BUILD, "program": BUILD, "optimised": BUILD, "release": RELEASE}
         build = next((builds[mark] for mark in marks if mark in builds), None)
-        known[name] = Plan(name, float(cores), build, frozenset(marks) - {"build", "program", "release", "long"})
+        known[name] = Plan(name, float(cores), build, frozenset(marks) - {"build", "program", "optimised", "release", "long"})
     chosen = []
     for name in names:
         chosen += [part for part in (known[name].build, name) if part]
