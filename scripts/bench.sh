@@ -7,20 +7,24 @@
 #   scripts/bench.sh --full        every workload, within 90 minutes
 #   scripts/bench.sh --against OLD compares with an older program of Ottla, instead of Kafka
 #   scripts/bench.sh --publish     puts the tables into docs/benchmarks.md and README.md, too
+#   scripts/bench.sh --start       start and stop times, and idle memory. Other features have such an option, too
 #   scripts/bench.sh --help        the other options
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 need python3 python3 || die "python3 is missing"
-measures=1
+measures=1 feature='' python=python3
 for word in "$@"; do
     case "$word" in --help | -h | --list | --readme* | --report*) measures= ;; esac
+    if [[ "$word" == --* && -f "$ROOT/scripts/bench/features/${word#--}.py" ]]; then feature="${word#--}"; fi
 done
 if [ -n "$measures" ]; then
     if [ -z "${OTTLA_BIN:-}" ]; then
         need_build_tools || die "some build tools are missing"
         build_ottla || exit
     fi
+fi
+if [ -n "$measures" ] && [ -z "$feature" ]; then
     case " $* " in
         *" --brokers ottla "* | *" --brokers=ottla "* | *" --against"*) ;;
         *)
@@ -29,6 +33,11 @@ if [ -n "$measures" ]; then
             ;;
     esac
 fi
+if [ "$feature" = bucket ]; then
+    . "$ROOT/scripts/tests/tools.sh"
+    install_tools bucket
+fi
+case "$feature" in bucket | cluster | console) python="$("$ROOT/compat-tests/python/venv.sh")" ;; esac
 export OTTLA_BIN="${OTTLA_BIN:-$TARGET_DIR/release/ottla}"
 export PYTHONPATH="$ROOT/scripts${PYTHONPATH:+:$PYTHONPATH}"
-exec python3 -m bench "$@"
+exec "$python" -m bench "$@"

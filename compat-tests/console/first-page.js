@@ -1,5 +1,5 @@
 // Prints the milliseconds until a browser with an empty cache draws the overview: `node first-page.js URL`.
-// scripts/measure_console.py runs it.
+// scripts/bench/features/console.py runs it.
 
 import { cleanUp } from "./broker.js";
 import { launch } from "./browser.js";

@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 
-from . import contenders, floors, main_table, markdown, page, proc, runner, table, workloads
+from . import contenders, features, floors, main_table, markdown, page, proc, runner, table, workloads
 
 ROOT = contenders.ROOT
 FORMAT = 2
@@ -72,10 +72,16 @@ def parser():
     p.add_argument("--publish", action="store_true", help="also write the measured tables to docs/benchmarks.md and README.md; works with --report, too")
     p.add_argument("--readme", metavar="FILE", help="print the Markdown table of a results file, without measuring")
     p.add_argument("--report", metavar="FILE", help="print the table of a results file (and write --html), without measuring")
+    single = p.add_argument_group("single features", "Each of these measures something else instead, and has options of its own: add --help.")
+    for name, what in features.FEATURES.items():
+        single.add_argument(f"--{name}", action="store_true", help=what)
     return p
 
 
 def main(arguments=None):
+    arguments = sys.argv[1:] if arguments is None else arguments
+    if feature := features.chosen(arguments):
+        return features.run(feature, arguments)
     args = parser().parse_args(arguments)
     try:
         if args.readme:
@@ -83,7 +89,7 @@ def main(arguments=None):
             return 0
         if args.report:
             return report(args)
-        return measure(args, sys.argv[1:] if arguments is None else arguments)
+        return measure(args, arguments)
     except Usage as e:
         print(f"scripts/bench.sh: {e}", file=sys.stderr)
         return 2

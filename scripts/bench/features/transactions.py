@@ -2,7 +2,7 @@
 
 Also how fast Kafka Streams counts words with exactly once.
 
-Run it with scripts/measure.sh --transactions. With --kafka, it measures Apache Kafka in the same way, with the Java options of its own start script. The producers are
+Run it with scripts/bench.sh --transactions. With --kafka, it measures Apache Kafka in the same way, with the Java options of its own start script. The producers are
 played by `ottla bench`.
 """
 
@@ -17,9 +17,9 @@ import tempfile
 import time
 from typing import Any
 
-from bench import contenders, proc
+from .. import contenders, proc
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "compat-tests" / "cluster"))
 from nodes import Cluster, KafkaNode, Node, tool, until  # noqa: E402
 
@@ -101,7 +101,7 @@ def measure_pause(kind: type[Node], rounds: int) -> float:
 
 
 def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="measure.sh --transactions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka, too")
     parser.add_argument("--seconds", type=int, default=15, help="how long each load takes, after a warm-up of up to twice as long")
     parser.add_argument("--rounds", type=int, default=3, help="how many coordinators are killed")

@@ -1,6 +1,6 @@
 """Measures groups of the consumer protocol (KIP-848), and a share group (KIP-932).
 
-Run it with scripts/measure.sh --groups. With --kafka, it measures Apache Kafka in the same way. The members are played by `ottla bench`; they send heartbeats as often as
+Run it with scripts/bench.sh --groups. With --kafka, it measures Apache Kafka in the same way. The members are played by `ottla bench`; they send heartbeats as often as
 Kafka's clients.
 """
 
@@ -10,7 +10,7 @@ import os
 import subprocess
 from typing import Any
 
-from measure import brokers
+from .start import brokers
 
 # What is measured, its unit, and which part of Kafka's value is the goal.
 GOALS = {
@@ -45,7 +45,7 @@ def measure(kind: str, seconds: int) -> list[float]:
 
 
 def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="measure.sh --groups", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka, too")
     parser.add_argument("--seconds", type=int, default=15, help="how long the idle members stay, and how long a share group reads")
     args = parser.parse_args(arguments)

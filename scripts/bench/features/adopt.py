@@ -1,6 +1,6 @@
 """Measures the adoption of Kafka's volume: the time until the first record, the extra disk space, and the speed of reads.
 
-Run it with scripts/measure.sh --adopt. It writes the volume itself, as Kafka leaves it at a clean stop. The large topic
+Run it with scripts/bench.sh --adopt. It writes the volume itself, as Kafka leaves it at a clean stop. The large topic
 has records of zeros in sparse files. The topic for reads has real bytes. Every step begins with a cold page cache.
 """
 
@@ -12,9 +12,8 @@ import struct
 import tempfile
 import time
 
-import measure
-import measure_disk
-from measure import Connection, text, varint
+from . import disk, start
+from .start import Connection, text, varint
 
 SEGMENT_BYTES = 1 << 30
 HEAD_BYTES = 100
@@ -22,7 +21,7 @@ HEAD_BYTES = 100
 
 def batch_with(value: bytes) -> bytes:
     body = b"\0" + varint(0) + varint(0) + varint(-1) + varint(len(value)) + value + varint(0)
-    return bytes(measure.batch_of(varint(len(body)) + body, 1, int(time.time() * 1000)))
+    return bytes(start.batch_of(varint(len(body)) + body, 1, int(time.time() * 1000)))
 
 
 def write_partition(folder: pathlib.Path, batch: bytes, count: int, is_sparse: bool) -> None:
@@ -38,7 +37,7 @@ def write_partition(folder: pathlib.Path, batch: bytes, count: int, is_sparse: b
             log.truncate(len(numbers) * len(batch))
         (folder / f"{base:020}.index").write_bytes(b"".join(struct.pack(">ii", n, n * len(batch)) for n in numbers[1:]))
         (folder / f"{base:020}.timeindex").write_bytes(batch[35:43] + bytes(4))
-    (folder / f"{count:020}.snapshot").write_bytes(struct.pack(">hIi", 1, measure.crc32c(bytes(4)), 0))
+    (folder / f"{count:020}.snapshot").write_bytes(struct.pack(">hIi", 1, start.crc32c(bytes(4)), 0))
 
 
 def write_volume(folder: pathlib.Path, partitions: int, total_bytes: int, batch: bytes, count: int) -> None:
@@ -71,12 +70,12 @@ def fetch(connection: Connection, topic: str, partition: int, offset: int) -> in
     return len(answer) - (4 + 4 + len(text(topic)) + 4 + 4 + 2 + 8 + 8 + 4 + 4)
 
 
-def read_mb_per_s(broker: measure_disk.Broker, topic: str, batch_bytes: int, count: int) -> float:
-    measure.stop(broker.broker)
+def read_mb_per_s(broker: disk.Broker, topic: str, batch_bytes: int, count: int) -> float:
+    start.stop(broker.broker)
     leave_page_cache(broker.broker.folder)
     broker.start()
     connection, offset = broker.connect(), 0
-    measure.wait_until(lambda: fetch(connection, "large", 0, 0), broker.broker.process)
+    start.wait_until(lambda: fetch(connection, "large", 0, 0), broker.broker.process)
     began = time.monotonic()
     while offset < count:
         got = fetch(connection, topic, 0, offset)
@@ -87,7 +86,7 @@ def read_mb_per_s(broker: measure_disk.Broker, topic: str, batch_bytes: int, cou
 
 
 def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="measure.sh --adopt", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--gb", type=float, default=100, help="the size of the large topic; it takes 0.4 %% of that on the disk")
     parser.add_argument("--partitions", type=int, default=1000)
     parser.add_argument("--read-mb", type=int, default=500, help="the size of each of the two topics that are read")
@@ -101,17 +100,17 @@ def main(arguments: list[str]) -> int:
         kafkas = set(files(data))
         leave_page_cache(data)
         began = time.monotonic()
-        broker = measure_disk.Broker(temporary, ottla_adopt_zookeeper_connect="none")
+        broker = disk.Broker(temporary, ottla_adopt_zookeeper_connect="none")
         try:
             connection = broker.connect()
-            measure.wait_until(lambda: fetch(connection, "large", args.partitions - 1, 0), broker.broker.process)
+            start.wait_until(lambda: fetch(connection, "large", args.partitions - 1, 0), broker.broker.process)
             first_s = time.monotonic() - began
-            measure.stop(broker.broker)
+            start.stop(broker.broker)
             extra = sum(path.stat().st_blocks * 512 for path in set(files(data)) - kafkas)
             share = 100 * extra / sum(path.stat().st_size for path in kafkas)
             broker.start()
-            measure_disk.create(broker.connect(), "own", 1)
-            measure_disk.pour(broker, "own", 1, count * len(batch), 16_000)
+            disk.create(broker.connect(), "own", 1)
+            disk.pour(broker, "own", 1, count * len(batch), 16_000)
             rounds = [[read_mb_per_s(broker, topic, len(batch), count) for topic in ["adopted", "own"]] for _ in range(args.rounds)]
         finally:
             broker.broker.stop()

@@ -1,6 +1,6 @@
 """Measures a broker with a bucket: producers' latency, a new replica, cold reads, and what its requests cost.
 
-Run it with scripts/measure.sh --bucket. The bucket is a MinIO on this machine, behind a proxy that counts and delays.
+Run it with scripts/bench.sh --bucket. The bucket is a MinIO on this machine, behind a proxy that counts and delays.
 """
 
 import argparse
@@ -17,7 +17,7 @@ import sys
 import time
 from typing import Any
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path[:0] = [str(ROOT / "compat-tests" / name) for name in ("bucket", "cluster")]
 from confluent_kafka import TopicPartition  # noqa: E402
 from kit import LATEST, LIMIT_S, QUICK, Site, Topic, ottla, value_of  # noqa: E402
@@ -170,9 +170,8 @@ def monthly_cost(minio: Minio, partitions: int) -> None:
     show(f"requests at S3's prices: 10,000 slow partitions (from a day of {partitions:,})", f"${slow:.2f} a month", "$5")
 
 
-def main() -> None:
+def main(words: list[str]) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
-    parser.add_argument("--bucket", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--rows", nargs="+", choices=ROWS, default=ROWS, help="measure only these")
     parser.add_argument("--gb", type=float, default=5, help="in the bucket, for the new replica and the cold read")
     parser.add_argument("--mb-per-second", type=float, default=50, help="the producers' rate")
@@ -180,7 +179,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=1, help="measurements of each latency; the median counts")
     parser.add_argument("--partitions", type=int, default=500, help="slow partitions whose requests are counted")
     parser.add_argument("--minio-dir", help="where MinIO stores. Another disk, or /dev/shm, keeps it off the broker's disk")
-    args = parser.parse_args()
+    args = parser.parse_args(words)
     if not shutil.which("minio"):
         sys.exit("minio is missing: install it, or micromamba, which then gets it from conda-forge")
     use_test_keys()
@@ -195,7 +194,3 @@ def main() -> None:
                 history(store, args)
         if "cost" in args.rows:
             monthly_cost(minio, args.partitions)
-
-
-if __name__ == "__main__":
-    main()

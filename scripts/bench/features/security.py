@@ -1,6 +1,6 @@
 """Measures encryption and logins: records over TLS 1.3, and new connections that log in with SCRAM.
 
-Run it with scripts/measure.sh --security. With --kafka, it also measures Apache Kafka: both brokers run and are warm, and take turns. Clients are played by
+Run it with scripts/bench.sh --security. With --kafka, it also measures Apache Kafka: both brokers run and are warm, and take turns. Clients are played by
 `ottla bench` on the same machine, so the rates contain their work, too. The CPU time is the broker's own.
 """
 
@@ -14,7 +14,7 @@ import sys
 import tempfile
 from typing import Any
 
-from bench import contenders, figures, runner, warm, workloads
+from .. import contenders, figures, runner, warm, workloads
 
 sys.path.insert(0, str(contenders.ROOT / "compat-tests"))
 from certificates import Authority
@@ -121,7 +121,7 @@ def say(text: str) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="measure.sh --security", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka, too")
     parser.add_argument("--seconds", type=float, default=10, help="how long each load takes")
     parser.add_argument("--rounds", type=int, default=3, help="how often each load runs; the table has the median")

@@ -5,7 +5,6 @@ Each value is measured several times. The script prints the median and the worst
 
 import argparse
 import functools
-import importlib
 import os
 import pathlib
 import signal
@@ -17,7 +16,7 @@ import sys
 import tempfile
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "compat-tests" / "oracle"))
 import brokers  # noqa: E402
 
@@ -310,24 +309,13 @@ def shown(values, unit):
     return f"{median:.0f} {unit}{worst}"
 
 
-def main():
-    other = {f"--{name}": f"measure_{name}" for name in ("disk", "groups", "transactions", "security", "registry", "adopt")}.get(next(iter(sys.argv[1:]), ""))
-    if other:
-        # It uses this module, too.
-        sys.modules["measure"] = sys.modules[__name__]
-        return importlib.import_module(other).main(sys.argv[2:])
+def main(words):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--disk", action="store_true", help="as the first argument: measure what records take on the disk instead; `--disk --help` has the rest")
-    parser.add_argument("--groups", action="store_true", help="as the first argument: measure groups with many members instead")
-    parser.add_argument("--transactions", action="store_true", help="as the first argument: measure transactions instead")
-    parser.add_argument("--security", action="store_true", help="as the first argument: measure encryption and logins instead")
-    parser.add_argument("--registry", action="store_true", help="as the first argument: measure the schema registry instead")
-    parser.add_argument("--adopt", action="store_true", help="as the first argument: measure the adoption of Kafka's volume instead")
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka 4.4.0, too")
     parser.add_argument("--rounds", type=int, default=5, help="starts and stops of each kind")
     parser.add_argument("--gib", type=float, default=5, help="data before the kill")
     parser.add_argument("--idle-s", type=float, default=5, help="seconds before idle memory is read")
-    args = parser.parse_args()
+    args = parser.parse_args(words)
     columns = {}
     for kind in ["ottla", "kafka"] if args.kafka else ["ottla"]:
         figures = {name: [] for name in [*GOALS, "stop when full"]}
@@ -347,7 +335,3 @@ def main():
             missed.append(f"missed: {name}, {statistics.median(values):.0f} {unit} instead of {goal}")
     print("\n".join(missed))
     return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

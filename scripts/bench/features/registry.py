@@ -1,6 +1,6 @@
 """Measures the schema registry: reads by id, a start with many schemas, and what it costs if nobody uses it.
 
-Run it with scripts/measure.sh --registry. For the reads, the broker has one core and the load another.
+Run it with scripts/bench.sh --registry. For the reads, the broker has one core and the load another.
 """
 
 import argparse
@@ -16,8 +16,8 @@ import time
 import urllib.request
 from typing import Any
 
-from bench import proc
-from measure import answers, brokers, launch, resident_mib, stop, wait_until
+from .. import proc
+from .start import answers, brokers, launch, resident_mib, stop, wait_until
 
 CONNECTIONS = 8
 LENGTH = re.compile(rb"HTTP/1.1 200 .*?content-length: (\d+).*?\r\n\r\n", re.DOTALL)
@@ -100,7 +100,7 @@ def show(what: str, value: float, unit: str, goal: str) -> None:
 
 
 def main(arguments: list[str]) -> int:
-    parser = argparse.ArgumentParser(prog="measure.sh --registry", description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--schemas", type=int, default=100_000, help="schemas in the registry")
     parser.add_argument("--seconds", type=float, default=3, help="how long to read")
     parser.add_argument("--rounds", type=int, default=5, help="starts of each kind")

@@ -1,6 +1,6 @@
 """Measures the console: its first page, a search on the disk, and what it costs while nobody looks.
 
-Run it with scripts/measure.sh --console. It needs Node.js and Chromium. The data goes to TMPDIR.
+Run it with scripts/bench.sh --console. It needs Node.js and Chromium. The data goes to TMPDIR.
 """
 
 import argparse
@@ -17,7 +17,7 @@ from typing import Any
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path += [str(ROOT / "compat-tests" / folder) for folder in ("cluster", "console/api")]
 from console_kit import Api, broker  # noqa: E402
 from nodes import tool  # noqa: E402
@@ -138,13 +138,12 @@ def idle(folder: pathlib.Path, seconds: int) -> None:
             show(f"idle broker, console {name}: processor time in {seconds} s", cpu_ms(api) - before[api], "ms", "the same" if api is on else "")
 
 
-def main() -> None:
+def main(words: list[str]) -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--console", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--topics", type=int, default=10_000)
     parser.add_argument("--gb", type=float, default=2, help="how much to search; the aim is for 10")
     parser.add_argument("--seconds", type=int, default=11, help="of each producer, and of the idle brokers")
-    arguments = parser.parse_args()
+    arguments = parser.parse_args(words)
     with tempfile.TemporaryDirectory(prefix="ottla-console-") as name:
         folder = pathlib.Path(name)
         with broker(folder / "page") as api:
@@ -152,7 +151,3 @@ def main() -> None:
         with broker(folder / "search") as api:
             search(api, arguments.gb, arguments.seconds)
         idle(folder, arguments.seconds)
-
-
-if __name__ == "__main__":
-    main()

@@ -1,6 +1,6 @@
 """Measures three brokers that copy records to each other: pauses when one fails, latency, throughput, and creating topics.
 
-Run it with scripts/measure.sh --cluster. With --kafka, it measures three nodes of Apache Kafka in the same way.
+Run it with scripts/bench.sh --cluster. With --kafka, it measures three nodes of Apache Kafka in the same way.
 """
 
 import argparse
@@ -12,7 +12,7 @@ import subprocess
 import sys
 import time
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parents[3]
 sys.path.insert(0, str(ROOT / "compat-tests" / "cluster"))
 from load import Writer  # noqa: E402
 from nodes import OTTLA, Cluster, KafkaNode, Node, tool, until  # noqa: E402
@@ -95,13 +95,12 @@ def shown(value):
     return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
-def main():
+def main(words):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--cluster", action="store_true", help=argparse.SUPPRESS)
     parser.add_argument("--kafka", action="store_true", help="measure Apache Kafka, too")
     parser.add_argument("--rounds", type=int, default=6, help="how many nodes are killed, and how many are stopped")
     parser.add_argument("--seconds", type=int, default=15, help="how long each load takes, after as long a warm-up")
-    arguments = parser.parse_args()
+    arguments = parser.parse_args(words)
     kinds = {"Ottla": Node, **({"Kafka": KafkaNode} if arguments.kafka else {})}
     found = {name: measure(kind, arguments.rounds, arguments.seconds) for name, kind in kinds.items()}
     print("| three nodes, median (worst) | " + " | ".join(kinds) + " | goal |")
@@ -110,7 +109,3 @@ def main():
         values = [found[name][what] for name in kinds]
         cells = [f"{shown(statistics.median(one))} ({shown(max(one))}) {unit}" for one in values]
         print(f"| {what} | " + " | ".join(cells) + f" | {'' if goal is None else f'{goal} {unit}'} |", flush=True)
-
-
-if __name__ == "__main__":
-    main()

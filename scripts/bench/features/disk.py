@@ -1,6 +1,6 @@
 """Measures how much disk space records take, and how a full disk recovers.
 
-`scripts/measure.sh --disk` runs everything in about 20 minutes, in folders below TMPDIR. The test of a full disk uses a small tmpfs, which needs root.
+`scripts/bench.sh --disk` runs everything in about 20 minutes, in folders below TMPDIR. The test of a full disk uses a small tmpfs, which needs root.
 """
 
 import argparse
@@ -17,8 +17,8 @@ import threading
 import time
 import urllib.request
 
-import measure
-from measure import Connection, brokers, text
+from . import start
+from .start import Connection, brokers, text
 
 MIB = 1 << 20
 
@@ -33,8 +33,8 @@ class Broker:
         self.start()
 
     def start(self):
-        process = measure.launch(self.broker)
-        return measure.wait_until(lambda: measure.answers(self.broker.port), process)
+        process = start.launch(self.broker)
+        return start.wait_until(lambda: start.answers(self.broker.port), process)
 
     def connect(self):
         return Connection(self.broker.port)
@@ -77,7 +77,7 @@ def produce(connection, topic, partition, batch):
 
 def pour(broker, topic, partitions, total_bytes, size):
     """Writes this many bytes, in batches with one record of `size` bytes. The partitions take turns."""
-    connection, batch = broker.connect(), measure.record_batch(size)
+    connection, batch = broker.connect(), start.record_batch(size)
     for number in range(max(total_bytes // len(batch), 1)):
         while error := produce(connection, topic, number % partitions, batch):
             if error != 56:
@@ -180,7 +180,7 @@ def full(args):
         try:
             connection = broker.connect()
             create(connection, "large", 1, retention_ms=-1)
-            batch = measure.record_batch(900_000)
+            batch = start.record_batch(900_000)
             while not produce(connection, "large", 0, batch):
                 pass
             create(connection, "small", 1)
@@ -206,7 +206,7 @@ def deletion(args):
             create(connection, "long", 1)
             create(connection, "other", 1)
             # Each answered request becomes a run of its own.
-            batch = measure.record_batch(10)
+            batch = start.record_batch(10)
             for _ in range(args.runs):
                 produce(connection, "long", 0, batch)
             waits = []
@@ -279,9 +279,9 @@ def keyed_batch(records, size):
     body, now = b"", int(time.time() * 1000)
     for number in range(records):
         key, value = b"%d" % random.randrange(100_000), random.randbytes(size)
-        record = b"\0" + measure.varint(0) + measure.varint(number) + measure.varint(len(key)) + key + measure.varint(len(value)) + value + measure.varint(0)
-        body += measure.varint(len(record)) + record
-    return measure.batch_of(body, records, now)
+        record = b"\0" + start.varint(0) + start.varint(number) + start.varint(len(key)) + key + start.varint(len(value)) + value + start.varint(0)
+        body += start.varint(len(record)) + record
+    return start.batch_of(body, records, now)
 
 
 def set_policy(connection, topic, policy):
@@ -334,7 +334,7 @@ def write_keys(broker, stop):
 
 
 def come_and_go(broker, stop):
-    connection, batch, number = broker.connect(), measure.record_batch(900_000), 0
+    connection, batch, number = broker.connect(), start.record_batch(900_000), 0
     while not stop.is_set():
         number += 1
         create(connection, f"guest-{number}", 1, retention_ms=-1)
@@ -346,7 +346,7 @@ def come_and_go(broker, stop):
 
 def watch(broker, stop, most, pauses):
     """Notes the largest disk space, and the longest time in which no small write was accepted."""
-    connection, batch, accepted, number = broker.connect(), measure.record_batch(100), time.monotonic(), 0
+    connection, batch, accepted, number = broker.connect(), start.record_batch(100), time.monotonic(), 0
     while not stop.wait(0.01):
         number += 1
         if produce(connection, "short", 0, batch) == 0:
@@ -389,7 +389,7 @@ def idle(_args: argparse.Namespace) -> list[tuple[str, float, str, float]]:
             before_ns = processor_ns(process.pid)
             time.sleep(seconds)
             percent = (processor_ns(process.pid) - before_ns) / 1e7 / seconds
-            memory_mb = measure.resident_mib(process) * MIB / 1e6
+            memory_mb = start.resident_mib(process) * MIB / 1e6
         finally:
             broker.broker.stop()
     return [("100,000 idle partitions: processor time", percent, "% of a core", 0.5), ("100,000 idle partitions: memory", memory_mb, "MB", 200)]
@@ -406,7 +406,7 @@ PARTS = {
 
 
 def main(arguments):
-    parser = argparse.ArgumentParser(prog="measure.sh --disk", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="*", help=f"some of {', '.join(PARTS)}; all without")
     parser.add_argument("--mib", type=int, default=4000, help="MiB written for the measurement of retention")
     parser.add_argument("--runs", type=int, default=1_000_000, help="runs of the deleted partition")
