@@ -13,7 +13,7 @@ import subprocess
 import sys
 import tempfile
 
-from . import contenders, features, floors, main_table, markdown, page, proc, runner, table, workloads
+from . import contenders, features, floors, interval, main_table, markdown, page, proc, runner, table, workloads
 
 ROOT = contenders.ROOT
 FORMAT = 2
@@ -57,7 +57,7 @@ def parser():
     mode.add_argument("--full", dest="mode", action="store_const", const="full", help="every workload, longer, within 90 minutes")
     p.add_argument("--only", nargs="+", default=[], metavar="NAME", help="only these workloads, and those that they need")
     p.add_argument("--list", action="store_true", help="print the workloads and their duration, without measuring")
-    p.add_argument("--rounds", type=int, help="runs of each workload on each broker (2)")
+    p.add_argument("--rounds", type=int, help="runs of each workload on each broker (2; with --against, until the ratio is known within 3 %%)")
     p.add_argument("--seconds", type=float, help="measured seconds per run (6; with --short 8; with --full 12)")
     p.add_argument("--long-seconds", type=float, metavar="SECONDS", help="the duration of librdkafka (300; with --against 30), and up to 20 of java-retention and three-nodes")
     p.add_argument("--against", metavar="PROGRAM", help="compare with this older program of Ottla, instead of Kafka")
@@ -149,8 +149,11 @@ def settings_of(args, mode):
             raise Usage("--publish needs a comparison with Kafka: leave out --against")
         if not shutil.which(old):
             raise Usage(f"--against: there is no program at {old}")
+    until_certain = bool(args.against) and args.rounds is None
+    if until_certain:
+        rounds = interval.LEAST_ROUNDS
     program = shlex.split(args.generator) if args.generator else [contenders.oracle.Ottla.binary(None), "bench"]
-    return runner.Settings(kinds, rounds, seconds, args.warmup, mode == "full", program, None, 60 * args.repeat_minutes, long_s, old)
+    return runner.Settings(kinds, rounds, seconds, args.warmup, mode == "full", program, None, 60 * args.repeat_minutes, long_s, old, until_certain)
 
 
 def resumed(path, settings):

@@ -129,13 +129,18 @@ def compared(workload, figure):
     both = by_broker(workload, figure["key"])
     kafka, ottla = both.get("kafka", both.get("old")), both.get("ottla")
     of_medians = ratio(kafka.median if kafka else None, ottla.median if ottla else None, figure["better"])
+    each = ratios(workload, figure)
+    return kafka, ottla, of_medians, (min(each), max(each)) if each else None
+
+
+def ratios(workload, figure):
+    """The ratio of each round in which both brokers have this figure."""
     rounds = {}
     for run in workload["runs"]:
         if not run.get("failed"):
             rounds.setdefault(run["round"], {})[run["broker"]] = run["figures"].get(figure["key"])
     each = [ratio(pair.get("kafka", pair.get("old")), pair.get("ottla"), figure["better"]) for pair in rounds.values()]
-    each = [one for one in each if one is not None]
-    return kafka, ottla, of_medians, (min(each), max(each)) if each else None
+    return [one for one in each if one is not None]
 
 
 def shown(value, unit=""):

@@ -6,6 +6,7 @@ error. The results are a dict that can be stored as JSON.
 
 import contextlib
 import dataclasses
+import itertools
 import os
 import pathlib
 import shutil
@@ -13,7 +14,7 @@ import subprocess
 import sys
 import time
 
-from . import contenders, figures, generator, kafka_tools, proc, warm
+from . import contenders, figures, generator, interval, kafka_tools, proc, warm
 from .generator import LoadError
 from .workloads import Workload
 
@@ -55,6 +56,8 @@ class Settings:
     repeat_s: float = 0
     long_s: float = LONG_S
     old: str | None = None
+    # Whether more rounds follow until the ratio is known well enough.
+    until_certain: bool = False
 
     def rounds_of(self, workload):
         # Two programs of Ottla differ so little that one round says nothing.
@@ -327,9 +330,11 @@ class Runner:
 
     def rounds(self, workload, kept, title, save):
         rounds = self.settings.rounds_of(workload)
-        for number in range(1, rounds + 1):
+        for number in itertools.count(1):
+            if number > rounds and not (self.settings.until_certain and interval.needs_more_rounds(kept)):
+                return
             for kind in self.settings.kinds:
-                self.progress.say(f"{title} ({workload.title}; {contenders.GUARANTEES[workload.guarantee]['title']}), {kind}, round {number} of {rounds}, {self.progress.left()}")
+                self.progress.say(f"{title} ({workload.title}; {contenders.GUARANTEES[workload.guarantee]['title']}), {kind}, round {number} of {max(number, rounds)}, {self.progress.left()}")
                 run = self.calmest(workload, kind, number)
                 kept["runs"].append(run)
                 save()

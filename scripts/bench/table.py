@@ -1,6 +1,6 @@
 """Writes the measurement as text for a terminal: first the main table and the goals, then each workload, then failures and warnings. Does no IO."""
 
-from . import contenders, figures, goals, main_table
+from . import contenders, figures, goals, interval, main_table
 
 
 def lines(results):
@@ -70,6 +70,8 @@ def workload_lines(workload, other="Kafka"):
         measured = True
         label = f"{figure['label']}, {figure['unit']}"
         told = f"{ratio:>7.2f} {figures.ratio_name(figure['better'], other)}" if ratio is not None else f"{'-':>7}"
+        if other == "old" and (known := interval.of(figures.ratios(workload, figure))):
+            told += f" ({known})"
         yield f"    {label:<58} {ranged(kafka):>26} {ranged(ottla):>26} {told}"
     if not measured:
         yield "    no figures"

@@ -93,11 +93,17 @@ class CommandLine(unittest.TestCase):
 
     def test_compares_two_programs_in_turns(self) -> None:
         self.enterContext(mock.patch("bench.contenders.versions", return_value={"old program": "sha256 0"}))
-        with mock.patch("bench.clients.full_speed", side_effect=2 * [{"cpu": 3}, {"cpu": 2}]):
+        with mock.patch("bench.clients.full_speed", side_effect=5 * [{"cpu": 3}, {"cpu": 2}]):
             _, out, _ = self.measure("--only", "java-64k", "--against", "/bin/true")
-        self.assertIn("1.50 old/Ottla", out)
+        self.assertIn("1.50 old/Ottla (95 % interval 1.500 to 1.500, 5 rounds)", out)
         self.assertEqual([getattr(broker, "program", None) for broker in support.SleepingBroker.made[-2:]], ["/bin/true", None])
         self.assertEqual(self.bench("--readme", f"{self.folder}/r.json")[0], 2)
+
+    def test_noisy_programs_get_more_rounds(self) -> None:
+        self.enterContext(mock.patch("bench.contenders.versions", return_value={"old program": "sha256 0"}))
+        with mock.patch("bench.clients.full_speed", side_effect=[{"cpu": cpu} for cpu in 30 * [1.04, 1, 1, 1.04]]):
+            _, out, _ = self.measure("--only", "java-64k", "--against", "/bin/true")
+        self.assertIn("95 % interval 0.976 to 1.032, 11 rounds", out)
 
     def test_publishes_only_the_tables_that_were_measured(self) -> None:
         root = pathlib.Path(self.folder)
