@@ -84,7 +84,7 @@ impl Borrowing {
             let (from, to) = (self.folder.join(path), records.join(name));
             if !to.try_exists()? && from.try_exists()? {
                 let failed = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", from.display()));
-                fs::rename(&from, to).map_err(failed)?;
+                take(&from, &to, &self.folder).map_err(failed)?;
             }
         }
         sync_folder(&records)?;
@@ -97,6 +97,24 @@ impl Borrowing {
         self.borrows.store(false, Ordering::Release);
         Ok(())
     }
+}
+
+/// A partition's folder can be a link to another disk. Then its segments are copied.
+fn take(from: &Path, to: &Path, folder: &Path) -> io::Result<()> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
+        renamed => return renamed,
+    }
+
+    let unfinished = folder.join("segment.unfinished");
+    if let Err(error) = fs::copy(from, &unfinished).and_then(|_| File::open(&unfinished)?.sync_all()) {
+        // The cause may be a full disk.
+        let _ = fs::remove_file(&unfinished);
+        return Err(error);
+    }
+    fs::rename(unfinished, to)?;
+    sync_folder(to.parent().unwrap_or(folder))?;
+    fs::remove_file(from)
 }
 
 impl Disk for Borrowing {
