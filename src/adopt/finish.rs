@@ -5,7 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::folder::{Folder, NOTE_BYTES, Phase, has_store, phase, phase_of_all, remove, states, with_stores};
+use super::folder::{
+    Folder, NOTE_BYTES, Phase, USED_INHERITANCE, has_store, phase, phase_of_all, remove, states, with_stores,
+};
 use super::histories::{self, HALF_BACK};
 use super::{AdoptError, at, failed, kraft, names, records, refuse};
 use crate::config::BrokerConfig;
@@ -72,6 +74,7 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
             records::finish(&**store)?;
         }
         remove(&folder.path, "bootstrap.checkpoint")?;
+        folder.forget(USED_INHERITANCE)?;
         folder.enter(Phase::Finished)?;
         tracing::info!(log_dir = %folder.path.display(), "the adoption is finished: Kafka cannot come back");
     }

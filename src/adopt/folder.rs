@@ -12,7 +12,6 @@ use std::sync::Arc;
 
 use super::guards::Guards;
 use super::histories::Ends;
-use super::lacks::Lacks;
 use super::{AdoptError, at, failed, names, refuse, some_of};
 use crate::cluster::Inheritance;
 use crate::config::BrokerConfig;
@@ -22,16 +21,19 @@ use crate::store::disk::{DiskStore, StoreOptions, has_records};
 use crate::store::{RecordStore, spare};
 
 /// In the home. Kafka 2 must be able to read all files of the home itself, but it does not look into folders.
-const ADOPTION: &str = "adoption";
+pub(super) const ADOPTION: &str = "adoption";
 const STATE: &str = "state.json";
 const INHERITANCE: &str = "metadata.json";
+/// The same after the quorum has got them. The way back compares with them if it cannot reach ZooKeeper.
+pub(super) const USED_INHERITANCE: &str = "metadata.used.json";
+/// Ottla 0.2 writes this when it stops, and its way back trusts it.
 const LACKS: &str = "lacks.json";
 
 /// `--secure` fills this folder of the home before the adoption begins.
 const SECURE: &str = "secure";
 
 /// Kafka does not start beside this folder, and shows its name.
-const BARRIER: &str = "in_use_by_ottla";
+pub(super) const BARRIER: &str = "in_use_by_ottla";
 
 /// Space for a change of phase. `--finish` is a way out of a full disk, so it must work on one.
 pub(super) const NOTE_BYTES: u64 = 256 * 1024;
@@ -74,14 +76,26 @@ pub struct Folder {
 impl Folder {
     /// Those of a node's log directories that Kafka has used.
     pub fn all(config: &BrokerConfig) -> Vec<Self> {
+        Self::every(config).into_iter().filter(Self::is_kafkas).collect()
+    }
+
+    /// Also those that only Ottla has used. Each of these is its own home.
+    pub(super) fn every(config: &BrokerConfig) -> Vec<Self> {
         let mut all = Vec::new();
-        for home in config.log_dirs().into_iter().chain([config.metadata_log_dir()]) {
-            let folder = Self { path: configured(&home).to_owned(), home };
-            if folder.path != folder.home && !all.contains(&folder) {
+        for folder in config.log_dirs().into_iter().chain([config.metadata_log_dir()]).map(Self::at) {
+            if !all.contains(&folder) {
                 all.push(folder);
             }
         }
         all
+    }
+
+    pub(super) fn at(home: PathBuf) -> Self {
+        Self { path: configured(&home).to_owned(), home }
+    }
+
+    pub(super) fn is_kafkas(&self) -> bool {
+        self.path != self.home
     }
 
     /// Keeps other processes of Ottla out. `None` if one is in.
@@ -153,23 +167,33 @@ impl Folder {
         self.write(INHERITANCE, inheritance, 0o600)
     }
 
-    pub(super) fn forget_inheritance(&self) -> Result<(), AdoptError> {
-        remove(&self.home.join(ADOPTION), INHERITANCE)
+    pub(super) fn retire_inheritance(&self) -> Result<(), AdoptError> {
+        let folder = self.home.join(ADOPTION);
+        let renamed = if_there(fs::rename(folder.join(INHERITANCE), folder.join(USED_INHERITANCE)));
+        renamed.map_err(at(&folder))?.map_or(Ok(()), |()| sync(&folder))
     }
 
-    pub(super) fn lacks(&self) -> Result<Option<Lacks>, AdoptError> {
-        self.read(LACKS)
-    }
-
-    pub(super) fn note_lacks(&self, lacks: &Lacks) -> Result<(), AdoptError> {
-        self.write(LACKS, lacks, 0o644)
+    pub(super) fn used_inheritance(&self) -> Result<Option<Inheritance>, AdoptError> {
+        self.read(USED_INHERITANCE)
     }
 
     pub(super) fn forget_lacks(&self) -> Result<(), AdoptError> {
-        remove(&self.home.join(ADOPTION), LACKS)
+        self.forget(LACKS)
     }
 
-    fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, AdoptError> {
+    pub(super) fn has_notes(&self) -> bool {
+        self.home.join(ADOPTION).exists()
+    }
+
+    pub(super) fn has_note(&self, name: &str) -> bool {
+        self.home.join(ADOPTION).join(name).exists()
+    }
+
+    pub(super) fn forget(&self, name: &str) -> Result<(), AdoptError> {
+        remove(&self.home.join(ADOPTION), name)
+    }
+
+    pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, AdoptError> {
         let path = self.home.join(ADOPTION).join(name);
         let Some(bytes) = if_there(fs::read(&path)).map_err(at(&path))? else { return Ok(None) };
         serde_json::from_slice(&bytes).map(Some).or_else(|error| {
@@ -180,7 +204,7 @@ impl Folder {
         })
     }
 
-    fn write(&self, name: &str, value: &impl Serialize, mode: u32) -> Result<(), AdoptError> {
+    pub(super) fn write(&self, name: &str, value: &impl Serialize, mode: u32) -> Result<(), AdoptError> {
         let folder = self.home.join(ADOPTION);
         let (path, beside) = (folder.join(name), folder.join(format!("{name}.tmp")));
         let bytes = serde_json::to_vec(value).map_err(failed)?;
@@ -300,6 +324,6 @@ pub(super) fn remove(folder: &Path, name: &str) -> Result<(), AdoptError> {
     sync(folder)
 }
 
-fn sync(folder: &Path) -> Result<(), AdoptError> {
+pub(super) fn sync(folder: &Path) -> Result<(), AdoptError> {
     File::open(folder).and_then(|folder| folder.sync_all()).map_err(at(folder))
 }

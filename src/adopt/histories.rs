@@ -11,7 +11,7 @@ use crate::config::BrokerConfig;
 
 /// The base offset and the size of the newest segment of each partition, and of KRaft's log. Times of files say nothing:
 /// people copy volumes.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Ends(BTreeMap<String, (i64, u64)>);
 
 impl Ends {
@@ -29,10 +29,6 @@ impl Ends {
             }
         }
         Ok(Self(ends))
-    }
-
-    pub(super) fn topics(&self) -> impl Iterator<Item = &str> {
-        self.0.keys().filter(|name| name.as_str() != kraft::LOG).filter_map(|name| Some(name.rsplit_once('-')?.0))
     }
 
     /// The partitions that Kafka has written to. Files that are only missing are damage, and no history.

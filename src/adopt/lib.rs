@@ -13,7 +13,6 @@ mod folder;
 mod guards;
 pub mod histories;
 mod kraft;
-mod lacks;
 pub mod meeting;
 mod metadata;
 mod plan;

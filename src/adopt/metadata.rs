@@ -34,6 +34,8 @@ pub(super) struct Metadata {
     pub listeners: BTreeMap<BrokerId, BTreeMap<String, i16>>,
     /// The size of KRaft's quorum.
     pub voters: usize,
+    /// The last `VotersRecord`, if that quorum is dynamic.
+    pub voters_record: Option<Vec<u8>>,
     /// Whether the cluster is on its way from ZooKeeper to KRaft.
     pub is_migrating: bool,
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use uuid::Uuid;
 
+use super::back::Ancestry;
 use super::folder::{Folder, Phase, is_used, phase, states};
 use super::guards::Guards;
 use super::metadata::{Metadata, derived_id};
@@ -38,6 +39,7 @@ pub(super) struct Plan {
     pub(super) cluster_id: String,
     source: Source,
     metadata: Metadata,
+    ancestry: Ancestry,
     /// With the home of each log directory.
     pub(super) surveys: Vec<(PathBuf, Survey)>,
     needed_settings: BTreeMap<String, Option<String>>,
@@ -67,6 +69,7 @@ impl Plan {
             notes.push(zookeeper::GUESSED.to_owned());
             (Source::Folders, zookeeper::guess(&logs, node_id))
         };
+        let ancestry = Ancestry::new(config, folders, &source, &metadata)?;
         let used_id = logs.iter().filter_map(|log| log.max_producer_id).filter(|id| *id < i64::MAX / 2);
         let above = used_id.fold(metadata.next_producer_id, i64::max).saturating_add(PRODUCER_ID_GAP);
         metadata.next_producer_id = above.max(now_ms().saturating_mul(PRODUCER_IDS_PER_MS));
@@ -74,7 +77,8 @@ impl Plan {
         notes.extend(found.notes);
         let cluster_id = cluster_id.unwrap_or_else(random_id_text);
         let (needed_settings, obstacles) = (found.needed, found.obstacles);
-        let mut plan = Self { node_id, cluster_id, source, metadata, surveys, needed_settings, notes, obstacles };
+        let mut plan =
+            Self { node_id, cluster_id, source, metadata, ancestry, surveys, needed_settings, notes, obstacles };
         plan.check_metadata();
         plan.match_folders();
         Ok(plan)
@@ -223,7 +227,8 @@ impl Plan {
     }
 
     pub(super) fn inheritance(&self) -> Result<Inheritance, AdoptError> {
-        let records = self.metadata.records();
+        let mut records = self.metadata.records();
+        records.push(self.ancestry.record()?);
         // The quorum must never fail on them.
         apply(&mut MetadataImage::default(), &records, &mut Delta::default()).map_err(failed)?;
         Ok(Inheritance { position: self.metadata.position, records })
@@ -306,14 +311,10 @@ pub fn check(config: &BrokerConfig, is_whole: bool, say: Say) -> Result<(Vec<Str
     }
     if !start::is_new(&folders)? {
         start::check_resumable(&folders)?;
-        let states = states(&folders)?;
-        let topics: BTreeSet<&str> = states.iter().flat_map(|state| state.ends.topics()).collect();
-        let known = format!(
-            "Topics and partitions that were made since the swap cannot go back. Kafka has these topics: {}.",
-            Vec::from_iter(topics).join(", ")
-        );
-        let mut lines = vec![format!("Ottla has adopted these folders. {}.", start::WAY_BACK), known];
-        lines.extend(states.iter().any(|state| !state.is_alone).then(|| super::back::IN_A_CLUSTER.to_owned()));
+        let lines = vec![
+            format!("Ottla has adopted these folders. {}.", start::WAY_BACK),
+            "`ottla adopt --back --check` lists what Kafka would get and lose.".to_owned(),
+        ];
         return Ok((lines, true));
     }
     let plan = Plan::new(config, &folders, say)?;

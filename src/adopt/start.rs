@@ -7,15 +7,13 @@ use tracing::{info, warn};
 use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
 use super::guards::Guards;
 use super::histories::{self, Ends, HALF_BACK};
-use super::lacks::Lacks;
 use super::{AdoptError, Plan, failed, now_ms, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, MetaProperties};
-use crate::types::BrokerId;
 
-pub(super) const WAY_BACK: &str = "Kafka's files stay as they are. To go back, stop Ottla, run `ottla adopt --back`, and start Kafka. \
+pub(super) const WAY_BACK: &str = "Kafka's files stay as they are. To go back, stop the clients and Ottla, run `ottla adopt --back`, and start Kafka. \
     Without that command, Kafka goes on from the swap. When you are sure, run `ottla adopt --finish`: until then, deleting adopted records frees no space";
 
 /// The adopted folders of a running node. Kafka cannot start in them while this exists.
@@ -43,15 +41,6 @@ impl Adopted {
             adopted.resume(config)?;
         }
         Ok(adopted)
-    }
-
-    /// Notes for the way back what this node lacks. `serving` is from before it began to stop.
-    pub fn stopped(&self, node_id: BrokerId, serving: &MetadataImage, last: &MetadataImage) -> Result<(), AdoptError> {
-        if phase(&states(&self.folders)?) != Some(Phase::Serving) {
-            return Ok(());
-        }
-        let lacks = Lacks::of(node_id, serving, last);
-        self.folders.iter().try_for_each(|folder| folder.note_lacks(&lacks))
     }
 
     fn keep_kafka_out(&mut self) -> Result<(), AdoptError> {
@@ -192,7 +181,7 @@ impl Adopted {
 
     fn note_serving(&self) -> Result<(), AdoptError> {
         self.folders.iter().try_for_each(|folder| folder.enter(Phase::Serving))?;
-        self.folders.iter().try_for_each(Folder::forget_inheritance)
+        self.folders.iter().try_for_each(Folder::retire_inheritance)
     }
 }
 

@@ -244,6 +244,7 @@ pub struct Node {
     http: Option<web::server::Server>,
     /// Keeps Kafka out of its folders.
     adopted: Arc<Adopted>,
+    witness: Option<Arc<crate::adopt::back::Witness>>,
     status: Arc<Status>,
 }
 
@@ -480,9 +481,12 @@ impl Node {
         status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));
         let (losses, lags) = (Arc::clone(&status.losses), Arc::clone(&status.lags));
         upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));
-        tasks.spawn(adoption::finish_when_asked(adopted.folders.clone(), Arc::clone(&broker.replicas)));
+        let witness = adoption::witness(&adopted, &broker);
+        if let Some(witness) = witness.clone() {
+            tasks.spawn(adoption::keep_way_back(adopted.folders.clone(), Arc::clone(&broker), witness));
+        }
         let compactor = upkeep::compactor(&broker)?;
-        Ok(Self { broker, server, controllers, tasks, compactor, http: None, adopted, status })
+        Ok(Self { broker, server, controllers, tasks, compactor, http: None, adopted, witness, status })
     }
 
     /// The address of each listener by name.
@@ -502,7 +506,7 @@ impl Node {
 
     /// Answers the requests in progress, writes everything to disk, and ends.
     pub async fn stop(self) {
-        let Self { broker, server, controllers, tasks, compactor, http, adopted, status } = self;
+        let Self { broker, server, controllers, tasks, compactor, http, adopted, witness, status } = self;
         status.progress.stops();
         let serving = broker.cluster.image();
         if broker.config().controlled_shutdown_enable {
@@ -525,7 +529,7 @@ impl Node {
             last_run::directories(&broker.config()).iter().for_each(|directory| last_run::end(directory));
             backups::advance_history(&broker.config(), broker.replicas.stores()).await;
         }
-        adoption::stopped(adopted, &broker, serving).await;
+        adoption::stopped(adopted, witness, serving).await;
         if let Some(http) = http {
             http.stop().await;
         }

@@ -3,6 +3,8 @@
 //! Only the very end of the log may be torn. Any other damage is an error: what follows it may be an ACL.
 
 mod replay;
+pub(super) mod voters;
+pub(super) mod write;
 
 use std::fs::File;
 use std::io::{BufReader, Read};

@@ -14,19 +14,19 @@ use crate::security::delegation_token::DelegationToken;
 use crate::security::principal::Principal;
 use crate::security::sasl::{ScramCredential, ScramHash};
 
-const REGISTER_BROKER: u32 = 0;
+pub(super) const REGISTER_BROKER: u32 = 0;
 const UNREGISTER_BROKER: u32 = 1;
-const TOPIC: u32 = 2;
-const PARTITION: u32 = 3;
-const CONFIG: u32 = 4;
+pub(super) const TOPIC: u32 = 2;
+pub(super) const PARTITION: u32 = 3;
+pub(super) const CONFIG: u32 = 4;
 const PARTITION_CHANGE: u32 = 5;
 const REMOVE_TOPIC: u32 = 9;
-const TOKEN: u32 = 10;
-const USER_CREDENTIAL: u32 = 11;
-const FEATURE_LEVEL: u32 = 12;
-const QUOTA: u32 = 14;
-const PRODUCER_IDS: u32 = 15;
-const ACL: u32 = 18;
+pub(super) const TOKEN: u32 = 10;
+pub(super) const USER_CREDENTIAL: u32 = 11;
+pub(super) const FEATURE_LEVEL: u32 = 12;
+pub(super) const QUOTA: u32 = 14;
+pub(super) const PRODUCER_IDS: u32 = 15;
+pub(super) const ACL: u32 = 18;
 const REMOVE_ACL: u32 = 19;
 const MIGRATION_STATE: u32 = 21;
 const REMOVE_USER_CREDENTIAL: u32 = 22;
@@ -38,9 +38,9 @@ const CLEAR_ELR: u32 = 28;
 /// Fencing, other changes of a registration, records without content, and controllers. All nodes register anew.
 const WITHOUT_MEANING: [u32; 6] = [7, 8, 17, 20, 27, 29];
 
-const CONTROL_LEADER_CHANGE: i16 = 2;
-const CONTROL_SNAPSHOT_FOOTER: i16 = 4;
-const CONTROL_VOTERS: i16 = 6;
+pub(super) const CONTROL_LEADER_CHANGE: i16 = 2;
+pub(super) const CONTROL_SNAPSHOT_FOOTER: i16 = 4;
+pub(super) const CONTROL_VOTERS: i16 = 6;
 
 const NO_LEADER_CHANGE: i32 = -2;
 
@@ -66,6 +66,9 @@ impl Replay {
         key.i16("version")?;
         let kind = key.i16("kind")?;
         self.has_footer = kind == CONTROL_SNAPSHOT_FOOTER;
+        if kind == CONTROL_VOTERS {
+            self.metadata.voters_record = Some(value.to_vec());
+        }
         if [CONTROL_LEADER_CHANGE, CONTROL_VOTERS].contains(&kind) {
             fields.i16("version")?;
             if kind == CONTROL_LEADER_CHANGE {

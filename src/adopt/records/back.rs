@@ -2,11 +2,10 @@
 //!
 //! They get no indexes. Kafka then reads them at its start, and learns their producers, transactions and epochs.
 
-use std::collections::HashMap;
-use std::fs::{self, File, Permissions};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fs::{self, File};
 use std::io::{BufWriter, Write as _};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 
@@ -14,31 +13,58 @@ use super::dialect::{Dialect, Translator};
 use super::import::{ORIGINS, Origin};
 use super::install::{PLAN, Removal, STAGE};
 use super::listing::{file_name, names, split_name};
-use super::side_files::{CLEAN_STOP, EPOCHS, LOG_STARTS, Offsets, RECOVERY_POINTS, checkpoint_text};
+use super::side_files::{
+    CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, Offsets, RECOVERY_POINTS, TOPIC_ID, checkpoint_text,
+};
+use super::stage::Stage;
 use super::survey::{KafkaLog, read_offsets, survey};
 use super::walk::Walk;
-use super::{Progress, RecordsError, at, damaged, if_there, parent, read_note, sync_names, write_note};
+use super::{Progress, RecordsError, at, damaged, parent, read_note, sync_names, write_note};
+use crate::config::kafka_folder::is_home;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::protocol::record_batch::{BatchHeader, Batches};
 use crate::store::{PartitionRow, ReadRequest, RecordStore, StateKind};
-use crate::types::TopicIdPartition;
+use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// Kafka's retention deletes whole segments, and their indexes must fit into `segment.index.bytes`.
 const SEGMENT_BYTES: usize = 128 * 1024 * 1024;
+
+/// Below the epoch of every batch.
+const NO_EPOCH: LeaderEpoch = -1;
+
+/// What Kafka's metadata will say. By default, Kafka only gets new records for the folders that it has.
+#[derive(Debug, Default)]
+pub struct Layout {
+    /// Whether they are Ottla's. Otherwise they are from the swap.
+    pub has_our_metadata: bool,
+    /// The replicas of this node.
+    pub expected: HashMap<TopicIdPartition, Expected>,
+    /// The partitions that only Ottla has.
+    pub unknown: BTreeSet<(String, i32)>,
+    /// With KRaft, a folder without its topic's id counts as a stray.
+    pub needs_topic_ids: bool,
+    /// `None` takes that of each log directory.
+    pub dialect: Option<Dialect>,
+}
+
+#[derive(Debug)]
+pub struct Expected {
+    pub topic: String,
+    pub leader_epoch: LeaderEpoch,
+}
 
 #[derive(Debug, Default)]
 pub struct GivenBack {
     /// How many partitions Kafka gets changes of.
     pub partitions: usize,
     pub bytes: u64,
-    /// Partitions with records for which Kafka has no folder on this node.
+    /// Partitions with records that Kafka does not expect on this node.
     pub left_behind: Vec<TopicIdPartition>,
-    /// The same without records on the disk. They may have some in the bucket.
-    pub left_empty: Vec<TopicIdPartition>,
-    /// The folders of partitions that only Kafka still has.
-    pub deleted: Vec<String>,
+    /// The folders that Kafka loses, because their partitions were deleted or reassigned.
+    pub set_aside: Vec<String>,
 }
 
 /// A partition as Ottla has it. It may have moved to another log directory.
@@ -50,48 +76,29 @@ struct Replica<'a> {
 /// Stages the changes of all stores of a node that does not run. Kafka's files stay as they are until [`super::install()`].
 pub fn give_back(
     stores: &[Arc<dyn RecordStore>],
+    layout: &Layout,
     now_ms: i64,
     progress: Progress<'_>,
 ) -> Result<GivenBack, RecordsError> {
     let replicas = replicas(stores)?;
     let all_bytes = replicas.values().map(|replica| replica.row.size_bytes).sum();
     let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(at(Path::new(STAGE)))?;
-    let mut back = Back { replicas, runtime, now_ms, progress, done_bytes: 0, all_bytes, given: GivenBack::default() };
-    if let Err(error) = stores.iter().try_for_each(|store| back.stage_directory(store.path())) {
+    let mut back =
+        Back { replicas, layout, runtime, now_ms, progress, done_bytes: 0, all_bytes, given: GivenBack::default() };
+    if let Err(error) = back.stage_all(stores) {
         // The cause may be a full disk.
         stores.iter().for_each(|store| drop(fs::remove_dir_all(store.path().join(STAGE))));
         return Err(error);
     }
-    for Replica { row, .. } in back.replicas.values() {
-        match row.log_start_offset < row.log_end_offset {
-            true => back.given.left_behind.push(row.id),
-            false => back.given.left_empty.push(row.id),
-        }
-    }
+    let with_records = back.replicas.values().filter(|one| one.row.log_start_offset < one.row.log_end_offset);
+    back.given.left_behind = with_records.map(|one| one.row.id).collect();
     back.given.left_behind.sort_unstable_by_key(|id| (id.topic_id, id.partition));
     Ok(back.given)
 }
 
-/// A partition for which Kafka has a folder on this node.
-pub struct Inherited {
-    pub id: TopicIdPartition,
-    pub folder: String,
-    /// The first offset on this node's disks. `None` if they have no replica any more.
-    pub local_start: Option<i64>,
-}
-
-pub fn inherited(stores: &[Arc<dyn RecordStore>]) -> Result<Vec<Inherited>, RecordsError> {
-    let (replicas, mut all) = (replicas(stores)?, Vec::new());
-    for store in stores {
-        for Origin { folder, topic_id, .. } in
-            read_note::<Vec<Origin>>(&store.path().join(ORIGINS))?.unwrap_or_default()
-        {
-            let Some(partition) = folder.rsplit('-').next().and_then(|number| number.parse().ok()) else { continue };
-            let id = TopicIdPartition { topic_id, partition };
-            all.push(Inherited { id, folder, local_start: replicas.get(&id).map(|one| one.row.log_start_offset) });
-        }
-    }
-    Ok(all)
+/// The first offset of each replica in these stores.
+pub fn local_starts(stores: &[Arc<dyn RecordStore>]) -> Result<BTreeMap<TopicIdPartition, i64>, RecordsError> {
+    Ok(replicas(stores)?.into_iter().map(|(id, replica)| (id, replica.row.log_start_offset)).collect())
 }
 
 fn replicas(stores: &[Arc<dyn RecordStore>]) -> Result<HashMap<TopicIdPartition, Replica<'_>>, RecordsError> {
@@ -111,6 +118,7 @@ fn replicas(stores: &[Arc<dyn RecordStore>]) -> Result<HashMap<TopicIdPartition,
 struct Back<'a> {
     /// Those that are not staged yet.
     replicas: HashMap<TopicIdPartition, Replica<'a>>,
+    layout: &'a Layout,
     runtime: Runtime,
     now_ms: i64,
     progress: Progress<'a>,
@@ -119,52 +127,188 @@ struct Back<'a> {
     given: GivenBack,
 }
 
-impl Back<'_> {
-    fn stage_directory(&mut self, store_dir: &Path) -> Result<(), RecordsError> {
-        let Some(origins) = read_note::<Vec<Origin>>(&store_dir.join(ORIGINS))? else { return Ok(()) };
-        let origins: HashMap<&String, &Origin> = origins.iter().map(|origin| (&origin.folder, origin)).collect();
-        let log_dir = parent(store_dir);
-        let stage = Stage::new(store_dir.join(STAGE), log_dir.to_owned())?;
-        let (dialect, mut log_starts) = (Dialect::of(log_dir)?, read_offsets(&log_dir.join(LOG_STARTS))?);
-        let (mut plan, starts_before) = (Vec::new(), log_starts.clone());
-        let mut recovery_points = Offsets::new();
-        for log in &survey(log_dir, &|_, _| (self.progress)(self.done_bytes, self.all_bytes))?.partitions {
-            let Some(origin) = origins.get(&log.folder_name()) else { continue };
-            let Some(replica) =
-                self.replicas.remove(&TopicIdPartition { topic_id: origin.topic_id, partition: log.partition })
-            else {
-                self.given.deleted.push(log.folder_name());
-                continue;
+/// The changes of one log directory.
+struct Directory {
+    stage: Stage,
+    dialect: Dialect,
+    plan: Vec<Removal>,
+    /// Those that have changed.
+    log_starts: Offsets,
+    /// The first offset that Kafka has to read again, of each partition that changes.
+    changed_from: Offsets,
+    /// What Kafka's checkpoints say of these names is about an earlier folder.
+    outdated: BTreeSet<(String, i32)>,
+}
+
+impl Directory {
+    fn complete(mut self) -> Result<(), RecordsError> {
+        // Kafka 1.1 takes missing indexes for empty ones, and would show aborted records. It reads a segment only after a crash.
+        let must_recover = self.dialect == Dialect::Before2_4 && !self.changed_from.is_empty();
+        if must_recover {
+            self.plan.push(Removal { folder: ".".into(), files: vec![CLEAN_STOP.into()], cut: None });
+        }
+
+        for name in [LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS, CLEAN_ENDS] {
+            let before = match read_offsets(&self.stage.target.join(name)) {
+                Err(RecordsError::Damaged { .. }) if name != LOG_STARTS => continue,
+                read => read?,
             };
-            if replica.row.log_start_offset != log.start_offset {
-                log_starts.insert((log.topic.clone(), log.partition), replica.row.log_start_offset);
+            let mut offsets = before.clone();
+            offsets.retain(|partition, _| !self.outdated.contains(partition));
+
+            if name == LOG_STARTS {
+                offsets.append(&mut self.log_starts);
+            } else if name == RECOVERY_POINTS && must_recover {
+                // Without a recovery point, Kafka reads the whole partition.
+                for (partition, point) in &mut offsets {
+                    *point = self.changed_from.get(partition).copied().unwrap_or(i64::MAX).min(*point);
+                }
             }
-            let common_end = common_end(log, origin, &replica)?;
-            if Some(common_end.max(log.start_offset)) < log.high_watermark {
+            if offsets != before {
+                self.stage.write_offsets(name, &offsets)?;
+            }
+        }
+
+        write_note(&self.stage.path.join(PLAN), &self.plan)?;
+        sync_names(parent(&self.stage.path))
+    }
+}
+
+impl Back<'_> {
+    fn stage_all(&mut self, stores: &[Arc<dyn RecordStore>]) -> Result<(), RecordsError> {
+        // Kafka's folders come first: a replica may be in another store than the one that adopted it.
+        let directories: Vec<_> =
+            stores.iter().map(|store| self.stage_directory(store.path())).collect::<Result<_, _>>()?;
+
+        let layout = self.layout;
+        for (store, mut directory) in stores.iter().zip(directories) {
+            for (id, expected) in &layout.expected {
+                let is_here = self.replicas.get(id).is_some_and(|replica| replica.store.path() == store.path());
+                if is_here && let Some(replica) = self.replicas.remove(id) {
+                    self.stage_new_folder(&mut directory, &replica, expected)?;
+                }
+            }
+            self.given.partitions += directory.changed_from.len();
+            directory.complete()?;
+        }
+        Ok(())
+    }
+
+    fn stage_directory(&mut self, store_dir: &Path) -> Result<Directory, RecordsError> {
+        let origins = read_note::<Vec<Origin>>(&store_dir.join(ORIGINS))?;
+        if origins.is_none() && is_home(store_dir) {
+            return Err(damaged(
+                &store_dir.join(ORIGINS),
+                "is missing. Put it back, or copy the records with MirrorMaker",
+            ));
+        }
+        let log_dir = if origins.is_some() { parent(store_dir) } else { store_dir };
+        let mut directory = Directory {
+            stage: Stage::of_log_dir(store_dir.join(STAGE), log_dir)?,
+            dialect: self.layout.dialect.map_or_else(|| Dialect::of(log_dir), Ok)?,
+            plan: Vec::new(),
+            log_starts: Offsets::new(),
+            changed_from: Offsets::new(),
+            outdated: BTreeSet::new(),
+        };
+        let Some(origins) = origins else { return Ok(directory) };
+
+        let origins: HashMap<&String, &Origin> = origins.iter().map(|origin| (&origin.folder, origin)).collect();
+        let surveyed = survey(log_dir, &|_, _| (self.progress)(self.done_bytes, self.all_bytes))?;
+        for log in &surveyed.partitions {
+            let Some(origin) = origins.get(&log.folder_name()) else { continue };
+            let id = TopicIdPartition { topic_id: origin.topic_id, partition: log.partition };
+            if self.layout.has_our_metadata && !self.layout.expected.contains_key(&id) {
+                directory.plan.push(Removal { folder: ".".into(), files: vec![log.folder_name()], cut: None });
+                directory.outdated.insert((log.topic.clone(), log.partition));
+                self.given.set_aside.push(log.folder_name());
+            } else if let Some(replica) = self.replicas.remove(&id) {
+                self.stage_kafkas_folder(&mut directory, &replica, log, origin)?;
+            }
+        }
+        Ok(directory)
+    }
+
+    fn stage_kafkas_folder(
+        &mut self,
+        directory: &mut Directory,
+        replica: &Replica<'_>,
+        log: &KafkaLog,
+        origin: &Origin,
+    ) -> Result<(), RecordsError> {
+        let layout = self.layout;
+        let key = (log.topic.clone(), log.partition);
+        let folder = directory.stage.target.join(&origin.folder);
+        if replica.row.log_start_offset != log.start_offset {
+            directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
+        }
+
+        let mut common_end = common_end(log, origin, replica)?;
+        if Some(common_end.max(log.start_offset)) < log.high_watermark {
+            if !layout.has_our_metadata {
                 let what = format!(
                     "has committed records from offset {common_end} on that Ottla has truncated, so Ottla's do not fit behind them. Nothing is changed. Use MirrorMaker to copy the new records, or start Kafka without them"
                 );
-                return Err(damaged(&log_dir.join(&origin.folder), what));
+                return Err(damaged(&folder, what));
             }
-            if common_end < replica.row.log_end_offset.max(log.end_offset) {
-                let translator = Translator { dialect, log, leader_epoch: origin.leader_epoch, now_ms: self.now_ms };
-                let from_offset = self.stage_partition(&stage, &replica, &translator, common_end)?;
-                let removal = removal(&log_dir.join(&origin.folder), log, from_offset)?;
-                recovery_points
-                    .insert((log.topic.clone(), log.partition), from_offset - i64::from(removal.cut.is_some()));
-                plan.push(removal);
-            }
-            self.done_bytes += replica.row.size_bytes;
+            // Kafka gets the whole log, so that its files are kept and not cut.
+            common_end = 0;
+            directory.outdated.insert(key.clone());
+            directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
         }
-        if log_starts != starts_before {
-            stage.write_offsets(LOG_STARTS, &log_starts)?;
+
+        let mut staged = None;
+        if common_end < replica.row.log_end_offset.max(log.end_offset) {
+            let translator = Translator {
+                dialect: directory.dialect,
+                layout,
+                topic: &log.topic,
+                log: Some(log),
+                leader_epoch: origin.leader_epoch,
+                now_ms: self.now_ms,
+            };
+            let (stage, from_offset) = self.stage_partition(&directory.stage, replica, log, &translator, common_end)?;
+            let removal = removal(&folder, log, from_offset)?;
+            directory.changed_from.insert(key, from_offset - i64::from(removal.cut.is_some()));
+            directory.plan.push(removal);
+            staged = Some(stage);
         }
-        self.given.partitions += plan.len();
-        if dialect == Dialect::Before2_4 && !plan.is_empty() {
-            plan.push(force_recovery(&stage, recovery_points)?);
+
+        if layout.needs_topic_ids && log.topic_id.is_none() {
+            write_topic_id(&staged.map_or_else(|| directory.stage.folder(&origin.folder), Ok)?, replica)?;
         }
-        write_note(&stage.path.join(PLAN), &plan)?;
-        sync_names(store_dir)
+        self.done_bytes += replica.row.size_bytes;
+        Ok(())
+    }
+
+    fn stage_new_folder(
+        &mut self,
+        directory: &mut Directory,
+        replica: &Replica<'_>,
+        expected: &Expected,
+    ) -> Result<(), RecordsError> {
+        let layout = self.layout;
+        let topic = expected.topic.as_str();
+        let partition = replica.row.id.partition;
+        let stage = directory.stage.folder(&format!("{topic}-{partition}"))?;
+
+        let leader_epoch = if layout.has_our_metadata { NO_EPOCH } else { expected.leader_epoch };
+        let translator =
+            Translator { dialect: directory.dialect, layout, topic, log: None, leader_epoch, now_ms: self.now_ms };
+        self.write_segments(&stage, replica, &translator, 0)?;
+        if layout.needs_topic_ids {
+            write_topic_id(&stage, replica)?;
+        }
+
+        let key = (topic.to_owned(), partition);
+        directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
+        directory.changed_from.insert(key.clone(), 0);
+        // A folder of this name can only be that of an earlier topic.
+        if directory.outdated.insert(key) && stage.target.exists() {
+            directory.plan.push(Removal { folder: ".".into(), files: vec![format!("{topic}-{partition}")], cut: None });
+        }
+        self.done_bytes += replica.row.size_bytes;
+        sync_names(&stage.path)
     }
 
     /// Returns the offset from which on the staged segments replace what Kafka has.
@@ -172,11 +316,11 @@ impl Back<'_> {
         &mut self,
         all: &Stage,
         replica: &Replica<'_>,
+        log: &KafkaLog,
         translator: &Translator<'_>,
         mut from_offset: i64,
-    ) -> Result<i64, RecordsError> {
-        let log = translator.log;
-        let begin = || Stage::new(all.path.join(log.folder_name()), all.target.join(log.folder_name()));
+    ) -> Result<(Stage, i64), RecordsError> {
+        let begin = || all.folder(&log.folder_name());
         let mut stage = begin()?;
         if !self.write_segments(&stage, replica, translator, from_offset)? {
             // Tombstones and markers may have gone, together with records that Kafka still has. So it gets the whole log.
@@ -186,10 +330,10 @@ impl Back<'_> {
         if from_offset < log.end_offset {
             let kept = log.recovered.epochs.entries().iter().filter(|entry| entry.start_offset < from_offset);
             stage
-                .write(EPOCHS, &checkpoint_text(kept.map(|entry| format!("{} {}", entry.epoch, entry.start_offset))))?;
+                .write(EPOCHS, checkpoint_text(kept.map(|entry| format!("{} {}", entry.epoch, entry.start_offset))))?;
         }
         sync_names(&stage.path)?;
-        Ok(from_offset)
+        Ok((stage, from_offset))
     }
 
     /// Returns false if an offset has no record any more, unless it writes the whole log.
@@ -236,15 +380,8 @@ impl Back<'_> {
     }
 }
 
-/// Kafka 1.1 takes missing indexes for empty ones, and would show aborted records. It reads a segment only after a crash.
-fn force_recovery(stage: &Stage, changed_from: Offsets) -> Result<Removal, RecordsError> {
-    // Without a recovery point, Kafka reads the whole partition.
-    let mut points = read_offsets(&stage.target.join(RECOVERY_POINTS)).unwrap_or_default();
-    for (partition, offset) in changed_from {
-        points.entry(partition).and_modify(|point| *point = offset.min(*point));
-    }
-    stage.write_offsets(RECOVERY_POINTS, &points)?;
-    Ok(Removal { folder: ".".into(), files: vec![CLEAN_STOP.into()], cut: None })
+fn write_topic_id(stage: &Stage, replica: &Replica<'_>) -> Result<(), RecordsError> {
+    stage.write(TOPIC_ID, format!("version: 0\ntopic_id: {}\n", uuid_text(replica.row.id.topic_id)))
 }
 
 /// Up to where both logs are the same. As a follower, Ottla may have truncated what Kafka had.
@@ -281,45 +418,6 @@ fn removal(folder: &Path, log: &KafkaLog, end_offset: i64) -> Result<Removal, Re
             .extend([&files.offset_index, &files.time_index, &files.transaction_index].into_iter().flatten().cloned());
     }
     Ok(removal)
-}
-
-/// A folder with the files that one of Kafka's folders will get.
-struct Stage {
-    path: PathBuf,
-    target: PathBuf,
-}
-
-impl Stage {
-    fn new(path: PathBuf, target: PathBuf) -> Result<Self, RecordsError> {
-        if_there(&path, fs::remove_dir_all)?;
-        fs::create_dir(&path).map_err(at(&path))?;
-        Ok(Stage { path, target })
-    }
-
-    /// Kafka may run as another user, and must be able to write to the file.
-    fn create(&self, name: &str) -> Result<File, RecordsError> {
-        let (path, folder) = (self.path.join(name), fs::metadata(&self.target).map_err(at(&self.target))?);
-        let file = File::create(&path).map_err(at(&path))?;
-        // Who may not give the file away can write to the folder through its mode, and so can Kafka to the file.
-        let _ = file.set_permissions(Permissions::from_mode(folder.mode() & 0o666));
-        let _ =
-            fchown(&file, Some(folder.uid()), Some(folder.gid())).or_else(|_| fchown(&file, None, Some(folder.gid())));
-        Ok(file)
-    }
-
-    fn write_offsets(&self, name: &str, offsets: &Offsets) -> Result<(), RecordsError> {
-        self.write(
-            name,
-            &checkpoint_text(
-                offsets.iter().map(|((topic, partition), offset)| format!("{topic} {partition} {offset}")),
-            ),
-        )
-    }
-
-    fn write(&self, name: &str, text: &str) -> Result<(), RecordsError> {
-        let mut file = self.create(name)?;
-        file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(at(&self.path))
-    }
 }
 
 /// Writes one partition's batches.

@@ -1,13 +1,15 @@
 //! Changes Ottla's batches so that the Kafka which wrote the folder can go on with them.
 //!
-//! Kafka's controller has not heard of Ottla's leader epochs, and goes on with lower ones. So none of them may stay:
+//! If Kafka does not get Ottla's metadata, its controller goes on with lower leader epochs. Then none of Ottla's may stay:
 //! a partition would refuse its transaction coordinator, and a consumer would wait for newer metadata for ever.
 //! And older versions of Kafka load no group from a partition with a record that they cannot read.
 
 use bytes::{Bytes, BytesMut};
+use serde::{Deserialize, Serialize};
 use std::fs;
 use std::path::Path;
 
+use super::back::Layout;
 use super::survey::KafkaLog;
 use super::{RecordsError, if_there};
 use crate::config::meta_properties;
@@ -29,8 +31,8 @@ use crate::{share, transaction};
 const OFFSET_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
 
 /// What Kafka surely reads. A folder does not name Kafka's version, but `meta.properties` has grown twice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Dialect {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Dialect {
     Before2_4,
     Before3_7,
     /// It skips kinds of records that it does not know.
@@ -38,7 +40,7 @@ pub(super) enum Dialect {
 }
 
 impl Dialect {
-    pub(super) fn of(log_dir: &Path) -> Result<Self, RecordsError> {
+    pub fn of(log_dir: &Path) -> Result<Self, RecordsError> {
         let text = if_there(&log_dir.join(meta_properties::FILE), fs::read_to_string)?.unwrap_or_default();
         let has = |key: &str| text.lines().any(|line| line.starts_with(key));
         Ok(match (has("directory.id"), has("cluster.id")) {
@@ -51,8 +53,11 @@ impl Dialect {
 
 pub(super) struct Translator<'a> {
     pub dialect: Dialect,
-    pub log: &'a KafkaLog,
-    /// Kafka's last one.
+    pub layout: &'a Layout,
+    pub topic: &'a str,
+    /// `None` if Kafka has no folder of the partition here.
+    pub log: Option<&'a KafkaLog>,
+    /// The last one before the swap.
     pub leader_epoch: LeaderEpoch,
     pub now_ms: i64,
 }
@@ -64,12 +69,15 @@ impl Translator<'_> {
         if header.leader_epoch <= self.leader_epoch {
             return Ok(batch.bytes.into());
         }
-        if is_internal(&self.log.topic) && !header.attributes.is_control() && header.record_count > 0 {
+        if is_internal(self.topic) && !header.attributes.is_control() && header.record_count > 0 {
             return self.coordinator_batch(batch);
+        }
+        if self.layout.has_our_metadata {
+            return Ok(batch.bytes.into());
         }
         let mut bytes = match EndMarker::parse(batch) {
             Some(marker) => {
-                let known = self.log.recovered.producers.entries.get(&marker.producer_id);
+                let known = self.log.and_then(|log| log.recovered.producers.entries.get(&marker.producer_id));
                 let coordinator_epoch = known.map_or(0, |known| known.coordinator_epoch.max(0));
                 EndMarker { coordinator_epoch, ..marker }.encode(header.max_timestamp_ms)?
             }
@@ -81,9 +89,10 @@ impl Translator<'_> {
 
     fn coordinator_batch(&self, batch: &BatchView<'_>) -> Result<BytesMut, BatchError> {
         let header = &batch.header;
+        let epoch = if self.layout.has_our_metadata { header.leader_epoch } else { self.leader_epoch };
         let mut builder = BatchBuilder::default()
             .base_offset(header.base_offset)
-            .leader_epoch(self.leader_epoch)
+            .leader_epoch(epoch)
             .producer(header.producer_id, header.producer_epoch, header.base_sequence)
             .transactional(header.attributes.is_transactional());
         let (mut records, mut next_offset) =
@@ -99,19 +108,25 @@ impl Translator<'_> {
         }
         let mut bytes = if builder.is_empty() { BytesMut::new() } else { builder.build()? };
         if next_offset <= header.last_offset() {
-            bytes.extend_from_slice(&empty_batch(next_offset, header.last_offset(), self.leader_epoch));
+            bytes.extend_from_slice(&empty_batch(next_offset, header.last_offset(), epoch));
         }
         Ok(bytes)
     }
 
     fn knows(&self, key: &[u8]) -> bool {
-        self.dialect == Dialect::Current
-            || self.log.topic != GROUP_METADATA_TOPIC
-            || !matches!(parse_key(key), Ok(Key::Other(_)))
+        if self.topic != GROUP_METADATA_TOPIC {
+            return true;
+        }
+        match parse_key(key) {
+            Ok(Key::Other(_)) => self.dialect == Dialect::Current,
+            // The group would skip records when somebody creates this partition in Kafka.
+            Ok(Key::Offset { topic, partition, .. }) => !self.layout.unknown.contains(&(topic.to_owned(), partition)),
+            Ok(Key::Group { .. }) | Err(_) => true,
+        }
     }
 
     fn value(&self, key: &[u8], value: &[u8]) -> Result<Bytes, FormatError> {
-        let changed = match self.log.topic.as_str() {
+        let changed = match self.topic {
             GROUP_METADATA_TOPIC => match parse_key(key)? {
                 Key::Offset { .. } => Some(self.offset_value(&parse_offset(value)?)),
                 Key::Group { .. } if self.dialect == Dialect::Before2_4 => Some(old_group_value(&parse_group(value)?)),

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::import::{ORIGINS, Origin};
-use super::install::STAGE;
+use super::install::{OTHER_STAGE, STAGE};
 use super::listing::{is_leftover, names, partition_of};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use super::{RecordsError, if_there, parent, read_note, sync_names};
@@ -22,6 +22,7 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
         if_there(&log_dir.join(name), fs::remove_file)?;
     }
     if_there(&store.path().join(STAGE), fs::remove_dir_all)?;
+    if_there(&store.path().join(OTHER_STAGE), fs::remove_dir_all)?;
     sync_names(log_dir)?;
     if_there(&note, fs::remove_file).map(drop)
 }

@@ -4,13 +4,17 @@
 
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::listing::names;
+use super::stage::Ownership;
 use super::{RecordsError, at, if_there, parent, read_note, sync_names};
 
 /// A folder in the store's folder. It has the new files under the paths that they get in the log directory.
 pub(super) const STAGE: &str = "back";
+/// The same for [`super::OtherFiles`].
+pub(super) const OTHER_STAGE: &str = "back-metadata";
 /// A file in [`STAGE`], with all [`Removal`]s.
 pub(super) const PLAN: &str = "plan";
 /// A folder beside [`STAGE`]. It keeps the files that Kafka loses, until people remove the store's folder.
@@ -27,7 +31,12 @@ pub(super) struct Removal {
 
 /// Call this after [`super::give_back`]. The store cannot be used afterwards: it may have borrowed what goes.
 pub fn install(store_dir: &Path) -> Result<(), RecordsError> {
-    let (stage, log_dir) = (store_dir.join(STAGE), parent(store_dir));
+    [STAGE, OTHER_STAGE].into_iter().try_for_each(|stage| install_stage(store_dir, stage))
+}
+
+fn install_stage(store_dir: &Path, name: &str) -> Result<(), RecordsError> {
+    let stage = store_dir.join(name);
+    let log_dir = parent(store_dir);
     if if_there(&stage, fs::metadata)?.is_none() {
         return Ok(());
     }
@@ -35,7 +44,9 @@ pub fn install(store_dir: &Path) -> Result<(), RecordsError> {
         let (kept, folder) = (store_dir.join(REPLACED).join(&folder), log_dir.join(&folder));
         fs::create_dir_all(store_dir.join(REPLACED)).and_then(|()| fs::create_dir_all(&kept)).map_err(at(&kept))?;
         for name in files {
-            if_there(&folder.join(&name), |path| fs::rename(path, kept.join(&name)))?;
+            if if_there(&folder.join(&name), fs::symlink_metadata)?.is_some() {
+                move_one(&folder.join(&name), &kept.join(&name))?;
+            }
         }
         if let Some((name, length_bytes)) = cut {
             let path = folder.join(name);
@@ -53,11 +64,26 @@ pub fn install(store_dir: &Path) -> Result<(), RecordsError> {
 fn move_files(from: &Path, to: &Path) -> Result<(), RecordsError> {
     for name in names(from)? {
         let (from, to) = (from.join(&name), to.join(&name));
-        match from.is_dir() {
+        match from.is_dir() && to.exists() {
             true => move_files(&from, &to)?,
-            false => fs::rename(from, &to).map_err(at(&to))?,
+            false => move_one(&from, &to)?,
         }
     }
     sync_names(to)?;
     fs::remove_dir(from).map_err(at(from))
+}
+
+/// A partition's folder can be a link to another disk. Then its files are copied.
+fn move_one(from: &Path, to: &Path) -> Result<(), RecordsError> {
+    match fs::rename(from, to) {
+        Err(error) if error.kind() == ErrorKind::CrossesDevices => {}
+        renamed => return renamed.map_err(at(to)),
+    }
+
+    // A repetition overwrites half a copy, and until then the barrier keeps Kafka away from it.
+    let mut copy = File::create(to).map_err(at(to))?;
+    Ownership::of(from)?.give(&copy);
+    io::copy(&mut File::open(from).map_err(at(from))?, &mut copy).and_then(|_| copy.sync_all()).map_err(at(to))?;
+    sync_names(parent(to))?;
+    fs::remove_file(from).map_err(at(from))
 }

@@ -18,15 +18,18 @@ mod listing;
 mod producers;
 mod recovery;
 mod side_files;
+mod stage;
 mod survey;
 #[cfg(test)]
 mod tests;
 mod walk;
 
-pub use back::{GivenBack, Inherited, give_back, inherited};
+pub use back::{Expected, GivenBack, Layout, give_back, local_starts};
+pub use dialect::Dialect;
 pub use finish::finish;
 pub use import::{Target, import};
 pub use install::install;
+pub use stage::OtherFiles;
 pub use survey::{KafkaLog, Survey, survey};
 
 use serde::Serialize;

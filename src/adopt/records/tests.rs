@@ -110,7 +110,7 @@ impl Volume {
 
     /// Returns the content of all segments.
     fn go_back(&self, store: Arc<dyn RecordStore>) -> Vec<u8> {
-        (0..2).for_each(|_| drop(give_back(std::slice::from_ref(&store), 0, &|_, _| ()).unwrap()));
+        (0..2).for_each(|_| drop(give_back(std::slice::from_ref(&store), &Layout::default(), 0, &|_, _| ()).unwrap()));
         (0..2).for_each(|_| install(store.path()).unwrap());
         let segments = names(&self.path("t-0")).unwrap().into_iter().filter(|name| name.ends_with(".log"));
         segments.flat_map(|name| fs::read(self.path("t-0").join(name)).unwrap()).collect()
@@ -273,7 +273,7 @@ fn kafka_never_loses_committed_records_to_a_truncation() {
     let volume = Volume::with(&files);
     let store = volume.adopt();
     write(&*store, Write::Truncate { local_id: LocalId(0), end_offset: 17, state: Vec::new() });
-    let error = give_back(&[store], 0, &|_, _| ()).unwrap_err();
+    let error = give_back(&[store], &Layout::default(), 0, &|_, _| ()).unwrap_err();
     assert!(error.to_string().contains("committed records from offset 17"), "{error}");
 }
 

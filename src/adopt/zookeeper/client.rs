@@ -1,4 +1,4 @@
-//! A client of ZooKeeper, without a login and without TLS. It copies Kafka's nodes, and writes those by which brokers meet.
+//! A client of ZooKeeper, without a login and without TLS. Adoptions, meetings and the way back use it.
 
 use bytes::BufMut;
 use std::io::{self, BufReader, Read, Write};
@@ -14,7 +14,7 @@ const DEFAULT_PORT: u16 = 2181;
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
 const ANSWER_LIMIT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(250);
-const SESSION_MS: i32 = 30_000;
+pub(super) const SESSION_MS: i32 = 30_000;
 
 const MAX_ANSWER_BYTES: u32 = 64 * 1024 * 1024;
 const MAX_TREE_BYTES: usize = 1024 * 1024 * 1024;
@@ -23,6 +23,7 @@ const MAX_TREE_BYTES: usize = 1024 * 1024 * 1024;
 const NODES_AT_ONCE: usize = 32;
 
 pub(super) const CREATE: i32 = 1;
+const DELETE: i32 = 2;
 pub(super) const GET_DATA: i32 = 4;
 pub(super) const SET_DATA: i32 = 5;
 pub(super) const GET_CHILDREN: i32 = 8;
@@ -109,6 +110,12 @@ impl Session {
     }
 
     fn copy(mut self, chroot: &str) -> Result<Tree, Fault> {
+        let tree = self.tree(chroot)?;
+        self.close();
+        Ok(tree)
+    }
+
+    pub(super) fn tree(&mut self, chroot: &str) -> Result<Tree, Fault> {
         let (mut tree, mut size_bytes) = (Tree::default(), 0);
         let mut wanted: Vec<String> = ROOTS.iter().map(|root| (*root).to_owned()).collect();
         while !wanted.is_empty() {
@@ -131,7 +138,6 @@ impl Session {
                 tree.nodes.insert(path, super::bytes(&mut Reader::new(&data[..], false))?.to_vec());
             }
         }
-        self.close();
         Ok(Tree { zxid: self.zxid, ..tree })
     }
 
@@ -181,13 +187,27 @@ impl Session {
         }
     }
 
+    /// Does nothing if there is no such node.
+    pub fn delete(&mut self, path: &str) -> io::Result<()> {
+        match self.call(DELETE, path, &ANY_VERSION.to_be_bytes())? {
+            0 | NO_NODE => Ok(()),
+            code => Err(io::Error::other(format!("it refuses to delete {path}, with the error {code}"))),
+        }
+    }
+
     /// Returns ZooKeeper's error code.
     fn change(&mut self, operation: i32, path: &str, data: &[u8], options: &[u8]) -> io::Result<i32> {
+        let mut rest = Vec::new();
+        put_bytes(&mut rest, data);
+        rest.put_slice(options);
+        self.call(operation, path, &rest)
+    }
+
+    fn call(&mut self, operation: i32, path: &str, rest: &[u8]) -> io::Result<i32> {
         self.asked += 1;
         let mut request = [self.asked, operation].map(i32::to_be_bytes).concat();
         put_bytes(&mut request, path.as_bytes());
-        put_bytes(&mut request, data);
-        request.put_slice(options);
+        request.put_slice(rest);
         self.send(&request)?;
 
         let answer = self.receive()?;

@@ -4,6 +4,7 @@ pub(super) mod client;
 pub mod files;
 mod nodes;
 pub mod stand_in;
+pub(super) mod write;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -21,12 +21,12 @@ use crate::some_of;
 use crate::types::id::uuid_from_text;
 
 const CLUSTER_ID: &str = "/cluster/id";
-const TOPICS: &str = "/brokers/topics";
-const DELETED: &str = "/admin/delete_topics";
-const CONFIGS: &str = "/config";
-const LITERAL_ACLS: &str = "/kafka-acl";
-const PREFIXED_ACLS: &str = "/kafka-acl-extended/prefixed";
-const TOKENS: &str = "/delegation_token/tokens";
+pub(super) const TOPICS: &str = "/brokers/topics";
+pub(super) const DELETED: &str = "/admin/delete_topics";
+pub(super) const CONFIGS: &str = "/config";
+pub(super) const LITERAL_ACLS: &str = "/kafka-acl";
+pub(super) const PREFIXED_ACLS: &str = "/kafka-acl-extended/prefixed";
+pub(super) const TOKENS: &str = "/delegation_token/tokens";
 const PRODUCER_IDS: &str = "/latest_producer_id_block";
 const MIGRATION: &str = "/migration";
 const CONSUMERS: &str = "/consumers";
@@ -35,7 +35,7 @@ const CONSUMERS: &str = "/consumers";
 pub(super) const ROOTS: &[&str] =
     &[CLUSTER_ID, TOPICS, DELETED, CONFIGS, LITERAL_ACLS, PREFIXED_ACLS, TOKENS, PRODUCER_IDS, MIGRATION, CONSUMERS];
 
-const DEFAULT: &str = "<default>";
+pub(super) const DEFAULT: &str = "<default>";
 
 #[derive(Deserialize)]
 struct TopicNode {

@@ -4,26 +4,32 @@ use clap::{ArgGroup, Args, ValueEnum};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::{FAILED, Overrides, print, refused, settings_of};
+use super::{FAILED, Overrides, file_owner, print, refused, settings_of};
 use crate::adopt::{self, AdoptError, back, finish, histories};
-use crate::config::{BrokerConfig, ConfigError, Settings};
+use crate::config::kafka_folder::ZOOKEEPER_CONNECT;
+use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
+
+/// What the steps after the swap take from the broker's configuration, besides the store's keys and ZooKeeper's address.
+const NEEDED_KEYS: [&str; 5] =
+    ["log.dirs", "log.dir", "metadata.log.dir", "min.insync.replicas", "ottla.adopt.zookeeper.dirs"];
 
 #[derive(Args, Debug)]
-#[command(group(ArgGroup::new("step").required(true)))]
+#[command(group(ArgGroup::new("step").required(true).multiple(true)))]
 pub(super) struct Adopt {
     /// Say what a start would take over, and what is in its way. Changes nothing. Kafka may run.
+    /// With --back: say what Kafka would get and lose. Ottla may run.
     #[arg(long, group = "step")]
     check: bool,
-    /// Give Kafka the records and offsets that were written since the swap. Stop Ottla first.
+    /// Give Kafka the records, offsets and metadata that Ottla has now. Stop the clients and Ottla first.
     #[arg(long, group = "step")]
     back: bool,
     /// End the way back, so that the space of adopted records can be freed. Ottla may run.
-    #[arg(long, group = "step")]
+    #[arg(long, group = "step", conflicts_with_all = ["check", "back", "keep"])]
     finish: bool,
     /// Choose whose history counts, after both brokers have run.
-    #[arg(long, group = "step", value_name = "BROKER")]
+    #[arg(long, group = "step", value_name = "BROKER", conflicts_with_all = ["check", "back"])]
     keep: Option<History>,
-    /// Go on without a log directory that is lost for good, or go back although features were raised or records are missing.
+    /// Go on without a log directory that is lost for good, or go back although Kafka loses something.
     #[arg(long, conflicts_with = "check")]
     force: bool,
     /// All log directories of the broker. Default: those in the configuration.
@@ -53,6 +59,12 @@ impl Adopt {
             Ok(config) => config,
             Err(error) => return refused(error),
         };
+        let homes = [config.log_dirs(), vec![config.metadata_log_dir()]].concat();
+        if !self.rehearses_start()
+            && let Err(why) = file_owner::follow(&homes)
+        {
+            return refused(why);
+        }
         match self.step(&config) {
             Ok((lines, works)) => {
                 let printed = print(&(lines.join("\n") + "\n"));
@@ -66,10 +78,15 @@ impl Adopt {
         }
     }
 
+    fn rehearses_start(&self) -> bool {
+        self.check && !self.back
+    }
+
     fn step(&self, config: &BrokerConfig) -> Result<(Vec<String>, bool), AdoptError> {
         let lines = match self.keep {
             Some(History::Kafka) => histories::keep_kafka(config, self.force),
             Some(History::Ottla) => histories::keep_ottla(config, self.force),
+            None if self.back && self.check => return back::check(config),
             None if self.back => back::run(config, self.force, say),
             None if self.finish => finish::run(config, self.force),
             None => return adopt::check(config, self.config.is_some() || self.folders.is_empty(), say),
@@ -83,16 +100,19 @@ impl Adopt {
             overrides.push(format!("log.dirs={}", self.folders.join(",")));
         }
         let mut given = settings_of(self.config.clone(), environment, &overrides)?;
-        if self.check {
+        if self.rehearses_start() {
             return BrokerConfig::new(given);
         }
         // The way back must also work with a configuration that Ottla refuses.
         given.resolve()?;
         let mut needed = Settings::default();
         for (key, value, origin) in given.entries() {
-            if ["log.dirs", "log.dir", "metadata.log.dir"].contains(&key) || key.starts_with("ottla.store.") {
+            if NEEDED_KEYS.contains(&key) || key.starts_with("ottla.store.") {
                 needed.set(key, value, origin);
             }
+        }
+        if let Some(connect) = given.zookeeper_connect() {
+            needed.set(ZOOKEEPER_CONNECT, connect, Origin::Ottla);
         }
         BrokerConfig::new(needed)
     }

@@ -1,4 +1,4 @@
-//! Makes sure that the files which `ottla store` creates belong to the broker's user, also under `sudo`.
+//! Makes sure that the files of `ottla store` and `ottla adopt` belong to the broker's user, also under `sudo`.
 //!
 //! Root changes only the owner of its new files, and keeps its rights: the way to a container's volume, or the place of
 //! a backup, is often closed to the broker's user. A `chown` at the end would not happen after Ctrl-C.

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{NodeError, last_run};
+use crate::adopt::back::{Ancestry, Witness};
 use crate::adopt::meeting::{self, Met, Presence};
 use crate::adopt::{self, AdoptError, Adopted};
 use crate::api::Broker;
-use crate::cluster::MetadataImage;
+use crate::cluster::{Decision, MetadataImage};
 use crate::config::BrokerConfig;
-use crate::replica::ReplicaManager;
 
-/// How often a node looks whether somebody has run `ottla adopt --finish`.
+/// How often a node looks whether somebody has run `ottla adopt --finish` or `--back --check`.
 const LOOK: Duration = Duration::from_millis(500);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(30);
 
@@ -77,16 +77,63 @@ pub(super) async fn joined(adopted: &Arc<Adopted>, broker: &Broker) -> Result<()
     blocking(move || adopted.joined(&image, &config)).await
 }
 
-/// Ends when no folder has a way back any more.
-pub(super) async fn finish_when_asked(folders: Vec<adopt::Folder>, replicas: Arc<ReplicaManager>) {
-    if folders.is_empty() {
-        return;
+/// `None` if this node has nothing to do with an adoption.
+pub(super) fn witness(adopted: &Adopted, broker: &Broker) -> Option<Arc<Witness>> {
+    let may_go_back = !adopted.folders.is_empty() || Ancestry::is_in(&broker.cluster.image());
+    may_go_back
+        .then(|| Arc::new(Witness::new(&broker.config(), Arc::clone(&broker.cluster), Arc::clone(&broker.replicas))))
+}
+
+/// Serves `ottla adopt` until the adoption is finished.
+pub(super) async fn keep_way_back(folders: Vec<adopt::Folder>, broker: Arc<Broker>, witness: Arc<Witness>) {
+    tokio::select! {
+        () = follow_metadata(&broker, &witness) => {}
+        () = answer_commands(&folders, &broker, &witness) => {}
     }
+
+    // Nodes without Kafka's files learn it from the metadata. The quorum's leader tells them.
+    while Ancestry::is_in(&broker.cluster.image()) {
+        if broker.cluster.propose(|_| Decision { records: vec![Ancestry::removal()], reply: () }).await.is_err() {
+            tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
+        }
+    }
+}
+
+/// Never ends.
+async fn follow_metadata(broker: &Broker, witness: &Witness) {
+    let (mut image, mut subscription) = broker.cluster.subscribe();
     loop {
-        let (folders, stores) = (folders.clone(), replicas.stores().to_vec());
-        match blocking(move || adopt::finish::carry_out(&folders, &stores)).await {
-            Ok(true) => return,
-            Ok(false) => tokio::time::sleep(LOOK).await,
+        subscription.acknowledge(image.offset());
+        let next = subscription.next().await;
+        witness.follow(&image, &next.image, &next.delta);
+        image = next.image;
+    }
+}
+
+async fn answer_commands(folders: &[adopt::Folder], broker: &Arc<Broker>, witness: &Arc<Witness>) {
+    let mut has_warned = false;
+    loop {
+        let folders = folders.to_vec();
+        let broker = Arc::clone(broker);
+        let witness = Arc::clone(witness);
+        let looked = blocking(move || {
+            let is_finished = match folders.is_empty() {
+                true => !Ancestry::is_in(&broker.cluster.image()),
+                false => adopt::finish::carry_out(&folders, broker.replicas.stores())?,
+            };
+            Ok((is_finished, if is_finished { witness.end() } else { witness.look() }))
+        });
+
+        match looked.await {
+            Ok((true, _)) => return,
+            Ok((false, noted)) => {
+                // This must not delay `--finish`, which is a way out of a full disk.
+                if !has_warned && let Err(error) = &noted {
+                    tracing::warn!(%error, "cannot note the metadata for `ottla adopt --back`");
+                }
+                has_warned = noted.is_err();
+                tokio::time::sleep(LOOK).await;
+            }
             Err(error) => {
                 tracing::error!(%error, "cannot finish the adoption; trying again soon");
                 tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
@@ -96,11 +143,11 @@ pub(super) async fn finish_when_asked(folders: Vec<adopt::Folder>, replicas: Arc
 }
 
 /// Lets Kafka in again. `serving` is from before the node began to stop.
-pub(super) async fn stopped(adopted: Arc<Adopted>, broker: &Broker, serving: Arc<MetadataImage>) {
-    let (node_id, last) = (broker.id, broker.cluster.image());
-    if !adopted.folders.is_empty()
-        && let Err(error) = blocking(move || adopted.stopped(node_id, &serving, &last)).await
+pub(super) async fn stopped(adopted: Arc<Adopted>, witness: Option<Arc<Witness>>, serving: Arc<MetadataImage>) {
+    if let Some(witness) = witness
+        && let Err(error) = blocking(move || witness.stopped(&serving)).await
     {
-        tracing::warn!(%error, "cannot note which replicas were in sync; `ottla adopt --back` may need --force");
+        tracing::warn!(%error, "cannot note the metadata; `ottla adopt --back` may need --force");
     }
+    drop(adopted);
 }

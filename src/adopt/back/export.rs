@@ -1,0 +1,179 @@
+//! Ottla's metadata in the form that Kafka gets. Nothing here touches a disk.
+
+use super::ancestry::{Ancestry, Keeper, MIN_IN_SYNC};
+use crate::cluster::decide::features::METADATA_VERSION;
+use crate::cluster::metadata::record::Replicas;
+use crate::cluster::{ConfigResource, MetadataImage, PartitionState, ResourceKind};
+use crate::config::dynamic::key_of;
+use crate::config::key::ConfigKey;
+use crate::metadata::{Metadata, Partition, Topic, no_credentials};
+use crate::records::Dialect;
+use crate::security::acl::{Acl, Operation, PatternType, ResourceType};
+use crate::security::delegation_token::DelegationToken;
+use crate::types::{BrokerId, TopicIdPartition};
+use crate::{settings, some_of};
+
+/// The nodes that stopped later have seen more elections than this one. Kafka's epochs must be above theirs, too.
+const EPOCH_MARGIN: i32 = 100;
+
+/// The levels of `metadata.version` from which KRaft has these: Kafka 3.5, 3.6, 3.7, 4.0 and 4.1.
+const USERS_SINCE: i16 = 11;
+const TOKENS_SINCE: i16 = 14;
+const CLIENT_METRICS_SINCE: i16 = 15;
+const GROUP_CONFIGS_SINCE: i16 = 22;
+const TWO_PHASE_COMMIT_SINCE: i16 = 26;
+
+pub(super) fn of_image(image: &MetadataImage) -> Metadata {
+    let mut metadata = Metadata { next_producer_id: image.next_producer_id(), ..Metadata::default() };
+    for topic in image.topics() {
+        let partitions = (0..).zip(topic.partitions.iter().map(partition)).collect();
+        metadata.topics.insert(topic.name.to_string(), Topic { id: topic.id, partitions });
+    }
+
+    for (resource, configs) in image.config_resources() {
+        // Ottla keeps notes under names that no topic has.
+        if resource.kind != ResourceKind::Topic || image.topic(&resource.name).is_some() {
+            let pairs = configs.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+            metadata.configs.insert(resource.clone(), pairs.collect());
+        }
+    }
+    for (entity, quotas) in image.quotas() {
+        metadata.quotas.extend(quotas.iter().map(|(key, value)| ((entity.clone(), *key), value.0)));
+    }
+
+    for ((user, hash), credential) in image.scram_credentials() {
+        metadata.users.insert((user.to_string(), *hash), (**credential).clone());
+    }
+    for token in image.delegation_tokens() {
+        let token = DelegationToken { credentials: no_credentials(), ..(**token).clone() };
+        metadata.tokens.insert(token.id.to_string(), token);
+    }
+    metadata.acls = image.acls().iter().cloned().collect();
+    metadata
+}
+
+/// The leader comes first in its ISR.
+fn partition(state: &PartitionState) -> Partition {
+    let mut isr = state.isr.clone();
+    isr.sort_by_key(|id| *id != state.leader);
+    let rare = state.rare.as_deref().cloned().unwrap_or_default();
+    Partition { replicas: state.replicas.clone(), isr, rare, leader_epoch: state.leader_epoch }
+}
+
+/// Leaves one replica in each ISR, as Kafka's own clean stop does. The others join when they have compared their logs.
+///
+/// This node comes first if it is in sync: only of this node is it sure that it has gone back.
+pub(super) fn choose_leaders(metadata: &mut Metadata, node_id: BrokerId, is_here: impl Fn(&TopicIdPartition) -> bool) {
+    for topic in metadata.topics.values_mut() {
+        for (index, partition) in &mut topic.partitions {
+            let is_here = is_here(&TopicIdPartition { topic_id: topic.id, partition: *index });
+            let candidates = partition.candidates();
+            let preferred = candidates.iter().find(|id| (**id == node_id) == is_here);
+            let leader = preferred.or(candidates.first()).or(partition.replicas.first()).copied();
+
+            partition.isr = Replicas::from_iter(leader);
+            partition.leader_epoch = partition.leader_epoch.saturating_add(EPOCH_MARGIN);
+        }
+    }
+}
+
+/// Takes out what this Kafka cannot store, and returns sentences about it. `kafkas` is what it has now.
+pub(super) fn fit(ours: &mut Metadata, kafkas: &Metadata, ancestry: &Ancestry) -> Vec<String> {
+    ours.features = ancestry.features.clone();
+    let level = ancestry.features.get(METADATA_VERSION).copied();
+    let uses_zookeeper = !matches!(ancestry.keeper, Keeper::KRaft(_));
+    let mut left_out = fit_settings(ours, kafkas, ancestry, uses_zookeeper);
+
+    if level.is_some_and(|level| level < USERS_SINCE) {
+        left_out.extend(std::mem::take(&mut ours.users).into_keys().map(|(user, _)| format!("the SCRAM user {user}")));
+    }
+    if level.is_some_and(|level| level < TOKENS_SINCE) {
+        left_out.extend(std::mem::take(&mut ours.tokens).into_keys().map(|id| format!("the delegation token {id}")));
+    }
+
+    // Kafka does not start with an ACL that it cannot read. It has no request for these operations anyway.
+    let knows_users = !uses_zookeeper || ancestry.dialect == Dialect::Current;
+    let is_known = |acl: &Acl| match acl.operation {
+        Operation::TwoPhaseCommit => level >= Some(TWO_PHASE_COMMIT_SINCE),
+        Operation::CreateTokens | Operation::DescribeTokens => knows_users,
+        _ => knows_users || acl.resource_type != ResourceType::User,
+    };
+    ours.acls.retain(|acl| {
+        let stays = is_known(acl) || kafkas.acls.contains(acl);
+        left_out.extend((!stays).then(|| format!("the ACL `{acl}`")));
+        stays
+    });
+
+    let mut notes = Vec::new();
+    if !left_out.is_empty() {
+        notes.push(format!("this Kafka cannot take {}", left_out.join(", ")));
+    }
+    let prefixed = some_of(ours.acls.difference(&kafkas.acls).filter(|acl| acl.pattern_type == PatternType::Prefixed));
+    if ancestry.dialect == Dialect::Before2_4 && !prefixed.is_empty() {
+        notes.push(format!("Kafka before 2.0 ignores prefixed ACLs, also those that deny: {prefixed}"));
+    }
+    notes
+}
+
+/// Applies the changes since the swap to Kafka's settings. So Kafka keeps those that the adoption has left out.
+fn fit_settings(ours: &mut Metadata, kafkas: &Metadata, ancestry: &Ancestry, uses_zookeeper: bool) -> Vec<String> {
+    let mut adopted = kafkas.clone();
+    settings::translate(&mut adopted, BrokerId::default(), uses_zookeeper);
+
+    let topic_id = |metadata: &Metadata, name: &str| metadata.topics.get(name).map(|topic| topic.id);
+    let survives = |resource: &ConfigResource| {
+        let id = topic_id(ours, &resource.name);
+        resource.kind != ResourceKind::Topic || (id.is_some() && id == topic_id(kafkas, &resource.name))
+    };
+    let mut merged = kafkas.configs.clone();
+    merged.retain(|resource, _| survives(resource));
+    adopted.configs.retain(|resource, _| survives(resource));
+
+    for (resource, configs) in &mut merged {
+        configs.retain(|key, _| setting(ours, resource, key).is_some() || setting(&adopted, resource, key).is_none());
+    }
+
+    let mut left_out = Vec::new();
+    for (resource, configs) in &ours.configs {
+        for (key, value) in configs {
+            let earlier = setting(&adopted, resource, key);
+            let is_default = *resource == ConfigResource::all_brokers() && key == MIN_IN_SYNC;
+            let is_by_ottla = is_default && earlier.is_none() && ancestry.static_min_in_sync.as_ref() == Some(value);
+            if earlier == Some(value) || is_by_ottla {
+                continue;
+            }
+
+            if can_store(resource.kind, key, ancestry, uses_zookeeper) {
+                merged.entry(resource.clone()).or_default().insert(key.clone(), value.clone());
+            } else {
+                left_out.push(format!("{key} of {}", owner(resource)));
+            }
+        }
+    }
+    ours.configs = merged;
+    left_out
+}
+
+fn can_store(kind: ResourceKind, key: &str, ancestry: &Ancestry, uses_zookeeper: bool) -> bool {
+    let level = ancestry.features.get(METADATA_VERSION).copied();
+    match kind {
+        _ if key.starts_with("ottla.") => false,
+        // Kafka does not start with a tiered topic unless it has tiered storage of its own.
+        ResourceKind::Topic => !key.starts_with("remote."),
+        // ZooKeeper has passwords only in encrypted form.
+        ResourceKind::Broker => !(uses_zookeeper && key_of(key).is_some_and(ConfigKey::is_sensitive)),
+        ResourceKind::ClientMetrics => level >= Some(CLIENT_METRICS_SINCE),
+        ResourceKind::Group => level >= Some(GROUP_CONFIGS_SINCE),
+    }
+}
+
+pub(super) fn setting<'a>(metadata: &'a Metadata, resource: &ConfigResource, key: &str) -> Option<&'a String> {
+    metadata.configs.get(resource)?.get(key)
+}
+
+pub(super) fn owner(resource: &ConfigResource) -> String {
+    match &*resource.name {
+        "" => "all brokers".to_owned(),
+        name => format!("{} {name}", format!("{:?}", resource.kind).to_lowercase()),
+    }
+}

@@ -1,0 +1,249 @@
+//! What Kafka would get from this node, and what it would lose. Making a plan changes nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::ancestry::{Ancestry, Keeper};
+use super::view::{LocalStarts, View};
+use super::{Node, changes, export};
+use crate::cluster::decide::features::METADATA_VERSION;
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::{Delta, MetadataImage};
+use crate::config::BrokerConfig;
+use crate::folder::states;
+use crate::metadata::{Metadata, Partition};
+use crate::records::{Expected, Layout};
+use crate::types::{BrokerId, TopicIdPartition};
+use crate::zookeeper::write::Ensemble;
+use crate::{AdoptError, failed, kraft, refuse, zookeeper};
+
+const REACH_ZOOKEEPER: &str = "Let Kafka's ZooKeeper run, with its own image, where this command reaches it. Then run `ottla adopt --back --override zookeeper.connect=HOST:PORT` with the same arguments. That also works if other nodes have gone back already";
+
+/// How the metadata get to Kafka.
+pub(super) enum Route {
+    /// The files of a new metadata log.
+    KRaft(Vec<(String, Vec<u8>)>),
+    ZooKeeper(Ensemble),
+    /// They do not, for this reason. Kafka goes on with those from the swap.
+    Closed(String),
+}
+
+pub(super) struct Plan {
+    pub ancestry: Ancestry,
+    pub image: Arc<MetadataImage>,
+    pub route: Route,
+    pub metadata: Metadata,
+    pub layout: Layout,
+    /// The changes since the swap that Kafka gets.
+    pub carried: Vec<String>,
+    pub notes: Vec<String>,
+    /// Only `--force` passes them.
+    pub obstacles: Vec<String>,
+    /// They repeat in Kafka what it does not get.
+    pub commands: Vec<String>,
+}
+
+impl Plan {
+    pub(super) fn new(config: &BrokerConfig, node: &Node, view: &View, here: &LocalStarts) -> Result<Self, AdoptError> {
+        let image = Arc::clone(&view.image);
+        let Some(ancestry) = Ancestry::find(config, &node.adopted, &image)? else {
+            return refuse(super::NOT_ADOPTED);
+        };
+        let node_id = node.id()?;
+        let (mut route, kafkas) = find_route(config, node, &ancestry, &image)?;
+
+        let mut metadata = export::of_image(&image);
+        let notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
+        let mut obstacles = Vec::from_iter(raised_features(node, &ancestry, &image)?);
+        obstacles.extend(missing_replicas(&metadata, node_id, here));
+        obstacles.extend(records_in_bucket(&metadata, &image, here));
+
+        export::choose_leaders(&mut metadata, node_id, |id| here.contains_key(id));
+        if let (Route::KRaft(files), Keeper::KRaft(voters)) = (&mut route, &ancestry.keeper) {
+            *files = kraft::write::files(&metadata, &image, voters, node_id)?;
+        }
+
+        let layout = Layout {
+            dialect: Some(ancestry.dialect),
+            needs_topic_ids: matches!(route, Route::KRaft(_)),
+            ..Layout::default()
+        };
+        let mut plan = Self {
+            ancestry,
+            image,
+            route,
+            metadata,
+            layout,
+            carried: Vec::new(),
+            notes,
+            obstacles,
+            commands: Vec::new(),
+        };
+        match (&plan.route, kafkas) {
+            (Route::Closed(why), None) if node.adopted.is_empty() => {
+                return refuse(format!("this node has none of Kafka's files, and {why}. {REACH_ZOOKEEPER}"));
+            }
+            (Route::Closed(why), None) => {
+                let unknown = format!("it is unknown what Kafka would lose, because {why}. {REACH_ZOOKEEPER}");
+                plan.obstacles.push(unknown);
+            }
+            (Route::Closed(why), Some(kafkas)) => plan.keep_kafkas_metadata(why.clone(), &kafkas, view, node_id),
+            (_, kafkas) => plan.carry_metadata(kafkas.as_ref(), node_id),
+        }
+        Ok(plan)
+    }
+
+    fn carry_metadata(&mut self, kafkas: Option<&Metadata>, node_id: BrokerId) {
+        self.layout.has_our_metadata = true;
+        self.layout.expected = expected(&self.metadata, node_id).collect();
+        if let Some(kafkas) = kafkas {
+            self.carried = changes::between(kafkas, &self.metadata).into_iter().map(|change| change.what).collect();
+        }
+    }
+
+    fn keep_kafkas_metadata(&mut self, why: String, kafkas: &Metadata, view: &View, node_id: BrokerId) {
+        let known: BTreeSet<_> = partitions(kafkas).map(|(id, ..)| id).collect();
+        let unknown = partitions(&self.metadata).filter(|(id, ..)| !known.contains(id));
+        self.layout.unknown = unknown.map(|(id, topic, _)| (topic.to_owned(), id.partition)).collect();
+        self.layout.expected = expected(kafkas, node_id).collect();
+
+        let mut losses = outdated_leaders(kafkas, view);
+        for change in changes::between(kafkas, &self.metadata) {
+            let list = if change.is_vital { &mut losses } else { &mut self.notes };
+            list.push(format!("Kafka does not get {}", change.what));
+            self.commands.push(change.command);
+        }
+
+        let cause = format!("Kafka's metadata stay as they were at the swap, because {why}");
+        if losses.is_empty() {
+            self.notes.push(cause);
+            return;
+        }
+        let way_out = match self.ancestry.keeper {
+            Keeper::UnreadZooKeeper => "Copy the records that you need with MirrorMaker",
+            Keeper::ZooKeeper | Keeper::KRaft(_) => REACH_ZOOKEEPER,
+        };
+        self.obstacles.append(&mut losses);
+        self.obstacles.push(format!("{cause}. {way_out}"));
+    }
+}
+
+/// Also returns the metadata that Kafka has now, if this node can know them.
+fn find_route(
+    config: &BrokerConfig,
+    node: &Node,
+    ancestry: &Ancestry,
+    image: &MetadataImage,
+) -> Result<(Route, Option<Metadata>), AdoptError> {
+    const UNREAD: &str = "Ottla has adopted the topics without ZooKeeper's metadata";
+    let why = match ancestry.keeper {
+        Keeper::KRaft(_) => {
+            let has_log = node.adopted.iter().any(|folder| folder.path.join(kraft::LOG).exists());
+            return Ok((Route::KRaft(Vec::new()), has_log.then(|| kraft::find(&node.adopted)).transpose()?));
+        }
+        Keeper::UnreadZooKeeper => UNREAD.to_owned(),
+        Keeper::ZooKeeper => match Ensemble::reach(config, image.cluster_id()) {
+            Ok((ensemble, kafkas)) => {
+                // Without an ancestry, only this shows guessed metadata. They would remove all users and ACLs.
+                let is_closed = !kafkas.acls.is_empty() || !kafkas.users.is_empty();
+                let knew_that = states(&node.adopted)?.iter().any(|one| one.guards.has_acls || one.guards.has_users);
+                let is_single = image.brokers().count() <= 1;
+                if ancestry.adoption_id.is_some() || !is_single || !is_closed || knew_that {
+                    return Ok((Route::ZooKeeper(ensemble), Some(kafkas)));
+                }
+                UNREAD.to_owned()
+            }
+            Err(why) => why,
+        },
+    };
+    Ok((Route::Closed(why), at_the_swap(config, node, image)?))
+}
+
+fn at_the_swap(config: &BrokerConfig, node: &Node, image: &MetadataImage) -> Result<Option<Metadata>, AdoptError> {
+    if let Some(kept) = node.adopted.iter().find_map(|folder| folder.used_inheritance().transpose()).transpose()? {
+        let mut first = MetadataImage::default();
+        apply(&mut first, &kept.records, &mut Delta::default()).map_err(failed)?;
+        return Ok(Some(export::of_image(&first)));
+    }
+    if config.adopt_zookeeper_dirs.is_empty() {
+        return Ok(None);
+    }
+    Ok(zookeeper::find(config, Some(&**image.cluster_id()), &[], |_| ())?.map(|found| found.metadata))
+}
+
+fn partitions(metadata: &Metadata) -> impl Iterator<Item = (TopicIdPartition, &str, &Partition)> {
+    metadata.topics.iter().flat_map(|(name, topic)| {
+        topic.partitions.iter().map(move |(index, partition)| {
+            (TopicIdPartition { topic_id: topic.id, partition: *index }, name.as_str(), partition)
+        })
+    })
+}
+
+fn expected(metadata: &Metadata, node_id: BrokerId) -> impl Iterator<Item = (TopicIdPartition, Expected)> {
+    let own = partitions(metadata).filter(move |(.., partition)| partition.replicas.contains(&node_id));
+    own.map(|(id, topic, partition)| (id, Expected { topic: topic.to_owned(), leader_epoch: partition.leader_epoch }))
+}
+
+/// Kafka elects a replica that was in sync at the swap, and cuts all others to its length.
+fn outdated_leaders(kafkas: &Metadata, view: &View) -> Vec<String> {
+    let mut outdated = Vec::new();
+    for (id, topic, then) in partitions(kafkas) {
+        let Some(now) = view.image.partition(&id) else { continue };
+        let lacks_records = |one: &&BrokerId| !now.replicas.contains(*one) || view.behind.contains(&(id, **one));
+        let found = then.candidates().iter().filter(lacks_records);
+        outdated.extend(found.map(|broker| format!("{topic}-{} on broker {broker}", id.partition)));
+    }
+
+    let sentence = format!(
+        "Kafka may elect replicas that are behind or have moved away, and lose acknowledged records: {}",
+        outdated.join(", ")
+    );
+    if outdated.is_empty() { Vec::new() } else { vec![sentence] }
+}
+
+fn raised_features(node: &Node, ancestry: &Ancestry, image: &MetadataImage) -> Result<Option<String>, AdoptError> {
+    let levels = states(&node.adopted)?.pop().map(|state| state.levels).unwrap_or_else(|| {
+        let kafkas = Metadata { features: ancestry.features.clone(), ..Metadata::default() };
+        kafkas.levels().map(|(name, level)| (name.to_owned(), level)).collect()
+    });
+    let raised =
+        levels.iter().filter(|(name, level)| name != METADATA_VERSION && image.feature_level(name) > Some(*level));
+    let raised = crate::some_of(raised.map(|(name, _)| name));
+
+    Ok((!raised.is_empty()).then(|| {
+        format!(
+            "these features were raised since the swap: {raised}. Kafka may fail to load the groups and transactions that have used them"
+        )
+    }))
+}
+
+fn missing_replicas(ours: &Metadata, node_id: BrokerId, here: &LocalStarts) -> Option<String> {
+    let missing = partitions(ours).filter(|(id, _, one)| one.candidates().contains(&node_id) && !here.contains_key(id));
+    let missing: Vec<_> = missing.map(|(id, topic, _)| format!("{topic}-{}", id.partition)).collect();
+
+    (!missing.is_empty()).then(|| {
+        format!(
+            "this node counts as in sync, but its folders do not have {}. Name all of its log directories, or start Ottla and wait until all replicas are in sync",
+            missing.join(", ")
+        )
+    })
+}
+
+fn records_in_bucket(ours: &Metadata, image: &MetadataImage, here: &LocalStarts) -> Option<String> {
+    let tiered = image.archives().filter(|(_, archive)| archive.tiered().is_some());
+    let starts: LocalStarts = tiered.map(|(id, archive)| (*id, archive.start_offset)).collect();
+
+    let mut evicted = Vec::new();
+    for (id, topic, _) in partitions(ours) {
+        if let Some((start, local)) = starts.get(&id).zip(here.get(&id)).filter(|(start, local)| start < local) {
+            evicted.push(format!("{topic}-{} (offsets {start} to {})", id.partition, local - 1));
+        }
+    }
+
+    (!evicted.is_empty()).then(|| {
+        format!(
+            "these records are in the bucket, but not on this node, and Kafka cannot read them there: {}. Copy them from the running Ottla with a client if you need them. Kafka's logs will begin after them, and the bucket stays as it is",
+            evicted.join(", ")
+        )
+    })
+}

@@ -1,0 +1,69 @@
+//! The voters of KRaft's quorum.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::fs;
+use uuid::Uuid;
+
+use super::{Fault, LOG};
+use crate::folder::{Folder, if_there};
+use crate::metadata::Metadata;
+use crate::protocol::wire::Reader;
+use crate::types::BrokerId;
+use crate::{AdoptError, at, failed};
+
+pub(super) const QUORUM_STATE: &str = "quorum-state";
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Voters {
+    /// Sorted. Empty if no file names them.
+    pub(super) ids: Vec<BrokerId>,
+    /// The last `VotersRecord` of a dynamic quorum (KIP-853).
+    pub(super) record: Option<Vec<u8>>,
+}
+
+impl Voters {
+    pub(crate) fn read(folders: &[Folder], metadata: &Metadata) -> Result<Self, AdoptError> {
+        let mut ids = match &metadata.voters_record {
+            Some(record) => directories(record).map_err(failed)?.into_iter().map(|(id, _)| id).collect(),
+            None => static_ids(folders)?,
+        };
+        ids.sort_unstable();
+        Ok(Self { ids, record: metadata.voters_record.clone() })
+    }
+
+    pub(crate) fn directory_of(&self, node_id: BrokerId) -> Option<Uuid> {
+        let all = directories(self.record.as_ref()?).ok()?;
+        all.into_iter().find(|(id, _)| *id == node_id).map(|(_, directory)| directory)
+    }
+}
+
+fn static_ids(folders: &[Folder]) -> Result<Vec<BrokerId>, AdoptError> {
+    for path in folders.iter().map(|folder| folder.path.join(LOG).join(QUORUM_STATE)) {
+        let Some(bytes) = if_there(fs::read(&path)).map_err(at(&path))? else { continue };
+        let state: Value = serde_json::from_slice(&bytes).unwrap_or_default();
+        let voters = state["currentVoters"].as_array().into_iter().flatten();
+        return Ok(voters.filter_map(|voter| BrokerId::try_from(voter["voterId"].as_i64()?).ok()).collect());
+    }
+    Ok(Vec::new())
+}
+
+fn directories(record: &[u8]) -> Result<Vec<(BrokerId, Uuid)>, Fault> {
+    let mut fields = Reader::new(record, true);
+    fields.i16("version")?;
+
+    let mut all = Vec::new();
+    for _ in 0..fields.array("voters")? {
+        all.push((fields.i32("voter")?, fields.uuid("directory")?));
+        for _ in 0..fields.array("endpoints")? {
+            fields.nullable_string("name")?;
+            fields.nullable_string("host")?;
+            fields.i16("port")?;
+            fields.skip_tagged_fields("endpoint")?;
+        }
+        fields.skip(2 + 2, "versions")?;
+        fields.skip_tagged_fields("versions")?;
+        fields.skip_tagged_fields("voter")?;
+    }
+    Ok(all)
+}

@@ -1,0 +1,320 @@
+//! Writes Ottla's metadata into a running ZooKeeper, for the way back. No Kafka runs, so none needs a notification.
+//!
+//! Each node does that, and those that stopped later know more. So a znode says whose metadata ZooKeeper has.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io;
+use std::time::{Duration, Instant};
+
+use super::client::{self, Lifetime, SESSION_MS, Session};
+use super::nodes::{self, CONFIGS, DEFAULT, DELETED, LITERAL_ACLS, PREFIXED_ACLS, TOKENS, TOPICS};
+use super::{Fault, NONE};
+use crate::cluster::metadata::quota::{EntityName, QuotaEntity};
+use crate::cluster::{NO_LEADER, ResourceKind};
+use crate::config::BrokerConfig;
+use crate::metadata::{Metadata, Topic, derived_id};
+use crate::security::acl::PatternType;
+use crate::types::id::uuid_text;
+use crate::{AdoptError, Say};
+
+const MARK: &str = "/ottla-back";
+const LOCK: &str = "/ottla-back-lock";
+const BROKERS: &str = "/brokers/ids";
+const CONTROLLER_EPOCH: &str = "/controller_epoch";
+const REASSIGNMENTS: &str = "/admin/reassign_partitions";
+
+/// Longer than the session of a process that was killed.
+const PATIENCE: Duration = Duration::from_secs(60);
+const PAUSE: Duration = Duration::from_millis(250);
+
+/// What Kafka encodes in the names of users and clients.
+const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+
+#[derive(Serialize, Deserialize)]
+struct Mark {
+    adoption_id: Option<String>,
+    /// Of Ottla's metadata.
+    offset: i64,
+    /// It rises when Kafka starts.
+    controller_epoch: i32,
+}
+
+/// The ZooKeeper that has this cluster.
+pub(crate) struct Ensemble {
+    servers: String,
+    chroot: String,
+}
+
+impl Ensemble {
+    /// Also returns what it has now.
+    ///
+    /// # Errors
+    /// The reason, as a part of a sentence.
+    pub(crate) fn reach(config: &BrokerConfig, cluster_id: &str) -> Result<(Self, Metadata), String> {
+        let connect = config.static_settings().zookeeper_connect().filter(|connect| *connect != NONE);
+        let connect = connect.ok_or("this command has no zookeeper.connect")?;
+        let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
+        let chroot = chroot.trim_end_matches('/');
+
+        let read = client::read(servers, chroot, Duration::ZERO, |_| ()).and_then(|tree| {
+            match nodes::cluster_id(&tree, "").as_deref() == Some(cluster_id) {
+                true => nodes::read(&tree),
+                false => Err(format!("it does not have the cluster {cluster_id}").into()),
+            }
+        });
+        let metadata = read.map_err(|what| format!("ZooKeeper at {connect} cannot be used: {what}"))?;
+        Ok((Self { servers: servers.to_owned(), chroot: chroot.to_owned() }, metadata))
+    }
+
+    /// Waits until neither another node nor Kafka uses it.
+    pub(crate) fn lock(&self, adoption_id: Option<String>, offset: i64, say: Say) -> Result<Update<'_>, AdoptError> {
+        let mut opened = Err(io::Error::other("it has no address"));
+        for server in self.servers.split(',') {
+            opened = opened.or_else(|_| Session::open(server.trim(), SESSION_MS));
+        }
+
+        let session = opened.map_err(|error| self.refusal(error.into()))?;
+        let mut update = Update { ensemble: self, session, mark: None };
+        update.mark = update.wait(adoption_id, offset, say).map_err(|what| self.refusal(what))?;
+        Ok(update)
+    }
+
+    fn refusal(&self, what: Fault) -> AdoptError {
+        AdoptError::Refused(format!(
+            "cannot write Kafka's metadata to ZooKeeper at {}: {what}. Remove the cause, and run this command again. If ZooKeeper needs authentication, add `--override ottla.adopt.zookeeper.connect=none` to go back without the metadata",
+            self.servers
+        ))
+    }
+
+    fn path(&self, path: &str) -> String {
+        format!("{}{path}", self.chroot)
+    }
+}
+
+/// A session that holds the lock.
+pub(crate) struct Update<'a> {
+    ensemble: &'a Ensemble,
+    session: Session,
+    /// `None` if ZooKeeper has newer metadata already.
+    mark: Option<Mark>,
+}
+
+impl Drop for Update<'_> {
+    fn drop(&mut self) {
+        self.session.close();
+    }
+}
+
+impl Update<'_> {
+    fn wait(&mut self, adoption_id: Option<String>, offset: i64, say: Say) -> Result<Option<Mark>, Fault> {
+        let ensemble = self.ensemble;
+        wait_while("another node writes to ZooKeeper", say, || {
+            Ok(!self.session.create(&ensemble.path(LOCK), &[], Lifetime::Ephemeral)?)
+        })?;
+
+        let controller_epoch = match self.session.data(&ensemble.path(CONTROLLER_EPOCH))? {
+            Some(text) => std::str::from_utf8(&text)?.trim().parse::<i32>()?,
+            None => 0,
+        };
+        let earlier = self.session.data(&ensemble.path(MARK))?;
+        let earlier = earlier.map(|data| serde_json::from_slice::<Mark>(&data)).transpose()?;
+        if let Some(earlier) = earlier.filter(|earlier| earlier.adoption_id == adoption_id) {
+            if earlier.controller_epoch != controller_epoch {
+                say("WARNING: Kafka has started already, with the metadata of another node. They stay as they are");
+                return Ok(None);
+            }
+            if earlier.offset > offset {
+                return Ok(None);
+            }
+        }
+
+        wait_while("brokers of Kafka are registered in ZooKeeper", say, || {
+            Ok(!self.session.children(&ensemble.path(BROKERS))?.is_empty())
+        })?;
+        Ok(Some(Mark { adoption_id, offset, controller_epoch }))
+    }
+
+    /// After a failure, the same call completes it.
+    pub(crate) fn write(mut self, metadata: &Metadata, say: Say) -> Result<(), AdoptError> {
+        let Some(mark) = self.mark.take() else { return Ok(()) };
+        self.write_all(&mark, metadata, say).map_err(|what| self.ensemble.refusal(what))
+    }
+
+    fn write_all(&mut self, mark: &Mark, new: &Metadata, say: Say) -> Result<(), Fault> {
+        // Another node may have written since the plan was made.
+        let old = nodes::read(&self.session.tree(&self.ensemble.chroot)?)?;
+        self.put(MARK, &serde_json::to_value(mark)?)?;
+
+        for (name, topic) in &old.topics {
+            if new.topics.get(name).is_none_or(|now| now.id != topic.id) {
+                self.remove(&format!("{TOPICS}/{name}"))?;
+                say(&format!("removed the deleted topic {name} from ZooKeeper"));
+            }
+        }
+
+        let before = settings_and_access(&old);
+        let after = settings_and_access(new);
+        for (path, value) in after.iter().filter(|(path, value)| before.get(*path) != Some(*value)) {
+            self.put(path, value)?;
+        }
+        for path in before.keys().filter(|path| !after.contains_key(*path)) {
+            self.remove(path)?;
+        }
+
+        for (name, topic) in &new.topics {
+            if !old.topics.contains_key(name) {
+                // Kafka may have been deleting an earlier topic of this name.
+                self.remove(&format!("{TOPICS}/{name}"))?;
+                self.remove(&format!("{DELETED}/{name}"))?;
+            }
+            self.put_topic(name, topic, mark.controller_epoch)?;
+        }
+        Ok(self.remove(REASSIGNMENTS)?)
+    }
+
+    fn put_topic(&mut self, name: &str, topic: &Topic, controller_epoch: i32) -> io::Result<()> {
+        let replicas: BTreeMap<_, _> = topic
+            .partitions
+            .iter()
+            .map(|(index, partition)| (index.to_string(), partition.replicas.to_vec()))
+            .collect();
+        let node = match topic.id == derived_id(name) {
+            true => json!({ "version": 1, "partitions": replicas }),
+            false => json!({ "version": 3, "partitions": replicas, "topic_id": uuid_text(topic.id) }),
+        };
+        self.put(&format!("{TOPICS}/{name}"), &node)?;
+
+        for (index, partition) in &topic.partitions {
+            let state = json!({
+                "version": 1,
+                "controller_epoch": controller_epoch,
+                "leader": partition.isr.first().copied().unwrap_or(NO_LEADER),
+                "leader_epoch": partition.leader_epoch,
+                "isr": partition.isr.to_vec(),
+            });
+            self.put(&format!("{TOPICS}/{name}/partitions/{index}/state"), &state)?;
+        }
+        Ok(())
+    }
+
+    fn put(&mut self, path: &str, value: &Value) -> io::Result<()> {
+        let path = self.ensemble.path(path);
+        let data = value.to_string();
+        match self.session.data(&path)? {
+            Some(_) => self.session.set_data(&path, data.as_bytes()),
+            None => self.session.create(&path, data.as_bytes(), Lifetime::Persistent).map(drop),
+        }
+    }
+
+    /// With all below it.
+    fn remove(&mut self, path: &str) -> io::Result<()> {
+        let whole = self.ensemble.path(path);
+        for child in self.session.children(&whole)? {
+            self.remove(&format!("{path}/{child}"))?;
+        }
+        self.session.delete(&whole)
+    }
+}
+
+fn wait_while(what: &str, say: Say, mut holds: impl FnMut() -> io::Result<bool>) -> Result<(), Fault> {
+    if !holds()? {
+        return Ok(());
+    }
+    say(&format!("waiting up to {} s, because {what}", PATIENCE.as_secs()));
+
+    let began = Instant::now();
+    while holds()? {
+        if began.elapsed() >= PATIENCE {
+            return Err(what.into());
+        }
+        std::thread::sleep(PAUSE);
+    }
+    Ok(())
+}
+
+fn encoded(name: &impl ToString) -> String {
+    utf8_percent_encode(&name.to_string(), ENCODED).to_string()
+}
+
+/// All znodes but those of the partitions, by their paths.
+fn settings_and_access(metadata: &Metadata) -> BTreeMap<String, Value> {
+    let mut all = BTreeMap::new();
+    for (path, config) in settings(metadata) {
+        all.insert(format!("{CONFIGS}/{path}"), json!({ "version": 1, "config": config }));
+    }
+
+    let mut acls: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+    for acl in &metadata.acls {
+        let root = if acl.pattern_type == PatternType::Literal { LITERAL_ACLS } else { PREFIXED_ACLS };
+        acls.entry(format!("{root}/{:?}/{}", acl.resource_type, acl.resource)).or_default().push(json!({
+            "principal": acl.principal.to_string(),
+            "permissionType": format!("{:?}", acl.permission),
+            "operation": format!("{:?}", acl.operation),
+            "host": acl.host.to_string(),
+        }));
+    }
+    all.extend(acls.into_iter().map(|(path, acls)| (path, json!({ "version": 1, "acls": acls }))));
+
+    for (id, token) in &metadata.tokens {
+        let renewers: Vec<String> = token.renewers.iter().map(encoded).collect();
+        let node = json!({
+            "version": 1,
+            "owner": encoded(&token.owner),
+            "tokenRequester": encoded(&token.requester),
+            "renewers": renewers,
+            "issueTimestamp": token.issued_at_ms,
+            "maxTimestamp": token.latest_expiry_ms,
+            "expiryTimestamp": token.expires_at_ms,
+            "tokenId": id,
+        });
+        all.insert(format!("{TOKENS}/{id}"), node);
+    }
+    all
+}
+
+/// Settings, quotas and credentials, by their paths below `/config`.
+fn settings(metadata: &Metadata) -> BTreeMap<String, BTreeMap<String, String>> {
+    let mut all: BTreeMap<String, BTreeMap<String, String>> =
+        metadata.topics.keys().map(|name| (format!("topics/{name}"), BTreeMap::new())).collect();
+    for (resource, configs) in &metadata.configs {
+        let path = match (resource.kind, &*resource.name) {
+            (ResourceKind::Topic, name) => format!("topics/{name}"),
+            (ResourceKind::Broker, "") => format!("brokers/{DEFAULT}"),
+            (ResourceKind::Broker, id) => format!("brokers/{id}"),
+            (ResourceKind::ClientMetrics | ResourceKind::Group, _) => continue,
+        };
+        all.insert(path, configs.clone());
+    }
+
+    let part = |name: &EntityName| name.as_option().map_or_else(|| DEFAULT.to_owned(), |name| encoded(&name));
+    for ((entity, key), limit) in &metadata.quotas {
+        let path = match entity {
+            QuotaEntity::User(user) => format!("users/{}", part(user)),
+            QuotaEntity::ClientId(client) => format!("clients/{}", part(client)),
+            QuotaEntity::Ip(address) => format!("ips/{}", part(address)),
+            QuotaEntity::UserAndClientId(user, client) => {
+                // Kafka reads the parent, too.
+                all.entry(format!("users/{}", part(user))).or_default();
+                format!("users/{}/clients/{}", part(user), part(client))
+            }
+        };
+        all.entry(path).or_default().insert(key.name().to_owned(), limit.to_string());
+    }
+
+    for ((user, hash), credential) in &metadata.users {
+        let text = format!(
+            "salt={},stored_key={},server_key={},iterations={}",
+            STANDARD.encode(&credential.salt),
+            STANDARD.encode(&credential.stored_key),
+            STANDARD.encode(&credential.server_key),
+            credential.iterations
+        );
+        all.entry(format!("users/{}", encoded(user))).or_default().insert(hash.mechanism().name().to_owned(), text);
+    }
+    all
+}
