@@ -42,7 +42,7 @@ use crate::adopt::{AdoptError, Adopted};
 use crate::api::dispatch::Dispatcher;
 use crate::api::local_client::LocalClients;
 use crate::api::{Broker, BrokerParts};
-use crate::archive::{Archiver, Keeper};
+use crate::archive::Archiver;
 use crate::bucket::Bucket;
 use crate::cluster::quorum::storage::QuorumStoreError;
 use crate::cluster::{Cluster, ClusterError, ClusterMetrics};
@@ -368,10 +368,6 @@ impl Node {
             logins: channels.logins.clone(),
             key_stores: channels.clone(),
         }));
-        if let Some(bucket) = broker.replicas.bucket() {
-            let (cluster, bucket) = (Arc::clone(&broker.cluster), Arc::clone(bucket));
-            let _ = broker.keeper.set(Keeper::new(cluster, bucket, broker.shared_config(), &metrics));
-        }
         // Other nodes may log in with tokens before this one is ready.
         let mut providers = Tasks::default();
         providers.spawn(channel_security::watch_providers(channels.logins.values().cloned().collect()));
@@ -467,7 +463,7 @@ impl Node {
             }
             bootstrap::apply(&broker, declared).await?;
         }
-        if let Some(keeper) = broker.keeper.get() {
+        if let Some(keeper) = &broker.keeper {
             tasks.spawn(Arc::clone(keeper).run());
         }
         let workers = Arc::new(Workers::of_this_runtime());
@@ -517,7 +513,7 @@ impl Node {
         broker.share_groups.states.coordinator.shutdown();
         broker.transactions.shutdown();
         drop(tasks);
-        if let Some(keeper) = broker.keeper.get() {
+        if let Some(keeper) = &broker.keeper {
             keeper.leave().await;
         }
         // The compactor must end before the stores close.

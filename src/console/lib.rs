@@ -37,13 +37,12 @@ pub mod transactions;
 
 pub use fault::{Fault, FaultKind};
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::{Mutex, Semaphore};
 
 use crate::api::Broker;
 use crate::api::local_client::LocalClient;
-use crate::api::nodes::console_task::ConsoleTasks;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised::own_address;
 use crate::api::request::context::RequestContext;
@@ -100,8 +99,7 @@ impl Console {
             sending_back: Mutex::new(()),
             started: Instant::now(),
         });
-        let tasks: Weak<Self> = Arc::downgrade(&console);
-        let _ = broker.console.set(tasks as Weak<dyn ConsoleTasks>);
+        console.answer_brokers();
         Some(console)
     }
 

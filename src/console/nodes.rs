@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use kafka_protocol::messages::DescribeClusterRequest;
+use kafka_protocol::ResponseError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
@@ -16,7 +16,8 @@ use tokio::time::timeout;
 use super::{
     Console, Fault, FaultKind, Visit, brokers, changes, clients, configs, groups, search, topics, transactions,
 };
-use crate::api::nodes::console_task::{ConsoleTasks, TAG};
+use crate::client::calls::{AnsweredBy, Call, CallError, Encoded, Needs, Tag};
+use crate::cluster::ApiError;
 use crate::security::principal::Principal;
 use crate::status::cluster::{Missing, MissingNode};
 use crate::types::BrokerId;
@@ -74,18 +75,32 @@ struct Envelope {
     task: Box<RawValue>,
 }
 
-impl ConsoleTasks for Console {
-    fn answer(self: Arc<Self>, task: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        Box::pin(async move {
-            let unclear = |error: serde_json::Error| format!("it does not understand the task ({error}): upgrade it");
-            let asked: Envelope = may_block(|| serde_json::from_slice(&task)).map_err(unclear)?;
-            let (own_id, cluster_id) = (self.broker.id, Arc::clone(self.broker.cluster.image().cluster_id()));
-            if (asked.node_id, &asked.cluster_id) != (own_id, &cluster_id) {
-                return Err(format!("node {own_id} of cluster {cluster_id} has its address"));
-            }
-            let client = self.status.clients().ok_or("it is starting")?.connect(asked.principal, asked.address);
-            run_named(self.visit(client), &asked.name, &asked.task).await.map(Bytes::from).map_err(unclear)
-        })
+impl Call for Envelope {
+    const TAG: Tag = Tag::Console;
+    const NEEDS: Needs<Self> = Needs::Broker;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = Encoded;
+}
+
+impl Console {
+    pub(super) fn answer_brokers(self: &Arc<Self>) {
+        self.broker.services.add(self, |console: Arc<Self>, asked: Envelope| async move {
+            console
+                .answer_broker(asked)
+                .await
+                .map(Encoded)
+                .map_err(|why| ApiError::new(ResponseError::InvalidRequest, why))
+        });
+    }
+
+    async fn answer_broker(self: Arc<Self>, asked: Envelope) -> Result<Bytes, String> {
+        let unclear = |error: serde_json::Error| format!("it does not understand the task ({error}): upgrade it");
+        let (own_id, cluster_id) = (self.broker.id, Arc::clone(self.broker.cluster.image().cluster_id()));
+        if (asked.node_id, &asked.cluster_id) != (own_id, &cluster_id) {
+            return Err(format!("node {own_id} of cluster {cluster_id} has its address"));
+        }
+        let client = self.status.clients().ok_or("it is starting")?.connect(asked.principal, asked.address);
+        run_named(self.visit(client), &asked.name, &asked.task).await.map(Bytes::from).map_err(unclear)
     }
 }
 
@@ -170,16 +185,15 @@ impl Visit {
             name: name.to_owned(),
             task,
         };
-        let json = serde_json::to_vec(&envelope).map_err(|error| no_answer(node_id, error))?;
-        let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, json.into());
-        let response = self.console.brokers.send_alone(node_id, &request).await;
-        let mut response = response.map_err(|error| no_answer(node_id, error))?;
-        let answer = response.unknown_tagged_fields.remove(&TAG).ok_or_else(|| too_old(node_id))?;
-        if response.error_code != 0 {
-            let why = response.error_message.unwrap_or_default();
-            return Err(FaultKind::Conflict.because(format!("broker {node_id} refuses: {why}")));
+
+        match self.console.brokers.call(node_id, &envelope).await {
+            Ok(Encoded(answer)) => Ok(answer),
+            Err(CallError::Unknown) => Err(too_old(node_id)),
+            Err(CallError::Refused(why)) => {
+                Err(FaultKind::Conflict.because(format!("broker {node_id} refuses: {why}")))
+            }
+            Err(error) => Err(no_answer(node_id, error)),
         }
-        Ok(answer)
     }
 }
 

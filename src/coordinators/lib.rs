@@ -1,6 +1,6 @@
 //! The coordinators of groups, share groups and transactions. See `ARCHITECTURE.md`.
 
-use ottla_base::{config, metrics, protocol, types};
+use ottla_base::{client, config, metrics, protocol, types};
 use ottla_replication::{bucket, cluster, log, peers, replica};
 use ottla_store as store;
 

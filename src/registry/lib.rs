@@ -8,7 +8,7 @@
 //!          -> state.rs    answers from memory
 //! ```
 
-use ottla_base::{metrics, protocol, types};
+use ottla_base::{client, metrics, protocol, types};
 use ottla_coordinators::{coordinator, group};
 use ottla_replication::{cluster, peers, replica};
 use ottla_schema as schema;

@@ -1,10 +1,8 @@
 //! What the registries of two nodes ask each other.
 //!
-//! Question and answer travel in a tagged field of DescribeCluster, which an older node ignores (KIP-482). Both are
-//! JSON, so the names must stay. After an answer's JSON come a line break and any record batches.
+//! Other versions read the JSON, so the names must stay. After an answer's JSON come a line break and any record batches.
 
 use bytes::Bytes;
-use kafka_protocol::messages::DescribeClusterRequest;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -14,10 +12,9 @@ use uuid::Uuid;
 use super::SchemaRegistry;
 use super::error::{RegistryError, Result, code};
 use super::rules::Change;
+use crate::client::calls::{AnsweredBy, Call, CallError, Encoded, Needs, Tag};
+use crate::cluster::ApiError;
 use crate::types::{BrokerId, LeaderEpoch};
-
-/// Far above Kafka's tags, and below those of `protocol::newer`.
-pub const TAG: i32 = 20_010;
 
 /// How far a node has read `_schemas`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -44,6 +41,13 @@ pub enum Question {
     AreEmpty(Vec<i32>),
 }
 
+impl Call for Question {
+    const TAG: Tag = Tag::Registry;
+    const NEEDS: Needs<Self> = Needs::Node;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = Encoded;
+}
+
 /// Describes the committed batches that come with it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Chunk {
@@ -56,17 +60,16 @@ pub struct Chunk {
 }
 
 impl SchemaRegistry {
-    /// Answers another node. The caller has checked that it is one.
-    pub async fn answer(self: &Arc<Self>, question: &[u8]) -> Bytes {
+    /// Answers another node. The registry's own errors are part of the answer.
+    pub async fn answer(self: &Arc<Self>, question: Question) -> std::result::Result<Encoded, ApiError> {
         let (answer, batches) = match self.answer_parts(question).await {
             Ok((answer, batches)) => (Ok(answer), batches),
             Err(error) => (Err(error), Bytes::new()),
         };
-        [json!(answer).to_string().as_bytes(), b"\n", &batches].concat().into()
+        Ok(Encoded([json!(answer).to_string().as_bytes(), b"\n", &batches].concat().into()))
     }
 
-    async fn answer_parts(self: &Arc<Self>, question: &[u8]) -> Result<(Value, Bytes)> {
-        let question = serde_json::from_slice(question).map_err(|_| too_old(self.brokers.own_id))?;
+    async fn answer_parts(self: &Arc<Self>, question: Question) -> Result<(Value, Bytes)> {
         match question {
             Question::Read(from) => self.read_as_leader(from).await.map(|(chunk, batches)| (json!(chunk), batches)),
             Question::Change(change) => Ok((self.change_as_leader(change).await?, Bytes::new())),
@@ -81,13 +84,12 @@ impl SchemaRegistry {
         broker: BrokerId,
         question: &Question,
     ) -> Result<Option<(T, Bytes)>> {
-        let request =
-            DescribeClusterRequest::default().with_unknown_tagged_field(TAG, json!(question).to_string().into());
-        let response = self.brokers.send_alone(broker, &request).await.map_err(|error| unanswered(broker, error))?;
-        if response.error_code != 0 {
-            return Err(unanswered(broker, response.error_message.as_deref().unwrap_or("it refuses")));
-        }
-        let Some(mut head) = response.unknown_tagged_fields.get(&TAG).cloned() else { return Ok(None) };
+        let mut head = match self.brokers.call(broker, question).await {
+            Ok(Encoded(answer)) => answer,
+            Err(CallError::Unknown) => return Ok(None),
+            Err(error) => return Err(unanswered(broker, error)),
+        };
+
         let batches = head.split_off(memchr::memchr(b'\n', &head).map_or(head.len(), |end| end + 1));
         let answer: Result<T> = serde_json::from_slice(&head).map_err(|error| unanswered(broker, error))?;
         Ok(Some((answer?, batches)))

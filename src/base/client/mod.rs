@@ -6,6 +6,7 @@
 
 pub mod address;
 pub mod admin;
+pub mod calls;
 mod connect;
 pub mod connection;
 pub mod consumer;

@@ -1,7 +1,6 @@
 //! `ottla bucket`: asks a running cluster to check or to claim its bucket. It needs no keys of the bucket itself.
 
 use clap::{Args, Subcommand};
-use kafka_protocol::messages::DescribeClusterRequest;
 use std::fmt::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -10,7 +9,6 @@ use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 use super::{FAILED, print, refused};
-use crate::api::nodes::bucket_task::TAG;
 use crate::archive::keeper::check::CheckReport;
 use crate::archive::keeper::claim::ClaimReport;
 use crate::archive::keeper::jobs::{Answer, Question, Task};
@@ -100,11 +98,10 @@ impl BucketCommand {
 
 /// Returns what to print, and whether the command has succeeded.
 async fn carry_out(client: &Client, task: Task, wants_json: bool) -> Result<(String, bool), Fault> {
-    let question = serde_json::to_vec(&Question { id: Uuid::new_v4(), task }).map_err(malformed)?;
-    let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, question.into());
+    let question = Question { id: Uuid::new_v4(), task };
     let mut told_at = Instant::now();
     let (text, json, is_good) = loop {
-        match ask(client, &request).await? {
+        match client.call(&To::Any, &question).await? {
             Answer::Running { checked_segments } if told_at.elapsed() >= PROGRESS_INTERVAL => {
                 told_at = Instant::now();
                 match checked_segments {
@@ -119,17 +116,6 @@ async fn carry_out(client: &Client, task: Task, wants_json: bool) -> Result<(Str
         }
     };
     Ok((if wants_json { json.map_err(malformed)? + "\n" } else { text }, is_good))
-}
-
-async fn ask(client: &Client, request: &DescribeClusterRequest) -> Result<Answer, Fault> {
-    let response = client.send(&To::Any, request).await?;
-    let Some(answer) = response.unknown_tagged_fields.get(&TAG) else {
-        return Err(Fault::thrown("the server does not know this command: it is an older Ottla, or not Ottla"));
-    };
-    if response.error_code != 0 {
-        return Err(Fault::thrown(response.error_message.unwrap_or_default().to_string()));
-    }
-    serde_json::from_slice(answer).map_err(malformed)
 }
 
 fn malformed(error: serde_json::Error) -> Fault {

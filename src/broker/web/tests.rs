@@ -24,8 +24,8 @@ use super::routes::{Right, Routes};
 use super::server::{MAX_OTHER_CONNECTIONS, MAX_PAGE_CONNECTIONS, Server};
 use super::{Port, Web, monitoring};
 use crate::api::local_client::{CallError, LocalClient};
-use crate::api::nodes::node_status::TAG;
 use crate::api::request::access::Resource;
+use crate::client::calls::Tag;
 use crate::config::{BrokerConfig, Origin, Settings};
 use crate::node::Node;
 use crate::security::acl::Operation;
@@ -294,7 +294,7 @@ async fn each_node_decides_who_sees_its_names() {
     broker.allow_bob(Operation::Describe, CLUSTER).await;
     assert_eq!((missing(&broker, &bob).await, missing(&controller, &bob).await), (vec![], vec![]));
     // Only a node may say for whom it asks.
-    let question = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, "{}".into());
+    let question = DescribeClusterRequest::default().with_unknown_tagged_field(Tag::Status as i32, "{}".into());
     let code = async |user| broker.client(user).call(1, &question).await.unwrap().error_code;
     assert_eq!(code("bob").await, ResponseError::ClusterAuthorizationFailed.code());
     assert_eq!(code("admin").await, ResponseError::InvalidRequest.code());

@@ -5,9 +5,7 @@
 //! The partition's leader asks all coordinators. It ends nothing unless every partition of `__transaction_state` has
 //! answered.
 
-use bytes::Bytes;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::DescribeClusterRequest;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,7 +17,8 @@ use super::TransactionCoordinator;
 use super::markers::MarkerError;
 use super::shard::TransactionShard;
 use super::state::{EPOCH_PER_TRANSACTION, NO_PRODUCER_EPOCH, Partitions, Phase, Producer, Transaction};
-use crate::cluster::metadata::format::{decode, encode};
+use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
+use crate::cluster::ApiError;
 use crate::coordinator::log::TransactionEnd;
 use crate::coordinator::runtime::Effects;
 use crate::log::producers::ProducerEntry;
@@ -27,9 +26,6 @@ use crate::protocol::end_marker::EndMarker;
 use crate::replica::Partition;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch};
-
-/// The tagged field of DescribeCluster that carries question and answer. Older brokers ignore it.
-pub const TAG: i32 = 20_070;
 
 /// The coordinators are asked about a transaction that stays open from one check to the next.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -39,7 +35,7 @@ const URGENT_CHECKS: usize = 10;
 /// A marker may wait for replicas for ever. The next check finds out what became of it.
 const MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A transaction that is open in a partition. The order of the fields is part of the format, here and below.
+/// A transaction that is open in a partition. The names of the fields are part of the format, here and below.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Open {
     topic: Arc<str>,
@@ -52,7 +48,7 @@ struct Open {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Question {
+pub struct Question {
     /// Partitions of `__transaction_state`, each with the oldest leader epoch that may answer.
     shards: Vec<(i32, LeaderEpoch)>,
     open: Vec<Open>,
@@ -60,9 +56,16 @@ struct Question {
     fences: bool,
 }
 
+impl Call for Question {
+    const TAG: Tag = Tag::OpenTransactions;
+    const NEEDS: Needs<Self> = Needs::Node;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = Vec<Verdict>;
+}
+
 /// What a coordinator says about an open transaction. Of several, the highest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-enum Verdict {
+pub enum Verdict {
     Unknown,
     /// It was committed, and the partition has lost its marker.
     Committed,
@@ -215,19 +218,15 @@ impl TransactionCoordinator {
             return self.judge(question).await.ok();
         }
 
-        let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, encode(&question).ok()?.into());
-        let response = self.markers.brokers.send_alone(broker, &request).await.ok()?;
-        decode("an answer about open transactions", response.unknown_tagged_fields.get(&TAG)?).ok()
+        self.markers.brokers.call(broker, &question).await.ok()
     }
 
     /// Answers another broker's question about its open transactions.
     ///
     /// # Errors
-    /// `InvalidRequest`, and those of a coordinator.
-    pub async fn answer_about_open(&self, question: &[u8]) -> Result<Bytes, ResponseError> {
-        let question = decode("a question about open transactions", question);
-        let verdicts = self.judge(question.map_err(|_| ResponseError::InvalidRequest)?).await?;
-        encode(&verdicts).map(Bytes::from).map_err(|_| ResponseError::UnknownServerError)
+    /// Those of a coordinator.
+    pub async fn answer_about_open(&self, question: Question) -> Result<Vec<Verdict>, ApiError> {
+        self.judge(question).await.map_err(ApiError::bare)
     }
 
     async fn judge(&self, question: Question) -> Result<Vec<Verdict>, ResponseError> {

@@ -9,6 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::leader::LeaderChannel;
+use crate::client::calls::{self, Call, CallError};
 use crate::client::{ClientError, Connection};
 use crate::cluster::Cluster;
 use crate::security::dial::Dialer;
@@ -83,6 +84,12 @@ impl Brokers {
             single.idle.lock().push(connection);
         }
         answer
+    }
+
+    /// Makes one of Ottla's own calls, with [`Self::send_alone`].
+    pub async fn call<C: Call>(&self, broker: BrokerId, call: &C) -> Result<C::Answer, CallError> {
+        let request = calls::request(call)?;
+        calls::answer::<C>(self.send_alone(broker, &request).await?)
     }
 
     /// # Errors

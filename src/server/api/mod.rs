@@ -33,7 +33,7 @@ use request::producer_churn::ProducerChurn;
 use request::quotas::ClientQuotas;
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 use telemetry::client_metrics::ClientMetrics;
 use uuid::Uuid;
 
@@ -97,12 +97,9 @@ pub struct Broker {
     pub bound: HashMap<Arc<str>, SocketAddr>,
     /// The id of the directory that contains the quorum's log (KIP-853).
     pub quorum_directory_id: Uuid,
-    /// Set when the node serves clients.
-    pub status_reports: OnceLock<Weak<dyn nodes::node_status::StatusReports>>,
-    /// Set at the same time, unless the console is off.
-    pub console: OnceLock<Weak<dyn nodes::console_task::ConsoleTasks>>,
-    /// Set before any listener accepts, if the node has a bucket.
-    pub keeper: OnceLock<Arc<Keeper>>,
+    pub services: nodes::calls::Services,
+    /// `None` if the node has no bucket.
+    pub keeper: Option<Arc<Keeper>>,
     controller_listeners: Vec<String>,
     /// `None` if everybody may do everything.
     authorizer: Option<Authorizer>,
@@ -160,6 +157,10 @@ impl Broker {
         let read_bytes = usize::try_from(started_with.read_memory_bytes()).unwrap_or(0);
         let controller_listeners =
             started_with.listeners.controller.iter().map(|listener| listener.name.clone()).collect();
+        let keeper = replicas.bucket().map(|bucket| {
+            Keeper::new(Arc::clone(&quorum_leader.cluster), Arc::clone(bucket), Arc::clone(&config), &metrics)
+        });
+
         Self {
             id,
             config,
@@ -189,9 +190,8 @@ impl Broker {
             client_metrics: ClientMetrics::default(),
             bound,
             quorum_directory_id,
-            status_reports: OnceLock::new(),
-            console: OnceLock::new(),
-            keeper: OnceLock::new(),
+            services: nodes::calls::Services::default(),
+            keeper,
             controller_listeners,
             authorizer,
             early_nodes: request::early_nodes::EarlyNodes::default(),

@@ -1,11 +1,10 @@
 //! Asks the other nodes of the cluster for their reports, all at once and within a time limit.
 //!
 //! Each question has a connection of its own, with the encryption and the login that nodes use among themselves.
-//! Questions and answers are JSON, so that later versions can add fields. `api/nodes/node_status.rs` carries them.
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, join_all};
-use kafka_protocol::messages::DescribeClusterRequest;
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,8 +15,9 @@ use std::time::Duration;
 use super::Status;
 use super::why::{WhyAsked, readable};
 use crate::api::Broker;
-use crate::api::nodes::node_status::{StatusReports, TAG};
 use crate::client::Connection;
+use crate::client::calls::{self, AnsweredBy, Call, CallError, Encoded, Needs, Tag};
+use crate::cluster::ApiError;
 use crate::config::BrokerConfig;
 use crate::peers::brokers::Brokers;
 use crate::peers::leader::LeaderChannel;
@@ -79,6 +79,13 @@ struct Question {
     subject: Subject,
 }
 
+impl Call for Question {
+    const TAG: Tag = Tag::Status;
+    const NEEDS: Needs<Self> = Needs::Node;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = Encoded;
+}
+
 /// Why a node's report is missing, for programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -133,19 +140,19 @@ impl Status {
 
     async fn ask_node<T: DeserializeOwned>(self: &Arc<Self>, broker: &Broker, question: Question) -> Answer<T> {
         let no_answer = |why: String| (Missing::NoAnswer, why);
-        let json = serde_json::to_vec(&question).map_err(|error| no_answer(error.to_string()))?;
+        let request = calls::request(&question).map_err(|error| no_answer(error.to_string()))?;
         let (connection, endpoint_type) = self.connect(broker, question.node_id).await.map_err(no_answer)?;
-        let request = DescribeClusterRequest::default().with_endpoint_type(endpoint_type);
-        let request = request.with_unknown_tagged_field(TAG, json.into());
+        let request = request.with_endpoint_type(endpoint_type);
         let response = connection.send(&request, 1).await.map_err(|error| no_answer(error.to_string()))?;
-        let Some(report) = response.unknown_tagged_fields.get(&TAG) else {
-            let why = "it runs an older Ottla, which tells only its own pages: ask there, or upgrade it";
-            return Err((Missing::TooOld, why.to_owned()));
-        };
-        if response.error_code != 0 {
-            return Err((Missing::Refused, response.error_message.unwrap_or_default().to_string()));
-        }
-        serde_json::from_slice(report).map_err(|error| no_answer(format!("its answer does not parse: {error}")))
+
+        let Encoded(report) = calls::answer::<Question>(response).map_err(|error| match error {
+            CallError::Unknown => {
+                let why = "it runs an older Ottla, which tells only its own pages: ask there, or upgrade it";
+                (Missing::TooOld, why.to_owned())
+            }
+            error => (Missing::Refused, error.to_string()),
+        })?;
+        serde_json::from_slice(&report).map_err(|error| no_answer(format!("its answer does not parse: {error}")))
     }
 
     /// Brokers meet at their listener for each other. If one of the two nodes is no broker, a controller's listener
@@ -169,9 +176,17 @@ impl Status {
         Ok((Arc::new(connection.map_err(|error| error.to_string())?), CONTROLLER_ENDPOINT))
     }
 
-    async fn answer_node(self: Arc<Self>, question: Bytes) -> Result<Bytes, String> {
-        let question: Question = serde_json::from_slice(&question)
-            .map_err(|error| format!("it does not understand the question ({error}): upgrade it"))?;
+    pub(super) fn answer_nodes(self: &Arc<Self>, broker: &Broker) {
+        broker.services.add(self, |status: Arc<Self>, question: Question| async move {
+            status
+                .answer_node(question)
+                .await
+                .map(Encoded)
+                .map_err(|why| ApiError::new(ResponseError::InvalidRequest, why))
+        });
+    }
+
+    async fn answer_node(self: Arc<Self>, question: Question) -> Result<Bytes, String> {
         let clients = self.clients().ok_or("it is starting: ask again")?;
         let (own_id, cluster_id) = (clients.broker().id, Arc::clone(clients.broker().cluster.image().cluster_id()));
         if (question.node_id, &question.cluster_id) != (own_id, &cluster_id) {
@@ -194,12 +209,6 @@ impl Status {
             Subject::Lag => serde_json::to_vec(&self.lag().await.map_err(|error| error.to_string())?),
         };
         json.map(Bytes::from).map_err(|error| error.to_string())
-    }
-}
-
-impl StatusReports for Status {
-    fn answer(self: Arc<Self>, question: Bytes) -> BoxFuture<'static, Result<Bytes, String>> {
-        Box::pin(self.answer_node(question))
     }
 }
 

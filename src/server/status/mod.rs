@@ -15,12 +15,11 @@ pub mod progress;
 pub mod shared_addresses;
 pub mod why;
 
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 use thiserror::Error;
 use tokio::sync::Semaphore;
 
 use crate::api::local_client::LocalClients;
-use crate::api::nodes::node_status::StatusReports;
 use crate::bucket::cloud::Cloud;
 use crate::config::BrokerConfig;
 use crate::metrics::Registry;
@@ -89,9 +88,7 @@ impl Status {
         let broker = Arc::clone(clients.broker());
         let _ = self.clients.set(clients);
         self.progress.serves(&broker);
-        // A weak reference, because this owns the broker.
-        let reports: Weak<Self> = Arc::downgrade(self);
-        let _ = broker.status_reports.set(reports as Weak<dyn StatusReports>);
+        self.answer_nodes(&broker);
     }
 
     /// `None` until the node serves clients.

@@ -280,7 +280,7 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
         let advice = "make space in the log directories or repair them; the broker then creates the partitions by itself. Until then their clients get KAFKA_STORAGE_ERROR and retry";
         Finding::new("partitions_not_created", sentence, advice)
     }));
-    let of_keeper = broker.keeper.get().into_iter().flat_map(|keeper| keeper.problems());
+    let of_keeper = broker.keeper.iter().flat_map(|keeper| keeper.problems());
     findings.extend(of_keeper.map(|problem| Finding::new(problem.what, problem.sentence, problem.advice)));
     let short = few_replicas::sentences(&broker.config(), &broker.cluster.image());
     findings.extend(short.into_iter().map(|sentence| Finding::new("few_replicas", sentence, few_replicas::ADVICE)));

@@ -2,6 +2,7 @@
 
 use kafka_protocol::ResponseError;
 
+use crate::client::calls::CallError;
 use crate::client::{ClientError, Guard, ServerError};
 use crate::grammar::options::Command;
 
@@ -93,6 +94,15 @@ fn timed_out(call: &str, last: &ClientError) -> String {
 impl From<ClientError> for Fault {
     fn from(error: ClientError) -> Self {
         Self::Client(error)
+    }
+}
+
+impl From<CallError> for Fault {
+    fn from(error: CallError) -> Self {
+        match error {
+            CallError::Client(error) => Self::Client(error),
+            other => Self::thrown(other.to_string()),
+        }
     }
 }
 

@@ -1,13 +1,12 @@
 //! Asks the leaders of partitions to make room on this broker's disk. A slow leader delays nothing else.
 
-use kafka_protocol::messages::DescribeClusterRequest;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::debug;
 
 use crate::api::Broker;
-use crate::api::nodes::make_room::{MakeRoom, TAG};
+use crate::api::nodes::calls::make_room::MakeRoom;
 use crate::peers::brokers::Brokers;
 use crate::replica::Partition;
 use crate::replica::space::DeletionRequest;
@@ -56,13 +55,11 @@ impl Leaders {
             if self.latest.contains_key(&leader) {
                 continue;
             }
-            let Ok(json) = serde_json::to_vec(&wanted) else { continue };
-            let request = DescribeClusterRequest::default().with_unknown_tagged_field(TAG, json.into());
 
             let brokers = Arc::clone(&self.brokers);
             let task = self.tasks.spawn(async move {
-                match brokers.send(leader, &request).await {
-                    Ok(answer) => debug!(leader, error_code = answer.error_code, "asked a leader to make room"),
+                match brokers.call(leader, &wanted).await {
+                    Ok(()) => debug!(leader, "asked a leader to make room"),
                     Err(error) => debug!(leader, %error, "cannot ask a leader to make room"),
                 }
             });

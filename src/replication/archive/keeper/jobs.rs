@@ -13,6 +13,8 @@ use uuid::Uuid;
 use super::check::CheckReport;
 use super::claim::ClaimReport;
 use super::{Keeper, KeeperError};
+use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
+use crate::security::acl::Operation;
 use crate::types::task::JoinSet;
 
 /// How long a question waits for the end of its job.
@@ -36,6 +38,17 @@ pub struct Question {
     /// New for each run of the program.
     pub id: Uuid,
     pub task: Task,
+}
+
+impl Call for Question {
+    const TAG: Tag = Tag::Bucket;
+    const NEEDS: Needs<Self> = Needs::ClusterByRequest(|question: &Self| match question.task {
+        Task::Check { reads_all: false } => Operation::Describe,
+        // To download the whole bucket costs money.
+        Task::Check { reads_all: true } | Task::PreviewClaim | Task::Claim => Operation::Alter,
+    });
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::ActiveController;
+    type Answer = Answer;
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeCluster
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 
-use super::{bucket_task, console_task, make_room, node_status, open_transactions, schemas};
+use super::calls;
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::advertised::{self, Node};
@@ -19,24 +19,10 @@ pub async fn handle(
     context: &RequestContext,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    if let Some(question) = request.unknown_tagged_fields.get(&node_status::TAG) {
-        return node_status::handle(broker, context, question.clone()).await;
+    if let Some(response) = calls::handle(broker, context, &request) {
+        return response.await;
     }
-    if let Some(question) = request.unknown_tagged_fields.get(&open_transactions::TAG) {
-        return open_transactions::handle(broker, context, question).await;
-    }
-    if let Some(task) = request.unknown_tagged_fields.get(&console_task::TAG) {
-        return console_task::handle(broker, context, task.clone()).await;
-    }
-    if let Some(question) = request.unknown_tagged_fields.get(&schemas::TAG) {
-        return schemas::handle(broker, context, question).await;
-    }
-    if let Some(question) = request.unknown_tagged_fields.get(&bucket_task::TAG) {
-        return bucket_task::handle(broker, context, &request, question).await;
-    }
-    if let Some(json) = request.unknown_tagged_fields.get(&make_room::TAG) {
-        return make_room::handle(broker, context, json);
-    }
+
     let access = Access::of(broker, context);
     if context.scope != Scope::Broker
         && let Err(error) = access.check(Operation::Alter, Resource::Cluster)

@@ -1,19 +1,15 @@
-//! A follower whose disk is nearly full asks a leader to upload or delete records, in a tagged field of DescribeCluster.
+//! A follower whose disk is nearly full asks a leader to upload or delete records.
 //!
 //! The leader decides later, by its own configuration. The follower sees the result in its fetches, and asks again
-//! until it has room. Older versions ignore the field.
+//! until it has room. Older versions ignore the call.
 
-use kafka_protocol::ResponseError;
-use kafka_protocol::messages::DescribeClusterResponse;
 use serde::{Deserialize, Serialize};
 
-use super::node_status::is_from_node;
 use crate::api::Broker;
-use crate::api::request::context::RequestContext;
+use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
+use crate::cluster::ApiError;
 use crate::replica::space::DeletionRequest;
 use crate::types::TopicIdPartition;
-
-pub const TAG: i32 = 20_051;
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct MakeRoom {
@@ -21,15 +17,14 @@ pub struct MakeRoom {
     pub deletions: Vec<DeletionRequest>,
 }
 
-pub fn handle(broker: &Broker, context: &RequestContext, json: &[u8]) -> DescribeClusterResponse {
-    let response = DescribeClusterResponse::default();
-    if !is_from_node(broker, context) {
-        return response.with_error_code(ResponseError::ClusterAuthorizationFailed.code());
-    }
-    let Ok(MakeRoom { uploads, mut deletions }) = serde_json::from_slice(json) else {
-        return response.with_error_code(ResponseError::InvalidRequest.code());
-    };
+impl Call for MakeRoom {
+    const TAG: Tag = Tag::MakeRoom;
+    const NEEDS: Needs<Self> = Needs::Node;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = ();
+}
 
+pub(super) fn answer(broker: &Broker, MakeRoom { uploads, mut deletions }: MakeRoom) -> Result<(), ApiError> {
     let replicas = &broker.replicas;
     let is_here = |id: &TopicIdPartition| replicas.partition(id.topic_id, id.partition).is_some();
     for id in uploads.into_iter().filter(is_here) {
@@ -41,5 +36,5 @@ pub fn handle(broker: &Broker, context: &RequestContext, json: &[u8]) -> Describ
     for request in deletions.into_iter().filter(|request| is_here(&request.id)) {
         replicas.space().deletion_requests.add(request);
     }
-    response
+    Ok(())
 }

@@ -1,0 +1,71 @@
+//! The table of Ottla's own calls: which function answers each. `client/calls.rs` says what a call is.
+
+mod bucket;
+mod incoming;
+pub mod make_room;
+mod services;
+
+pub use services::Services;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use std::future::ready;
+use std::sync::Arc;
+
+use crate::api::Broker;
+use crate::api::request::context::RequestContext;
+use crate::api::request::decision::code_and_message;
+use crate::client::calls::{self, Call, CallError, Tag};
+use crate::cluster::ApiError;
+use incoming::Incoming;
+
+/// A function gets its request only from [`Incoming`], which checks the right and forwards the call first.
+async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: Bytes) -> Result<Bytes, ApiError> {
+    let call = Incoming::new(broker, context, tag, json);
+
+    match tag {
+        Tag::Status => call.answer_above("the node is starting or stopping: ask again").await,
+        Tag::Console => call.answer_above("it has ottla.console=off, or it is stopping").await,
+        Tag::Registry => call.answer(|question| broker.schemas.answer(question)).await,
+        Tag::Bucket => {
+            let answer = call.answer(|question| bucket::answer(broker, question)).await;
+            answer.inspect(|json| bucket::report_faults(broker, json))
+        }
+        Tag::MakeRoom => call.answer(|wanted| ready(make_room::answer(broker, wanted))).await,
+        Tag::OpenTransactions => call.answer(|question| broker.transactions.answer_about_open(question)).await,
+        Tag::DescribeNodes | Tag::MayRestart | Tag::ChangeNodes => {
+            Err(ApiError::bare(ResponseError::UnsupportedVersion))
+        }
+    }
+}
+
+/// `None` if the request carries no call that this version knows.
+pub fn handle<'a>(
+    broker: &'a Arc<Broker>,
+    context: &'a RequestContext,
+    request: &DescribeClusterRequest,
+) -> Option<BoxFuture<'a, DescribeClusterResponse>> {
+    let carried = |tag: &Tag| Some((*tag, request.unknown_tagged_fields.get(&(*tag as i32))?.clone()));
+    let (tag, json) = Tag::ALL.iter().find_map(carried)?;
+
+    Some(Box::pin(async move { response(tag, table(broker, context, tag, json).await) }))
+}
+
+/// Makes a call on this node, with the rights of the context's principal.
+pub async fn ask<C: Call>(broker: &Arc<Broker>, context: &RequestContext, call: &C) -> Result<C::Answer, CallError> {
+    let request = calls::request(call)?;
+    let response = handle(broker, context, &request).ok_or(CallError::Unknown)?;
+    calls::answer::<C>(response.await)
+}
+
+/// It always has the tag, so that a refusal does not look like an old node.
+fn response(tag: Tag, answer: Result<Bytes, ApiError>) -> DescribeClusterResponse {
+    let (code, message) = code_and_message(answer.as_ref().err().cloned());
+
+    DescribeClusterResponse::default()
+        .with_error_code(code)
+        .with_error_message(message)
+        .with_unknown_tagged_field(tag as i32, answer.unwrap_or_default())
+}
