@@ -13,6 +13,7 @@ mod channel_security;
 mod coordinators;
 mod disk_budget;
 mod follow;
+mod generation;
 mod http;
 pub mod last_run;
 mod logging;
@@ -453,6 +454,7 @@ impl Node {
                 registered = membership::register(&broker) => registered?,
                 why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
             }
+            tasks.spawn(generation::keep_raising(Arc::clone(&broker)));
             // The registration is committed, so the image contains everything from before it.
             trial.judge(&broker)?;
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
@@ -671,7 +673,7 @@ fn open_stores(
         let mut options = StoreOptions::new(path);
         options.metrics = metrics.clone();
         options.on_failure = last_run::suspect;
-        options.accepts_lost_spool = !membership::is_alone(config);
+        options.accepts_lost_spool = !membership::is_alone(config) && generation::was_replicated(path);
         let tail = config.store_tail_memory();
         (options.cache_bytes, options.resting_cache_bytes) = (share(tail.most_bytes), share(tail.resting_bytes));
         options.spool_bytes = options.spool_bytes.min(options.cache_bytes as u64);

@@ -17,7 +17,7 @@ use super::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP, OWN, QUORUM, 
 use crate::types::id::uuid_text;
 
 /// A folder, because 0.2.0 takes unknown files for another program's, and `cp backup/*` leaves hidden ones out.
-pub(super) const FOLDER: &str = "history";
+pub const FOLDER: &str = "history";
 const FILE: &str = "generations.json";
 
 #[derive(Clone, Serialize, Deserialize)]

@@ -71,6 +71,12 @@ pub fn directories(config: &BrokerConfig) -> Vec<PathBuf> {
     directories
 }
 
+/// Whether the last process has not stopped properly, but the directory seems to have all that it wrote.
+pub(super) fn was_killed(directory: &Path) -> bool {
+    let has_stopped = fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|text| text.trim() == STOPPED);
+    !has_stopped && !whole_since(directory).is_empty()
+}
+
 /// Whether `ottla store repair` may have cut records out since the last registration.
 pub fn was_repaired(directory: &Path) -> bool {
     directory.join(REPAIRED).exists()

@@ -12,7 +12,7 @@ use std::{fs, io};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use super::{NodeError, backups, last_run};
+use super::{NodeError, backups, generation, last_run};
 use crate::adopt::{Adopted, meeting};
 use crate::api::Broker;
 use crate::cluster::decide::features;
@@ -347,6 +347,7 @@ fn endpoint(broker: &Broker, listener: &Listener) -> Endpoint {
 pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let config = broker.config();
     let directories = last_run::directories(&config);
+    broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id())?;
     let mut features = features::supported();
     if config.starts_cordoned() {

@@ -96,7 +96,7 @@ impl Comparison {
     ///
     /// # Errors
     /// When the store cannot be read or written.
-    pub fn begin(start: &Start, left_out: BTreeSet<BrokerId>) -> Result<Option<Arc<Self>>, ClusterError> {
+    pub fn begin(start: &Start) -> Result<Option<Arc<Self>>, ClusterError> {
         if !restored::is_uncompared(&*start.store)? {
             return Ok(None);
         }
@@ -106,6 +106,7 @@ impl Comparison {
         addresses.extend(start.voters.clone());
         addresses.remove(&network.member.node_id);
         let is_alone = addresses.is_empty() && !start.founding.listens;
+        let left_out = start.left_out.clone();
         let knows_others = backup.voters().len() > 1 || start.voters.len() > 1 || !left_out.is_empty();
         let comparison = Self {
             network,
@@ -319,7 +320,7 @@ impl Comparison {
     /// Answers another node's message, which came by this connection. Nothing changes the log or the vote.
     pub fn answer(&self, message: &[u8], connection: u64) -> Bytes {
         let answer = match message::from_bytes::<Message>("a message", message) {
-            Ok((message, _, sender)) => self.respond(message, sender, connection),
+            Ok((message, _, rest)) => self.respond(message, message::split_sender(rest).0, connection),
             Err(error) => Response::Refused(Refusal::Unreadable { what: error.to_string() }),
         };
         message::to_bytes(answer.since(), &answer).map(Bytes::from).unwrap_or_default()

@@ -77,7 +77,8 @@ impl Voter {
                 let lacks = Lacks { records: true, ..Lacks::default() };
                 self.register(broker, move |_| lacks).await.map(registered)
             }
-            BrokerRequest::RegisterWith { broker, directories } => {
+            BrokerRequest::RegisterWith { broker, mut directories } => {
+                self.contacts().witness.correct(broker.id, &mut directories);
                 let (id, incarnation) = (broker.id, broker.incarnation_id);
                 let compare = move |image: &MetadataImage| losses::compare(image, id, incarnation, &directories);
                 let admitted = self.register(broker, compare).await;
@@ -361,8 +362,10 @@ impl Cluster {
     async fn register_with(
         &self,
         broker: BrokerState,
-        directories: Vec<FoundDirectory>,
+        mut directories: Vec<FoundDirectory>,
     ) -> Result<(i64, Lacks), ClusterError> {
+        // Another voter may have told this node more than the leader knows.
+        self.pulser.network.contacts.witness.correct(broker.id, &mut directories);
         let request = BrokerRequest::RegisterWith { broker: broker.clone(), directories: directories.clone() };
         match self.ask_leader(request).await {
             Ok(BrokerAnswer::Admitted { epoch, offset, lacks }) => {
@@ -443,6 +446,16 @@ impl Cluster {
             }
             sleep(HANDOVER_CHECK).await;
         }
+    }
+
+    /// The generation that all log directories of this broker have. The voters remember it, and notice if it falls.
+    pub fn set_generation(&self, generation: Option<u64>) {
+        self.pulser.network.contacts.witness.set_generation(self.node_id, generation);
+    }
+
+    /// The highest generation of this broker that other nodes have told it.
+    pub fn highest_generation(&self) -> u64 {
+        self.pulser.network.contacts.witness.highest_generation(self.node_id).unwrap_or(0)
     }
 
     /// How long this broker may believe that it leads what it led.

@@ -284,6 +284,7 @@ impl Cluster {
                     voters,
                     address,
                     founding,
+                    left_out: options.restores_without,
                     store,
                     clock,
                     timing,
@@ -291,7 +292,7 @@ impl Cluster {
                     metrics,
                     publisher: publisher.clone(),
                 };
-                comparison = Comparison::begin(&start, options.restores_without)?;
+                comparison = Comparison::begin(&start)?;
                 if let Some(comparison) = &comparison {
                     *early_users.backup.lock() = Some(comparison.backup.image.clone());
                     let idle = Observer::new(network.clone(), publisher.clone(), comparison.backup.voters());

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use openraft::error::{InitializeError, RaftError};
-use openraft::raft::{AppendEntriesResponse, VoteResponse};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteResponse};
 use openraft::{BasicNode, SnapshotPolicy};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -35,10 +35,12 @@ use super::quorum::raft::message::{self, Message, Refusal, Request, Response};
 use super::quorum::raft::network::Network;
 use super::quorum::raft::snapshot::Snapshots;
 use super::quorum::raft::state_machine::StateMachine;
-use super::quorum::raft::{MemberId, Raft};
+use super::quorum::raft::{MemberId, QuorumTypes, Raft};
 use super::quorum::restored;
+use super::quorum::rollback::{self, Rollback};
 use super::quorum::status::QuorumStatus;
 use super::quorum::versions;
+use super::quorum::witness::Promise;
 use super::{ClusterError, ClusterMetrics, Founding, Inheritance, QuorumTiming};
 use crate::cluster::quorum::storage::{LentStore, QuorumStorage};
 use crate::metrics::sampled::Sampled;
@@ -87,6 +89,8 @@ pub struct Start {
     pub voters: BTreeMap<BrokerId, String>,
     pub address: String,
     pub founding: Founding,
+    /// `ottla.restore.without.nodes`
+    pub left_out: BTreeSet<BrokerId>,
     pub store: Arc<dyn QuorumStorage>,
     pub clock: SharedClock,
     pub timing: QuorumTiming,
@@ -139,13 +143,14 @@ impl Voter {
         let failed = |error: &dyn std::fmt::Display| ClusterError::Start(error.to_string());
         let (is_alone, told) = (start.is_alone(), start.told());
         let Start { network, features, users, voters, address, founding, store, .. } = start;
-        let Start { clock, timing, elections, metrics, publisher, inheritance, .. } = start;
+        let Start { clock, timing, elections, metrics, publisher, inheritance, left_out, .. } = start;
         let (store, store_closed) = LentStore::new(store);
         if let Some(own) = voters.get(&network.member.node_id) {
             network.addresses.set_own(own);
         }
         let (member, floor, resumed_at) = (network.member, restored::floor(&*store)?, restored::resumed_at(&*store)?);
         let forgotten_after = restored::forgotten_after(&*store)?;
+        rollback::give_up_leadership(&*store, member)?;
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
         let was_second = is_alone && was_second(&*store);
@@ -155,7 +160,10 @@ impl Voter {
         let heartbeat_ms = if is_alone { HEARTBEAT_ALONE_MS } else { HEARTBEAT_MS };
         let config = config(&cluster_id, heartbeat_ms, timing.snapshot_entries).map_err(|error| failed(&error))?;
         let machine = machine.map_err(|error| failed(&error))?;
-        let raft = Raft::new(member, config, network.clone(), log, machine).await.map_err(|error| failed(&error))?;
+        let raft =
+            Raft::new(member, config, network.clone(), log.clone(), machine).await.map_err(|error| failed(&error))?;
+        let is_begun = raft.is_initialized().await.map_err(|error| failed(&error))?;
+        network.contacts.witness.begin(member, &raft, &*store)?;
         let commit_latency_ms = Arc::new(Sampled::default());
         let (sender, queue) = mpsc::unbounded_channel();
         let majority = Majority { network: network.clone(), raft: raft.clone() };
@@ -198,13 +206,13 @@ impl Voter {
         tasks.spawn(balancer.run());
         let formation = watch::Sender::new(Formation::Waits("its start".to_owned()));
         let elsewhere = Arc::new(Elsewhere::default());
-        let is_begun = raft.is_initialized().await.map_err(|error| failed(&error))?;
         if is_alone && !is_begun && !founding.listens {
             initialize_alone(&raft, member, voters.values().next().cloned().unwrap_or_default()).await?;
         }
         if is_alone && (is_begun || !founding.listens) && !was_second {
             formation.send_replace(Formation::Member);
         }
+        tasks.spawn(Rollback::new(&watch, &network, store.clone(), left_out, &formation).run(log));
         let founder = Founder {
             network: network.clone(),
             raft: raft.clone(),
@@ -312,7 +320,7 @@ impl Voter {
 
     /// Returns once a voter from a backup has applied all that the others had when it came back. Older metadata could delete replicas that are in use.
     pub async fn has_caught_up(&self) {
-        let (floor, mut metrics) = (self.proposals.watch.floor, self.raft.data_metrics());
+        let (floor, mut metrics) = (self.proposals.watch.floor(), self.raft.data_metrics());
         loop {
             let waited = timeout(CATCH_UP_NOTICE, metrics.wait_for(|now| now.last_applied >= floor)).await;
             match waited.map(|applied| applied.is_ok()) {
@@ -429,23 +437,37 @@ impl Voter {
 
     /// Answers another node's message, which came by this connection.
     pub async fn answer(&self, message: &[u8], connection: u64) -> Bytes {
-        let answer = match message::from_bytes::<Message>("a message", message) {
-            Ok((message, reads, sender)) => {
-                self.contacts().reads_up_to(message.from.node_id, reads);
-                match self.keeps_out(&message, sender) {
-                    Some(refusal) => Response::Refused(refusal),
-                    None => self.respond(message, reads, connection).await,
-                }
-            }
-            Err(error) => Response::Refused(Refusal::Unreadable { what: error.to_string() }),
+        let (answer, testimony) = match message::from_bytes::<Message>("a message", message) {
+            Ok((message, reads, rest)) => self.receive(message, reads, rest, connection).await,
+            Err(error) => (Response::Refused(Refusal::Unreadable { what: error.to_string() }), Vec::new()),
         };
-        message::to_bytes(answer.since(), &answer).map_or_else(
-            |error| {
+        match message::to_bytes(answer.since(), &answer) {
+            Ok(mut bytes) => {
+                bytes.extend(testimony);
+                bytes.into()
+            }
+            Err(error) => {
                 tracing::error!(%error, "an answer to another node cannot be encoded");
                 Bytes::new()
-            },
-            Bytes::from,
-        )
+            }
+        }
+    }
+
+    /// Returns the answer, and the testimony that follows it.
+    async fn receive(&self, message: Message, reads: u8, rest: &[u8], connection: u64) -> (Response, Vec<u8>) {
+        let from = message.from.node_id;
+        let (sender, testimony) = message::split_sender(rest);
+        self.contacts().reads_up_to(from, reads);
+        if let Some(refusal) = self.keeps_out(&message, sender) {
+            return (Response::Refused(refusal), Vec::new());
+        }
+
+        let witness = (message.cluster_id == self.network.cluster_id).then(|| &self.contacts().witness);
+        if let Some(witness) = witness {
+            witness.hear(self.node_id(), testimony);
+        }
+        let answer = self.respond(message, reads, connection).await;
+        (answer, witness.map(|witness| witness.testify(self.node_id(), from)).unwrap_or_default())
     }
 
     /// Why a process is not heard, if it is not: its machine is a copy, or it has metadata that this quorum has lost. `sender`: the process. Older versions do not say it.
@@ -499,10 +521,13 @@ impl Voter {
         }
         let watch = &self.proposals.watch;
         if request.is_of_raft() && self.members.is_stranger(from) && !watch.is_below_floor() {
-            if watch.floor.is_some() {
+            if watch.floor().is_some() {
                 // The backup is from the time when this node was alone, and it has not heard of the others in time.
                 self.elsewhere.sought(from, &cluster_id, &request, true);
             }
+            return Response::Refused(Refusal::OtherMember { member: *member });
+        }
+        if request.is_of_raft() && watch.has_forgotten() {
             return Response::Refused(Refusal::OtherMember { member: *member });
         }
         match request {
@@ -510,27 +535,20 @@ impl Voter {
                 self.formation.send_replace(Formation::Refused(LEFT_BEHIND.to_owned()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
-            Request::Vote(request) if request.last_log_id < watch.floor => {
+            Request::Vote(request) if request.last_log_id < watch.floor() => {
                 let vote = self.raft.server_metrics().borrow().vote;
-                Response::Vote(Ok(VoteResponse::new(vote, watch.floor, false)))
+                Response::Vote(Ok(VoteResponse::new(vote, watch.floor(), false)))
             }
             Request::Append(request) => {
                 contacts.heard_leader(from);
-                let committed = catch_up::commit_index(&request);
-                let answer = self.raft.append_entries(request).await;
-                if let Some(index) = committed
-                    && !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_)))
-                {
-                    self.catch_up.leader_has_committed(index);
-                }
-                Response::Append(answer)
+                self.append(request).await
             }
             Request::Vote(request) => Response::Vote(self.raft.vote(request).await),
             Request::InstallSnapshot(request) => {
                 contacts.heard_leader(from);
                 Response::InstallSnapshot(self.raft.install_snapshot(request).await)
             }
-            Request::Canvass => Response::Canvass(self.proposals.watch.standing()),
+            Request::Canvass => Response::Canvass(watch.standing_towards(from)),
             Request::Meet(other) => {
                 if other.has_log && other.member.node_id != member.node_id {
                     self.elsewhere.met(&other);
@@ -556,6 +574,23 @@ impl Voter {
                 Response::Done
             }
         }
+    }
+
+    async fn append(&self, request: AppendEntriesRequest<QuorumTypes>) -> Response {
+        let committed = catch_up::commit_index(&request);
+        let log_id = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
+        let promise = Promise { vote: request.vote.leader_id, log_id };
+
+        let answer = self.raft.append_entries(request).await;
+        if matches!(answer, Ok(AppendEntriesResponse::Success)) {
+            self.contacts().witness.appended(promise);
+        }
+        if let Some(index) = committed
+            && !matches!(answer, Err(_) | Ok(AppendEntriesResponse::HigherVote(_)))
+        {
+            self.catch_up.leader_has_committed(index);
+        }
+        Response::Append(answer)
     }
 
     async fn pulled(&self, after: i64, reads: u8) -> Pulled {

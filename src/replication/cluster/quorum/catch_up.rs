@@ -41,7 +41,7 @@ impl CatchUp {
         let metrics = raft.metrics();
         let now = metrics.borrow();
         let Some(applied) = now.last_applied else { return false };
-        // A leader goes on in its old term after a restart. Any entry of its log may have been committed then.
+        // An only voter goes on in its old term after a restart. Any entry of its log may have been committed then.
         let logged = self.logged_at_start.min(now.last_log_index.unwrap_or(0));
         let as_leader = is_followed && applied.leader_id.term == now.current_term && applied.index >= logged;
         let is_done = as_leader || self.told.get().is_some_and(|told| applied.index >= *told);

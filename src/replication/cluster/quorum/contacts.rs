@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::raft::MemberId;
+use super::witness::Witness;
 use crate::types::BrokerId;
 use crate::types::time::SharedClock;
 
@@ -40,6 +41,7 @@ pub struct Contacts {
     /// Changes when a pulse begins or ends.
     news: watch::Sender<()>,
     refused_votes: Notify,
+    pub(crate) witness: Witness,
 }
 
 #[derive(Default)]
@@ -112,7 +114,13 @@ pub struct End {
 
 impl Contacts {
     pub fn new(clock: SharedClock) -> Self {
-        Self { clock, state: Mutex::default(), news: watch::Sender::new(()), refused_votes: Notify::new() }
+        Self {
+            clock,
+            state: Mutex::default(),
+            news: watch::Sender::new(()),
+            refused_votes: Notify::new(),
+            witness: Witness::default(),
+        }
     }
 
     pub fn wall_ms(&self) -> i64 {

@@ -49,8 +49,8 @@ pub struct LeaderWatch {
     pub raft: Raft,
     pub contacts: Arc<Contacts>,
     pub timing: ElectionTiming,
-    /// For a voter from a backup: how long the longest log was when it came back ([`super::restored`]).
-    pub floor: Option<LogId>,
+    /// For a voter from a backup or a snapshot: how long the longest log was when it came back ([`super::restored`]).
+    floor: Mutex<Option<LogId>>,
     started: Instant,
     /// Since when this node asks for votes.
     candidate_since: Mutex<Option<Instant>>,
@@ -66,6 +66,7 @@ impl LeaderWatch {
         floor: Option<LogId>,
     ) -> Arc<Self> {
         let started = Instant::now();
+        let floor = Mutex::new(floor);
         Arc::new(Self { member, raft, contacts, timing, floor, started, candidate_since: Mutex::new(Some(started)) })
     }
 
@@ -109,13 +110,36 @@ impl LeaderWatch {
         Standing { misses_leader: self.misses_leader(), last_log_id: self.last_log_id() }
     }
 
+    /// The answer to a voter that thinks of an election. If that is the leader, it has restarted and leads no more.
+    pub fn standing_towards(&self, candidate: MemberId) -> Standing {
+        let has_led = self.raft.server_metrics().borrow().current_leader == Some(candidate);
+        let misses_leader = (has_led || self.misses_leader()) && !self.has_forgotten();
+        Standing { misses_leader, last_log_id: self.last_log_id() }
+    }
+
+    /// Whether this voter went back in time, and has no floor for that yet ([`super::rollback`]).
+    pub fn has_forgotten(&self) -> bool {
+        self.contacts.witness.forgotten().is_some()
+    }
+
+    pub fn floor(&self) -> Option<LogId> {
+        *self.floor.lock()
+    }
+
+    /// Returns the new floor.
+    pub fn raise_floor(&self, to: Option<LogId>) -> Option<LogId> {
+        let mut floor = self.floor.lock();
+        *floor = to.max(*floor);
+        *floor
+    }
+
     fn last_log_id(&self) -> Option<LogId> {
         self.raft.data_metrics().borrow().last_log
     }
 
     /// Whether this node may lack entries that it has confirmed. Its log may even name it as the only voter, as it was long ago.
     pub fn is_below_floor(&self) -> bool {
-        self.last_log_id() < self.floor
+        self.last_log_id() < self.floor()
     }
 
     fn is_voter(&self) -> bool {
@@ -182,7 +206,8 @@ impl Elector {
         let mut waited = 0;
         while self.watch.missed().await.is_some() {
             let canvass = self.canvass(pause > FIRST_PAUSE).await;
-            let is_led = if self.watch.is_below_floor() || !self.is_majority(&canvass.supporters) {
+            let may_lack_entries = self.watch.has_forgotten() || self.watch.is_below_floor();
+            let is_led = if may_lack_entries || !self.is_majority(&canvass.supporters) {
                 false
             } else if canvass.better > waited {
                 waited += 1;

@@ -30,6 +30,8 @@ pub(super) mod reconfigure;
 #[cfg(test)]
 mod restore_tests;
 pub(super) mod restored;
+pub(super) mod rollback;
 pub(super) mod status;
 pub mod storage;
 pub mod versions;
+pub(super) mod witness;

@@ -90,15 +90,15 @@ impl Wires {
         };
     }
 
-    /// What somebody with a node's version of ottla would say: the first one did not know the last `tail` bytes.
-    fn said_by<'a>(&self, node: BrokerId, message: &'a [u8], tail: usize) -> &'a [u8] {
-        if self.oldest.lock().contains(&node) { &message[..message.len() - tail] } else { message }
+    /// What somebody with a node's version of ottla would say: the first one sent nothing behind the value.
+    fn said_by<'a, T: serde::de::DeserializeOwned>(&self, node: BrokerId, message: &'a [u8]) -> &'a [u8] {
+        if !self.oldest.lock().contains(&node) {
+            return message;
+        }
+        let (_, tail) = format::decode_first::<T>("a message", message).unwrap();
+        &message[..message.len() - tail.len()]
     }
 }
-
-/// Behind an answer is what the sender reads, and behind a question also which process it is.
-const ANSWER_TAIL: usize = 1;
-const QUESTION_TAIL: usize = 17;
 
 static CONNECTION: AtomicU64 = AtomicU64::new(1);
 
@@ -126,7 +126,7 @@ impl Plug {
             let refusal = Refusal::Unreadable { what: "too new".to_owned() };
             return Ok(format::encode(&Response::Refused(refusal)).unwrap().into());
         }
-        let message = self.wires.said_by(self.node, message, QUESTION_TAIL);
+        let message = self.wires.said_by::<Message>(self.node, message);
         let parsed = format::decode::<Message>("a message", message).unwrap();
         if matches!(parsed.request, Request::InstallSnapshot(_)) {
             self.wires.snapshots.fetch_add(1, Ordering::Relaxed);
@@ -144,7 +144,7 @@ impl Plug {
         if !self.wires.carry(node, self.node).await {
             std::future::pending::<()>().await;
         }
-        Ok(answer.slice_ref(self.wires.said_by(node, &answer, ANSWER_TAIL)))
+        Ok(answer.slice_ref(self.wires.said_by::<Response>(node, &answer)))
     }
 }
 

@@ -20,6 +20,12 @@ impl Quorum {
         Saved(id, copy)
     }
 
+    /// Nothing in it says that it is a copy.
+    fn snapshot_of_disk(&self, node: BrokerId) -> Saved {
+        let (id, store) = self.directories.lock()[&node].clone();
+        Saved(id, store.copy())
+    }
+
     /// Stops the node, and puts a copy of the backup in the place of its directory.
     async fn restore(&self, node: BrokerId, saved: &Saved) {
         self.down(node).await;
@@ -286,4 +292,97 @@ async fn a_single_node_starts_at_once_and_a_broker_with_newer_metadata_stops() {
     }
     let why = timeout(PATIENCE, quorum.node(9).refused()).await.expect("it goes on");
     assert!(why.contains("start it again"), "{why}");
+}
+
+/// Nodes hear of each other, and store that, within this time.
+const WITNESSED: Duration = Duration::from_secs(2);
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_or_follower_from_a_disk_snapshot_catches_up() {
+    for node in [1, 2, 3] {
+        let quorum = with_topic(Quorum::new(3, 1)).await;
+        let saved = quorum.snapshot_of_disk(node);
+        quorum.make("newer").await;
+        quorum.restore(node, &saved).await;
+        quorum.up(node).await;
+
+        quorum.make("newest").await;
+        assert_eq!(quorum.topics().await, set(&["old", "newer", "newest"]));
+        quorum.bears_any_loss().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_from_a_disk_snapshot_elects_nobody_who_lacks_what_it_has_forgotten() {
+    for (restored, complete, behind, gives_up) in [(1, 2, 3, false), (2, 3, 1, false), (3, 1, 2, true)] {
+        let mut quorum = with_topic(Quorum::new(3, 1)).await;
+        let saved = quorum.snapshot_of_disk(restored);
+        quorum.make("witnessed").await;
+        sleep(WITNESSED).await;
+        quorum.down(behind).await;
+        quorum.make("acknowledged").await;
+        quorum.down(complete).await;
+        quorum.restore(restored, &saved).await;
+
+        quorum.up(behind).await;
+        for _ in 0..2 {
+            quorum.up(restored).await;
+            sleep(5 * WITNESSED).await;
+            assert!(quorum.running().iter().all(|node| !node.has_quorum()), "{restored} has voted");
+            quorum.down(restored).await;
+        }
+
+        let mut expected = set(&["old", "witnessed"]);
+        if gives_up {
+            quorum.restores_without = [complete].into();
+        } else {
+            quorum.up(complete).await;
+            expected.insert("acknowledged".to_owned());
+        }
+        quorum.up(restored).await;
+        assert_eq!(quorum.topics().await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn all_voters_come_back_from_disk_snapshots_of_different_times() {
+    let quorum = with_topic(Quorum::new(3, 1)).await;
+    let mut snapshots = Vec::new();
+    for (node, name) in [(1, "a"), (2, "b"), (3, "lost")] {
+        sleep(WITNESSED).await;
+        snapshots.push((node, quorum.snapshot_of_disk(node)));
+        quorum.make(name).await;
+    }
+
+    for (node, saved) in &snapshots {
+        quorum.restore(*node, saved).await;
+    }
+    for node in [1, 2, 3] {
+        quorum.up(node).await;
+        sleep(3 * WITNESSED).await;
+    }
+    assert_eq!(quorum.topics().await, set(&["old", "a", "b"]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_disk_snapshot_from_before_the_cluster_grew_stops_and_then_joins() {
+    let quorum = Quorum::new(3, 1);
+    quorum.up_alone(1).await;
+    quorum.all_join().await;
+    quorum.register_brokers(&quorum.node(1)).await;
+    let saved = quorum.snapshot_of_disk(1);
+    for node in [2, 3] {
+        quorum.up_with_servers(node, &[1]).await;
+    }
+    super::founding_tests::give_votes(&quorum.node(1)).await;
+    quorum.make("newer").await;
+
+    quorum.restore(1, &saved).await;
+    quorum.up_alone(1).await;
+    let why = timeout(PATIENCE, quorum.node(1).refused()).await.expect("it goes on");
+    assert!(why.contains("Start it again"), "{why}");
+
+    quorum.down(1).await;
+    quorum.up_alone(1).await;
+    assert_eq!(quorum.topics().await, set(&["newer"]));
 }

@@ -67,6 +67,8 @@ pub enum QuorumSlot {
     ResumedAt = 8,
     /// The same for any cluster. Schema ids that were given after that offset are forgotten.
     ForgottenAfter = 9,
+    /// How far the other nodes have come, as this one has seen it.
+    Witnessed = 10,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.

@@ -111,6 +111,13 @@ impl LogStore {
             .map_err(|cause| error(subject, ErrorVerb::Write, cause))
     }
 
+    /// Queues a write for which nobody waits.
+    pub fn note(&self, slot: QuorumSlot, bytes: Vec<u8>) {
+        let writes = vec![QuorumWrite::Slot(slot, bytes)];
+        // A writer that is gone is told by the next append.
+        let _ = self.begin(Job { writes, durability: Durability::Written, done: Done::Nothing });
+    }
+
     fn begin(&self, job: Job) -> Result<(), io::Error> {
         match &self.shared.writer {
             Some(writer) => writer.send(job).map_err(|_| writer_is_gone()),
@@ -263,10 +270,7 @@ impl RaftLogStorage<QuorumTypes> for LogStore {
     /// Not synced: it only saves a restarted follower from waiting for its leader to apply what was committed.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let bytes = encode(&committed).map_err(|cause| error(ErrorSubject::Logs, ErrorVerb::Write, cause))?;
-        let writes = vec![QuorumWrite::Slot(QuorumSlot::Committed, bytes)];
-        let job = Job { writes, durability: Durability::Written, done: Done::Nothing };
-        // A writer that is gone is told by the next append.
-        let _ = self.begin(job);
+        self.note(QuorumSlot::Committed, bytes);
         Ok(())
     }
 

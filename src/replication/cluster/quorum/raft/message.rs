@@ -40,14 +40,26 @@ pub fn to_bytes<T: Serialize>(since: u8, value: &T) -> Result<Vec<u8>, postcard:
     Ok(bytes)
 }
 
-/// The value, the highest format version that its sender reads, and for a message the id of the process that sent it. The first released nodes do not say these.
+/// The value, the highest format version that its sender reads, and what follows: for an answer a testimony, and for a
+/// message what [`split_sender`] takes. Older nodes do not say these.
 ///
 /// # Errors
 /// [`FormatError`].
-pub fn from_bytes<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -> Result<(T, u8, Option<Uuid>), FormatError> {
+pub fn from_bytes<'a, T: DeserializeOwned>(
+    what: &'static str,
+    bytes: &'a [u8],
+) -> Result<(T, u8, &'a [u8]), FormatError> {
     let (value, rest) = decode_first(what, bytes)?;
-    let (reads, sender) = rest.split_first().unwrap_or((&FIRST_VERSION, &[]));
-    Ok((value, *reads, Uuid::from_slice(sender).ok()))
+    let (reads, rest) = rest.split_first().unwrap_or((&FIRST_VERSION, &[]));
+    Ok((value, *reads, rest))
+}
+
+/// The id of the process that has sent a message, and its testimony.
+pub fn split_sender(rest: &[u8]) -> (Option<Uuid>, &[u8]) {
+    match rest.split_first_chunk::<16>() {
+        Some((sender, testimony)) => (Some(Uuid::from_bytes(*sender)), testimony),
+        None => (None, &[]),
+    }
 }
 
 /// Append only: the order is part of the format.

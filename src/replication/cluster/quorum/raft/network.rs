@@ -22,6 +22,7 @@ use super::{MemberId, QuorumTypes};
 use crate::cluster::quorum::addresses::Addresses;
 use crate::cluster::quorum::broker_messages::BrokerAnswer;
 use crate::cluster::quorum::contacts::Contacts;
+use crate::cluster::quorum::witness;
 use crate::types::BrokerId;
 
 /// The first pause after a member could not be reached, and the longest.
@@ -176,13 +177,17 @@ impl Network {
         let mut bytes = message::to_bytes(since, &message).map_err(|error| wrong(node, address, error.to_string()))?;
         // Nodes of older versions do not look that far.
         bytes.extend(self.incarnation.as_bytes());
+        if self.contacts.format_of(node) >= Some(witness::SINCE) {
+            bytes.extend(self.contacts.witness.testify(self.member.node_id, node));
+        }
         Ok(bytes.into())
     }
 
     fn read(&self, node: BrokerId, address: &str, answer: &[u8]) -> Result<Response, TransportError> {
-        let (response, reads, _) =
+        let (response, reads, testimony) =
             message::from_bytes("an answer", answer).map_err(|error| wrong(node, address, error.to_string()))?;
         self.contacts.reads_up_to(node, reads);
+        self.contacts.witness.hear(self.member.node_id, testimony);
         match response {
             Response::Refused(refusal) => {
                 if matches!(refusal, Refusal::Copy { .. } | Refusal::Forgotten) {

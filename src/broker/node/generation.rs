@@ -1,0 +1,124 @@
+//! A number in each log directory of a cluster's broker, which rises while records are written.
+//!
+//! The voters remember it (`cluster/quorum/witness.rs`). Without it, the snapshot of a running broker's disk would look
+//! like that disk after `kill -9`, which loses nothing. It needs no fsync, because a broker counts as one that may lack
+//! records after a power failure anyway ([`super::last_run`]).
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{last_run, membership};
+use crate::api::Broker;
+use crate::cluster::MetadataImage;
+use crate::config::directory_history;
+use crate::store::Health;
+use crate::types::BrokerId;
+
+const FILE: &str = "generation";
+const INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Copy, Default)]
+struct Note {
+    generation: u64,
+    /// Whether each partition of this broker had another broker in its ISR.
+    is_replicated: bool,
+}
+
+impl Note {
+    /// A file that cannot be read promises nothing.
+    fn read(directory: &Path) -> Self {
+        let bytes = fs::read(directory.join(directory_history::FOLDER).join(FILE)).unwrap_or_default();
+        match bytes.split_first_chunk::<8>() {
+            Some((generation, [flag, ..])) => {
+                Self { generation: u64::from_be_bytes(*generation), is_replicated: *flag == 1 }
+            }
+            _ => Self::default(),
+        }
+    }
+
+    /// In place, so that it works on a full disk.
+    fn write(self, directory: &Path) -> io::Result<()> {
+        let folder = directory.join(directory_history::FOLDER);
+        if !folder.try_exists()? {
+            fs::create_dir(&folder)?;
+        }
+
+        let mut bytes = self.generation.to_be_bytes().to_vec();
+        bytes.push(u8::from(self.is_replicated));
+        File::options().write(true).create(true).truncate(false).open(folder.join(FILE))?.write_all_at(&bytes, 0)
+    }
+}
+
+/// The lowest generation of the directories whose broker was killed. The others show by their registration if they are old.
+pub(super) fn at_start(log_dirs: &[PathBuf]) -> Option<u64> {
+    log_dirs.iter().filter(|path| last_run::was_killed(path)).map(|path| Note::read(path).generation).min()
+}
+
+/// Whether other brokers had all committed records of this directory when its broker last ran.
+pub(super) fn was_replicated(directory: &Path) -> bool {
+    Note::read(directory).is_replicated
+}
+
+fn is_replicated(image: &MetadataImage, id: BrokerId) -> bool {
+    let mut own = image.topics().flat_map(|topic| &topic.partitions).filter(|state| state.replicas.contains(&id));
+    own.all(|state| state.replicas.len() > 1 && state.isr[..] != [id])
+}
+
+/// Runs for ever, from the broker's registration on.
+pub(super) async fn keep_raising(broker: Arc<Broker>) {
+    let is_alone = membership::is_alone(&broker.config());
+    loop {
+        let image = broker.cluster.image();
+        if !is_alone || image.brokers().count() > 1 {
+            break;
+        }
+        broker.cluster.wait_applied(image.offset() + 1).await;
+    }
+
+    let mut note = Note::default();
+    let mut noted_offset = None;
+    let mut noted_ends = Vec::new();
+    loop {
+        let image = broker.cluster.image();
+        let ends: Vec<_> = broker.replicas.stores().iter().map(|store| store.written_end()).collect();
+        let is_new_image = noted_offset.replace(image.offset()) != Some(image.offset());
+        if is_new_image {
+            note.is_replicated = is_replicated(&image, broker.id);
+        }
+
+        if is_new_image || ends != noted_ends {
+            // With the clock, it is also above what a voter remembers that is down now.
+            let now_ms = u64::try_from(broker.clock.wall_ms()).unwrap_or(0);
+            note.generation = note.generation.max(broker.cluster.highest_generation()).saturating_add(1).max(now_ms);
+            if write_everywhere(&broker, note).await {
+                broker.cluster.set_generation(Some(note.generation));
+            }
+            noted_ends = ends;
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Returns whether all log directories that work have the note.
+async fn write_everywhere(broker: &Broker, note: Note) -> bool {
+    let stores = broker.replicas.stores().iter();
+    let working =
+        stores.filter(|store| store.offline().is_none() && !matches!(store.health(), Health::ReadOnly { .. }));
+    let paths: Vec<PathBuf> = working.map(|store| store.path().to_owned()).collect();
+
+    let write = move || {
+        let mut is_everywhere = true;
+        for path in paths {
+            if let Err(error) = note.write(&path) {
+                tracing::debug!(path = %path.display(), %error, "cannot raise the generation of this log directory");
+                is_everywhere = false;
+            }
+        }
+        is_everywhere
+    };
+    tokio::task::spawn_blocking(write).await.unwrap_or(false)
+}

@@ -1,0 +1,211 @@
+//! Nodes remember how far the others have come. So a node learns that its disk went back to a snapshot, which nothing
+//! on that disk can show.
+//!
+//! Each message to a voter, and each answer, ends with a [`Testimony`]. It is read before the message takes effect. A
+//! voter that went back recovers in [`super::rollback`]. A broker registers as one that may lack records.
+
+use openraft::{BasicNode, LeaderId, RaftMetrics};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+
+use super::raft::log_store::LogStore;
+use super::raft::{LogId, MemberId, Raft};
+use super::storage::{QuorumSlot, QuorumStorage};
+use crate::cluster::ClusterError;
+use crate::cluster::decide::losses::FoundDirectory;
+use crate::cluster::metadata::format::{decode, encode};
+use crate::types::BrokerId;
+
+/// Older nodes do not find the sender of a message that ends with a testimony.
+pub const SINCE: u8 = 7;
+
+const STORE_INTERVAL: Duration = Duration::from_millis(250);
+
+/// What a voter has on its disk for good: its vote, and an entry that this leader will not truncate. It never falls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Promise {
+    pub vote: LeaderId<MemberId>,
+    pub log_id: Option<LogId>,
+}
+
+/// How far a node has come. The order of the fields is part of the format, here and in the other types.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Position {
+    voter: Option<(MemberId, Promise)>,
+    /// Rises while a broker writes records (`node/generation.rs`).
+    generation: Option<u64>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Testimony {
+    sender: BrokerId,
+    of_sender: Position,
+    /// Another node may have the receiver's address by now.
+    receiver: BrokerId,
+    of_receiver: Position,
+}
+
+struct OwnVoter {
+    member: MemberId,
+    metrics: watch::Receiver<RaftMetrics<MemberId, BasicNode>>,
+    /// With the end of the log, which a leader may still truncate. So nobody is told of it.
+    at_start: Promise,
+    appended: Option<Promise>,
+}
+
+impl OwnVoter {
+    fn promise(&self) -> Promise {
+        let now = self.metrics.borrow();
+        let applied = Promise { vote: now.vote.leader_id, log_id: now.last_applied };
+        self.appended.map_or(applied, |appended| appended.max(applied))
+    }
+
+    fn lacks(&self, (member, promise): &(MemberId, Promise)) -> bool {
+        *member == self.member && *promise > self.at_start.max(self.promise())
+    }
+}
+
+#[derive(Default)]
+struct State {
+    own: Option<OwnVoter>,
+    /// The furthest position of each node. For this node, it is what others have said.
+    furthest: BTreeMap<BrokerId, Position>,
+    /// The generation that each node has now.
+    generations: BTreeMap<BrokerId, Option<u64>>,
+    /// The last controller that knew a promise which this node lacks.
+    reminded_by: Option<MemberId>,
+}
+
+impl State {
+    /// Returns whether that was new.
+    fn raise(&mut self, node: BrokerId, told: Position) -> bool {
+        let known = self.furthest.entry(node).or_default();
+        let before = *known;
+
+        known.generation = known.generation.max(told.generation);
+        if let Some((member, promise)) = told.voter
+            && known.voter.is_none_or(|(same, earlier)| same != member || earlier < promise)
+        {
+            known.voter = told.voter;
+        }
+        *known != before
+    }
+}
+
+#[derive(Default)]
+pub struct Witness {
+    state: Mutex<State>,
+    changed: Notify,
+    /// Notified when [`Self::forgotten`] may have something.
+    pub reminded: Notify,
+}
+
+impl Witness {
+    /// This node's Raft has started, and has published its first metrics.
+    pub fn begin(&self, member: MemberId, raft: &Raft, store: &dyn QuorumStorage) -> Result<(), ClusterError> {
+        let failed = |error: &dyn std::fmt::Display| ClusterError::Start(error.to_string());
+        let stored: BTreeMap<BrokerId, Position> = match store.slot(QuorumSlot::Witnessed) {
+            Ok(Some(bytes)) => decode("the positions of other nodes", &bytes).map_err(|error| failed(&error))?,
+            Ok(None) => BTreeMap::new(),
+            Err(error) => return Err(failed(&error)),
+        };
+        let vote = raft.server_metrics().borrow().vote.leader_id;
+        let at_start = Promise { vote, log_id: raft.data_metrics().borrow().last_log };
+
+        let mut state = self.state.lock();
+        state.own = Some(OwnVoter { member, metrics: raft.metrics(), at_start, appended: None });
+        for (node, position) in stored {
+            state.raise(node, position);
+        }
+        Ok(())
+    }
+
+    /// Runs for ever. Needs no fsync: a witness that forgets accuses nobody.
+    pub async fn keep_stored(&self, log: LogStore) {
+        loop {
+            self.changed.notified().await;
+            let encoded = encode(&self.state.lock().furthest);
+            if let Ok(bytes) = encoded {
+                log.note(QuorumSlot::Witnessed, bytes);
+            }
+            tokio::time::sleep(STORE_INTERVAL).await;
+        }
+    }
+
+    /// The end of a message or an answer from this node, which is `sender`.
+    pub fn testify(&self, sender: BrokerId, receiver: BrokerId) -> Vec<u8> {
+        let state = self.state.lock();
+        let of_sender = Position {
+            voter: state.own.as_ref().map(|own| (own.member, own.promise())),
+            generation: state.generations.get(&sender).copied().flatten(),
+        };
+        let of_receiver = state.furthest.get(&receiver).copied().unwrap_or_default();
+        encode(&Testimony { sender, of_sender, receiver, of_receiver }).unwrap_or_default()
+    }
+
+    /// Takes what [`Self::testify`] has made on another node of this cluster. Older nodes send nothing.
+    pub fn hear(&self, own_id: BrokerId, bytes: &[u8]) {
+        let Ok(Testimony { sender, of_sender, receiver, of_receiver }) = decode("a testimony", bytes) else { return };
+        if sender == own_id {
+            return;
+        }
+
+        let mut state = self.state.lock();
+        state.generations.insert(sender, of_sender.generation);
+        let mut is_new = state.raise(sender, of_sender);
+
+        if receiver == own_id {
+            let voter = of_receiver.voter.filter(|told| state.own.as_ref().is_some_and(|own| own.lacks(told)));
+            is_new |= state.raise(own_id, Position { voter, ..of_receiver });
+            if voter.is_some() {
+                state.reminded_by = of_sender.voter.map(|(member, _)| member).or(state.reminded_by);
+                self.reminded.notify_one();
+            }
+        }
+        if is_new {
+            self.changed.notify_one();
+        }
+    }
+
+    /// This voter is about to confirm entries to a leader.
+    pub fn appended(&self, promise: Promise) {
+        if let Some(own) = &mut self.state.lock().own {
+            own.appended = own.appended.max(Some(promise));
+        }
+    }
+
+    /// What this voter has promised, if it does not have that any more.
+    pub fn forgotten(&self) -> Option<Promise> {
+        let state = self.state.lock();
+        let own = state.own.as_ref()?;
+        let told = state.furthest.get(&own.member.node_id)?.voter?;
+        own.lacks(&told).then_some(told.1)
+    }
+
+    pub fn reminded_by(&self) -> Option<MemberId> {
+        self.state.lock().reminded_by
+    }
+
+    pub fn set_generation(&self, own_id: BrokerId, generation: Option<u64>) {
+        self.state.lock().generations.insert(own_id, generation);
+    }
+
+    pub fn highest_generation(&self, node: BrokerId) -> Option<u64> {
+        self.state.lock().furthest.get(&node)?.generation
+    }
+
+    /// Corrects what a broker says of its log directories, if it was seen with a later generation than it has.
+    pub fn correct(&self, broker: BrokerId, directories: &mut [FoundDirectory]) {
+        let generation = self.state.lock().generations.get(&broker).copied().flatten();
+        if generation.is_some() && generation < self.highest_generation(broker) {
+            tracing::warn!(
+                broker,
+                "a disk of this broker went back in time, for example to a snapshot; other replicas lead until it has copied their records"
+            );
+            directories.iter_mut().for_each(|directory| directory.whole_since.clear());
+        }
+    }
+}
