@@ -18,6 +18,7 @@ mod http;
 pub mod last_run;
 mod logging;
 mod membership;
+mod overrules;
 #[cfg(test)]
 mod share_tests;
 mod signals;
@@ -415,6 +416,7 @@ impl Node {
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
         adoption::joined(&adopted, &broker).await?;
+        backups::joined(&config, &broker.cluster.image());
         meta_properties::has_metadata_again(&config.metadata_log_dir());
         progress.takes(Step::FollowingMetadata);
         let mut tasks = Tasks::default();

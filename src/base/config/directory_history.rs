@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 use tracing::warn;
 
 use super::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP, OWN, QUORUM, random_id_text};
@@ -60,7 +62,11 @@ impl<'a> Directory<'a> {
         let histories = self.history.as_ref().zip(other.history.as_ref());
         let is_other_history = match histories {
             Some((own, others)) => own.id != others.id,
-            None => is_backup(self.path).zip(is_backup(other.path)) == Some((true, false)),
+            None if is_backup(self.path) != Some(true) => false,
+            None if is_backup(other.path) == Some(false) => true,
+            // Only one of the two backups is by 0.2.0.
+            None if self.history.is_some() => is_backup(other.path) == Some(true),
+            None => finishing(self.path).zip(finishing(other.path)).is_some_and(|(own, others)| own.end < others.start),
         };
         if is_other_history {
             return Some("is not from the same backup as");
@@ -85,6 +91,58 @@ pub fn is_backup(directory: &Path) -> Option<bool> {
     Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
 }
 
+/// When 0.2.0 had saved the records of this backup, and when it wrote `last.run`. It gave its backups no id. But it
+/// saved the records of all directories first, so these spans overlap within one backup. `None` unless the directory is
+/// a copy that has kept the times of its files, as `cp -a` does.
+fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
+    let is_untouched =
+        fs::read_to_string(directory.join(LAST_RUN)).ok()?.trim() == BACKUP && !directory.join("index").exists();
+    let kept_time = |name: &str| {
+        let file = fs::metadata(directory.join(name)).ok()?;
+        let modified = file.modified().ok()?;
+        (modified < file.created().ok()?).then_some(modified)
+    };
+
+    let times = [kept_time("records")?, kept_time(meta_properties::FILE)?, kept_time(OWN)?, kept_time(LAST_RUN)?];
+    let [start, .., end] = times;
+    (is_untouched && times.is_sorted()).then_some(start..end)
+}
+
+/// A fact about earlier starts, as a file in [`FOLDER`].
+#[derive(Clone, Copy, Debug)]
+pub enum Mark {
+    UsedRestorePartial,
+    UsedRestoreAlone,
+    /// A version after 0.2.0 has run here, and other controllers could join it.
+    Joinable,
+}
+
+impl Mark {
+    pub const BACKED_UP: [Self; 2] = [Self::UsedRestorePartial, Self::UsedRestoreAlone];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::UsedRestorePartial => "used-restore-partial",
+            Self::UsedRestoreAlone => "used-restore-alone",
+            Self::Joinable => "joinable",
+        }
+    }
+
+    pub fn is_in(self, directory: &Path) -> bool {
+        directory.join(FOLDER).join(self.name()).exists()
+    }
+
+    /// # Errors
+    /// When the directory cannot be written.
+    pub fn put(self, directory: &Path, is_there: bool) -> io::Result<()> {
+        match (self.is_in(directory), is_there) {
+            (false, true) => write(directory, self.name(), &true),
+            (true, false) => fs::remove_file(directory.join(FOLDER).join(self.name())),
+            _ => Ok(()),
+        }
+    }
+}
+
 /// A single directory has nothing to be compared with.
 fn read_several(paths: &[PathBuf]) -> Vec<Directory<'_>> {
     if paths.len() < 2 {
@@ -107,7 +165,8 @@ pub fn misfit(paths: &[PathBuf]) -> Option<String> {
 }
 
 /// From now on, these directories belong together. Waits for the disks. A crash or a full disk never makes a [`misfit`].
-pub fn advance(paths: &[PathBuf]) {
+/// Returns whether all could be written.
+pub fn advance(paths: &[PathBuf]) -> bool {
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
     let _turn = ONE_AT_A_TIME.lock();
 
@@ -121,6 +180,7 @@ pub fn advance(paths: &[PathBuf]) {
         *highest = (*highest).max(*generation);
     }
 
+    let mut are_all_written = true;
     // Each directory raises its own generation before the others hear of it.
     for directory in &directories {
         let mut next = common.clone();
@@ -128,13 +188,16 @@ pub fn advance(paths: &[PathBuf]) {
         *generation = generation.saturating_add(1);
         if directory.store(&next) {
             common = next;
+        } else {
+            are_all_written = false;
         }
     }
 
     // The last one has heard of all.
     for directory in directories.iter().rev().skip(1) {
-        directory.store(&common);
+        are_all_written &= directory.store(&common);
     }
+    are_all_written
 }
 
 /// Gives the folders of one backup a history of their own.

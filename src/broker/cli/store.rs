@@ -156,6 +156,9 @@ fn remove_manifest(path: &Path) -> Result<bool, String> {
 fn mark_copies(places: &[backup::Place]) -> io::Result<()> {
     let copies: Vec<PathBuf> = places.iter().map(|place| place.to.clone()).collect();
     directory_history::note_backup(&copies)?;
+    for mark in directory_history::Mark::BACKED_UP {
+        places.iter().try_for_each(|place| mark.put(&place.to, mark.is_in(&place.from)))?;
+    }
     copies.iter().try_for_each(|copy| backup_manifest::write(copy))
 }
 

@@ -4,12 +4,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tracing::warn;
 
 use super::NodeError;
-use crate::cluster::Backup;
+use super::overrules::{self, Overrule};
 use crate::cluster::quorum::storage::QuorumStorage;
+use crate::cluster::{Backup, MetadataImage};
+use crate::config::directory_history::Mark;
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history};
@@ -21,26 +23,31 @@ use crate::types::BrokerId;
 const FORMAT_OF_0_2: u8 = 6;
 
 /// After a crash, a copy of one log directory that is younger than this can pass for the original.
-const GENERATION_INTERVAL: Duration = Duration::from_secs(30);
+const GENERATION_INTERVAL: Duration = Duration::from_millis(500);
+/// The same while no records are written, or a disk is full.
+const IDLE_GENERATION_INTERVAL: Duration = Duration::from_secs(30);
+/// On slow disks, the pause is so many times as long as the fsyncs took.
+const PAUSE_FACTOR: u32 = 20;
 
 /// Runs before anything opens the directories, so that people can still complete their restore.
 ///
 /// # Errors
 /// When the directories are from different times, or one is an incomplete copy of a backup.
 pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> Result<(), NodeError> {
+    overrules::renew(config, directories);
     let lack = directories.iter().find_map(|directory| backup_manifest::lack(directory));
-    match (lack.or_else(|| directory_history::misfit(directories)), config.restore_partial) {
+    match (lack.or_else(|| directory_history::misfit(directories)), Overrule::Partial.holds(config)) {
         (Some(problem), false) => {
+            let used_up = Overrule::Partial.why_not(config).map(|why| format!(". {why}")).unwrap_or_default();
             return Err(ConfigError::Relation(format!(
-                "{problem}. Records could be missing, groups could skip new ones, and transactions could be half there. Restore all log directories, whole, from one backup. To go on with what is there, for example because other replicas have the rest, start once with ottla.restore.partial=true"
+                "{problem}. Records could be missing, groups could skip new ones, and transactions could be half there. Restore all log directories, whole, from one backup. To go on with what is there, for example because other replicas have the rest, start once with ottla.restore.partial=true{used_up}"
             ))
             .into());
         }
         (Some(problem), true) => warn!(
             "{problem}, which ottla.restore.partial allows. Before producers start, reset the offsets of groups that have a negative lag in `ottla consumer-groups --describe --all-groups`"
         ),
-        (None, true) => warn!("remove ottla.restore.partial: it is not needed now, and would hide a later mistake"),
-        (None, false) => {}
+        (None, _) => {}
     }
 
     for path in directories {
@@ -62,15 +69,27 @@ pub(super) async fn advance_history(config: &BrokerConfig, stores: &[Arc<dyn Rec
 
 /// Does that again and again, because a disk's snapshot is usually from the same run as its failure.
 pub(super) async fn keep_advancing_history(config: Arc<BrokerConfig>, stores: Vec<Arc<dyn RecordStore>>) {
+    let mut noted_ends = Vec::new();
+    let mut noted_at = Instant::now();
     while online_directories(&config, &stores).len() > 1 {
         tokio::time::sleep(GENERATION_INTERVAL).await;
+        let ends: Vec<_> = stores.iter().map(|store| store.written_end()).collect();
+        if ends == noted_ends && noted_at.elapsed() < IDLE_GENERATION_INTERVAL {
+            continue;
+        }
+        noted_ends = ends;
+        noted_at = Instant::now();
 
         // A failed disk may lose the write, and would then look like an older copy.
         let mut directories = online_directories(&config, &stores);
         for failed in stores.iter().filter(|store| matches!(store.health(), Health::ReadOnly { .. })) {
             directories.retain(|path| path != failed.path());
         }
-        let _ = tokio::task::spawn_blocking(move || directory_history::advance(&directories)).await;
+        let pause = match tokio::task::spawn_blocking(move || directory_history::advance(&directories)).await {
+            Ok(true) => (noted_at.elapsed() * PAUSE_FACTOR).min(IDLE_GENERATION_INTERVAL),
+            Ok(false) | Err(_) => IDLE_GENERATION_INTERVAL,
+        };
+        tokio::time::sleep(pause.saturating_sub(GENERATION_INTERVAL)).await;
     }
 }
 
@@ -88,20 +107,26 @@ fn online_directories(config: &BrokerConfig, stores: &[Arc<dyn RecordStore>]) ->
 /// Whether the store is from a backup, after which other controllers may have joined without this node's configuration
 /// naming them. `controller.quorum.voters` always names all.
 pub(super) fn may_have_grown(config: &BrokerConfig, store: &dyn QuorumStorage) -> Result<bool, NodeError> {
-    let is_restored = Backup::is_in(store)?;
-    let is_set_by_user = config.origin("ottla.restore.alone") != Some(crate::config::Origin::Ottla);
-    if config.restore_alone && is_set_by_user && !is_restored {
-        warn!("remove ottla.restore.alone: it is not needed now, and could let a later restore begin a second cluster");
-    }
-
-    let can_be_joined = config.voters.is_empty() && !config.listeners.controller.is_empty();
-    if !is_restored || !can_be_joined || config.restore_alone {
+    if !Backup::is_in(store)? || !can_be_joined(config) || Overrule::Alone.holds(config) {
         return Ok(false);
     }
 
     // People upgrade on a copy of their folder, and that must keep working.
-    let is_plain_copy = directory_history::is_backup(&config.metadata_log_dir()) == Some(false);
-    Ok(!is_plain_copy || Backup::read(store)?.image.format_version() > FORMAT_OF_0_2)
+    let directory = config.metadata_log_dir();
+    let is_upgrade = directory_history::is_backup(&directory) == Some(false) && !Mark::Joinable.is_in(&directory);
+    Ok(!is_upgrade || Backup::read(store)?.image.format_version() > FORMAT_OF_0_2)
+}
+
+fn can_be_joined(config: &BrokerConfig) -> bool {
+    config.voters.is_empty() && !config.listeners.controller.is_empty()
+}
+
+/// The node is in its quorum, so a restore is over.
+pub(super) fn joined(config: &BrokerConfig, image: &MetadataImage) {
+    overrules::use_up(config);
+    if can_be_joined(config) && image.format_version() <= FORMAT_OF_0_2 {
+        overrules::put(Mark::Joinable, &config.metadata_log_dir(), true);
+    }
 }
 
 /// Answers `ottla store backup`. A single log directory needs no answer.

@@ -3,12 +3,14 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
+use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::broker::{Process, command};
 use crate::client::{PLAIN, batch};
 
 const PARTIAL: (&str, &str) = ("ottla.restore.partial", "true");
+const HISTORY: &str = "two/history/generations.json";
 
 /// A node with the log directories `one` and `two`. Each has one partition.
 struct Site(TempDir);
@@ -91,11 +93,11 @@ fn log_directories_start_only_from_the_same_backup() {
 #[test]
 fn an_old_snapshot_of_one_disk_is_refused_but_a_moved_folder_is_not() {
     let (site, broker) = Site::new();
-    site.copy("two/history", "while-running");
+    fs::copy(site.path(HISTORY), site.path("while-running")).unwrap();
     broker.terminate();
     site.copy("two", "stopped");
 
-    site.copy("while-running", "two/history");
+    fs::copy(site.path("while-running"), site.path(HISTORY)).unwrap();
     site.assert_refuses("two is an older copy");
 
     site.copy("stopped", "two");
@@ -119,6 +121,50 @@ fn an_incomplete_copy_of_a_backup_is_noticed() {
     assert!(!site.store("check two"));
     site.assert_refuses("incomplete copy of a backup");
 
+    site.copy("monday/two", "two");
+    site.assert_serves(&[]);
+}
+
+#[test]
+fn a_key_that_is_left_in_the_file_overrules_no_later_restore() {
+    let (site, broker) = Site::new();
+    assert!(site.store("backup monday one two"));
+    broker.kill();
+    site.copy("monday/two", "two");
+    site.assert_serves(&[PARTIAL]);
+    site.assert_serves(&[PARTIAL]);
+
+    assert!(site.store("backup tuesday one two"));
+    site.copy("tuesday/one", "one");
+    site.copy("monday/two", "two");
+    let said = site.start(&[PARTIAL]).err().expect("it has started");
+    assert!(said.contains("is left from an earlier start"), "{said}");
+
+    site.assert_refuses("is not from the same backup");
+    site.assert_serves(&[PARTIAL]);
+}
+
+#[test]
+fn backups_without_an_id_are_told_apart_by_the_times_of_their_files() {
+    let (site, broker) = Site::new();
+    if fs::metadata(site.path("one")).unwrap().created().is_err() {
+        eprintln!("skipped: this file system does not say when a file was created");
+        return;
+    }
+    for day in ["monday", "tuesday"] {
+        assert!(site.store(&format!("backup {day} one two")));
+        // As 0.2.0 has made them.
+        for name in ["one", "two"] {
+            fs::remove_dir_all(site.path(&format!("{day}/{name}/history"))).unwrap();
+        }
+        // The times of files are coarse.
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    broker.kill();
+
+    site.copy("monday/one", "one");
+    site.copy("tuesday/two", "two");
+    site.assert_refuses("is not from the same backup");
     site.copy("monday/two", "two");
     site.assert_serves(&[]);
 }
