@@ -24,7 +24,6 @@ use super::partition::{LeaderLog, Location, Outcome, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::rows;
 use crate::cluster::PartitionState;
-use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
 use crate::store::{Replacement, StateRow};
@@ -249,8 +248,8 @@ impl<'a> Attempt<'a> {
                 (Outcome::Lost, Some(error)) => {
                     error!(%topic, partition = index, from, to, %error, "no replica has these damaged records; to go on without them, stop one of the brokers and run `ottla store repair`");
                 }
-                (Outcome::Hole { is_skippable }, _) => {
-                    warn!(%topic, partition = index, from, to, replicas = ?self.others, consumers_wait = !is_skippable, "a repair has removed records, and a replica or the bucket that may have them does not answer; bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
+                (Outcome::Hole, _) => {
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "a repair has removed records, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
                 }
                 (Outcome::Awaited, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer");
@@ -290,7 +289,7 @@ impl<'a> Attempt<'a> {
             match answer {
                 Some(Answer::Whole) => return Ok(Outcome::Done),
                 Some(Answer::Silent) if patch.first_missing(patch.offsets.start).is_some() => {
-                    return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole { is_skippable: false } });
+                    return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole });
                 }
                 _ => {}
             }
@@ -308,25 +307,17 @@ impl<'a> Attempt<'a> {
             _ if answers.iter().any(is_final) => Outcome::Done,
             // People have agreed to lose these records.
             false if all_have_answered => Outcome::Done,
-            false => self.unfilled_hole(&answers),
+            #[cfg(any(test, feature = "testing"))]
+            false if self.leads() && crate::sim::old_bugs::OldBug::ForgottenHoles.is_back() => Outcome::Done,
+            false => Outcome::Hole,
             // Records that are not committed go when another replica leads.
             true if all_have_answered && patch.offsets.end <= self.partition.high_watermark() => Outcome::Lost,
             _ => Outcome::Awaited,
         })
     }
 
-    /// The outcome for a hole that a silent replica may be able to fill.
-    fn unfilled_hole(&self, answers: &[(BrokerId, Answer)]) -> Outcome {
-        let is_last = self.state.leader == self.replicator.replicas.broker_id()
-            && !self.others.iter().any(|id| is_counted_on(&self.state, *id));
-        #[cfg(any(test, feature = "testing"))]
-        if is_last && crate::sim::old_bugs::OldBug::ForgottenHoles.is_back() {
-            return Outcome::Done;
-        }
-
-        let image = self.replicator.cluster.image();
-        let may_answer_soon = answers.iter().any(|(id, answer)| *answer == Answer::Silent && image.is_active(*id));
-        Outcome::Hole { is_skippable: is_last && !may_answer_soon }
+    fn leads(&self) -> bool {
+        self.state.leader == self.replicator.replicas.broker_id()
     }
 
     /// Adds what one replica has to the patch.

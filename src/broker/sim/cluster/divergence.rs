@@ -201,13 +201,13 @@ async fn leave_repaired_replica_alone(world: &mut World) {
 
 #[test]
 fn a_hole_is_filled_when_replicas_return_after_an_unclean_election() {
-    check(OldBug::ForgottenHoles, "replicas differ", async |world| {
+    check(OldBug::ForgottenHoles, "readers skip", async |world| {
         leave_repaired_replica_alone(world).await;
         let elect = |image: &MetadataImage| elect_unclean(image, &LogEnds::default(), |_| true, usize::MAX);
         world.quorum.leader().await.propose(elect).await.expect("elected");
         sleep(SETTLED).await;
         assert_eq!(replica(world, 1).leadership().leader, 1);
-        assert_eq!(replica(world, 1).checked_end(0..2), 2, "the election lets consumers go on");
+        assert_eq!(replica(world, 1).checked_end(0..2), 0, "readers skip the hole");
 
         // An empty replica comes first. It must not copy the hole.
         world.quorum.down(2).await;

@@ -265,7 +265,7 @@ fn read(
         Location::Continues => {
             let range = ReadRange {
                 from_offset: wanted.fetch_offset,
-                end_offset: partition.checked_end_for_follower(wanted.fetch_offset..log.end_offset()),
+                end_offset: partition.checked_end(wanted.fetch_offset..log.end_offset()),
                 max_bytes: 1000,
                 at_least_one: true,
                 most_bytes: 1 << 30,

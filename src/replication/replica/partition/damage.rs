@@ -36,10 +36,8 @@ pub struct Damage {
     pub unchecked_from: Option<i64>,
     /// Missing records that a replica may have which has not answered.
     pub awaited: Vec<Range<i64>>,
-    /// The parts of `awaited` in which records are missing without an error. Followers wait before them.
+    /// The parts of `awaited` in which records are missing without an error. Readers wait before them.
     holes: Vec<Range<i64>>,
-    /// The parts of `holes` before which consumers wait, too.
-    blocking: Vec<Range<i64>>,
     /// Damaged records that no replica has. So this one is as good as the others, and may be in sync.
     pub lost: Vec<Range<i64>>,
     /// Whether a repair has cut records out. Unlike damaged ones, they are missing without an error.
@@ -57,11 +55,8 @@ pub struct Damage {
 pub enum Outcome {
     Done,
     Awaited,
-    /// As `Awaited`, for records that a repair has cut out. Consumers may skip them if the partition goes on without
-    /// the replicas that may have them, as after an unclean election.
-    Hole {
-        is_skippable: bool,
-    },
+    /// As `Awaited`, for records that a repair has cut out.
+    Hole,
     Lost,
 }
 
@@ -217,18 +212,9 @@ impl Partition {
         self.look_at_damage(|damage| holds(&damage.lost, offset))
     }
 
-    /// How far a consumer may go that wants these offsets. Nothing would tell it of the records that a repair has cut
+    /// How far a reader may go that wants these offsets. Nothing would tell it of the records that a repair has cut
     /// out, so it waits until the other replicas have answered.
     pub fn checked_end(&self, wanted: Range<i64>) -> i64 {
-        self.end_before(wanted, |damage| &damage.blocking)
-    }
-
-    /// As [`Self::checked_end`]. A follower skips no hole that may still be filled: it would never ask for it again.
-    pub fn checked_end_for_follower(&self, wanted: Range<i64>) -> i64 {
-        self.end_before(wanted, |damage| &damage.holes)
-    }
-
-    fn end_before(&self, wanted: Range<i64>, holes: fn(&Damage) -> &Vec<Range<i64>>) -> i64 {
         if self.gap().is_none() {
             return wanted.end;
         }
@@ -240,7 +226,7 @@ impl Partition {
                 return unchecked_from;
             }
 
-            let ahead = holes(damage).iter().filter(|hole| hole.end > wanted.start);
+            let ahead = damage.holes.iter().filter(|hole| hole.end > wanted.start);
             ahead.map(|hole| hole.start).chain(unchecked_from).min()
         });
         first_doubtful.map_or(wanted.end, |offset| offset.min(wanted.end))
@@ -292,16 +278,12 @@ impl Partition {
             remove(&mut damage.lost, &offsets);
             remove(&mut damage.awaited, &offsets);
             remove(&mut damage.holes, &offsets);
-            remove(&mut damage.blocking, &offsets);
             if damage.unchecked_from.is_some_and(|offset| offsets.contains(&offset)) {
                 damage.unchecked_from = Some(offsets.end);
             }
             match outcome {
                 Outcome::Done => return true,
-                Outcome::Hole { is_skippable } => {
-                    if !is_skippable {
-                        add(&mut damage.blocking, offsets.clone());
-                    }
+                Outcome::Hole => {
                     add(&mut damage.holes, offsets.clone());
                     add(&mut damage.awaited, offsets);
                 }

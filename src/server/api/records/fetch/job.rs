@@ -481,10 +481,7 @@ fn begin_one(
     };
     let range = ReadRange {
         from_offset: wanted.fetch_offset,
-        end_offset: match params.follower {
-            Some(_) => partition.checked_end_for_follower(wanted.fetch_offset..read.end_offset),
-            None => partition.checked_end(wanted.fetch_offset..read.end_offset),
-        },
+        end_offset: partition.checked_end(wanted.fetch_offset..read.end_offset),
         max_bytes: wants.min(params.max_bytes.min(have_bytes).saturating_sub(others)),
         at_least_one: others == 0,
         most_bytes: have_bytes.saturating_sub(others),
