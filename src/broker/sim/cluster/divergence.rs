@@ -5,6 +5,7 @@ use super::*;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::log::compaction::pass::{Order, compact};
+use crate::log::removal::Reason;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::records::RecordReader;
 use crate::replica::waiters::OffsetWait;
@@ -40,12 +41,16 @@ async fn write(world: &World, key: &str, value: Option<&str>) {
     begin_write(world, key, value).done().await.expect("acknowledged");
 }
 
+fn set_compacted(replica: &Partition) {
+    let mut config = (*replica.config()).clone();
+    config.cleanup_compact = true;
+    replica.set_config(Arc::new(config));
+}
+
 /// Compacts the leader's log until `delete.retention.ms` is over.
 async fn compact_leader(world: &World) {
     let leader = replica(world, roles(world)[0]);
-    let mut config = (*leader.config()).clone();
-    config.cleanup_compact = true;
-    leader.set_config(Arc::new(config));
+    set_compacted(&leader);
 
     let log = leader.log();
     for now_ms in [10, 20] {
@@ -66,8 +71,9 @@ async fn compact_leader(world: &World) {
 /// The newest value of a key. `Some(None)` is a tombstone.
 fn newest(replica: &Partition, key: &str) -> Option<Option<String>> {
     let log = replica.log();
+    let from_offset = log.start_offset();
     let end_offset = log.end_offset();
-    let range = ReadRange { from_offset: 0, end_offset, max_bytes: 1 << 30, at_least_one: true, most_bytes: 1 << 30 };
+    let range = ReadRange { from_offset, end_offset, max_bytes: 1 << 30, at_least_one: true, most_bytes: 1 << 30 };
     let bytes = now(log.read(&range)).expect("records").pieces.concat();
 
     let mut newest = None;
@@ -131,17 +137,36 @@ fn an_old_leader_drops_its_failed_write_if_a_copy_of_a_compacted_log_leads() {
 
         let [leader, ..] = roles(world);
         let copy = BROKERS.into_iter().find(|id| ![old_leader, leader].contains(id)).expect("a third broker");
-        world.stop(copy).await;
-        world.machines.lock().get_mut(&copy).expect("a machine").empty(&mut Random::new(2));
-        world.start(copy).await;
-        sleep(SETTLED).await;
-        world.stop(leader).await;
-        world.start(leader).await;
-        sleep(SETTLED).await;
-        assert_eq!(roles(world)[0], copy);
+        let_new_copy_lead(world, copy).await;
 
         world.quorum.down(old_leader).await;
         check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+#[test]
+fn an_old_leader_drops_its_failed_write_if_retention_has_taken_the_start_of_the_next_epoch() {
+    check(OldBug::MissedTombstones, "replicas differ", async |world| {
+        let [old_leader, ..] = roles(world);
+        world.quorum.isolate(old_leader);
+        (0..3).for_each(|_| drop(begin_write(world, "ghost", Some("failed"))));
+        world.kill(old_leader).await;
+        sleep(SETTLED).await;
+        world.quorum.heal();
+        world.quorum.up(old_leader).await;
+
+        for _ in 0..4 {
+            write(world, "hot", Some("value")).await;
+        }
+        let [leader, ..] = roles(world);
+        compact_leader(world).await;
+        replica(world, leader).log().advance_start_offset(2, Reason::Retention).await.expect("deleted");
+
+        let copy = BROKERS.into_iter().find(|id| ![old_leader, leader].contains(id)).expect("a third broker");
+        let_new_copy_lead(world, copy).await;
+        set_compacted(&replica(world, copy));
+        world.quorum.down(old_leader).await;
+        check_all_have(world, "ghost", None).await;
     });
 }
 
@@ -176,6 +201,40 @@ fn a_replica_from_a_backup_that_has_missed_tombstones_is_copied_anew() {
         world.machines.lock().insert(restored, backup);
         check_all_have(world, "key", None).await;
         check_all_have(world, "0", Some("stays")).await;
+    });
+}
+
+/// Gives `copy` new disks. When it has caught up, it takes over from the leader. The third broker must be down.
+async fn let_new_copy_lead(world: &mut World, copy: BrokerId) {
+    let [leader, ..] = roles(world);
+    world.stop(copy).await;
+    world.machines.lock().get_mut(&copy).expect("a machine").empty(&mut Random::new(2));
+    world.start(copy).await;
+    sleep(SETTLED).await;
+
+    world.stop(leader).await;
+    world.start(leader).await;
+    sleep(SETTLED).await;
+    assert_eq!(roles(world)[0], copy);
+}
+
+#[test]
+fn a_new_copy_that_leads_knows_that_a_backup_may_have_missed_tombstones() {
+    check(OldBug::MissedTombstones, "replicas differ", async |world| {
+        let [_, copy, restored] = roles(world);
+        let backup = world.machines.lock()[&restored].copy_of_running();
+        write(world, "key", None).await;
+        write(world, "later", Some("stays")).await;
+        compact_leader(world).await;
+
+        world.stop(restored).await;
+        world.quorum.up(restored).await;
+        let_new_copy_lead(world, copy).await;
+        set_compacted(&replica(world, copy));
+
+        world.quorum.down(restored).await;
+        world.machines.lock().insert(restored, backup);
+        check_all_have(world, "key", None).await;
     });
 }
 

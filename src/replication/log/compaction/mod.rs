@@ -36,14 +36,14 @@ pub(super) fn clean_end_row(offset: Option<i64>) -> StateRow {
 /// The key of the row that holds [`PartitionLog::purged_end`].
 const PURGED_END: &[u8] = b"purged-end";
 
-fn purged_end_row(offset: i64) -> StateRow {
+pub(super) fn purged_end_row(offset: i64) -> StateRow {
     let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(PURGED_END), value }
 }
 
 impl PartitionLog {
     /// The offset after the last tombstone or marker that compaction has removed because its time was over. 0 if there
-    /// is none. Blocks for an index read.
+    /// is none. A replica that has copied a compacted log assumes one wherever records were missing. Blocks for an index read.
     pub fn purged_end(&self) -> Result<i64, LogError> {
         let place = self.place();
         let rows = place.store.state(place.local_id, StateKind::Partition)?;

@@ -28,6 +28,19 @@ pub(super) struct Part {
 }
 
 impl Part {
+    /// The end of the last batch that lacks records, or follows missing ones. The log ends at `next_offset` so far.
+    fn compacted_end(&self, mut next_offset: i64) -> Option<i64> {
+        let mut compacted_end = None;
+        for (_, header) in &self.headers {
+            let end_offset = header.last_offset() + 1;
+            if i64::from(header.record_count) < end_offset - next_offset {
+                compacted_end = Some(end_offset);
+            }
+            next_offset = end_offset;
+        }
+        compacted_end
+    }
+
     /// What follows from the batches' own checksums. Short batches are cheaper to read again.
     fn checked_end(&self, records: &[u8]) -> Option<CheckedEnd> {
         let batches = self.headers.iter().filter_map(|(position, header)| {
@@ -152,6 +165,8 @@ impl PartitionLog {
         let mut rows = changes.begin(self, true);
         rows.extend(state_rows(loaded.unsaved_epochs.clone()));
         rows.push(row);
+        // What is missing may have been a tombstone, a marker or the start of an epoch.
+        rows.extend(part.compacted_end(state.next_offset).map(compaction::purged_end_row));
         let append = Append {
             local_id: self.place.load().local_id,
             base_offset: first.base_offset,
