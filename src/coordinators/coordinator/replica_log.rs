@@ -162,7 +162,8 @@ fn repaired_below(partition: &Partition) -> Result<Option<i64>, StoreError> {
     let place = partition.log().place();
     let noted = rows::read(&*place.store, place.local_id)?;
     if partition.leadership().replicas > 1 || noted.number(rows::GAP).is_none() {
-        return Ok(noted.number(rows::LOST_BELOW));
+        // The mender may not have turned the second into the first yet.
+        return Ok(noted.number(rows::LOST_BELOW).max(noted.number(rows::LOST_END)));
     }
 
     // This is the first load after the repair. Later ones must not doubt what is written from now on.

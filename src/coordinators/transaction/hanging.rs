@@ -16,7 +16,7 @@ use tracing::{debug, warn};
 use super::TransactionCoordinator;
 use super::markers::MarkerError;
 use super::shard::TransactionShard;
-use super::state::{EPOCH_PER_TRANSACTION, NO_PRODUCER_EPOCH, Partitions, Phase, Producer, Transaction};
+use super::state::{NO_PRODUCER_EPOCH, Partitions, Phase, Producer, Transaction};
 use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
 use crate::cluster::ApiError;
 use crate::coordinator::log::TransactionEnd;
@@ -26,6 +26,9 @@ use crate::protocol::end_marker::EndMarker;
 use crate::replica::Partition;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch};
+
+/// From this format version on, all brokers answer.
+const ANSWERED_SINCE: u8 = 7;
 
 /// The coordinators are asked about a transaction that stays open from one check to the next.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -88,15 +91,12 @@ impl Open {
 
     /// `known` is the state of the transactional id that has this producer id.
     fn verdict(&self, known: &Transaction) -> Verdict {
-        let is_last_ended =
-            known.version >= EPOCH_PER_TRANSACTION && self.producer_epoch.checked_add(1) == Some(known.producer.epoch);
         // A truncation can take the epoch with it.
         let is_older = self.producer_epoch != NO_PRODUCER_EPOCH && self.producer_epoch < known.producer.epoch;
 
         match known.phase {
             Phase::Prepared(_) => Verdict::Pending,
             Phase::Ongoing if known.has(&self.topic, self.partition) && !is_older => Verdict::Pending,
-            Phase::Complete(true) if is_last_ended => Verdict::Committed,
             Phase::Empty | Phase::Ongoing | Phase::Complete(_) => Verdict::Unknown,
         }
     }
@@ -111,6 +111,9 @@ impl Question {
 
         let judge = |open: &Open| {
             let Some((id, known)) = found.get(&open.producer_id) else { return Verdict::Unknown };
+            if shard.has_committed(id, Producer { id: open.producer_id, epoch: open.producer_epoch }) {
+                return Verdict::Committed;
+            }
             let verdict = open.verdict(known);
             if self.fences && verdict == Verdict::Unknown && known.producer.epoch <= open.producer_epoch {
                 shard.fence(id, effects);
@@ -246,20 +249,35 @@ impl TransactionCoordinator {
     }
 
     /// The coordinator has confirmed a transaction of `producer` in these partitions, so it is done with all earlier
-    /// epochs. Aborts what those have left open. Otherwise it would become a part of the new transaction.
+    /// epochs. Ends what those have left open. Otherwise it would become a part of the new transaction.
     ///
     /// # Errors
     /// `CoordinatorNotAvailable` if a marker cannot be written now.
-    pub async fn abort_older(&self, producer: Producer, partitions: &Partitions) -> Result<(), ResponseError> {
+    pub async fn end_older(&self, id: &str, producer: Producer, partitions: &Partitions) -> Result<(), ResponseError> {
         for (topic, indexes) in partitions {
             for index in indexes {
                 let open = self.find_open(topic, *index, producer.id);
                 if let Some(older) = open.filter(|open| (0..producer.epoch).contains(&open.producer_epoch)) {
-                    self.end_open(&older, false).await.map_err(|_| ResponseError::CoordinatorNotAvailable)?;
+                    let committed =
+                        self.was_committed(id, &older).await.ok_or(ResponseError::CoordinatorNotAvailable)?;
+                    self.end_open(&older, committed).await.map_err(|_| ResponseError::CoordinatorNotAvailable)?;
                 }
             }
         }
         Ok(())
+    }
+
+    /// `None` if the coordinator of this transactional id must be asked again.
+    async fn was_committed(&self, id: &str, open: &Open) -> Option<bool> {
+        let image = self.markers.brokers.cluster.image();
+        let index = self.partition_for(id);
+        let state = image.topic(TRANSACTION_STATE_TOPIC)?.partition(index)?;
+
+        let question = Question { shards: vec![(index, state.leader_epoch)], open: vec![open.clone()], fences: false };
+        match self.ask(state.leader, question).await {
+            Some(verdicts) => Some(verdicts == [Verdict::Committed]),
+            None => (image.format_version() < ANSWERED_SINCE).then_some(false),
+        }
     }
 
     async fn end_open(&self, open: &Open, committed: bool) -> Result<(), MarkerError> {
@@ -299,7 +317,6 @@ mod tests {
             (Phase::Ongoing, 5, 1, 0, Verdict::Unknown),
             (Phase::Ongoing, 6, 0, 0, Verdict::Unknown),
             (Phase::Prepared(true), 6, 0, 2, Verdict::Pending),
-            (Phase::Complete(true), 6, 0, 2, Verdict::Committed),
             (Phase::Complete(true), 5, 0, 2, Verdict::Unknown),
             (Phase::Complete(true), 6, 0, 0, Verdict::Unknown),
             (Phase::Complete(false), 6, 0, 2, Verdict::Unknown),

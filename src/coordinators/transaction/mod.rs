@@ -3,6 +3,7 @@
 //! [`state`] has the rules of one id, [`shard`] applies them to the ids of one partition, and [`records`] has their format in the log. [`markers`] ends
 //! transactions in the partitions that have their records.
 
+mod commits;
 pub mod hanging;
 pub mod markers;
 pub mod records;

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
+use super::commits::Commits;
 use super::markers::longer;
 use super::records;
 use super::state::{Begun, End, Ended, Partitions, Phase, Producer, Refusal, Transaction};
@@ -16,6 +17,9 @@ use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
 use crate::types::LeaderEpoch;
+
+/// Each lost commit has raised the producer's epoch, so the next epoch would not fence it.
+const LOST_EPOCHS: i16 = 10_000;
 
 /// The settings and connections of all shards.
 pub struct Surroundings {
@@ -76,8 +80,9 @@ struct Known {
     pause: Duration,
     /// Requests that wait until the transaction is complete.
     waiting: Vec<oneshot::Sender<()>>,
-    /// The offset of its last record when the log was loaded.
+    /// The offset of its last record when the log was loaded. `None` once an end was decided since.
     loaded_offset: Option<i64>,
+    commits: Commits,
 }
 
 pub struct TransactionShard {
@@ -136,6 +141,11 @@ impl TransactionShard {
         self.known.get(id).map(|known| Arc::clone(&known.transaction))
     }
 
+    /// Whether the transaction that was written with this producer id and epoch is known to be committed.
+    pub(super) fn has_committed(&self, id: &str, producer: Producer) -> bool {
+        self.known.get(id).is_some_and(|known| known.commits.contains(producer))
+    }
+
     fn delayed(&mut self, id: &str, refusal: Refusal) -> Delay {
         match refusal {
             Refusal::Error(error) => Delay::Error(error),
@@ -181,14 +191,20 @@ impl TransactionShard {
 
     fn put(&mut self, id: &Arc<str>, next: Arc<Transaction>) -> Option<Arc<Transaction>> {
         match self.known.get_mut(id) {
-            Some(known) => Some(std::mem::replace(&mut known.transaction, next)),
+            Some(known) => {
+                known.commits.follow(&next);
+                Some(std::mem::replace(&mut known.transaction, next))
+            }
             None => {
+                let mut commits = Commits::default();
+                commits.follow(&next);
                 let known = Known {
                     transaction: next,
                     ending: None,
                     pause: Duration::ZERO,
                     waiting: Vec::new(),
                     loaded_offset: None,
+                    commits,
                 };
                 self.known.insert(Arc::clone(id), known);
                 None
@@ -295,6 +311,10 @@ impl TransactionShard {
         {
             tracing::error!(%id, %error, "cannot complete a transaction");
         }
+        // It could not be fenced at the load, because its transaction was ending.
+        if self.is_doubtful(id) {
+            self.fence(id, effects);
+        }
         for waiting in waiting {
             let _ = waiting.send(());
         }
@@ -340,7 +360,8 @@ impl TransactionShard {
     /// Raises the epoch of an id, and aborts what it has open. Does nothing while a transaction ends.
     pub(super) fn fence(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
         let Some(known) = self.get(id).filter(|known| !matches!(known.phase, Phase::Prepared(_))) else { return };
-        let next = known.fenced(effects.now_ms);
+        let mut next = known.fenced(effects.now_ms);
+        next.producer.epoch = next.producer.epoch.saturating_add(LOST_EPOCHS);
         tracing::warn!(%id, producer_id = next.producer.id, "a producer is fenced, because records about its transaction may be lost; restart it if it still runs");
 
         effects.cut();
@@ -352,14 +373,18 @@ impl TransactionShard {
     /// A producer whose newest record may be lost must not commit: its transaction may have partitions that this
     /// coordinator does not know.
     fn fence_doubtful(&mut self, effects: &mut TransactionEffects) {
-        let Some(lost_below) = self.lost_below else { return };
-        let is_doubtful = |known: &Known| known.loaded_offset.is_some_and(|offset| offset < lost_below);
-        let doubtful = self.known.iter().filter(|(_, known)| is_doubtful(known));
-        let mut ids: Vec<Arc<str>> = doubtful.map(|(id, _)| Arc::clone(id)).collect();
+        if self.lost_below.is_none() {
+            return;
+        }
+        let mut ids: Vec<Arc<str>> = self.known.keys().filter(|id| self.is_doubtful(id)).cloned().collect();
         ids.sort();
 
         ids.iter().for_each(|id| self.fence(id, effects));
         self.around.lost_records.notify_one();
+    }
+
+    fn is_doubtful(&self, id: &str) -> bool {
+        self.known.get(id).is_some_and(|known| known.loaded_offset.is_some() && known.loaded_offset < self.lost_below)
     }
 
     /// The leader epoch in which this shard was loaded.
@@ -447,6 +472,7 @@ impl Shard for TransactionShard {
             (Ok(()), _) if ends => {
                 if let Some(known) = self.known.get_mut(&id) {
                     known.pause = Duration::ZERO;
+                    known.loaded_offset = None;
                 }
                 self.write_markers(&id);
             }

@@ -1,4 +1,4 @@
-//! What happens when `__transaction_state` refuses the end of a transaction.
+//! What happens when `__transaction_state` refuses the end of a transaction, or a log loses records.
 
 use bytes::Bytes;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -8,7 +8,7 @@ use super::*;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::memory_log::{Fault, MemoryLog};
 use crate::coordinator::records::CoordinatorRecord;
-use crate::coordinator::runtime::Turn;
+use crate::coordinator::runtime::{Shard, Turn};
 use crate::types::SystemClock;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -43,6 +43,14 @@ impl World {
             sleep(Duration::from_millis(1)).await;
         }
         Self { log, runtime, endings, id: "shop".into() }
+    }
+
+    async fn load_again(&self) {
+        self.runtime.resign(0, None);
+        self.runtime.lead(0, 2);
+        while self.runtime.submit(0, |_| {}).await.is_err() {
+            sleep(Duration::from_millis(1)).await;
+        }
     }
 
     /// Decides how a transaction ends.
@@ -124,4 +132,46 @@ async fn an_ending_is_left_to_the_next_coordinator() {
     let ending = world.end().await;
     world.runtime.resign(0, None);
     assert_eq!(decide_in_the_end(&world.runtime, &ending, COMPLETE).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_coordinator_knows_which_earlier_epochs_were_committed() {
+    let mut world = World::new().await;
+    // They write with the epochs 0, 2 and 4.
+    for _ in 0..3 {
+        let ending = world.end().await;
+        decide_in_the_end(&world.runtime, &ending, COMPLETE).await.unwrap();
+    }
+    world.load_again().await;
+
+    let committed = world.runtime.decide(0, |shard, _| {
+        let epochs = (-1..7).filter(|epoch| shard.has_committed("shop", Producer { id: 7, epoch: *epoch }));
+        Ok::<Vec<i16>, ResponseError>(epochs.collect())
+    });
+    assert_eq!(committed.await, Ok(vec![0, 2, 4]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_is_fenced_if_the_records_after_its_last_decision_are_lost() {
+    let mut world = World::new().await;
+    world.end().await;
+    world.load_again().await;
+    let lost = world.runtime.decide(0, |shard, _| {
+        shard.lost_records(i64::MAX);
+        Ok::<_, ResponseError>(())
+    });
+    lost.await.unwrap();
+
+    for commit in [true, false] {
+        let ending = tokio::time::timeout(HOUR, world.endings.recv()).await.expect("not fenced").unwrap();
+        assert_eq!(ending.commit, commit);
+        decide_in_the_end(&world.runtime, &ending, COMPLETE).await.unwrap();
+    }
+    assert_eq!(world.phase().await, Phase::Complete(false));
+
+    // Lost commits may have given it any of these epochs.
+    for epoch in 1..5 {
+        let verified = world.runtime.decide(0, move |shard, _| shard.verify("shop", Producer { id: 7, epoch }));
+        assert!(matches!(verified.await, Err(Delay::Error(ResponseError::ProducerFenced))));
+    }
 }

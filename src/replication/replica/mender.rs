@@ -28,6 +28,7 @@ use crate::log::LogError;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
 use crate::store::{Replacement, StateRow};
 use crate::types::task::JoinSet;
+use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch};
 
 /// The replica id in a mender's Fetch. Kafka's tools use it to read from any replica; they send no broker epoch.
@@ -303,7 +304,7 @@ impl<'a> Attempt<'a> {
         let is_final = |(id, answer): &(BrokerId, Answer)| {
             *answer == Answer::Whole && (is_leader(*id) || all_have_answered || self.is_compacted)
         };
-        Ok(match is_damaged {
+        let outcome = match is_damaged {
             _ if answers.iter().any(is_final) => Outcome::Done,
             // People have agreed to lose these records.
             false if all_have_answered => Outcome::Done,
@@ -313,7 +314,27 @@ impl<'a> Attempt<'a> {
             // Records that are not committed go when another replica leads.
             true if all_have_answered && patch.offsets.end <= self.partition.high_watermark() => Outcome::Lost,
             _ => Outcome::Awaited,
-        })
+        };
+
+        if outcome == Outcome::Done {
+            let log = self.partition.log();
+            // In the compacted part, offsets without records are normal.
+            let dirty_from = log.clean_end()?.max(log.purged_end()?).max(patch.offsets.start);
+            if !is_complete || patch.first_missing(dirty_from).is_some() {
+                self.note_loss(patch.offsets.end).await?;
+            }
+        }
+        Ok(outcome)
+    }
+
+    /// Tells the transaction coordinator that records below this offset are lost for good.
+    async fn note_loss(&self, below_offset: i64) -> Result<(), LogError> {
+        if &**self.partition.topic() != TRANSACTION_STATE_TOPIC {
+            return Ok(());
+        }
+        let place = self.partition.log().place();
+        let before = rows::read(&*place.store, place.local_id)?.number(rows::LOST_BELOW);
+        self.store_rows(vec![rows::row(rows::LOST_BELOW, before.max(Some(below_offset)))]).await
     }
 
     fn leads(&self) -> bool {
@@ -376,6 +397,9 @@ impl<'a> Attempt<'a> {
             if lacks_end && !self.state.has_leader() {
                 // The election must know that this log was longer.
                 return Ok(());
+            }
+            if let Some(lost_end) = noted.number(rows::LOST_END).filter(|_| self.leads()) {
+                self.note_loss(lost_end).await?;
             }
             if damage.awaited.is_empty() {
                 self.store_rows(vec![rows::row(rows::GAP, None), rows::row(rows::LOST_END, None)]).await?;

@@ -18,7 +18,7 @@ pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 pub const GAP: &[u8] = crate::store::check::GAP;
 /// Set if the log may have been longer before the repair.
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
-/// Replaces [`GAP`] in the only replica of a coordinator's partition: records below this offset may be lost for good.
+/// Replaces [`GAP`] in `__transaction_state` if no other replica could fill it: records below this offset may be lost for good.
 pub const LOST_BELOW: &[u8] = b"lost-below";
 /// From here on, a compacted log has taken old values from its archive, and may not have all their tombstones yet.
 pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";

@@ -74,7 +74,7 @@ impl Broker {
         metrics.verification_failures.increment(u64::from(confirmed.is_err()));
         confirmed?;
 
-        self.transactions.abort_older(producer, &partitions).await
+        self.transactions.end_older(id, producer, &partitions).await
     }
 
     async fn ask_coordinator(
