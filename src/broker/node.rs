@@ -19,6 +19,7 @@ pub mod last_run;
 mod logging;
 mod membership;
 mod overrules;
+mod producer_limit;
 #[cfg(test)]
 mod share_tests;
 mod signals;

@@ -251,6 +251,7 @@ broker_fields! {
     balance_enable: bool = "ottla.balance.enable";
     balance_rate_bytes: i64 = "ottla.balance.rate.bytes";
     recovery_wait_ms: i64 = "ottla.recovery.wait.ms";
+    producer_ids_max: i64 = "ottla.producer.ids.max";
     restore_alone: bool = "ottla.restore.alone";
     restore_partial: bool = "ottla.restore.partial";
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";

@@ -552,7 +552,7 @@ impl PartitionLog {
 
     /// The number of known producers. 0 if the rows were never loaded.
     pub fn producer_count(&self) -> usize {
-        self.state.lock().loaded.as_ref().map_or(0, |loaded| loaded.producers.iter().count())
+        self.state.lock().loaded.as_ref().map_or(0, |loaded| loaded.producers.count())
     }
 
     /// The timestamp of the last records of the oldest open transaction. `None` if the rows were never loaded.
@@ -569,13 +569,26 @@ impl PartitionLog {
         let Some(loaded) = state.loaded.as_mut() else { return Ok(0) };
         loaded.producers.guards.expire();
         let expired = loaded.producers.expire(now_ms, expiration_ms);
-        if expired.is_empty() {
-            return Ok(0);
+        self.delete_producers(&mut state, &expired)
+    }
+
+    /// See [`Producers::expire_oldest`]. Returns how many it has removed.
+    pub fn limit_producers(&self, most: usize, now_ms: i64) -> Result<usize, LogError> {
+        let mut state = self.state.lock();
+        let Some(loaded) = state.loaded.as_mut() else { return Ok(0) };
+        let expired = loaded.producers.expire_oldest(most, now_ms);
+        self.delete_producers(&mut state, &expired)
+    }
+
+    fn delete_producers(&self, state: &mut LogState, ids: &[i64]) -> Result<usize, LogError> {
+        const ROWS_PER_WRITE: usize = 10_000;
+
+        for some in ids.chunks(ROWS_PER_WRITE) {
+            let rows = some.iter().map(|id| producer_row(*id, None)).collect();
+            let write = Write::State { local_id: self.place.load().local_id, state: rows };
+            self.write(state, write, Durability::Written, Box::new(|_| {}))?;
         }
-        let rows = expired.iter().map(|id| producer_row(*id, None)).collect();
-        let write = Write::State { local_id: self.place.load().local_id, state: rows };
-        self.write(&mut state, write, Durability::Written, Box::new(|_| {}))?;
-        Ok(expired.len())
+        Ok(ids.len())
     }
 
     /// Queues a change of rows.

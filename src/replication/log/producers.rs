@@ -27,6 +27,9 @@ const KEPT_BATCHES: usize = RETAINED_BATCHES + 1;
 /// The entry is empty or new.
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 
+/// How long clients retry a batch by default: 5 minutes in librdkafka, 2 in Java.
+const RETRY_WINDOW_MS: u64 = 300_000;
+
 const VALUE_VERSION: u8 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -182,12 +185,41 @@ impl Producers {
             })
             .map(|(id, _)| *id)
             .collect();
-        for id in &expired {
+        self.remove_all(&expired);
+        expired
+    }
+
+    /// As [`Self::expire`], for all but the `most` that have written last. One that may still retry a batch stays, or
+    /// that batch would be stored twice.
+    pub fn expire_oldest(&mut self, most: usize, now_ms: i64) -> Vec<i64> {
+        let excess = self.count().saturating_sub(most);
+        if excess == 0 {
+            return Vec::new();
+        }
+
+        // By offset, because clients choose the timestamps.
+        let mut oldest: Vec<(i64, &ProducerEntry)> = self.iter().collect();
+        oldest.select_nth_unstable_by_key(excess - 1, |(_, entry)| entry.batches.last().map(|last| last.last_offset));
+        oldest.truncate(excess);
+        oldest.retain(|(_, entry)| {
+            entry.current_txn_first_offset.is_none() && now_ms.abs_diff(entry.last_timestamp_ms) > RETRY_WINDOW_MS
+        });
+
+        let expired: Vec<i64> = oldest.into_iter().map(|(id, _)| id).collect();
+        self.remove_all(&expired);
+        expired
+    }
+
+    fn remove_all(&mut self, ids: &[i64]) {
+        for id in ids {
             self.entries.remove(id);
         }
         // Gives back the memory of a flood of producers.
         self.entries.shrink_to(2 * self.entries.len());
-        expired
+    }
+
+    pub fn count(&self) -> usize {
+        self.entries.len()
     }
 
     /// The first offsets of the open transactions.
@@ -538,6 +570,29 @@ mod tests {
             producers.put(7, entry);
         }
         producers
+    }
+
+    #[test]
+    fn the_oldest_producers_expire_early_unless_they_are_still_needed() {
+        let now_ms = 1_000_000;
+        let mut producers = Producers::default();
+        for (producer_id, max_timestamp_ms, is_transactional) in
+            [(0, 0, true), (1, now_ms, false), (2, 0, false), (3, i64::MAX, false), (4, 0, false)]
+        {
+            let batch = ProducerBatch {
+                producer_id,
+                producer_epoch: 0,
+                base_sequence: 0,
+                last_offset_delta: 0,
+                max_timestamp_ms,
+                is_transactional,
+            };
+            producers.put(producer_id, ProducerEntry::after(None, &batch, producer_id));
+        }
+
+        assert!(producers.expire_oldest(5, now_ms).is_empty());
+        assert_eq!(producers.expire_oldest(2, now_ms), [2]);
+        assert_eq!(producers.expire_oldest(1, now_ms), [3]);
     }
 
     #[test]

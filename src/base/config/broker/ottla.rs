@@ -64,6 +64,8 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "The format of log lines: text, or one JSON object per line.";
     "ottla.metrics.partition.series", Boolean, Is("true"), Any, Low, PerBroker, Works:
         "Whether /metrics has series for each partition, and for each partition of each group. If not, it has only those of brokers, topics and groups.";
+    "ottla.producer.ids.max", Long, Is("1000000"), AtLeast(1.0), Low, ReadOnly, Works:
+        "How many producer ids all partitions of a broker keep together, at about 300 bytes each. Above it, the oldest expire early, unless they have an open transaction or have written in the last five minutes.";
     "ottla.record.validation", String, Is("full"), OneOf(&["headers", "full"]), Medium, ReadOnly, Works:
         "How closely produced batches are checked. full: every record, as in Kafka. headers: a compressed batch is not opened if the timestamp in its header is within a minute of the broker's clock, which takes less time.";
     "ottla.recovery.wait.ms", Long, Is("120000"), AtLeast(0.0), Low, ReadOnly, Works:
