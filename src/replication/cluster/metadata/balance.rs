@@ -4,6 +4,8 @@
 
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::ops::Range;
 use uuid::Uuid;
 
 use super::image::{MetadataImage, Topic};
@@ -30,7 +32,7 @@ pub enum NodeMark {
 pub struct Hold {
     /// Wall-clock time.
     pub until_ms: i64,
-    /// The broker's process that got the permission. `None` for a node that is only a controller.
+    /// The process that got the permission. `None` for a controller that was down.
     pub incarnation_id: Option<Uuid>,
 }
 
@@ -208,6 +210,12 @@ impl MetadataImage {
         self.balance.pins.contains(id)
     }
 
+    /// The record that pins partitions, if all nodes know it. Also while balancing is off, for the day it is switched on.
+    pub fn pin(&self, topic_id: Uuid, partitions: Range<i32>) -> Option<Record> {
+        self.can_balance()
+            .then(|| BalanceChange::Pins { topic_id, partitions: partitions.collect(), are_pinned: true }.into())
+    }
+
     pub fn pinned_count(&self) -> usize {
         self.balance.pins.len()
     }
@@ -227,6 +235,25 @@ impl MetadataImage {
 
     pub fn balancer_moves(&self) -> impl Iterator<Item = (TopicIdPartition, Move)> {
         self.balance.moves.iter().map(|(id, running)| (*id, *running))
+    }
+
+    /// How many replicas the partition has, without one that the balancer is adding.
+    pub fn settled_replicas(&self, id: &TopicIdPartition) -> usize {
+        let Some(state) = self.partition(id) else { return 0 };
+        let target = self.balancer_move(id).and_then(|running| running.to);
+        state.replicas.len() - usize::from(target.is_some_and(|to| state.adding().contains(&to)))
+    }
+
+    /// Looks at all partitions.
+    pub fn hosts_replicas(&self, id: BrokerId) -> bool {
+        self.topics.values().flat_map(|topic| &topic.partitions).any(|state| state.replicas.contains(&id))
+    }
+
+    /// The registered brokers, and unregistered ones that partitions still name. Looks at all partitions.
+    pub fn brokers_and_hosts(&self) -> BTreeSet<BrokerId> {
+        let mut ids: BTreeSet<BrokerId> = self.brokers.keys().copied().collect();
+        ids.extend(self.topics.values().flat_map(|topic| &topic.partitions).flat_map(|state| &state.replicas));
+        ids
     }
 
     pub fn has_provisional_min_in_sync(&self, topic_id: &Uuid) -> bool {

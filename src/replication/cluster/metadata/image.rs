@@ -38,6 +38,10 @@ impl Topic {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
+    pub fn partitions_by_id(&self) -> impl Iterator<Item = (TopicIdPartition, &PartitionState)> {
+        (0..).zip(&self.partitions).map(|(partition, state)| (TopicIdPartition { topic_id: self.id, partition }, state))
+    }
+
     /// As Kafka counts them. A topic never has more than `i32::MAX` partitions.
     pub fn partition_count(&self) -> i32 {
         i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)

@@ -66,6 +66,18 @@ impl PartitionState {
         self.leader != NO_LEADER
     }
 
+    pub fn adding(&self) -> &[BrokerId] {
+        self.rare.as_ref().map_or(&[][..], |rare| &rare.adding_replicas)
+    }
+
+    pub fn removing(&self) -> &[BrokerId] {
+        self.rare.as_ref().map_or(&[][..], |rare| &rare.removing_replicas)
+    }
+
+    pub fn is_reassigning(&self) -> bool {
+        !self.adding().is_empty() || !self.removing().is_empty()
+    }
+
     pub fn has_preferred_leader(&self) -> bool {
         self.replicas.first() == Some(&self.leader)
     }
