@@ -148,7 +148,7 @@ pub struct PlanSummary {
     pub bytes_left: u64,
     /// If the busiest node copies at `ottla.balance.rate.bytes`.
     pub time_left_ms: u64,
-    /// At most 100, running ones first. Only of topics that the caller may describe.
+    /// At most 100, running ones first.
     pub moves: Vec<MoveSummary>,
     /// Sentences about what cannot be done now, each with a way out.
     pub obstacles: Vec<String>,

@@ -111,7 +111,12 @@ async fn create(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), Decl
             asked, brokers, "the declared topic wants more replicas than there are brokers; it gets one on each broker"
         );
     }
-    let preset = i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX);
+    // If nobody has chosen a factor, the controller must learn that, so that the topic can grow.
+    let may_grow = config.is_controller() || broker.cluster.image().is_balancing();
+    let preset = match config.origin("default.replication.factor") {
+        None if may_grow => -1,
+        _ => i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
+    };
     let configs = wanted.configs.iter().map(|(key, value)| {
         CreatableTopicConfig::default()
             .with_name(StrBytes::from_string(key.clone()))

@@ -14,6 +14,7 @@ use crate::api::Broker;
 use crate::cluster::decide::tokens;
 use crate::metrics::registry::UPKEEP;
 use crate::replica::compactor::{Compactor, CompactorParts};
+use crate::replica::usage;
 use crate::replica::{Chosen, Partition, truncated};
 use crate::status::few_replicas;
 use crate::status::gauges::{self, Workers};
@@ -50,6 +51,8 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(delegation_tokens(Arc::clone(broker))),
         Box::pin(disk_budget::keep(Arc::clone(broker), losses)),
         Box::pin(disk_budget::report_to_controller(Arc::clone(broker))),
+        Box::pin(usage::report(Arc::clone(&broker.replicas), Arc::clone(&broker.cluster), broker.shared_config())),
+        Box::pin(Arc::clone(&broker.cluster).keep_balanced(broker.shared_config())),
         Box::pin(Arc::clone(&broker.schemas).follow()),
         Box::pin(few_replicas::watch(Arc::clone(broker))),
         Box::pin(lag::watch(Arc::clone(broker), lags)),

@@ -130,8 +130,11 @@ const TOPICS: &[InternalTopic] = {
 /// The maximum number of replicas: the number of brokers. When nodes that are voters and brokers start together, those that are not registered yet count, too. A
 /// single node can only have one replica. Kafka would refuse to create the topic then, and the node would never have a group coordinator.
 pub fn most_replicas(cluster: &Cluster, config: &BrokerConfig) -> i16 {
-    let voters = if config.is_controller() { cluster.quorum_status().voters.len() } else { 0 };
-    let brokers = cluster.image().brokers().count();
+    let image = cluster.image();
+    let stays = |id| image.node_mark(id).is_none();
+    let voters = if config.is_controller() { cluster.quorum_status().voters } else { Vec::new() };
+    let voters = voters.iter().filter(|voter| stays(voter.id)).count();
+    let brokers = image.brokers().filter(|broker| stays(broker.id)).count();
     i16::try_from(brokers.max(voters).max(1)).unwrap_or(i16::MAX)
 }
 

@@ -22,9 +22,14 @@ impl Cluster {
         validate_only: bool,
         quota: PartitionQuota,
     ) -> Result<(Result<Vec<CreatableTopicResult>, ApiError>, i64), ClusterError> {
+        // Before the first topic, while the cluster still counts as new.
+        self.switch_on_if_new(&config).await;
+
         let defaults = TopicDefaults {
             partitions: config.num_partitions,
             replication_factor: i16::try_from(config.default_replication_factor).unwrap_or(i16::MAX),
+            is_factor_chosen: config.origin("default.replication.factor").is_some()
+                || config.default_replication_factor != 1,
         };
         let rules = self.config_rules(config);
         let nearly_full = self.nearly_full_brokers();

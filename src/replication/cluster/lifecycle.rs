@@ -109,6 +109,10 @@ impl Voter {
                 self.sessions.note_nearly_full(id);
                 Ok(BrokerAnswer::NearlyFullNoted)
             }
+            BrokerRequest::Usage { id, usage } => {
+                self.observations.lock().note_usage(id, usage);
+                Ok(BrokerAnswer::UsageNoted)
+            }
             BrokerRequest::ProducerIds { id, epoch } => {
                 let decided = self.propose(move |image| producer_ids::allocate(image, id, epoch)).await;
                 decided.map(|(ids, _)| ids.map_or_else(BrokerAnswer::from, BrokerAnswer::ProducerIds))
@@ -295,6 +299,7 @@ impl Cluster {
         }
         let (cluster, publisher, lease) = (Arc::downgrade(self), self.publisher.clone(), self.lease());
         let keep = async move {
+            let mut was_removed = false;
             loop {
                 let told = publisher.acknowledged();
                 let pause = if lease.is_over() { AFTER_LAPSE } else { heartbeat_interval };
@@ -305,6 +310,9 @@ impl Cluster {
                 let Some(cluster) = cluster.upgrade().filter(|cluster| !cluster.leaves.load(Ordering::Relaxed)) else {
                     return;
                 };
+                if cluster.idles_as_removed(&mut was_removed) {
+                    continue;
+                }
                 if cluster.is_stale() {
                     // The quorum fences this broker, and others lead its partitions.
                     sleep(AFTER_LAPSE).await;
@@ -339,8 +347,16 @@ impl Cluster {
     ) -> Result<(i64, Lacks), ClusterError> {
         let deadline = Instant::now() + DUPLICATE_PATIENCE;
         let mut is_told = false;
+        let mut was_removed = false;
         loop {
+            while self.idles_as_removed(&mut was_removed) {
+                sleep(DUPLICATE_PAUSE).await;
+            }
             match self.register_with(broker.clone(), directories.clone()).await {
+                // It is removed, and its own metadata do not say so yet.
+                Err(ClusterError::Refused { code, .. }) if code == ResponseError::BrokerIdNotRegistered.code() => {
+                    sleep(DUPLICATE_PAUSE).await;
+                }
                 Err(ClusterError::Refused { code, message })
                     if code == ResponseError::DuplicateBrokerRegistration.code() && Instant::now() < deadline =>
                 {

@@ -14,6 +14,7 @@
 //!
 //! This room never imports `log`, and uses `store` only for what the quorum's storage shares with it.
 
+mod balancing;
 mod compare;
 pub mod controller;
 mod create_topics;
@@ -26,6 +27,7 @@ mod lifecycle;
 #[cfg(test)]
 mod liveness_tests;
 pub mod metadata;
+mod node_commands;
 mod producer_ids;
 pub mod quorum;
 mod schema_ids;

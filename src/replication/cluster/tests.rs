@@ -71,7 +71,7 @@ pub(super) async fn create_topics(cluster: &Cluster, topics: Vec<CreatableTopic>
         .propose(move |image| {
             let how = TopicCreation {
                 nearly_full: &[],
-                defaults: TopicDefaults { partitions: 1, replication_factor: 1 },
+                defaults: TopicDefaults { partitions: 1, replication_factor: 1, is_factor_chosen: true },
                 rules: &AnyConfig,
                 random: &mut SystemRandomness,
                 validate_only: false,

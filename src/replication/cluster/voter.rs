@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::controller::balance::{Balancer, ElectionConfig};
+use super::controller::observations::Observations;
 use super::controller::orphans::Orphans;
 use super::controller::propose::{Proposals, Proposer};
 use super::controller::sessions::{Guard, Sessions};
@@ -134,6 +135,7 @@ pub struct Voter {
     elsewhere: Arc<Elsewhere>,
     pub sessions: Arc<Sessions>,
     pub orphans: Arc<Orphans>,
+    pub observations: parking_lot::Mutex<Observations>,
     commit_latency_ms: Arc<Sampled>,
 }
 
@@ -247,6 +249,7 @@ impl Voter {
             elsewhere,
             sessions,
             orphans,
+            observations: Default::default(),
             commit_latency_ms,
         })
     }

@@ -222,6 +222,9 @@ impl ReplicaManager {
         if image.format_version() >= NEWEST_STORES_SINCE {
             self.options.stores.iter().for_each(|store| store.allow_newest_format());
         }
+        if delta.balance_changed {
+            self.throttles.arrivals.follow(image);
+        }
         self.follow_archives(image, delta);
         let mut changes = Changes::default();
         for (topic_id, topic) in &delta.topics_deleted {

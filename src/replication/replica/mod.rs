@@ -2,6 +2,7 @@
 //! uses both the metadata image and the logs.
 
 pub mod archiving;
+mod arrivals;
 mod chosen;
 pub mod compactor;
 mod cut_off;
@@ -24,6 +25,7 @@ pub mod space;
 pub mod stalls;
 pub mod throttle;
 pub mod truncated;
+pub mod usage;
 pub mod waiters;
 
 pub use chosen::Chosen;

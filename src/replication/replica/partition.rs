@@ -36,6 +36,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 use tracing::warn;
 
+use super::arrivals::Arrival;
 use super::cut_off::SILENCE;
 use super::followers::AbsentBrokers;
 use super::followers::Followers;
@@ -241,6 +242,7 @@ pub struct Partition {
     isr: IsrMetrics,
     throttles: Arc<Throttles>,
     listed: Listed,
+    arrival: Arrival,
     lease: Arc<Lease>,
     /// Whether this broker will have the only replica. Then it syncs what it copies, because the others delete it.
     will_be_alone: AtomicBool,
@@ -327,6 +329,7 @@ impl Partition {
             isr,
             throttles,
             listed,
+            arrival: Arrival::default(),
             lease,
             will_be_alone: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
@@ -364,7 +367,7 @@ impl Partition {
     }
 
     fn min_in_sync(&self) -> usize {
-        usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1)
+        self.arrival.limit_min_in_sync(usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1))
     }
 
     pub fn leadership(&self) -> Leadership {
@@ -375,6 +378,7 @@ impl Partition {
     fn apply_leadership(&self, state: &PartitionState, has_waited: bool) {
         let next = Leadership::from(state);
         let mut current = self.leadership.write();
+        self.arrival.follow(&self.throttles.arrivals, &self.id(), state);
         if current.replicas == 0 && next.replicas > 1 {
             // The other replicas may not have all of this log.
             self.progress.commit(self.stored_high_watermark(), 0);

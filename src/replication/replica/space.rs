@@ -89,6 +89,12 @@ impl DirectorySpace {
         self.copied_bytes.swap(0, Ordering::Relaxed)
     }
 
+    /// How many more bytes fit before this share of the space is used.
+    pub fn room_bytes_below(&self, percent: u64) -> u64 {
+        let live_bytes = self.store.live_bytes() + self.others_bytes.load(Ordering::Relaxed);
+        (self.capacity_bytes.load(Ordering::Relaxed) / 100 * percent).saturating_sub(live_bytes)
+    }
+
     /// The free bytes, if more than this share of the space is used.
     fn free_bytes_above(&self, percent: u64) -> Option<u64> {
         let capacity_bytes = self.capacity_bytes.load(Ordering::Relaxed);

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
 
+use super::arrivals::Arrivals;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::types::BrokerId;
 
@@ -18,6 +19,8 @@ pub struct Throttles {
     pub leader: Throttle,
     /// What followers on this broker fetch (`follower.replication.throttled.rate`).
     pub follower: Throttle,
+    /// The balancer's moves, which use none of Kafka's keys.
+    pub(super) arrivals: Arrivals,
 }
 
 impl Throttles {
@@ -27,6 +30,7 @@ impl Throttles {
         let samples = positive(config.replication_quota_window_num);
         self.leader.set(config.leader_replication_throttled_rate, window, samples);
         self.follower.set(config.follower_replication_throttled_rate, window, samples);
+        self.arrivals.set_rate(config.balance_rate_bytes);
     }
 }
 

@@ -3,6 +3,7 @@
 use kafka_protocol::error::ResponseError;
 
 use super::{ApiError, Decision};
+use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::metadata::format::FEATURE;
 use crate::cluster::metadata::format::TOO_OLD;
 use crate::cluster::metadata::image::MetadataImage;
@@ -48,6 +49,10 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
         return Decision::unchanged(Err(error));
     }
     let id = broker.id;
+    if image.node_mark(id) == Some(NodeMark::Removed) {
+        let error = ApiError::new(ResponseError::BrokerIdNotRegistered, super::nodes::removed_sentence(id));
+        return Decision::unchanged(Err(error));
+    }
     // The only broker keeps what it leads.
     let is_alone = newcomer.is_own && image.brokers().all(|other| other.id == id);
     let before = image.broker(id).filter(|_| !is_alone);

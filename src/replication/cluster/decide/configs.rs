@@ -177,6 +177,12 @@ fn must_write(resource: &ConfigResource, current: Option<&Arc<str>>, wanted: Opt
     current != wanted || resource.kind == ResourceKind::Broker
 }
 
+/// People who set the value that the controller has chosen want it to stay.
+fn is_provisional(image: &MetadataImage, resource: &ConfigResource, key: &str) -> bool {
+    let topic_id = image.topic_id(&resource.name).filter(|_| resource.kind == ResourceKind::Topic);
+    key == MIN_IN_SYNC && topic_id.is_some_and(|id| image.has_provisional_min_in_sync(&id))
+}
+
 type Values = Vec<(Arc<str>, Option<Arc<str>>)>;
 
 fn records(resource: &ConfigResource, values: Values) -> Vec<Record> {
@@ -199,7 +205,7 @@ fn changed_values(
             ConfigOp::Delete => None,
             ConfigOp::Append | ConfigOp::Subtract => Some(changed_list(rules, resource, key, before, change)?),
         };
-        if must_write(resource, before, after.as_ref()) {
+        if must_write(resource, before, after.as_ref()) || is_provisional(image, resource, key) {
             values.push((key.clone(), after));
         }
     }

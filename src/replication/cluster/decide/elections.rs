@@ -144,7 +144,11 @@ pub fn elect_unclean(
 ) -> Decision<usize> {
     let leaderless = |topic: &Topic| topic.partitions.iter().any(|partition| !partition.has_leader());
     let topics = image.topics().filter(|topic| leaderless(topic) && allows(topic));
-    let is_orphan = |_: &Topic, _, partition: &PartitionState| !partition.has_leader();
+    // The balancer first takes back the partial copy that it was adding.
+    let is_orphan = |topic: &Topic, partition, state: &PartitionState| {
+        !state.has_leader()
+            && image.settled_replicas(&TopicIdPartition { topic_id: topic.id, partition }) == state.replicas.len()
+    };
     elect_where(Electorate { image, ends }, topics, Election::Unclean, is_orphan, most)
 }
 

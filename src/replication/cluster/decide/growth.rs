@@ -5,24 +5,31 @@
 //!
 //! `min.insync.replicas` counts only up to the number of replicas. So more replicas could stop all writes until they
 //! have caught up. To avoid that, the topic keeps its effective value as a provisional one until they are in sync.
+//!
+//! The planner adds the replicas of other topics. Their `min.insync.replicas` follows here.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::Decision;
 use crate::cluster::decide::placement::usable_brokers;
+use crate::cluster::metadata::balance::{BalanceChange, WantedFactor};
 use crate::cluster::metadata::change::{Conditions, Election, MIN_IN_SYNC, PartitionChange};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, Replicas};
 use crate::types::placement::UsableBroker;
+use crate::types::topic_name::{SCHEMAS_TOPIC, is_internal};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// A broker registers with such a feature for each internal topic, whose name follows. So old nodes can read it, too.
 const FEATURE_PREFIX: &str = "ottla.replicas.";
 
-/// Begins a provisional `min.insync.replicas`, as in `01`. Every version reads that as a number, and a value that
-/// people set replaces the mark.
+/// Before format version 7, this begins a provisional `min.insync.replicas`, as in `01`. Every version reads that as a
+/// number, and a value that people set replaces the mark.
 const PROVISIONAL: char = '0';
+
+/// For topics that have grown to three replicas: a write is on two brokers, and one broker may fail.
+const GROWN_MIN_IN_SYNC: usize = 2;
 
 /// What the brokers' configuration says about an internal topic. A controller of its own may not have these keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +83,10 @@ impl Hosts {
     }
 
     fn contains(&self, image: &MetadataImage, id: TopicIdPartition, broker: BrokerId) -> bool {
+        // With balancing, pins and marks say where people want no replica.
+        if image.is_balancing() {
+            return image.is_pinned(&id);
+        }
         image.broker(broker).is_some_and(|state| self.0.contains(&(id, broker, state.epoch)))
     }
 }
@@ -89,23 +100,74 @@ pub fn grow(image: &MetadataImage, hosts: &Hosts, default_min_in_sync: usize) ->
         let added = add_replicas(image, topic, target.replicas, hosts);
         let resource = ConfigResource::topic(topic.name.clone());
         let set = min_in_sync(image, &resource);
-        let value = match added.is_empty() {
-            true if set.is_some_and(|set| set.is_provisional) => settled(topic, target, of_cluster),
-            true => None,
-            false => provisional(topic, target, set, of_cluster).map(|count| Some(format!("{PROVISIONAL}{count}"))),
-        };
-        let change = |value: Option<String>| Record::ConfigChanged {
-            resource,
-            key: MIN_IN_SYNC.into(),
-            value: value.map(Into::into),
-        };
-        decision.records.extend(value.map(change));
+        if !added.is_empty() {
+            let count = provisional(topic, target, set, of_cluster).or_else(|| regrown(image, topic, target, set));
+            decision.records.extend(count.into_iter().flat_map(|count| set_provisional(image, topic, count)));
+        } else if set.is_some_and(|set| set.is_provisional) {
+            decision.records.extend(settled(topic, target, of_cluster).map(|value| set_min_in_sync(topic, value)));
+        }
         if !added.is_empty() {
             decision.reply.push((topic.name.clone(), added.len()));
             decision.records.extend(added);
         }
     }
+
+    if image.is_balancing() || image.node_marks().next().is_some() {
+        for (topic_id, wanted) in image.wanted_factors() {
+            let Some(topic) =
+                image.topic_by_id(&topic_id).filter(|topic| !is_internal(&topic.name) && *topic.name != *SCHEMAS_TOPIC)
+            else {
+                continue;
+            };
+            decision.records.extend(follow_factor(image, topic, wanted, of_cluster));
+        }
+    }
     decision
+}
+
+/// Raises the `min.insync.replicas` of a topic that has grown, and takes that back when it has fewer replicas again.
+fn follow_factor(image: &MetadataImage, topic: &Topic, wanted: WantedFactor, of_cluster: usize) -> Vec<Record> {
+    let is_ours = image.has_provisional_min_in_sync(&topic.id);
+    let all = |holds: fn(&PartitionState) -> bool| topic.partitions.iter().all(holds);
+    let suits = of_cluster < GROWN_MIN_IN_SYNC && all(|state| state.replicas.len() > GROWN_MIN_IN_SYNC);
+
+    // With a lower minimum, eligible replicas miss writes. A partition without a leader still needs them.
+    if is_ours && !suits && all(PartitionState::has_leader) {
+        return vec![set_min_in_sync(topic, None), Record::EligibleReplicasCleared { topic_id: Some(topic.id) }];
+    }
+
+    let is_due = !is_ours && suits && wanted == WantedFactor::Automatic && image.is_balancing();
+    let is_unset = || min_in_sync(image, &ConfigResource::topic(topic.name.clone())).is_none();
+    if is_due && is_unset() && all(|state| state.isr.len() > GROWN_MIN_IN_SYNC) {
+        return set_provisional(image, topic, GROWN_MIN_IN_SYNC);
+    }
+    Vec::new()
+}
+
+fn set_min_in_sync(topic: &Topic, value: Option<String>) -> Record {
+    let resource = ConfigResource::topic(topic.name.clone());
+    Record::ConfigChanged { resource, key: MIN_IN_SYNC.into(), value: value.map(Into::into) }
+}
+
+fn set_provisional(image: &MetadataImage, topic: &Topic, count: usize) -> Vec<Record> {
+    if !image.can_balance() {
+        return vec![set_min_in_sync(topic, Some(format!("{PROVISIONAL}{count}")))];
+    }
+    let mark = BalanceChange::ProvisionalMinInSync { topic_id: topic.id };
+    vec![set_min_in_sync(topic, Some(count.to_string())), mark.into()]
+}
+
+/// The topic's `min.insync.replicas`. `default` counts if the metadata have none.
+pub fn min_in_sync_of(image: &MetadataImage, topic: &Topic, default: usize) -> usize {
+    let layers = [ConfigResource::topic(topic.name.clone()), ConfigResource::all_brokers()];
+    layers.iter().find_map(|layer| min_in_sync(image, layer)).map_or(default, |set| set.count)
+}
+
+/// As [`provisional`], for a topic that had its full minimum before the cluster shrank.
+fn regrown(image: &MetadataImage, topic: &Topic, target: Target, set: Option<MinInSync>) -> Option<usize> {
+    let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max()?;
+    let count = set?.count;
+    (image.is_balancing() && target.min_in_sync == Some(count) && replicas < count).then_some(replicas)
 }
 
 #[derive(Clone, Copy)]
@@ -116,7 +178,8 @@ struct MinInSync {
 
 fn min_in_sync(image: &MetadataImage, resource: &ConfigResource) -> Option<MinInSync> {
     let text = image.configs(resource)?.get(MIN_IN_SYNC)?;
-    Some(MinInSync { count: text.trim().parse().ok()?, is_provisional: text.starts_with(PROVISIONAL) })
+    let is_marked = image.topic_id(&resource.name).is_some_and(|id| image.has_provisional_min_in_sync(&id));
+    Some(MinInSync { count: text.trim().parse().ok()?, is_provisional: is_marked || text.starts_with(PROVISIONAL) })
 }
 
 /// The `min.insync.replicas` for the time in which the topic grows, if it needs one.

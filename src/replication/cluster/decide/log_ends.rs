@@ -174,6 +174,8 @@ impl LogEnds {
         }
         // Without the feature, the metadata do not say how many had to be in sync.
         let Some(needed) = image.elr_below(topic) else { return false };
+        // No write has waited for a replica that the balancer is adding.
+        let needed = needed.min(image.settled_replicas(id));
         let told = self.told(image, id, state);
         let have: Vec<&ReplicaEnd> = told.iter().filter(|end| end.last.is_some() && end.gap.is_none()).collect();
         if have.iter().max_by_key(|end| end.last).is_some_and(|best| is_covered(best, &told)) {

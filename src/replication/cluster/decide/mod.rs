@@ -24,13 +24,17 @@ pub mod last_copies;
 mod leader_tests;
 pub mod log_ends;
 pub mod losses;
+pub mod moves;
+pub mod nodes;
 pub mod partitions;
 pub mod placement;
+pub mod plan;
 pub mod producer_ids;
 pub mod quotas;
 #[cfg(test)]
 mod reassignment_tests;
 pub mod reassignments;
+pub mod restarts;
 pub mod schemas;
 pub mod scram;
 #[cfg(test)]

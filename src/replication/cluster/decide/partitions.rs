@@ -7,7 +7,7 @@ use super::topics::{manual_partition, place_partitions};
 use super::{ApiError, Decision, PartitionQuota, Randomness};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
-use crate::types::BrokerId;
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// Checks replicas chosen by a client. `replication_factor` is that of the topic's existing partitions, if there are
 /// any.
@@ -58,7 +58,7 @@ pub fn create(
     let mut records = Vec::new();
     let mut reply = Vec::with_capacity(topics.len());
     for request in topics {
-        reply.push(add(image, request, nearly_full, random, &mut quota).map(|record| records.push(record)));
+        reply.push(add(image, request, nearly_full, random, &mut quota).map(|new| records.extend(new)));
     }
     if validate_only {
         records.clear();
@@ -72,7 +72,7 @@ fn add(
     nearly_full: &[BrokerId],
     random: &mut dyn Randomness,
     quota: &mut PartitionQuota,
-) -> Result<Record, ApiError> {
+) -> Result<Vec<Record>, ApiError> {
     let topic =
         image.topic(request.name.as_str()).ok_or_else(|| ApiError::bare(ResponseError::UnknownTopicOrPartition))?;
     let present = topic.partition_count();
@@ -96,7 +96,11 @@ fn add(
     let additional = request.count - present;
     let partitions = added_partitions(image, request, topic, additional, nearly_full, random)?;
     quota(partitions.len())?;
-    Ok(Record::PartitionsAdded { topic_id: topic.id, first: present, partitions })
+    let mut records = vec![Record::PartitionsAdded { topic_id: topic.id, first: present, partitions }];
+    if request.assignments.is_some() {
+        records.extend(image.pin(topic.id, present..request.count));
+    }
+    Ok(records)
 }
 
 fn added_partitions(
@@ -107,7 +111,8 @@ fn added_partitions(
     nearly_full: &[BrokerId],
     random: &mut dyn Randomness,
 ) -> Result<Vec<PartitionState>, ApiError> {
-    let replication_factor = topic.replication_factor();
+    let first = TopicIdPartition { topic_id: topic.id, partition: 0 };
+    let replication_factor = i16::try_from(image.settled_replicas(&first)).unwrap_or(i16::MAX);
     let Some(assignments) = &request.assignments else {
         // Kafka writes one record per partition, and limits the number of records per request.
         if i64::from(additional) > super::topics::MAX_PARTITIONS_PER_REQUEST {

@@ -8,11 +8,12 @@ use crate::cluster::metadata::record::{BrokerState, ConfigResource, ResourceKind
 use crate::types::BrokerId;
 use crate::types::placement::UsableBroker;
 
-/// Every registered broker, also those in controlled shutdown, as in Kafka. Leaves out brokers with only cordoned log directories (KIP-1066).
+/// Every registered broker, also those in controlled shutdown, as in Kafka. Leaves out brokers with only cordoned log directories (KIP-1066),
+/// and those that are being removed.
 pub fn usable_brokers(image: &MetadataImage) -> Vec<UsableBroker> {
     image
         .brokers()
-        .filter(|broker| !is_cordoned(image, broker))
+        .filter(|broker| !is_cordoned(image, broker) && image.node_mark(broker.id).is_none())
         .map(|broker| UsableBroker { id: broker.id, rack: broker.rack.clone(), fenced: broker.fenced })
         .collect()
 }
@@ -43,7 +44,7 @@ pub const CORDONED: &str = "ottla.cordoned";
 
 /// Whether every log directory of the broker is cordoned: by the dynamic configuration, or else by its properties file. The broker has checked that each entry is one
 /// of them.
-fn is_cordoned(image: &MetadataImage, broker: &BrokerState) -> bool {
+pub fn is_cordoned(image: &MetadataImage, broker: &BrokerState) -> bool {
     let configs = image.configs(&ConfigResource::new(ResourceKind::Broker, broker.id.to_string()));
     let Some(cordoned) = configs.and_then(|configs| configs.get("cordoned.log.dirs")) else {
         return broker.features.contains_key(CORDONED);

@@ -6,9 +6,11 @@ use kafka_protocol::error::ResponseError;
 
 use super::partitions::validate_manual_assignment;
 use super::{ApiError, Decision};
+use crate::cluster::metadata::balance::BalanceChange;
 use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
+use crate::types::TopicIdPartition;
 
 /// The new replicas of a partition, or `None` to cancel its current reassignment.
 #[derive(Debug)]
@@ -33,16 +35,11 @@ pub fn alter(
     allowed: &Permissions<'_>,
 ) -> Decision<Vec<Result<(), ApiError>>> {
     let mut records = Vec::new();
-    let reply =
-        wanted.iter().map(|wish| alter_one(image, wish, allowed).map(|record| records.extend(record))).collect();
+    let reply = wanted.iter().map(|wish| alter_one(image, wish, allowed).map(|new| records.extend(new))).collect();
     Decision { records, reply }
 }
 
-fn alter_one(
-    image: &MetadataImage,
-    wish: &Reassignment,
-    allowed: &Permissions<'_>,
-) -> Result<Option<Record>, ApiError> {
+fn alter_one(image: &MetadataImage, wish: &Reassignment, allowed: &Permissions<'_>) -> Result<Vec<Record>, ApiError> {
     let unknown = |what: String| ApiError::new(ResponseError::UnknownTopicOrPartition, what);
     let name = &wish.topic;
     let topic = image.topic(name).ok_or_else(|| unknown(format!("Unable to find a topic named {name}.")))?;
@@ -67,7 +64,14 @@ fn alter_one(
     };
     let can_lead = |id| image.is_active(id);
     let state = change.finish(Conditions::new(image, election, &can_lead, image.elr_below(topic)));
-    Ok(state.map(|state| Record::PartitionChanged { topic_id: topic.id, partition: wish.partition, state }))
+
+    let changed = state.map(|state| Record::PartitionChanged { topic_id: topic.id, partition: wish.partition, state });
+
+    // From now on the balancer leaves this partition to people.
+    let id = TopicIdPartition { topic_id: topic.id, partition: wish.partition };
+    let pinned = image.pin(topic.id, id.partition..id.partition + 1).filter(|_| !image.is_pinned(&id));
+    let taken_over = image.balancer_move(&id).map(|_| BalanceChange::Move { id, running: None }.into());
+    Ok([changed, pinned, taken_over].into_iter().flatten().collect())
 }
 
 fn check_replication_factor(partition: &PartitionState, target: &Replicas) -> Result<(), ApiError> {

@@ -47,7 +47,7 @@ impl World {
     fn decide_create(&self, topics: &[CreatableTopic], validate_only: bool) -> Result<Decision<Vec<Answer>>, ApiError> {
         let how = TopicCreation {
             nearly_full: &[],
-            defaults: TopicDefaults { partitions: 2, replication_factor: 1 },
+            defaults: TopicDefaults { partitions: 2, replication_factor: 1, is_factor_chosen: true },
             rules: &AnyConfig,
             random: &mut SeededRandomness::new(self.image.offset().unsigned_abs()),
             validate_only,

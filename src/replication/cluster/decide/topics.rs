@@ -13,6 +13,7 @@ use super::configs::{self, ConfigChange, ConfigOp};
 use super::partitions::validate_manual_assignment;
 use super::{ApiError, ConfigRules, Decision, PartitionQuota, Randomness};
 use crate::cluster::decide::placement::{usable_brokers, with_room};
+use crate::cluster::metadata::balance::{BalanceChange, WantedFactor};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, Replicas};
 use crate::types::BrokerId;
@@ -28,6 +29,8 @@ pub const MAX_PARTITIONS_PER_REQUEST: i64 = 10_000;
 pub struct TopicDefaults {
     pub partitions: i32,
     pub replication_factor: i16,
+    /// Whether the configuration sets the factor. If not, balancing lets the topic grow.
+    pub is_factor_chosen: bool,
 }
 
 /// Additional inputs for creating topics.
@@ -109,6 +112,13 @@ fn create_one(
     let result = created_result(image, topic, id, &partitions, &overrides, how.rules);
     records.push(Record::TopicCreated { id, name, partitions });
     records.extend(config_records);
+
+    if !topic.assignments.is_empty() {
+        records.extend(image.pin(id, 0..result.num_partitions));
+    } else if topic.replication_factor == -1 && !how.defaults.is_factor_chosen && image.can_balance() {
+        // Also while balancing is off: a single node may become a cluster.
+        records.push(BalanceChange::Factor { topic_id: id, wanted: Some(WantedFactor::Automatic) }.into());
+    }
     Ok(result)
 }
 
@@ -233,6 +243,10 @@ fn placed_partitions(
     how: &mut TopicCreation<'_>,
 ) -> Result<Vec<PartitionState>, ApiError> {
     let replication_factor = match topic.replication_factor {
+        -1 if !how.defaults.is_factor_chosen && image.is_balancing() => {
+            let replicas = usable_brokers(image).len().clamp(1, WantedFactor::Automatic.replicas());
+            i16::try_from(replicas).unwrap_or(1)
+        }
         -1 => how.defaults.replication_factor,
         factor if factor < 1 => {
             return Err(ApiError::new(

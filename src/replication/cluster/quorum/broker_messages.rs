@@ -7,6 +7,8 @@ use crate::cluster::decide::archives::ArchiveRequest;
 use crate::cluster::decide::isr::IsrChange;
 use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
+use crate::cluster::decide::plan::Usage;
+use crate::cluster::metadata::balance::BALANCE_SINCE;
 use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION};
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::metadata::schema_ids::UsedId;
@@ -66,6 +68,11 @@ pub enum BrokerRequest {
     NearlyFull {
         id: BrokerId,
     },
+    /// How full the broker is, for the planner.
+    Usage {
+        id: BrokerId,
+        usage: Usage,
+    },
 }
 
 impl BrokerRequest {
@@ -82,6 +89,7 @@ impl BrokerRequest {
             Self::ChangeArchive { request, .. } => request.change.since(),
             Self::UseSchemaIds(_) => 7,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
+            Self::Usage { .. } => BALANCE_SINCE,
         }
     }
 }
@@ -132,6 +140,7 @@ pub enum BrokerAnswer {
     /// The offset of an image that has the ids.
     SchemaIdsUsed(i64),
     NearlyFullNoted,
+    UsageNoted,
 }
 
 impl From<ApiError> for BrokerAnswer {

@@ -282,6 +282,12 @@ impl Contacts {
         self.state.lock().pulses.iter().any(is_open)
     }
 
+    /// The process of a node whose pulse is open.
+    pub fn process_of(&self, node: BrokerId) -> Option<Uuid> {
+        let state = self.state.lock();
+        state.pulses.iter().rfind(|pulse| pulse.node == node && pulse.end.is_none()).map(|pulse| pulse.incarnation)
+    }
+
     /// The end of a node's last process. `None` if one is alive, or if this node never saw a pulse.
     pub fn end_of_node(&self, node: BrokerId) -> Option<End> {
         let state = self.state.lock();

@@ -132,7 +132,8 @@ impl Partition {
     }
 
     /// Counts bytes that a follower gets from this leader.
-    pub fn sent_to_follower(&self, bytes: u64) {
+    pub fn sent_to_follower(&self, follower: BrokerId, bytes: u64) {
+        self.arrival.count(follower, bytes);
         self.metrics.copied_out(bytes);
         if self.listed.as_leader.load(Ordering::Relaxed) {
             self.throttles.leader.count(bytes);
@@ -140,7 +141,12 @@ impl Partition {
     }
 
     /// Whether a follower gets no records now, because this leader has sent too much. That is never so for followers in sync.
-    pub fn holds_back(&self, follower: BrokerId) -> bool {
+    pub fn holds_back(&self, follower: BrokerId, fetch_offset: i64) -> bool {
+        let offsets = || (fetch_offset, self.high_watermark());
+        if !self.arrival.wait(follower, &self.throttles.arrivals.sent, offsets).is_zero() {
+            return true;
+        }
+
         let is_behind = || !self.progress.followers.lock().as_ref().is_some_and(|known| known.is_in_sync(follower));
         self.listed.as_leader.load(Ordering::Relaxed) && !self.throttles.leader.wait().is_zero() && is_behind()
     }
@@ -159,9 +165,12 @@ impl Partition {
             // these offsets would be skipped.
             return QUEUED_RECORDS_CHECK;
         }
+
+        let offsets = || (self.log.end_offset(), self.leader_offset.load(Ordering::Relaxed));
+        let as_arrival = self.arrival.wait(self.broker_id, &self.throttles.arrivals.received, offsets);
         match self.listed.as_follower.load(Ordering::Relaxed) && self.replica_lag().is_some_and(|lag| lag > 0) {
-            true => self.throttles.follower.wait(),
-            false => Duration::ZERO,
+            true => self.throttles.follower.wait().max(as_arrival),
+            false => as_arrival,
         }
     }
 
@@ -242,6 +251,7 @@ impl Partition {
         drop(unchanged);
         let end_offset = appended.inspect_err(|error| self.leave_if_refused(error, replicas))?;
         self.metrics.copied_in(records.len() as u64);
+        self.arrival.count(self.broker_id, records.len() as u64);
         if self.listed.as_follower.load(Ordering::Relaxed) {
             self.throttles.follower.count(records.len() as u64);
         }

@@ -60,6 +60,11 @@ pub fn changed_in_console(context: &RequestContext, what: &str, error: Option<&s
     }
 }
 
+pub fn nodes_changed(context: &RequestContext, what: &str, warnings: &[String]) {
+    let (principal, host) = sender(context);
+    info!(target: TARGET, principal, %host, what, ?warnings, "nodes changed");
+}
+
 pub fn credential_changed(context: &RequestContext, user: &str, mechanism: Mechanism, is_set: bool) {
     let (principal, host) = sender(context);
     let what = if is_set { "set" } else { "deleted" };

@@ -3,13 +3,13 @@
 mod bucket;
 mod incoming;
 pub mod make_room;
+mod nodes;
 mod services;
 
 pub use services::Services;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use std::future::ready;
 use std::sync::Arc;
@@ -35,9 +35,9 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         }
         Tag::MakeRoom => call.answer(|wanted| ready(make_room::answer(broker, wanted))).await,
         Tag::OpenTransactions => call.answer(|question| broker.transactions.answer_about_open(question)).await,
-        Tag::DescribeNodes | Tag::MayRestart | Tag::ChangeNodes => {
-            Err(ApiError::bare(ResponseError::UnsupportedVersion))
-        }
+        Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, request)).await,
+        Tag::MayRestart => call.answer(|request| nodes::may_restart(broker, request)).await,
+        Tag::ChangeNodes => call.answer(|request| nodes::change(broker, context, request)).await,
     }
 }
 

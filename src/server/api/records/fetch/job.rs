@@ -235,7 +235,7 @@ impl Job<'_> {
         if read.error == NONE && read.diverging.is_none() {
             let bytes = read.records.bytes as u64;
             match self.params.follower {
-                Some(_) => partition.sent_to_follower(bytes),
+                Some((follower, _)) => partition.sent_to_follower(follower, bytes),
                 None => partition.metrics().fetched(bytes, false),
             }
         }
@@ -456,7 +456,7 @@ fn begin_one(
                 }
             }
             read.high_watermark = partition.high_watermark();
-            if read.diverging.is_none() && partition.holds_back(replica) {
+            if read.diverging.is_none() && partition.holds_back(replica, wanted.fetch_offset) {
                 // The follower is there again with its next fetch.
                 return Ok(Begun { read, reading: None });
             }

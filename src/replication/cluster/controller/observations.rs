@@ -1,0 +1,81 @@
+//! What the active controller has seen of the brokers, for balancing. It is only in memory: the next active
+//! controller begins anew, so it takes no broker for dead that it has not missed itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+use crate::cluster::decide::plan::{Facts, Usage};
+use crate::cluster::metadata::image::MetadataImage;
+use crate::protocol::nodes::PlanSummary;
+use crate::types::BrokerId;
+
+/// Brokers report at least every 10 s.
+const REPORT_COUNTS_FOR: Duration = Duration::from_secs(60);
+
+/// Nodes often come in groups. To spread the load after the first of them would copy replicas twice.
+const SETTLES_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct Observations {
+    /// Since when this node has been the active controller.
+    since: Option<Instant>,
+    reports: BTreeMap<BrokerId, (Instant, Arc<Usage>)>,
+    last_active_at: BTreeMap<BrokerId, Instant>,
+    without_room_since: BTreeMap<BrokerId, Instant>,
+    active: BTreeSet<BrokerId>,
+    active_changed_at: Option<Instant>,
+    /// Of the last plan.
+    pub progress: Option<PlanSummary>,
+    /// Sentences about moves that make no progress.
+    pub stalled: Vec<String>,
+}
+
+impl Observations {
+    pub fn note_usage(&mut self, id: BrokerId, usage: Usage) {
+        if usage.room_bytes.is_some_and(|bytes| bytes > 0) {
+            self.without_room_since.remove(&id);
+        } else {
+            self.without_room_since.entry(id).or_insert_with(Instant::now);
+        }
+        self.reports.insert(id, (Instant::now(), Arc::new(usage)));
+    }
+
+    pub fn note_brokers(&mut self, image: &MetadataImage) {
+        let now = Instant::now();
+        self.since.get_or_insert(now);
+        self.reports.retain(|id, (at, _)| image.is_active(*id) && at.elapsed() < REPORT_COUNTS_FOR);
+
+        let active: BTreeSet<BrokerId> = image.brokers().filter(|one| one.is_active()).map(|one| one.id).collect();
+        self.last_active_at.extend(active.iter().map(|id| (*id, now)));
+        if active != self.active {
+            self.active = active;
+            self.active_changed_at = Some(now);
+        }
+    }
+
+    pub fn has_all_reports(&self) -> bool {
+        self.active.iter().all(|id| self.reports.contains_key(id))
+    }
+
+    pub fn is_settled(&self) -> bool {
+        self.active_changed_at.is_some_and(|at| at.elapsed() >= SETTLES_AFTER)
+    }
+
+    /// Whether the broker has been down for this time, or has had no log directory that takes replicas.
+    pub fn has_failed_as_target(&self, id: BrokerId, time: Duration) -> bool {
+        self.is_down_for(id, time) || self.without_room_since.get(&id).is_some_and(|at| at.elapsed() >= time)
+    }
+
+    fn is_down_for(&self, id: BrokerId, time: Duration) -> bool {
+        let seen_at = self.last_active_at.get(&id).copied().or(self.since);
+        !self.active.contains(&id) && seen_at.is_some_and(|at| at.elapsed() >= time)
+    }
+
+    pub fn facts(&self, image: &MetadataImage, dead_after: Duration) -> Facts {
+        let mut dead = image.brokers_and_hosts();
+        dead.retain(|id| self.is_down_for(*id, dead_after) && image.hold(*id).is_none());
+        Facts { usage: self.reports.iter().map(|(id, (_, usage))| (*id, Arc::clone(usage))).collect(), dead }
+    }
+}

@@ -1,0 +1,195 @@
+//! Carries a plan out: begins its next steps as ordinary reassignments, and ends or cancels them.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use super::Decision;
+use super::plan::{Facts, Plan, Step, is_optional, summary};
+use crate::cluster::metadata::balance::{BalanceChange, Move};
+use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
+use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::record::{PartitionState, Record};
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// A broker sends or receives this many replicas at a time,
+const MOST_MOVES: usize = 4;
+/// or this many, if together they are small.
+const MOST_SMALL_MOVES: usize = 200;
+const SMALL_BYTES: u64 = 64_000_000;
+
+/// Changed partitions in one entry of the metadata log.
+const MOST_CHANGES: usize = 1000;
+
+#[derive(Default)]
+struct Load {
+    moves: usize,
+    bytes: u64,
+}
+
+impl Load {
+    fn has_room_for(&self, bytes: u64) -> bool {
+        self.moves < MOST_MOVES || (self.moves < MOST_SMALL_MOVES && self.bytes + bytes < SMALL_BYTES)
+    }
+}
+
+fn add_load(loads: &mut BTreeMap<BrokerId, Load>, brokers: [BrokerId; 2], bytes: u64) {
+    for broker in brokers {
+        let load = loads.entry(broker).or_default();
+        load.moves += 1;
+        load.bytes += bytes;
+    }
+}
+
+/// The steps that can begin now. Those that only spread the load wait until `is_settled`.
+pub fn next_steps(image: &MetadataImage, facts: &Facts, plan: &Plan, is_settled: bool) -> Vec<Step> {
+    let mut loads = BTreeMap::new();
+    for step in summary::running(image, facts) {
+        if let Some((to, state)) = step.change.to.zip(image.partition(&step.id).filter(|state| state.has_leader())) {
+            add_load(&mut loads, [state.leader, to], step.bytes);
+        }
+    }
+
+    let mut room_bytes = plan.room_bytes.clone();
+    let mut seen = HashSet::new();
+    let mut next = Vec::new();
+    for step in &plan.steps {
+        let Some(state) = image.partition(&step.id) else { continue };
+        let is_first = seen.insert(step.id) && !state.is_reassigning();
+        let is_due = is_settled || !is_optional(step.change.goal);
+        let is_size_known = facts.usage.contains_key(&state.leader);
+        if !(is_first && is_due && is_size_known) {
+            continue;
+        }
+
+        if let Some(to) = step.change.to {
+            let is_free = |broker| loads.get(&broker).is_none_or(|load| load.has_room_for(step.bytes));
+            let room_bytes = room_bytes.entry(to).or_default();
+            if !is_free(state.leader) || !is_free(to) || *room_bytes < step.bytes {
+                continue;
+            }
+            *room_bytes -= step.bytes;
+            add_load(&mut loads, [state.leader, to], step.bytes);
+        }
+        next.push(*step);
+    }
+    next.truncate(MOST_CHANGES);
+    next
+}
+
+/// The partition, if nothing that concerns it has changed since the plan was made.
+fn unchanged<'a>(
+    image: &'a MetadataImage,
+    planned_on: &MetadataImage,
+    id: &TopicIdPartition,
+) -> Option<&'a PartitionState> {
+    let is_same = image.is_balancing() == planned_on.is_balancing()
+        && image.node_marks().eq(planned_on.node_marks())
+        && image.is_pinned(id) == planned_on.is_pinned(id)
+        && image.wanted_factor(&id.topic_id) == planned_on.wanted_factor(&id.topic_id)
+        && image.partition(id) == planned_on.partition(id);
+    image.partition(id).filter(|state| is_same && !state.is_reassigning() && image.is_active(state.leader))
+}
+
+pub(super) fn finish(
+    image: &MetadataImage,
+    id: TopicIdPartition,
+    change: PartitionChange<'_>,
+    election: Election,
+) -> Option<Record> {
+    let can_lead = |broker| image.is_active(broker);
+    let elr_below = image.elr_below(image.topic_by_id(&id.topic_id)?);
+    let state = change.finish(Conditions::new(image, election, &can_lead, elr_below))?;
+    Some(Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state })
+}
+
+/// The reply has the steps that have begun.
+pub fn begin(image: &MetadataImage, planned_on: &MetadataImage, steps: &[Step]) -> Decision<Vec<Step>> {
+    let mut decision = Decision::unchanged(Vec::new());
+    for step in steps {
+        let Some(state) = unchanged(image, planned_on, &step.id) else { continue };
+        let mut change = PartitionChange::new(state);
+        match (step.change.from, step.change.to) {
+            (from, Some(to)) if image.is_active(to) && !state.replicas.contains(&to) => {
+                let position = state.replicas.iter().position(|broker| Some(*broker) == from);
+                change.replicas.push(to);
+                if let Some(position) = position {
+                    change.replicas.swap(position, state.replicas.len());
+                }
+                change.adding.push(to);
+                change.removing.extend(from);
+                decision.records.push(BalanceChange::Move { id: step.id, running: Some(step.change) }.into());
+            }
+            (Some(from), None) if may_drop(image, state, from) => {
+                change.replicas.retain(|broker| *broker != from);
+                change.isr.retain(|broker| *broker != from);
+            }
+            _ => continue,
+        }
+        decision.records.extend(finish(image, step.id, change, Election::Online));
+        decision.reply.push(*step);
+    }
+    decision
+}
+
+/// A broker deletes a replica that is dropped. So one from the ISR goes only if all that stay have its records.
+fn may_drop(image: &MetadataImage, state: &PartitionState, from: BrokerId) -> bool {
+    let others = || state.replicas.iter().copied().filter(|broker| *broker != from);
+    let is_in_sync = |broker: BrokerId| state.isr.contains(&broker) && image.is_active(broker);
+    let do_all_have_it = others().filter(|broker| image.node_mark(*broker).is_none()).all(is_in_sync);
+    others().any(is_in_sync) && (do_all_have_it || !state.isr.contains(&from))
+}
+
+/// Puts these brokers first among the replicas. With `elects`, they lead at once.
+pub fn prefer(
+    image: &MetadataImage,
+    planned_on: &MetadataImage,
+    leaders: &[(TopicIdPartition, BrokerId)],
+    elects: bool,
+) -> Vec<Record> {
+    let election = if elects { Election::Preferred } else { Election::Online };
+    let reorder = |(id, leader): &(TopicIdPartition, BrokerId)| {
+        let state = unchanged(image, planned_on, id).filter(|state| state.isr.contains(leader))?;
+        let mut change = PartitionChange::new(state);
+        change.replicas.sort_by_key(|broker| broker != leader);
+        finish(image, *id, change, election)
+    };
+    leaders.iter().filter_map(reorder).take(MOST_CHANGES).collect()
+}
+
+/// Forgets complete moves. Cancels those that nobody wants any more, and those to `failed_targets`. The reply has the
+/// cancelled ones.
+pub fn end(
+    image: &MetadataImage,
+    failed_targets: &BTreeSet<BrokerId>,
+    allows_unclean: &dyn Fn(&Topic) -> bool,
+) -> Decision<Vec<(TopicIdPartition, Move)>> {
+    let mut decision = Decision::unchanged(Vec::new());
+    for (id, running) in image.balancer_moves() {
+        if let Some((to, state)) = running.to.zip(image.partition(&id).filter(|state| state.is_reassigning())) {
+            let is_removal = running.from.is_some_and(|from| image.node_mark(from).is_some());
+            let is_wanted = is_removal || (image.is_balancing() && !image.is_pinned(&id));
+            let cancels = if state.has_leader() {
+                !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some()
+            } else {
+                // The partial copy may be all that is left, so it stays. But it must not be elected unasked.
+                image.topic_by_id(&id.topic_id).is_some_and(|topic| allows_unclean(topic))
+            };
+            if !cancels || state.isr.contains(&to) {
+                continue;
+            }
+
+            decision.records.extend(finish(image, id, reverted(state, running.from, to), Election::Online));
+            decision.reply.push((id, running));
+        }
+        decision.records.push(BalanceChange::Move { id, running: None }.into());
+    }
+    decision
+}
+
+fn reverted(state: &PartitionState, from: Option<BrokerId>, to: BrokerId) -> PartitionChange<'_> {
+    let others = state.replicas.iter().copied().filter(|broker| Some(*broker) != from);
+    let mut change = PartitionChange::new(state);
+    change.replicas = others.filter_map(|broker| if broker == to { from } else { Some(broker) }).collect();
+    change.adding.clear();
+    change.removing.clear();
+    change
+}

@@ -1,0 +1,94 @@
+//! Tells the active controller how full this broker is, and how large its replicas are. The planner needs both.
+
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tracing::debug;
+
+use super::{Partition, ReplicaManager};
+use crate::cluster::Cluster;
+use crate::cluster::decide::plan::{FULL_PERCENT, Usage};
+use crate::config::BrokerConfig;
+use crate::protocol::nodes::DiskUse;
+use crate::store::Health;
+
+/// While replicas move, people watch the progress.
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+const IDLE_INTERVAL: Duration = Duration::from_secs(10);
+/// With this few partitions a report costs next to nothing, and fresh sizes make better plans.
+const FEW_PARTITIONS: usize = 1000;
+
+/// Runs until it is dropped.
+pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config: Arc<ArcSwap<BrokerConfig>>) {
+    let mut reported_at = Instant::now();
+    let mut reported_in = None;
+    loop {
+        sleep(BUSY_INTERVAL).await;
+
+        let image = cluster.image();
+        // A controller forgets the reports when it or this broker has been away.
+        let active_brokers = image.brokers().filter(|broker| broker.is_active()).count();
+        let situation = Some((cluster.leader(), active_brokers));
+        if !image.can_balance() || !image.is_active(cluster.node_id()) {
+            reported_in = None;
+            continue;
+        }
+
+        let is_cheap = active_brokers > 1 && image.partition_count() <= FEW_PARTITIONS;
+        let is_busy = image.balancer_moves().next().is_some() || is_cheap;
+        if !is_busy && reported_in == situation && reported_at.elapsed() < IDLE_INTERVAL {
+            continue;
+        }
+
+        let Some(usage) = measure(&replicas, &config.load_full()) else { continue };
+        match cluster.report_usage(usage).await {
+            Ok(()) => {
+                reported_at = Instant::now();
+                reported_in = situation;
+            }
+            Err(error) => debug!(%error, "cannot tell the controller how full the disks are"),
+        }
+    }
+}
+
+/// What a disk must keep of a replica. The rest is in the bucket, and can be evicted.
+pub fn kept_bytes(partition: &Partition) -> u64 {
+    match partition.archive().filter(|_| partition.drains_to_bucket()) {
+        Some(archive) => partition.estimated_bytes_from(archive.end_offset()),
+        None => partition.log().size_bytes(),
+    }
+}
+
+/// `None` until the disk budget is known.
+fn measure(replicas: &ReplicaManager, config: &BrokerConfig) -> Option<Usage> {
+    let configured_bytes = u64::try_from(config.disk_budget_bytes).unwrap_or(u64::MAX);
+    let budget_bytes = replicas.archiving().space_bytes()?.min(configured_bytes);
+
+    let mut sizes = Vec::new();
+    let mut evictable_bytes = 0;
+    for partition in replicas.partitions() {
+        let local_bytes = partition.log().size_bytes();
+        let bytes = kept_bytes(&partition);
+        evictable_bytes += local_bytes.saturating_sub(bytes);
+        if bytes > 0 {
+            sizes.push((partition.id(), bytes));
+        }
+    }
+    sizes.sort_unstable();
+
+    let directories = &replicas.space().directories;
+    let live_bytes: u64 = directories.iter().map(|one| one.store.live_bytes()).sum();
+    // Kafka's files are part of the replicas, but neither of the live bytes nor of the budget.
+    let borrowed_bytes: u64 = directories.iter().map(|one| one.store.borrowed_bytes()).sum();
+    let disk = DiskUse {
+        used_bytes: (live_bytes + borrowed_bytes).saturating_sub(evictable_bytes),
+        budget_bytes: budget_bytes.saturating_add(borrowed_bytes),
+    };
+
+    let open = directories
+        .iter()
+        .filter(|one| one.store.health() == Health::Writable && !config.is_cordoned(one.store.path()));
+    let room_bytes = open.map(|one| one.room_bytes_below(FULL_PERCENT) + evictable_bytes).max();
+    Some(Usage { disk, room_bytes, sizes })
+}
