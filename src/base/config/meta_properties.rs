@@ -161,7 +161,8 @@ pub fn has_metadata_again(directory: &Path) {
 }
 
 /// The files and folders that a backup needs beside records and metadata.
-pub const BACKED_UP: &[&str] = &[FILE, FIRST_USERS, REPAIRED, METADATA_LOST, SIBLINGS, MET_BROKERS, "secure"];
+pub const BACKED_UP: &[&str] =
+    &[FILE, FIRST_USERS, REPAIRED, METADATA_LOST, SIBLINGS, MET_BROKERS, super::cluster_note::FILE, "secure"];
 
 /// Says in each log directory which ones the node has: a line with id and path for each. Hidden, so that older versions do not take it for a file of another program.
 const SIBLINGS: &str = ".log.dirs";

@@ -15,6 +15,7 @@ pub mod backup_manifest;
 pub mod bootstrap;
 pub mod broker;
 pub mod client_metrics;
+pub mod cluster_note;
 pub mod container;
 pub mod describe;
 pub mod directory_history;

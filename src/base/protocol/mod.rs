@@ -29,6 +29,7 @@ pub mod fetch_request;
 pub mod fetch_response;
 pub mod guard;
 pub mod header;
+pub mod join;
 pub mod message_set;
 pub mod messages;
 pub mod metadata_response;

@@ -26,6 +26,7 @@ use crate::cluster::{
     Cluster, ClusterError, ClusterMetrics, ClusterOptions, ElectionConfig, Founding, MetadataImage, QuorumTiming,
     ReplicaStatus,
 };
+use crate::config::cluster_note::ClusterNote;
 use crate::config::first_features;
 use crate::config::listener::{HostPort, Listener};
 use crate::config::meta_properties::{self, MetaError, MetaProperties, Metadata};
@@ -233,6 +234,7 @@ pub(super) async fn open_cluster(
     let level = |name: &str, highest: i16| chosen.get(name).copied().unwrap_or(highest);
     let finalized =
         features::SUPPORTED.iter().map(|(name, _, highest)| (Arc::from(*name), level(name, *highest))).collect();
+    let note = ClusterNote::find(&config.log_dirs())?;
     let options = ClusterOptions {
         node_id: config.node_id,
         // Kafka's tools know voters by the id in meta.properties, if the configuration does not name them.
@@ -251,7 +253,9 @@ pub(super) async fn open_cluster(
             // A single node with `controller.quorum.voters` must be ready at once, because tests start many of them. Others cannot have a longer list than this node.
             listens: !config.listeners.controller.is_empty() && (config.voters.is_empty() || !config.is_broker()),
             is_id_made_up: config.cluster_id().is_none(),
-            joins: config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),
+            is_self_managed: note.is_some(),
+            joins: note.is_some_and(|note| note.has_joined)
+                || config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),
             may_have_grown: store.as_deref().map_or(Ok(false), |store| backups::may_have_grown(config, store))?,
         },
         restores_without: backups::left_out(config)?,
@@ -301,6 +305,12 @@ pub(super) async fn seek_vote(broker: Arc<Broker>) {
         .with_listeners(listeners.collect());
     loop {
         tokio::time::sleep(VOTE_CHECK).await;
+        let image = broker.cluster.image();
+        // Then the active controller chooses the voters.
+        if image.is_balancing() || image.node_mark(broker.id).is_some() {
+            continue;
+        }
+
         let status = broker.cluster.quorum_status();
         let is_own = |replica: &&ReplicaStatus| replica.id == broker.id;
         let Some(own) = status.observers.iter().find(is_own).filter(|_| !status.voters.iter().any(|one| is_own(&one)))

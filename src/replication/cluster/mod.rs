@@ -22,6 +22,7 @@ pub mod decide;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fixtures;
 mod full_brokers;
+mod joining;
 mod lapse;
 mod lifecycle;
 #[cfg(test)]
@@ -122,6 +123,8 @@ pub struct Founding {
     pub is_id_made_up: bool,
     /// Whether this node was told to join a cluster that exists. Then it never begins one alone.
     pub joins: bool,
+    /// Whether the node has `--cluster` or `--join`, and notes by itself where the other controllers are.
+    pub is_self_managed: bool,
     /// Whether other voters may have joined since this one's backup. Then it does not go on alone with it.
     pub may_have_grown: bool,
 }

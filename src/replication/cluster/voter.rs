@@ -16,6 +16,7 @@ use super::controller::observations::Observations;
 use super::controller::orphans::Orphans;
 use super::controller::propose::{Proposals, Proposer};
 use super::controller::sessions::{Guard, Sessions};
+use super::controller::voters::VoteKeeper;
 use super::decide::Decision;
 use super::decide::features::before_elr;
 use super::metadata::change::ELR_VERSION;
@@ -186,9 +187,13 @@ impl Voter {
         task::spawn(proposer.run(queue));
         let watch = LeaderWatch::new(member, raft.clone(), network.contacts.clone(), timing.elections(), floor);
         tasks.spawn(Elector { watch: watch.clone(), network: network.clone() }.run());
-        let members = Arc::new(Members::new(network.clone(), raft.clone(), voters.clone(), told.clone()));
+        let members =
+            Arc::new(Members::new(network.clone(), raft.clone(), publisher.clone(), voters.clone(), told.clone()));
         tasks.spawn(members.clone().run());
         let proposals = Proposals::new(sender, watch.clone(), metrics);
+        if !founding.is_quorum_named {
+            tasks.spawn(VoteKeeper::new(members.clone(), proposals.clone()).run());
+        }
         let sessions = Arc::new(Sessions::new(Duration::from_millis(timing.session_ms)));
         let guard = Guard {
             node_id: member.node_id,
@@ -225,8 +230,7 @@ impl Voter {
             others: voters,
             voters: told,
             is_alone,
-            is_id_made_up: founding.is_id_made_up,
-            joins: founding.joins,
+            founding,
             formation: formation.clone(),
         };
         tasks.spawn(founder.run());

@@ -5,5 +5,7 @@ pub mod config_rules;
 pub(super) mod observations;
 pub(super) mod orphans;
 pub(super) mod propose;
+mod seats;
 pub(super) mod sessions;
 pub(super) mod telemetry;
+pub(super) mod voters;

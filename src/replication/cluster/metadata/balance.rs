@@ -9,6 +9,7 @@ use std::ops::Range;
 use uuid::Uuid;
 
 use super::image::{MetadataImage, Topic};
+use super::members::{MemberChange, MemberNotes};
 use super::record::{ConfigResource, Record};
 use crate::protocol::nodes::{Consent, Goal};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -92,6 +93,7 @@ pub enum BalanceChange {
     ProvisionalMinInSync {
         topic_id: Uuid,
     },
+    Member(MemberChange),
 }
 
 impl From<BalanceChange> for Record {
@@ -102,6 +104,7 @@ impl From<BalanceChange> for Record {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Balance {
+    members: MemberNotes,
     marks: OrdMap<BrokerId, NodeMark>,
     holds: OrdMap<BrokerId, Hold>,
     pins: OrdSet<TopicIdPartition>,
@@ -120,6 +123,7 @@ fn set<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, value: Option<V
 impl Balance {
     pub(super) fn apply(&mut self, change: &BalanceChange) {
         match change {
+            BalanceChange::Member(change) => self.members.apply(*change),
             BalanceChange::Mark { id, mark } => set(&mut self.marks, *id, *mark),
             BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
             BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
@@ -168,11 +172,22 @@ impl Balance {
         let moves = self.moves.iter().map(|(id, running)| BalanceChange::Move { id: *id, running: Some(*running) });
         let provisional = self.provisional.iter().map(|id| BalanceChange::ProvisionalMinInSync { topic_id: *id });
 
-        marks.chain(holds).chain(pins).chain(factors).chain(moves).chain(provisional).collect()
+        marks
+            .chain(self.members.to_changes())
+            .chain(holds)
+            .chain(pins)
+            .chain(factors)
+            .chain(moves)
+            .chain(provisional)
+            .collect()
     }
 }
 
 impl MetadataImage {
+    pub(crate) fn member_notes(&self) -> &MemberNotes {
+        &self.balance.members
+    }
+
     /// Whether all nodes know the records of this module.
     pub fn can_balance(&self) -> bool {
         self.format_version() >= BALANCE_SINCE

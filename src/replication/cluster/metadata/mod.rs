@@ -9,6 +9,7 @@ pub(super) mod departed;
 pub(super) mod fence;
 pub mod format;
 pub mod image;
+pub mod members;
 pub mod owner;
 pub(super) mod publish;
 pub mod quota;

@@ -85,7 +85,8 @@ impl LeaderWatch {
             Some(leader) => {
                 let heard = self.contacts.last_heard(leader);
                 // A leader from before this node's start is either about to speak, or gone.
-                let silent = heard.map_or(self.started + self.timing.silence / 4, |heard| heard + self.timing.silence);
+                let silent =
+                    heard.map_or(self.started + self.timing.silence / 4, |heard| heard + self.patience_with(leader));
                 // A leader that has spoken since its process ended is back. But its last message may come after the end.
                 let is_back = |end: &End| heard.is_some_and(|at| at > end.at + STILL_ON_THE_WAY);
                 let end = self.contacts.end_of_node(leader.node_id).filter(|end| !is_back(end));
@@ -93,6 +94,13 @@ impl LeaderWatch {
             }
             None => Some(Instant::now()),
         }
+    }
+
+    /// A leader that has given up its vote falls silent on purpose.
+    fn patience_with(&self, leader: MemberId) -> Duration {
+        let metrics = self.raft.server_metrics();
+        let has_resigned = metrics.borrow().membership_config.membership().learner_ids().any(|one| one == leader);
+        if has_resigned { self.timing.silence / 8 } else { self.timing.silence }
     }
 
     fn misses_leader(&self) -> bool {

@@ -18,6 +18,7 @@ use super::elsewhere::Elsewhere;
 use super::raft::message::{Introduction, Refusal, Request, Response};
 use super::raft::network::{Network, TransportError};
 use super::raft::{MemberId, Raft};
+use crate::cluster::Founding;
 use crate::cluster::metadata::format::encode;
 use crate::cluster::quorum::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
 use crate::store::Durability;
@@ -40,6 +41,9 @@ const LISTENING: Duration = Duration::from_millis(1500);
 
 /// How long a node may take to find itself at one of the configured addresses. Not every network lets it reach itself.
 const SELF_SEARCH: Duration = Duration::from_secs(3);
+
+/// A member that misses the leader this long asks who the voters are. All may have changed while it was away.
+const SEARCH_AFTER: Duration = Duration::from_secs(5);
 
 /// How far a voter is on its way into the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,10 +69,7 @@ pub struct Founder {
     pub others: BTreeMap<BrokerId, String>,
     /// Whether the configuration names no other controller.
     pub is_alone: bool,
-    /// Whether the cluster's id was not configured, but made up at this node's first start.
-    pub is_id_made_up: bool,
-    /// Whether this node was told to join a cluster that exists.
-    pub joins: bool,
+    pub founding: Founding,
     pub formation: watch::Sender<Formation>,
 }
 
@@ -152,7 +153,7 @@ impl Founder {
                 None if !is_listed => {
                     "a metadata quorum: this node cannot begin one, because controller.quorum.bootstrap.servers does not name it".to_owned()
                 }
-                None if self.is_alone && self.joins => {
+                None if self.is_alone && self.founding.joins => {
                     "the other nodes of the cluster whose token this node has: start them. To begin a new cluster, start this node with an empty folder and without the token".to_owned()
                 }
                 None if !has_listened => "other controllers, which may know this node".to_owned(),
@@ -189,7 +190,7 @@ impl Founder {
     /// Why this node's cluster, whose id nobody has asked for, must not begin.
     fn other_cluster(&self) -> Option<String> {
         let (seeker, cluster) = self.elsewhere.seen().seeker?;
-        (self.is_id_made_up && cluster != self.network.cluster_id).then(|| {
+        (self.founding.is_id_made_up && cluster != self.network.cluster_id).then(|| {
             format!(
                 "node {seeker} of cluster {cluster} knows this node, whose folder is empty: start it with CLUSTER_ID={cluster} and a new folder, or give it another node.id and other ports if it does not belong there"
             )
@@ -200,6 +201,7 @@ impl Founder {
     /// when it has moved, until the quorum's log has the new address. Returns why this node must stop, or `None` when Raft has stopped.
     async fn stay_known(&mut self) -> Option<String> {
         let (began, mut has_warned, mut told) = (Instant::now(), false, 0);
+        let mut search_at = began + SEARCH_AFTER;
         let metrics = self.raft.server_metrics();
         loop {
             let (is_only_voter, is_only_member, logged) = {
@@ -230,10 +232,16 @@ impl Founder {
             let is_unsettled = own.is_empty() && !self.configured_address.is_empty();
             if is_unsettled || logged.is_some_and(|logged| logged != own) || self.watch.standing().misses_leader {
                 self.others.extend(self.members());
-                self.meet(true).await;
+                let met = self.meet(true).await;
+                if met.is_there_a_quorum && Instant::now() >= search_at {
+                    self.find_members().await;
+                    search_at = Instant::now() + SEARCH_AFTER;
+                }
                 if is_unsettled && self.network.addresses.own().is_empty() && began.elapsed() > SELF_SEARCH {
                     self.network.addresses.set_own(&self.configured_address);
                 }
+            } else {
+                search_at = Instant::now() + SEARCH_AFTER;
             }
         }
     }
@@ -251,7 +259,7 @@ impl Founder {
             })
             .collect();
         let named = self.network.configured.len();
-        if self.is_named() || voters.len() <= named.max(told) {
+        if self.is_named() || self.founding.is_self_managed || voters.len() <= named.max(told) {
             return told;
         }
         tracing::warn!(
@@ -284,6 +292,11 @@ impl Founder {
 
     /// Why this quorum of one must end: this node began it while it did not reach another one, in which it was before.
     fn second_quorum(&self) -> Option<String> {
+        if let Some(why) = self.second_cluster() {
+            self.remember(&why);
+            return Some(why);
+        }
+
         let leader = self.elsewhere.seen().leader?;
         let why = format!(
             "this node has begun a second metadata quorum: node {leader} leads another one of the same cluster, in which this node was before its folder was emptied or put back from a backup. \
@@ -292,6 +305,18 @@ impl Founder {
         );
         self.remember(&why);
         Some(why)
+    }
+
+    /// `--cluster` with an empty folder cannot know of its former cluster while all other nodes are down.
+    fn second_cluster(&self) -> Option<String> {
+        let (seeker, cluster) = self.elsewhere.seen().seeker?;
+        (self.founding.is_self_managed && cluster != self.network.cluster_id).then(|| {
+            format!(
+                "this node has begun a second cluster: node {seeker} of cluster {cluster} knows it from before its folder was emptied. \
+                 What was written here since then is only in this node's folder. Move that folder to a safe place, and start this node again to return to its former cluster. \
+                 If instead that cluster is given up, stop its nodes, and start this one again"
+            )
+        })
     }
 
     /// So that the next start asks again before it serves anybody. An empty text forgets it.

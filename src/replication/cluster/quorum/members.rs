@@ -1,5 +1,5 @@
 //! The quorum's leader takes up voters: those that `controller.quorum.voters` names and that are new, and those whose directory was emptied, which replace their
-//! former selves. Other controllers follow without a vote until somebody asks for one ([`super::reconfigure`]). It also notes in the log where members have moved.
+//! former selves. Other controllers follow without a vote until they get one ([`super::reconfigure`], `controller/voters.rs`). It also notes in the log where members have moved.
 
 use openraft::{BasicNode, ChangeMembers};
 use parking_lot::Mutex;
@@ -14,6 +14,7 @@ use super::contacts::Contacts;
 use super::raft::message::{Introduction, Request, Response};
 use super::raft::network::Network;
 use super::raft::{MemberId, Raft};
+use crate::cluster::metadata::publish::Publisher;
 use crate::types::BrokerId;
 
 /// A member that answered within this time is alive.
@@ -29,6 +30,9 @@ pub struct Members {
     pub member: MemberId,
     pub raft: Raft,
     pub contacts: Arc<Contacts>,
+    pub publisher: Arc<Publisher>,
+    /// Held from a look at the voters until the change that follows from it.
+    pub changing: tokio::sync::Mutex<()>,
     network: Network,
     /// `controller.quorum.voters`, with addresses.
     pub voters: BTreeMap<BrokerId, String>,
@@ -53,12 +57,14 @@ impl Members {
     pub fn new(
         network: Network,
         raft: Raft,
+        publisher: Arc<Publisher>,
         voters: BTreeMap<BrokerId, String>,
         told: BTreeMap<BrokerId, String>,
     ) -> Self {
         let (member, contacts) = (network.member, network.contacts.clone());
         let (newcomers, somebody_came, strangers) = (Mutex::default(), Notify::new(), Mutex::default());
-        Self { member, raft, contacts, network, voters, told, newcomers, somebody_came, strangers }
+        let changing = tokio::sync::Mutex::default();
+        Self { member, raft, contacts, publisher, changing, network, voters, told, newcomers, somebody_came, strangers }
     }
 
     fn book(&self) -> &Addresses {
@@ -71,6 +77,13 @@ impl Members {
         let now = metrics.borrow();
         let nodes = now.membership_config.membership().nodes();
         nodes.map(|(member, node)| (member.node_id, self.network.address(member.node_id, &node.addr))).collect()
+    }
+
+    /// The address that each member has told the quorum last.
+    pub fn logged_addresses(&self) -> Vec<(MemberId, String)> {
+        let metrics = self.raft.server_metrics();
+        let now = metrics.borrow();
+        now.membership_config.nodes().map(|(member, node)| (*member, node.addr.clone())).collect()
     }
 
     /// Answers a node that is in no quorum yet or has moved, and remembers it for the leader's next look. `too_old` is why it could not follow, if that is so.
@@ -170,6 +183,7 @@ impl Members {
 
     /// One step: newcomers get the log first, and votes when they have it.
     async fn take_up(&self) -> Result<(), String> {
+        let _only_change = self.changing.lock().await;
         let (voters, members) = self.membership();
         let newcomers = std::mem::take(&mut *self.newcomers.lock());
         let mut moved: BTreeMap<MemberId, BasicNode> = self.own_move().into_iter().collect();
@@ -204,7 +218,7 @@ impl Members {
         let is_listed = |member: &MemberId| is_known(member.node_id) && !voters.contains(member);
         let next = self.next_voters(&voters, members.iter().copied().filter(is_listed));
         // An even number of voters bears no more losses than one less.
-        if next != voters && (next.len() % 2 == 1 || next.len() >= self.voters.len()) {
+        if next != voters && (next.len() % 2 == 1 || next.len() >= self.voters.len() || next.len() == voters.len()) {
             let ids: Vec<BrokerId> = next.iter().map(|member| member.node_id).collect();
             self.raft.change_membership(next, false).await.map_err(|error| error.to_string())?;
             tracing::info!(voters = ?ids, "the metadata quorum has new voters");
@@ -225,6 +239,10 @@ impl Members {
     /// quorums can also have the same cluster id, and then one of them would overwrite the other's log. `None` if the node does not
     /// answer as this member.
     async fn is_of_this_quorum(&self, member: MemberId, address: &str, members: &BTreeSet<MemberId>) -> Option<bool> {
+        if self.publisher.image().member_notes().departed.contains(&member.directory_id) {
+            return Some(true);
+        }
+
         let is_only_voter = self.membership().0.len() == 1;
         match self.network.ask(member.node_id, address, Some(member), Request::Canvass).await {
             Ok(Response::Canvass(standing)) => Some(standing.last_log_id.is_none_or(|last| {
@@ -282,15 +300,15 @@ impl Members {
         next
     }
 
-    /// Lets go of members without a vote whose node has one by another directory.
+    /// Lets go of members without a vote whose node lives with another directory.
     async fn forget_former_selves(&self) -> Result<(), String> {
-        let (voters, mut members) = self.membership();
+        let (voters, all) = self.membership();
         let lives = |member: &MemberId| *member == self.member || self.contacts.answered_within(*member, ALIVE);
         // While the voter does not live, the other one may be on its way to replace it.
         let is_replaced = |member: &MemberId| {
-            !lives(member) && voters.iter().any(|voter| voter.node_id == member.node_id && lives(voter))
+            !lives(member) && all.iter().any(|other| other.node_id == member.node_id && lives(other))
         };
-        members.retain(|member| !voters.contains(member) && is_replaced(member));
+        let members: BTreeSet<MemberId> = all.difference(&voters).copied().filter(is_replaced).collect();
         if members.is_empty() {
             return Ok(());
         }

@@ -34,4 +34,6 @@ pub(super) mod rollback;
 pub(super) mod status;
 pub mod storage;
 pub mod versions;
+#[cfg(test)]
+mod voters_tests;
 pub(super) mod witness;

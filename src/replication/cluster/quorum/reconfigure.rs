@@ -4,12 +4,14 @@ use kafka_protocol::error::ResponseError::{self, *};
 use openraft::{BasicNode, ChangeMembers, RaftMetrics};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::sync::MutexGuard;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::members::{ALIVE, Members};
 use super::raft::MemberId;
-use crate::cluster::{ApiError, Cluster, Part};
+use crate::cluster::metadata::members::{MemberChange, VoteChoice};
+use crate::cluster::{ApiError, Cluster, Decision, Part};
 use crate::types::BrokerId;
 use crate::types::id::uuid_text;
 
@@ -33,7 +35,14 @@ fn refuse(error: ResponseError, message: String) -> Result<(), ApiError> {
 }
 
 impl Members {
-    async fn add_voter(&self, wanted: MemberId) -> Result<(), ApiError> {
+    /// A change that has no majority never ends.
+    async fn turn(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
+        let busy = |_| ApiError::new(RequestTimedOut, "Another change of the voters is in progress".to_owned());
+        timeout(ALIVE, self.changing.lock()).await.map_err(busy)
+    }
+
+    async fn add_voter(&self, wanted: MemberId, cluster: &Cluster) -> Result<(), ApiError> {
+        let _only_change = self.turn().await?;
         let (voters, members) = self.membership();
         if voters.iter().any(|voter| voter.node_id == wanted.node_id) {
             let message =
@@ -47,15 +56,27 @@ impl Members {
             let message = format!("Aborted add voter operation for {} since it is lagging behind", key(&wanted));
             return refuse(RequestTimedOut, message);
         }
+        if cluster.image().node_mark(wanted.node_id).is_some() {
+            let id = wanted.node_id;
+            return refuse(
+                InvalidRequest,
+                format!("Node {id} is being removed. To keep it: ottla nodes remove {id} --cancel"),
+            );
+        }
+
+        cluster.note_choice(wanted.node_id, VoteChoice::Given).await?;
         self.change(ChangeMembers::AddVoterIds([wanted].into())).await
     }
 
-    async fn remove_voter(&self, unwanted: MemberId) -> Result<(), ApiError> {
+    async fn remove_voter(&self, unwanted: MemberId, cluster: &Cluster) -> Result<(), ApiError> {
+        let _only_change = self.turn().await?;
         let (voters, _) = self.membership();
         if !voters.contains(&unwanted) || voters.len() == 1 {
             let message = format!("Cannot remove voter {} from the set of voters [{}]", key(&unwanted), keys(&voters));
             return refuse(VoterNotFound, message);
         }
+
+        cluster.note_choice(unwanted.node_id, VoteChoice::Withheld).await?;
         self.change(ChangeMembers::RemoveVoters([unwanted].into())).await?;
         if unwanted == self.member {
             self.resign().await;
@@ -92,7 +113,7 @@ impl Members {
     }
 
     /// Raft lets a leader go on without a vote. So this one falls silent until the others have elected another.
-    async fn resign(&self) {
+    pub(crate) async fn resign(&self) {
         self.raft.runtime_config().heartbeat(false);
         let is_replaced = |now: &RaftMetrics<MemberId, BasicNode>| now.current_leader != Some(self.member);
         if let Err(error) = self.raft.wait(Some(RESIGNATION)).metrics(is_replaced, "another leader").await {
@@ -101,7 +122,7 @@ impl Members {
         self.raft.runtime_config().heartbeat(true);
     }
 
-    async fn change(&self, change: ChangeMembers<MemberId, BasicNode>) -> Result<(), ApiError> {
+    pub(crate) async fn change(&self, change: ChangeMembers<MemberId, BasicNode>) -> Result<(), ApiError> {
         // Whoever loses its vote goes on as a learner.
         match self.raft.change_membership(change, true).await {
             Ok(_) => Ok(()),
@@ -111,13 +132,27 @@ impl Members {
 }
 
 impl Cluster {
+    /// Keeps `controller/voters.rs` from undoing a request. A vote that is given back is automatic again.
+    async fn note_choice(&self, id: BrokerId, asked: VoteChoice) -> Result<(), ApiError> {
+        let image = self.image();
+        let before = image.member_notes().votes.get(&id).copied();
+        let is_given_back = before == Some(VoteChoice::Withheld) && asked == VoteChoice::Given;
+        let choice = (image.is_balancing() && !is_given_back).then_some(asked);
+
+        if choice != before {
+            let records = vec![MemberChange::Vote { id, choice }.into()];
+            self.propose(move |_| Decision { records, reply: () }).await?;
+        }
+        Ok(())
+    }
+
     /// Gives a controller a vote. It must follow the quorum already. Only the quorum's leader can do it.
     ///
     /// # Errors
     /// With Kafka's codes and messages.
     pub async fn add_voter(&self, node_id: BrokerId, directory_id: Uuid) -> Result<(), ApiError> {
         match self.part() {
-            Part::Voter(voter) => voter.members().add_voter(MemberId::new(node_id, directory_id)).await,
+            Part::Voter(voter) => voter.members().add_voter(MemberId::new(node_id, directory_id), self).await,
             Part::Observer(_) => Err(ApiError::bare(NotController)),
         }
     }
@@ -128,7 +163,7 @@ impl Cluster {
     /// With Kafka's codes and messages.
     pub async fn remove_voter(&self, node_id: BrokerId, directory_id: Uuid) -> Result<(), ApiError> {
         match self.part() {
-            Part::Voter(voter) => voter.members().remove_voter(MemberId::new(node_id, directory_id)).await,
+            Part::Voter(voter) => voter.members().remove_voter(MemberId::new(node_id, directory_id), self).await,
             Part::Observer(_) => Err(ApiError::bare(NotController)),
         }
     }
