@@ -10,6 +10,7 @@ mod backups;
 mod bootstrap;
 mod bucket;
 mod channel_security;
+mod controllers_note;
 mod coordinators;
 mod disk_budget;
 mod follow;
@@ -449,6 +450,7 @@ impl Node {
         );
         tasks.spawn(Replicator { replicas, cluster, leaders, options }.run());
         stalls::watch(&broker, &mut tasks);
+        tasks.spawn(controllers_note::keep(Arc::clone(&broker)));
         tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
         if config.is_broker() {
             tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 
 use super::{Client, ClientError, ServerError, To};
+use crate::protocol::join::{Join, JoinAnswer};
 use crate::protocol::nodes::{ChangeNodes, DescribeNodes, MayRestart, NodesState, Verdict};
 use crate::security::acl::Operation;
 
@@ -39,6 +40,7 @@ tags! {
     DescribeNodes = 20_080,
     MayRestart = 20_081,
     ChangeNodes = 20_082,
+    Join = 20_110,
 }
 
 /// The request of a call.
@@ -142,6 +144,13 @@ impl Client {
         let request = request(call)?;
         answer::<C>(self.send(to, &request).await?)
     }
+}
+
+impl Call for Join {
+    const TAG: Tag = Tag::Join;
+    const NEEDS: Needs<Self> = Needs::Cluster(Operation::ClusterAction);
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::ActiveController;
+    type Answer = JoinAnswer;
 }
 
 impl Call for DescribeNodes {

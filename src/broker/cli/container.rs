@@ -2,7 +2,7 @@
 //! file for the broker, as the scripts of Kafka's images do.
 
 use super::mounts::Mounts;
-use super::{Secure, data_folder, image_guess, registry_proxy, zookeeper};
+use super::{Switches, data_folder, image_guess, registry_proxy, zookeeper};
 use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known, is_sample};
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, kafka_folder};
 use crate::security::tls::ServerTls;
@@ -170,7 +170,7 @@ pub(super) fn configure(
     environment: Vec<(String, String)>,
 ) -> Result<(), ContainerError> {
     let of_java_agent = address_of_java_agent(&environment);
-    let is_secure = Secure::default().or_variables(&environment)?.secure;
+    let is_incomplete = Switches::default().or_variables(&environment)?.completes_settings();
     let mut from_environment = Settings::default();
     from_environment.load_environment(environment.clone())?;
     let image = from_environment.container_image();
@@ -182,8 +182,8 @@ pub(super) fn configure(
     }
     match mounted {
         Some(path) => settings.load_file(path)?,
-        // The defaults are those of an open broker.
-        None if from_environment.is_empty() && is_secure => {
+        // The defaults are those of a single open broker.
+        None if from_environment.is_empty() && is_incomplete => {
             settings.set("group.initial.rebalance.delay.ms", "0", Origin::Ottla)
         }
         None if from_environment.is_empty() => defaults.map_or(Ok(()), |path| settings.load_file(path))?,
@@ -224,14 +224,14 @@ pub(super) fn configure(
         settings.set(kafka_folder::ZOOKEEPER_CONNECT, address, Origin::Ottla);
     }
     super::registry_port::set_default(&mut settings);
-    // With `--secure` the settings are not complete yet. The broker adds the rest, and checks them then.
-    if !is_secure {
+    // With `--secure`, `--cluster` or `--join` the settings are not complete yet. The broker adds the rest, and checks them then.
+    if !is_incomplete {
         for notice in BrokerConfig::new(settings.clone())?.ignored_notices() {
             eprintln!("ottla: {notice}");
         }
     }
     // There was a notice about unknown keys, or the broker will give one.
-    let entries = settings.entries().filter(|(name, _, _)| is_secure || is_known(name));
+    let entries = settings.entries().filter(|(name, _, _)| is_incomplete || is_known(name));
     // Without the secrets that `config.providers` has found. The broker finds them itself.
     write(output, entries).map_err(|source| {
         let advice = advice(&source, own);

@@ -43,7 +43,7 @@ impl Given {
         // A node needs the token only once, so people delete the file.
         read.or_else(|error| text::read(&folder.join("secure/token")).map_err(|_| error)).map_err(|error| {
             format!(
-                "cannot read the token for --join from {value}: {error}. Name a copy of another node's secure/token"
+                "cannot read the token from {value}: {error}. Name a copy of another node's secure/token. For an open cluster, --join takes HOST:PORT"
             )
         })
     }
@@ -55,7 +55,7 @@ fn is_token(value: &str) -> bool {
     looks_so && !Path::new(value).exists()
 }
 
-fn standard_input() -> io::Result<String> {
+pub(super) fn standard_input() -> io::Result<String> {
     let mut bytes = Vec::new();
     io::stdin().read_to_end(&mut bytes)?;
     match text::decode(&bytes).map_err(io::Error::other)? {
@@ -66,13 +66,13 @@ fn standard_input() -> io::Result<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Secure, configuration_of};
+    use super::super::{Switches, configuration_of};
     use std::fs;
     use std::path::Path;
 
     /// The cluster's id and the notices of a start.
     fn start(folder: &Path, argument: Option<&str>, variable: &str) -> Result<(String, String), String> {
-        let secure = Secure { secure: true, join: argument.map(str::to_owned), ..Secure::default() };
+        let secure = Switches { secure: true, join: argument.map(str::to_owned), ..Switches::default() };
         let environment = vec![("OTTLA_JOIN".to_owned(), variable.to_owned())];
         let config = configuration_of(None, environment, &[format!("log.dirs={}", folder.display())], secure);
         let config = config.map_err(|error| error.to_string())?;

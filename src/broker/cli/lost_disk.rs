@@ -6,7 +6,9 @@ use std::io::{self, Read};
 use std::net::{IpAddr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use super::clustering::ask_once;
 use crate::client::{Address, Connection};
+use crate::protocol::join::{Join, JoinAnswer, Past};
 use crate::security::dial::Dialer;
 use crate::types::BrokerId;
 
@@ -44,12 +46,14 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// The id of the voter that was at this address, or else one that no voter has. Waits until a controller answers: with a wrong id, this node would get
+    /// The id of the voter that was at this address, or else the one that the cluster gives. Waits until a controller answers: with a wrong id, this node would get
     /// none of its replicas back, and the quorum would keep a dead voter.
     pub fn node_id_at(&self, own: &Address, mut new_id: impl FnMut() -> BrokerId) -> io::Result<BrokerId> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ask = |address: &Address| runtime.block_on(self.ask(address));
         let mut tell_at = Instant::now() + TELL_AFTER;
+        let past = Past::New { ticket: uuid::Uuid::new_v4() };
+        let join = Join { cluster_id: None, node_id: None, address: Some(own.to_string()), past };
         loop {
             let mut failures = Vec::new();
             for controller in &self.controllers {
@@ -57,12 +61,19 @@ impl Cluster {
                     Ok(Quorum { voters, has_leader }) => match voters.iter().find(|(_, at)| is_same(at, own)) {
                         Some((id, at)) if ask(at).is_err() => return Ok(*id),
                         // A voter that lives at this address is another node.
-                        found if found.is_some() || has_leader => loop {
-                            let id = new_id();
-                            if voters.iter().all(|(taken, _)| *taken != id) {
-                                return Ok(id);
+                        found if found.is_some() || has_leader => {
+                            match ask_once(&self.dialer, controller, &join, PATIENCE) {
+                                Ok(JoinAnswer::Welcome(welcome)) => return Ok(welcome.node_id),
+                                Ok(JoinAnswer::Wait(why)) | Err(why) => failures.push(format!("{controller}: {why}")),
+                                // Such a cluster gives out no ids.
+                                Ok(JoinAnswer::OldFormat(_) | JoinAnswer::Stranger) => loop {
+                                    let id = new_id();
+                                    if voters.iter().all(|(taken, _)| *taken != id) {
+                                        return Ok(id);
+                                    }
+                                },
                             }
-                        },
+                        }
                         _ => failures.push(format!("{controller} knows no leader of the quorum")),
                     },
                     Err(why) => failures.push(format!("{controller}: {why}")),
@@ -75,7 +86,7 @@ impl Cluster {
             if Instant::now() >= tell_at {
                 tell_at = Instant::now() + TELL_EVERY;
                 eprintln!(
-                    "ottla: waiting for a controller of the cluster, to ask whether this node was in it before ({}). If that one is gone, name others in controller.quorum.bootstrap.servers",
+                    "ottla: waiting for a controller of the cluster, to ask whether this node was in it before ({}). If that one is gone, name another: --join HOST:PORT --token FILE",
                     failures.join("; ")
                 );
             }

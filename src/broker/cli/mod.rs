@@ -4,6 +4,7 @@
 
 mod adopt;
 mod bucket;
+mod clustering;
 mod container;
 mod data_folder;
 mod file_owner;
@@ -17,6 +18,7 @@ mod registry_users;
 mod secure;
 mod server_start;
 mod store;
+mod switches;
 mod volume_owner;
 mod why;
 mod zookeeper;
@@ -27,6 +29,7 @@ use crate::tools::bench;
 use crate::tools::{self, Terminal, completions, man};
 use clap::error::{ContextKind, ContextValue};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clustering::Clustering;
 use container::{ContainerCommand, ContainerError};
 use server_start::Asked;
 use std::ffi::OsString;
@@ -35,6 +38,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use store::StoreCommand;
+use switches::{Switches, Wanted};
 
 /// Exit code if the broker or a command failed.
 const FAILED: u8 = 1;
@@ -69,6 +73,12 @@ struct Arguments {
 enum Command {
     /// Start a broker and keep it running until SIGTERM or Ctrl-C.
     Serve(Serve),
+    /// Print a new token for `serve --token`. Whoever has it can do everything in its cluster.
+    Token {
+        /// Print the settings with which clients log in as admin, for the token in this file. - is standard input.
+        #[arg(long, value_name = "file")]
+        client_properties: Option<PathBuf>,
+    },
     /// Print every configuration key as Markdown: type, default, allowed values, meaning.
     ConfigDocs,
     /// Print completions of this program and of Kafka's tools, for your shell.
@@ -114,44 +124,7 @@ struct Serve {
     #[command(flatten)]
     overrides: Overrides,
     #[command(flatten)]
-    secure: Secure,
-}
-
-#[derive(Args, Debug, Default)]
-struct Secure {
-    /// Let in only clients with a password, over TLS. Makes everything that this needs.
-    #[arg(long)]
-    secure: bool,
-    /// Join the cluster of another node that runs with --secure. Name a copy of that node's file secure/token, or - for standard input.
-    #[arg(long, value_name = "file", requires = "secure")]
-    join: Option<String>,
-    #[arg(skip)]
-    is_join_variable: bool,
-}
-
-impl Secure {
-    /// Containers have variables instead. A mistake in them must not start an open broker.
-    fn or_variables(mut self, environment: &[(String, String)]) -> Result<Self, ConfigError> {
-        let variable = |wanted: &str| {
-            let (_, value) = environment.iter().find(|(name, _)| name == wanted)?;
-            Some(value.trim()).filter(|value| !value.is_empty())
-        };
-        self.is_join_variable = self.join.is_none();
-        self.join = self.join.or_else(|| variable(secure::JOIN_VARIABLE).map(str::to_owned));
-        self.secure |= match variable(secure::SECURE_VARIABLE).map(str::to_lowercase).as_deref() {
-            None => self.join.is_some(),
-            Some("true" | "yes" | "on" | "1") => true,
-            Some("false" | "no" | "off" | "0") => false,
-            Some(value) => {
-                return Err(ConfigError::Variable {
-                    variable: secure::SECURE_VARIABLE.into(),
-                    value: value.into(),
-                    reason: "must be true or false".into(),
-                });
-            }
-        };
-        Ok(self)
-    }
+    switches: Switches,
 }
 
 #[derive(Args, Debug, Default)]
@@ -196,8 +169,12 @@ pub fn run<E: Display>(
             };
         }
     };
-    let (file, overrides, secure) = match arguments.command {
+    let (file, overrides, switches) = match arguments.command {
         Some(Command::ConfigDocs) => return print(&docs::markdown()),
+        Some(Command::Token { client_properties }) => {
+            let text = client_properties.as_deref().map_or_else(secure::new_token, secure::client_properties_of);
+            return text.map_or_else(refused, |text| print(&text));
+        }
         Some(Command::Completions { shell }) => return print_completions(&shell),
         Some(Command::Man { tool }) => return print_man(tool.as_deref()),
         Some(Command::Adopt(asked)) => return asked.run(environment),
@@ -216,11 +193,11 @@ pub fn run<E: Display>(
         }
         Some(Command::Container(command)) => return for_container(command, environment),
         Some(Command::Serve(given)) => {
-            (given.file, [arguments.overrides.overrides, given.overrides.overrides].concat(), given.secure)
+            (given.file, [arguments.overrides.overrides, given.overrides.overrides].concat(), given.switches)
         }
-        None => (None, arguments.overrides.overrides, Secure::default()),
+        None => (None, arguments.overrides.overrides, Switches::default()),
     };
-    serve_with(configuration_of(file, environment, &overrides, secure), serve, is_refusal)
+    serve_with(configuration_of(file, environment, &overrides, switches), serve, is_refusal)
 }
 
 fn run_tool(tool: &'static tools::Tool, arguments: Vec<String>, environment: &[(String, String)]) -> ExitCode {
@@ -310,7 +287,7 @@ fn server_start<E: Display>(
     };
     let file = container::fitting_sample(file, &overrides);
     environment.retain(|(name, _)| !container::is_property(name));
-    serve_with(configuration(Some(file), environment, &overrides), serve, is_refusal)
+    serve_with(configuration_of(Some(file), environment, &overrides, Switches::default()), serve, is_refusal)
 }
 
 fn for_container(command: ContainerCommand, environment: Vec<(String, String)>) -> ExitCode {
@@ -332,14 +309,6 @@ fn for_container(command: ContainerCommand, environment: Vec<(String, String)>) 
         }
         Err(error) => refused(error),
     }
-}
-
-fn configuration(
-    file: Option<PathBuf>,
-    environment: Vec<(String, String)>,
-    overrides: &[String],
-) -> Result<BrokerConfig, ConfigError> {
-    configuration_of(file, environment, overrides, Secure::default())
 }
 
 /// A configuration with nothing but the folders. The rest may be incomplete without `--secure`, which would write new files beside a running broker.
@@ -400,21 +369,39 @@ fn configuration_of(
     file: Option<PathBuf>,
     environment: Vec<(String, String)>,
     overrides: &[String],
-    secure: Secure,
+    switches: Switches,
 ) -> Result<BrokerConfig, ConfigError> {
-    let secure = secure.or_variables(&environment)?;
+    let wanted = switches.or_variables(&environment)?;
     let mut settings = settings_of(file, environment, overrides)?;
-    if secure.secure {
-        let folder = secure::data_folder(&settings);
-        let given =
-            secure.join.map(if secure.is_join_variable { join::Given::Variable } else { join::Given::Argument });
-        let token =
-            given.map(|given| given.token(&folder, &mut settings)).transpose().map_err(ConfigError::Relation)?;
-        let applied = secure::look_for_former_self(&settings, &folder, token.as_deref())
-            .and_then(|()| secure::apply(&mut settings, &folder, token.as_deref()));
-        applied.map_err(|error| ConfigError::Relation(error.to_string()))?;
+
+    let clustering = Clustering::prepare(&mut settings, &wanted)?;
+    if wanted.is_secure {
+        close(&mut settings, &wanted).map_err(ConfigError::Relation)?;
+    }
+    if let Some(clustering) = clustering {
+        clustering.settle(&mut settings)?;
     }
     BrokerConfig::new(settings)
+}
+
+/// Adds the settings of `--secure`.
+fn close(settings: &mut Settings, wanted: &Wanted) -> Result<(), String> {
+    let folder = secure::data_folder(settings);
+    let token = wanted.token.as_ref().map(|given| given.token(&folder, settings)).transpose()?;
+    let token = token.as_deref();
+    let has_secrets = folder.join("secure/token").exists();
+    let is_blank = token.is_some_and(secure::names_no_node);
+
+    if !has_secrets && token.is_none() && !wanted.seeds.is_empty() {
+        return Err("to join with --secure, add --token and a copy of another node's secure/token".into());
+    }
+    if !has_secrets && is_blank && wanted.joins_by_token {
+        return Err("this token names no node. Write: --join HOST:PORT --token FILE".into());
+    }
+    if wanted.seeds.is_empty() && !is_blank {
+        secure::look_for_former_self(settings, &folder, token).map_err(|error| error.to_string())?;
+    }
+    secure::apply(settings, &folder, token).map_err(|error| error.to_string())
 }
 
 fn print(text: &str) -> ExitCode {
@@ -483,6 +470,14 @@ fn own_man_page() -> String {
 mod tests {
     use super::*;
 
+    fn configuration(
+        file: Option<PathBuf>,
+        environment: Vec<(String, String)>,
+        overrides: &[String],
+    ) -> Result<BrokerConfig, ConfigError> {
+        configuration_of(file, environment, overrides, Switches::default())
+    }
+
     fn variables(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
         pairs.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect()
     }
@@ -490,12 +485,15 @@ mod tests {
     #[test]
     fn a_mistake_in_the_variables_starts_no_open_broker() {
         let is_secure =
-            |name, value| Secure::default().or_variables(&variables(&[(name, value)])).ok().map(|it| it.secure);
+            |name, value| Switches::default().or_variables(&variables(&[(name, value)])).ok().map(|it| it.is_secure);
         assert_eq!(is_secure("OTTLA_SECURE", "Yes"), Some(true));
         assert_eq!(is_secure("OTTLA_SECURE", "false"), Some(false));
         assert_eq!(is_secure("OTTLA_SECURE", ""), Some(false));
         assert_eq!(is_secure("OTTLA_SECURE", "\"true\""), None);
         assert_eq!(is_secure("OTTLA_JOIN", "a token"), Some(true));
+        assert_eq!(is_secure("OTTLA_JOIN", "/missing/token:1"), Some(true));
+        assert_eq!(is_secure("OTTLA_JOIN", "first:9092,[::1]:9092"), Some(false));
+        assert_eq!(is_secure("OTTLA_TOKEN", "first:9092"), Some(true));
     }
 
     #[test]

@@ -86,7 +86,7 @@ struct Secrets {
     admin_password: String,
     node_password: String,
     cluster_id: String,
-    /// Where the first node is, for others that join.
+    /// Where the first node is, for others that join. Empty in a token from `ottla token`.
     controllers: String,
     /// The id of that node.
     first_node: Option<String>,
@@ -212,6 +212,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     let (for_clients, for_controllers) = (address(CLIENTS.0, "localhost")?, address(CONTROLLERS.0, &host)?);
     // A broker with records keeps its cluster and its id. If the file cannot be read, the start says so.
     let existing = meta_properties::read(folder).ok().flatten().or_else(|| identity_of_kafka(folder));
+    let is_unused = existing.is_none() && !folder.join(meta_properties::OWN).exists();
     let last_run = fs::read_to_string(folder.join(meta_properties::LAST_RUN)).unwrap_or_default();
     let folder = folder.join("secure");
     let wrong = |path: &Path| {
@@ -220,11 +221,14 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     };
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(wrong(&folder))?;
     let offered = token.map(decode);
+    let names_other_node = token.is_some_and(|token| !names_no_node(token));
     let node_id = match given.get("node.id").filter(|_| is_set(&given, "node.id")) {
         Some(id) => id.trim().to_owned(),
-        None => node_id(&folder.join("node.id"), token.is_some(), existing.as_ref())?,
+        None => node_id(&folder.join("node.id"), names_other_node, existing.as_ref())?,
     };
     let mut secrets = match (known(&folder)?, offered) {
+        // The token of an earlier attempt has opened no cluster.
+        (_, Some(Ok(offered))) if is_unused => offered,
         (Some(known), Some(Ok(offered))) if known.node_password != offered.node_password => {
             settings.add_notice(format!(
                 "WARNING: the token is ignored, because {} has other passwords. To join another cluster, set log.dirs to a new folder",
@@ -245,8 +249,19 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
             found(&for_controllers, &node_id, cluster_id)?
         }
     };
+    let is_id_from_cluster = given.origin("node.id") == Some(Origin::Ottla) && existing.is_none();
+    if secrets.controllers.is_empty() && !is_id_from_cluster {
+        secrets.first_node = Some(node_id.clone());
+    }
+    // A token from `ottla token` is older than its cluster, which may have another id.
+    let configured_id = given.cluster_id().filter(|id| *id != APACHE_CLUSTER_ID);
+    if let Some(id) = existing.as_ref().map(|existing| existing.cluster_id.as_str()).or(configured_id)
+        && secrets.controllers.is_empty()
+    {
+        secrets.cluster_id = id.to_owned();
+    }
     // A container has another name each time that it is made.
-    if token.is_none() && secrets.first_node.as_ref() == Some(&node_id) {
+    if !names_other_node && secrets.first_node.as_ref() == Some(&node_id) {
         secrets.controllers = for_controllers;
     }
     let certificate = certificate(&secrets, names(&listeners, advertised, &host), &host)?;
@@ -269,9 +284,10 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
         r#"{PLAIN} required username="{NODE}" password="{node_password}" user_{NODE}="{node_password}" user_{ADMIN}="{admin_password}";"#
     );
     let (clients, controllers) = (CLIENTS.0, CONTROLLERS.0);
+    let protocols: Vec<String> = addresses(&listeners).map(|(name, ..)| format!("{name}:SASL_SSL")).collect();
     let mut chosen = vec![
         ("node.id".to_owned(), node_id),
-        ("listener.security.protocol.map".to_owned(), format!("{clients}:SASL_SSL,{controllers}:SASL_SSL")),
+        ("listener.security.protocol.map".to_owned(), protocols.join(",")),
         ("inter.broker.listener.name".to_owned(), clients.to_owned()),
         ("controller.listener.names".to_owned(), controllers.to_owned()),
         ("controller.quorum.bootstrap.servers".to_owned(), secrets.controllers.clone()),
@@ -288,7 +304,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
         // Its pages show names of topics and clients.
         ("metrics.address".to_owned(), "127.0.0.1:9404".to_owned()),
     ];
-    for listener in [clients, controllers] {
+    for (listener, ..) in addresses(&listeners) {
         chosen.push((format!("listener.name.{}.plain.sasl.jaas.config", listener.to_lowercase()), jaas.clone()));
     }
     for (key, value) in chosen {
@@ -312,7 +328,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
          ottla topics --list --bootstrap-server {for_clients} --command-config {client}\n    \
          echo Dearest | kafka-console-producer.sh --topic letters --bootstrap-server {for_clients} --producer.config {client}\n\n\
          A copy of that file works on other machines. For kcat and librdkafka, there is librdkafka.properties beside it.\n\
-         Another node joins with `ottla serve --secure --join FILE`, where FILE is a copy of {token_file}. Whoever has it can do everything"
+         Another node joins with `ottla serve --join FILE`, where FILE is a copy of {token_file}. Whoever has it can do everything"
     ));
     Ok(())
 }
@@ -323,18 +339,18 @@ fn is_set(settings: &Settings, key: &str) -> bool {
 }
 
 /// Name, host and port of each entry of `listeners` or `advertised.listeners`.
-fn addresses(listeners: &str) -> impl Iterator<Item = (&str, &str, &str)> {
+pub(super) fn addresses(listeners: &str) -> impl Iterator<Item = (&str, &str, &str)> {
     listeners.split(',').filter_map(|entry| {
         let (name, address) = entry.trim().split_once("://")?;
         address.rsplit_once(':').map(|(host, port)| (name, host, port))
     })
 }
 
-fn is_wildcard(host: &str) -> bool {
+pub(super) fn is_wildcard(host: &str) -> bool {
     ["", "0.0.0.0", "[::]"].contains(&host)
 }
 
-/// The two listeners. One that is not set has its usual port.
+/// The two listeners, and those that people add. One of the two that is not set has its usual port.
 fn listeners(given: &Settings) -> Result<String, SecureError> {
     let set = given.get("listeners").filter(|_| is_set(given, "listeners")).unwrap_or_default();
     let mut entries: Vec<String> = set.split(',').filter(|entry| !entry.trim().is_empty()).map(str::to_owned).collect();
@@ -343,7 +359,11 @@ fn listeners(given: &Settings) -> Result<String, SecureError> {
             entries.push(format!("{listener}://:{port}"));
         }
     }
-    if entries.len() == 2 { Ok(entries.join(",")) } else { Err(SecureError::Listeners) }
+
+    // All speak SASL_SSL, so such a name would mislead.
+    let names_other_protocol = |name: &str| name == "SSL" || name.contains("PLAINTEXT");
+    let is_misleading = addresses(set).any(|(name, ..)| names_other_protocol(&name.to_uppercase()));
+    if is_misleading { Err(SecureError::Listeners) } else { Ok(entries.join(",")) }
 }
 
 /// The secrets of an earlier start.
@@ -376,6 +396,24 @@ fn node_id(path: &Path, joins: bool, existing: Option<&MetaProperties>) -> Resul
 
 fn new_node_id() -> BrokerId {
     2 + (uuid::Uuid::new_v4().as_u128() % 9998) as BrokerId
+}
+
+/// Secrets for a cluster that does not exist yet.
+pub fn new_token() -> Result<String, SecureError> {
+    encode(&Secrets { first_node: None, ..found("", "", None)? })
+}
+
+/// Whether the token is from [`new_token`].
+pub fn names_no_node(token: &str) -> bool {
+    decode(token).is_ok_and(|secrets| secrets.controllers.is_empty())
+}
+
+/// `client.properties` for the token in a file, or on standard input.
+pub fn client_properties_of(file: &Path) -> Result<String, SecureError> {
+    let token = if file == Path::new("-") { super::join::standard_input() } else { crate::config::text::read(file) };
+    // Somebody may have given the token in place of a name, so the message has neither.
+    let token = token.map_err(|error| SecureError::Token(format!("cannot read the file: {error}")))?;
+    Ok(client_properties(&decode(&token).map_err(SecureError::Token)?))
 }
 
 fn encode(secrets: &Secrets) -> Result<String, SecureError> {
@@ -442,7 +480,7 @@ fn names(listeners: &str, advertised: &str, host: &str) -> BTreeSet<String> {
     named.map(str::to_owned).chain(own.map(|address| address.ip().to_string())).collect()
 }
 
-fn host_name() -> String {
+pub(super) fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     if name.is_empty() { "localhost".to_owned() } else { name }
 }

@@ -202,6 +202,7 @@ impl Founder {
     async fn stay_known(&mut self) -> Option<String> {
         let (began, mut has_warned, mut told) = (Instant::now(), false, 0);
         let mut search_at = began + SEARCH_AFTER;
+        let mut has_told_of_second_cluster = false;
         let metrics = self.raft.server_metrics();
         loop {
             let (is_only_voter, is_only_member, logged) = {
@@ -217,6 +218,11 @@ impl Founder {
             let _ = timeout(pause, self.elsewhere.news.notified()).await;
             metrics.has_changed().ok()?;
             if !is_only_voter || self.watch.is_below_floor() {
+                // Other nodes depend on this one by now, so it goes on.
+                if !has_told_of_second_cluster && let Some(why) = self.second_cluster() {
+                    tracing::error!("{why}");
+                    has_told_of_second_cluster = true;
+                }
                 self.elsewhere.forget();
             } else if let Some(why) = self.second_quorum() {
                 return Some(why);

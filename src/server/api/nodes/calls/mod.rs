@@ -2,6 +2,7 @@
 
 mod bucket;
 mod incoming;
+mod join;
 pub mod make_room;
 mod nodes;
 mod services;
@@ -33,6 +34,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
             let answer = call.answer(|question| bucket::answer(broker, question)).await;
             answer.inspect(|json| bucket::report_faults(broker, json))
         }
+        Tag::Join => call.answer(|asked| join::answer(broker, asked)).await,
         Tag::MakeRoom => call.answer(|wanted| ready(make_room::answer(broker, wanted))).await,
         Tag::OpenTransactions => call.answer(|question| broker.transactions.answer_about_open(question)).await,
         Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, request)).await,
