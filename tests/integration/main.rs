@@ -24,6 +24,7 @@ mod moves;
 mod mutation;
 mod own_client;
 mod pages;
+mod public_api;
 mod quotas;
 mod retention;
 mod sasl;
