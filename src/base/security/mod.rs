@@ -9,6 +9,7 @@ pub mod delegation_token;
 pub mod dial;
 #[cfg(test)]
 mod fuzz;
+pub mod http;
 mod java_regex;
 pub mod kerberos;
 pub mod principal;

@@ -1,24 +1,20 @@
 //! Requests to the workers of Kafka Connect. Their addresses come only from the configuration: a request's names are
 //! escaped, and no redirect is followed.
 
-use axum::body::{Body, to_bytes};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::config::BrokerConfig;
+use crate::security::http::{self, Connection};
 use crate::security::tls::ClientTls;
 use crate::types::blocking::may_block;
 use crate::{Fault, FaultKind, Visit};
@@ -31,9 +27,6 @@ const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// A name as one segment of a path.
 pub fn segment(name: &str) -> Result<String, Fault> {
@@ -60,9 +53,9 @@ pub async fn send(visit: &Visit, method: Method, path: &str, body: String) -> Re
         match timeout(CONNECT_TIMEOUT, connect(config, url)).await {
             Err(_) => fault = no_answer("no connection in time"),
             Ok(Err(error)) => fault = no_answer(error),
-            Ok(Ok((uri, stream))) => {
+            Ok(Ok((uri, connection))) => {
                 let request = request(config, &uri, method, path, body).map_err(no_answer)?;
-                let answer = timeout(limit, exchange(stream, request)).await.map_err(no_answer)?;
+                let answer = timeout(limit, exchange(connection, request)).await.map_err(no_answer)?;
                 let (status, body) = answer.map_err(no_answer)?;
                 return if status.is_success() { Ok(body) } else { Err(refusal(status, &body)) };
             }
@@ -88,17 +81,10 @@ fn refusal(status: StatusCode, body: &[u8]) -> Fault {
     kind.because(format!("Kafka Connect answers: {message}"))
 }
 
-async fn connect(config: &BrokerConfig, url: &str) -> Result<(Uri, Box<dyn Stream>), Error> {
+async fn connect(config: &BrokerConfig, url: &str) -> Result<(Uri, Connection), Error> {
     let uri: Uri = url.parse()?;
-    let (host, is_tls) = match (uri.host(), uri.scheme_str()) {
-        (Some(host), Some(scheme @ ("http" | "https"))) if !url.contains('@') => (host.to_owned(), scheme == "https"),
-        _ => return Err("write ottla.console.connect.urls as http://HOST:PORT, without a user".into()),
-    };
-
-    let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
-    let stream = TcpStream::connect((host.trim_matches(['[', ']']), port)).await?;
-    if !is_tls {
-        return Ok((uri, Box::new(stream)));
+    if !matches!(uri.scheme_str(), Some("http" | "https")) || url.contains('@') {
+        return Err("write ottla.console.connect.urls as http://HOST:PORT, without a user".into());
     }
 
     let truststore = config.console_connect_truststore.as_deref();
@@ -107,10 +93,10 @@ async fn connect(config: &BrokerConfig, url: &str) -> Result<(Uri, Box<dyn Strea
         "ssl.truststore.type" => truststore.map(|_| Arc::from("PEM")),
         _ => None,
     };
-    let tls = may_block(|| ClientTls::new(&keys))?;
-    let name = tls.server_name(&host)?;
-    let stream = tls.connector().connect(name, stream).await?;
-    Ok((uri, Box::new(stream)))
+    let tls = http::is_https(&uri).then(|| may_block(|| ClientTls::new(&keys))).transpose()?;
+
+    let connection = http::connect(&uri, tls.as_ref()).await?;
+    Ok((uri, connection))
 }
 
 fn request(
@@ -132,9 +118,8 @@ fn request(
     Ok(request.body(body)?)
 }
 
-async fn exchange(stream: Box<dyn Stream>, request: Request<String>) -> Result<(StatusCode, Bytes), Error> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    Ok((head.status, to_bytes(Body::new(body), MAX_ANSWER_BYTES).await?))
+async fn exchange(connection: Connection, request: Request<String>) -> Result<(StatusCode, Bytes), String> {
+    let response = connection.send(request).await?;
+    let status = response.status();
+    Ok((status, http::read_body(response, MAX_ANSWER_BYTES).await?))
 }

@@ -3,17 +3,13 @@
 use std::error::Error;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http_body_util::{BodyExt, Full, Limited};
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::security::tls::{ClientTls, explain};
+use crate::security::http;
+use crate::security::tls::ClientTls;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,28 +46,14 @@ impl Call<'_> {
         if let Some((media_type, _)) = self.body {
             request = request.method("POST").header(CONTENT_TYPE, media_type);
         }
-        let request = request.body(Full::from(self.body.unwrap_or_default().1.to_owned()))?;
-        let is_tls = uri.scheme_str() == Some("https");
-        let address =
-            (authority.host().trim_matches(['[', ']']), uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }));
-        let stream =
-            timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await.map_err(|_| "no connection in time")??;
-        if !is_tls {
-            return exchange(stream, request).await;
-        }
-        let tls = (self.tls)()?;
-        let stream = tls.connector().connect(tls.server_name(authority.host())?, stream).await;
-        exchange(stream.map_err(|error| format!("no TLS connection: {}", explain(&error)))?, request).await
-    }
-}
+        let request = request.body(self.body.unwrap_or_default().1.to_owned())?;
 
-async fn exchange(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    request: Request<Full<Bytes>>,
-) -> Result<Answer, Box<dyn Error + Send + Sync>> {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    let body = Limited::new(body, MAX_ANSWER_BYTES).collect().await?.to_bytes();
-    Ok((head.status, serde_json::from_slice(&body).unwrap_or_default()))
+        let tls = http::is_https(&uri).then(self.tls).transpose()?;
+        let connection = timeout(CONNECT_TIMEOUT, http::connect(&uri, tls.as_ref())).await;
+        let response = connection.map_err(|_| "no connection in time")??.send(request).await?;
+
+        let status = response.status();
+        let body = http::read_body(response, MAX_ANSWER_BYTES).await?;
+        Ok((status, serde_json::from_slice(&body).unwrap_or_default()))
+    }
 }

@@ -1,19 +1,14 @@
 //! Small requests to an identity provider.
 
+use crate::security::http;
 use crate::security::sasl::jaas::Entry;
 use crate::security::sasl::{Lookup, Mechanism, SaslError, wrong};
-use crate::security::tls::{ClientTls, explain, key_for_provider};
-use http_body_util::{BodyExt as _, Full, Limited};
+use crate::security::tls::{ClientTls, key_for_provider};
 use hyper::Uri;
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
 use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
-use hyper_util::rt::TokioIo;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 /// Key sets and tokens are far smaller.
@@ -103,15 +98,13 @@ impl Web {
     pub async fn send(&self, url: &str, request: Request<'_>) -> Result<Vec<u8>, NoAnswer> {
         let uri: Uri = url.parse().map_err(|_| "this is no URL")?;
         let host = uri.host().ok_or("the URL has no host")?;
-        let is_tls = uri.scheme_str() == Some("https");
-        let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
         let (builder, body) = match request {
-            Request::Get => (hyper::Request::get(path(&uri)), Bytes::new()),
+            Request::Get => (hyper::Request::get(path(&uri)), String::new()),
             Request::Post { authorization, form } => {
                 let builder = hyper::Request::post(path(&uri))
                     .header(AUTHORIZATION, authorization)
                     .header(CONTENT_TYPE, "application/x-www-form-urlencoded");
-                (builder, Bytes::copy_from_slice(form.as_bytes()))
+                (builder, form.to_owned())
             }
         };
         // A name and password in a URL are not for the header.
@@ -119,20 +112,12 @@ impl Web {
         let request = builder
             .header(HOST, authority.rsplit('@').next().unwrap_or(host))
             .header(ACCEPT, "application/json")
-            .body(Full::new(body))
+            .body(body)
             .map_err(|error| error.to_string())?;
-        let connect = async {
-            let bare = host.trim_start_matches('[').trim_end_matches(']');
-            let stream = TcpStream::connect((bare, port)).await.map_err(|error| format!("cannot connect: {error}"))?;
-            if !is_tls {
-                return Ok::<Box<dyn Stream>, String>(Box::new(stream));
-            }
-            let name = self.tls.server_name(host).map_err(|error| error.to_string())?;
-            let stream = self.tls.connector().connect(name, stream).await;
-            Ok(Box::new(stream.map_err(|error| format!("no TLS connection: {}", explain(&error)))?))
-        };
-        let stream = timeout(self.connect_timeout, connect).await.map_err(|_| "no connection in time")??;
-        timeout(self.read_timeout, exchange(stream, request)).await.map_err(|_| "no answer in time")?
+
+        let connect = http::connect(&uri, Some(&self.tls));
+        let connection = timeout(self.connect_timeout, connect).await.map_err(|_| "no connection in time")??;
+        timeout(self.read_timeout, exchange(connection, request)).await.map_err(|_| "no answer in time")?
     }
 }
 
@@ -160,29 +145,17 @@ fn path(uri: &Uri) -> &str {
     uri.path_and_query().map_or("/", |path| path.as_str())
 }
 
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
-async fn exchange(stream: Box<dyn Stream>, request: hyper::Request<Full<Bytes>>) -> Result<Vec<u8>, NoAnswer> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
-    let answer = async {
-        let answer = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        let status = answer.status();
-        if !status.is_success() {
-            let location = answer.headers().get(LOCATION).filter(|_| REDIRECTS.contains(&status.as_u16()));
-            return Err(NoAnswer {
-                location: location.and_then(|location| location.to_str().ok()).map(str::to_owned),
-                why: format!("the answer is {status}"),
-                is_final: FINAL.contains(&status.as_u16()),
-            });
-        }
-        let body = Limited::new(answer.into_body(), MAX_ANSWER_BYTES).collect().await;
-        Ok(body.map_err(|error| error.to_string())?.to_bytes().to_vec())
-    };
-    tokio::pin!(answer);
-    // The connection has to be polled until the answer is complete.
-    tokio::select! {
-        answer = &mut answer => answer,
-        _ = connection => answer.await,
+async fn exchange(connection: http::Connection, request: hyper::Request<String>) -> Result<Vec<u8>, NoAnswer> {
+    let answer = connection.send(request).await?;
+    let status = answer.status();
+    if !status.is_success() {
+        let location = answer.headers().get(LOCATION).filter(|_| REDIRECTS.contains(&status.as_u16()));
+        return Err(NoAnswer {
+            location: location.and_then(|location| location.to_str().ok()).map(str::to_owned),
+            why: format!("the answer is {status}"),
+            is_final: FINAL.contains(&status.as_u16()),
+        });
     }
+
+    Ok(http::read_body(answer, MAX_ANSWER_BYTES).await?.to_vec())
 }
