@@ -94,3 +94,24 @@ impl Context {
         self.key.is_checksum(usage, &[message, &signed], checksum).then(|| message.to_vec())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::fuzz;
+    use crate::security::kerberos::encryption::Encryption;
+
+    #[test]
+    fn a_damaged_token_never_gives_another_message() {
+        let key = Key::new(Encryption::Aes256Sha1, &[1; 32]).unwrap();
+        let side = |is_acceptor| Context { key: key.clone(), has_acceptor_key: false, is_acceptor, sequence: 7 };
+        let token = side(false).wrap(b"message").unwrap();
+        assert!(side(true).unwrap(&token).is_some());
+
+        let check = |token: Vec<u8>| {
+            assert!(side(true).unwrap(&token).is_none_or(|message| message == b"message"));
+            Ok(())
+        };
+        fuzz::runner(1000).run(&fuzz::damaged(token), check).unwrap();
+    }
+}

@@ -4,11 +4,9 @@
 
 use chrono::{DateTime, NaiveDateTime};
 
-pub const INTEGER: u8 = 0x02;
-pub const BIT_STRING: u8 = 0x03;
-pub const OCTET_STRING: u8 = 0x04;
-pub const OBJECT_ID: u8 = 0x06;
-pub const SEQUENCE: u8 = 0x30;
+use crate::security::tls::der as basic;
+pub use basic::{BIT_STRING, INTEGER, OBJECT_ID, OCTET_STRING, SEQUENCE, element};
+
 const GENERAL_STRING: u8 = 0x1b;
 const TIME: u8 = 0x18;
 const TIME_FORMAT: &str = "%Y%m%d%H%M%SZ";
@@ -30,20 +28,7 @@ pub struct Element<'a> {
 
 /// Reads one element. Returns what comes behind it, too.
 pub fn read(bytes: &[u8]) -> Option<(Element<'_>, &[u8])> {
-    let (&tag, rest) = bytes.split_first()?;
-    let (&first, mut rest) = rest.split_first()?;
-    let mut length = usize::from(first);
-    if first == 0x80 {
-        // The length is open. BER has that, and DER has not.
-        return None;
-    }
-    if first > 0x80 {
-        let (digits, after) =
-            rest.split_at_checked(usize::from(first & 0x7f)).filter(|(digits, _)| digits.len() <= 4)?;
-        length = digits.iter().fold(0, |length, digit| length << 8 | usize::from(*digit));
-        rest = after;
-    }
-    let (content, rest) = rest.split_at_checked(length)?;
+    let (basic::Element { tag, content, .. }, rest) = basic::read(bytes)?;
     Some((Element { tag, content }, rest))
 }
 
@@ -104,21 +89,6 @@ impl<'a> Element<'a> {
         let text = std::str::from_utf8(self.with_tag(TIME)?.content).ok()?;
         NaiveDateTime::parse_from_str(text, TIME_FORMAT).ok().map(|time| time.and_utc().timestamp())
     }
-}
-
-pub fn element(tag: u8, content: &[u8]) -> Vec<u8> {
-    let mut bytes = vec![tag];
-    match content.len() {
-        short @ 0..0x80 => bytes.push(short as u8),
-        long => {
-            let digits = long.to_be_bytes();
-            let digits = &digits[digits.iter().take_while(|digit| **digit == 0).count()..];
-            bytes.push(0x80 | digits.len() as u8);
-            bytes.extend_from_slice(digits);
-        }
-    }
-    bytes.extend_from_slice(content);
-    bytes
 }
 
 /// A sequence with its fields: `[number] value`.

@@ -168,6 +168,7 @@ fn with_port(kdc: &str, default: u16) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::security::fuzz;
 
     const TEXT: &str = "
 # A comment
@@ -195,6 +196,17 @@ mod tests {
         let mut profile = Profile::default();
         profile.add_text(text, &mut 0).unwrap();
         profile
+    }
+
+    #[test]
+    fn a_damaged_file_can_still_be_asked() {
+        let check = |bytes: Vec<u8>| {
+            let profile = profile(&String::from_utf8_lossy(&bytes));
+            let _ = (profile.default_realm(), profile.clock_skew(), profile.realm_of("a.example.com"));
+            let _ = (profile.kdcs("EXAMPLE.COM"), profile.kdcs("OTHER.ORG"));
+            Ok(())
+        };
+        fuzz::runner(1000).run(&fuzz::damaged(TEXT.into()), check).unwrap();
     }
 
     #[test]

@@ -86,3 +86,31 @@ fn principal(file: &mut Reader<'_>) -> Option<Principal> {
     let parts = (0..count).map(|_| text(file)).collect::<Option<_>>()?;
     Some(Principal { parts, realm })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::fuzz;
+
+    fn sized(bytes: &[u8]) -> Vec<u8> {
+        [&(bytes.len() as u32).to_be_bytes()[..], bytes].concat()
+    }
+
+    #[test]
+    fn a_damaged_cache_is_an_error_or_a_cache() {
+        let alice = [vec![0, 0, 0, 1, 0, 0, 0, 1], sized(b"X"), sized(b"alice")].concat();
+        let kdc = [vec![0, 0, 0, 2, 0, 0, 0, 2], sized(b"X"), sized(b"krbtgt"), sized(b"X")].concat();
+        let key = [vec![0, 18], sized(&[1; 32])].concat();
+        let times_flags_and_lists = vec![0; 16 + 5 + 8];
+        let entry = [alice.clone(), kdc, key, times_flags_and_lists, sized(b"ticket"), sized(b"")].concat();
+        let whole = [vec![5, 4, 0, 0], alice, entry].concat();
+        assert_eq!(read(&mut Reader(&whole)).unwrap().unwrap().ticket, b"ticket");
+
+        let check = |bytes: Vec<u8>| {
+            let grant = read(&mut Reader(&bytes)).flatten();
+            assert!(grant.is_none_or(|grant| grant.ticket.len() < bytes.len()));
+            Ok(())
+        };
+        fuzz::runner(2000).run(&fuzz::damaged(whole), check).unwrap();
+    }
+}

@@ -5,7 +5,7 @@
 pub mod alert;
 mod ber;
 mod certificate;
-mod der;
+pub(super) mod der;
 mod explain;
 mod host;
 mod inputs;

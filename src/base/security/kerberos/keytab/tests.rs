@@ -1,4 +1,5 @@
 use super::*;
+use crate::security::fuzz;
 
 /// A keytab as `ktutil` writes it.
 pub fn written(entries: &[(&str, u32, i64, &[u8])]) -> Vec<u8> {
@@ -71,4 +72,16 @@ fn a_cut_file_is_damaged() {
     holes.extend(&whole[2..]);
     holes.extend([0; 8]);
     assert_eq!(entries(&holes).unwrap().len(), 2);
+}
+
+#[test]
+fn a_damaged_keytab_is_an_error_or_a_keytab() {
+    let whole = written(&[("kafka/a@X", 1, 18, &[1; 32]), ("b@X", 300, 17, &[2; 16])]);
+    let check = |bytes: Vec<u8>| {
+        if let Some(entries) = entries(&bytes) {
+            let _ = Keytab { path: "kafka.keytab".into(), entries }.of(&principal("kafka/a@X"));
+        }
+        Ok(())
+    };
+    fuzz::runner(2000).run(&fuzz::damaged(whole), check).unwrap();
 }

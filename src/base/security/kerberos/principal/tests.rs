@@ -1,4 +1,5 @@
 use super::*;
+use crate::security::fuzz;
 
 fn user(rules: &str, principal: &str) -> Result<String, String> {
     let rules = LocalRules::parse(rules, "EXAMPLE.COM").unwrap_or_else(|error| panic!("{rules}: {error}"));
@@ -60,4 +61,19 @@ fn a_slash_inside_a_part_makes_no_other_name() {
     for text in ["kafka/a", "a@", "@X", "a//b@X", "a@X@Y"] {
         assert!(Principal::parse(text, None).is_err(), "{text}");
     }
+}
+
+#[test]
+fn damaged_rules_and_names_give_an_error_or_a_user() {
+    let rule = fuzz::damaged(b"RULE:[2:$1/$2@$0](kafka/.*@X)s/(.*)@X/$1/g/L".to_vec());
+    let check = |(rule, name): (Vec<u8>, Vec<u8>)| {
+        let rules = LocalRules::parse(&String::from_utf8_lossy(&rule), "X");
+        for name in [&*String::from_utf8_lossy(&name), "kafka/a@X"] {
+            if let (Ok(rules), Ok(principal)) = (&rules, Principal::parse(name, Some("X"))) {
+                let _ = rules.user(&principal);
+            }
+        }
+        Ok(())
+    };
+    fuzz::runner(1000).run(&(rule, fuzz::damaged(b"kafka/a@X".to_vec())), check).unwrap();
 }

@@ -1,4 +1,5 @@
 use super::*;
+use crate::security::fuzz;
 
 fn principal(text: &str) -> Principal {
     Principal::parse(text, None).unwrap()
@@ -42,4 +43,32 @@ fn old_keys_of_a_keytab_are_not_shown_to_the_kdc() {
     assert_eq!(newest_key(&[&unknown, &new, &old]), new.key.as_ref());
     assert_eq!(newest_key(&[&new, &better, &old]), better.key.as_ref());
     assert_eq!(newest_key(&[&unknown]), None);
+}
+
+/// Also inside the encryption, where a checksum would hide the damage from the parser.
+#[test]
+fn a_damaged_answer_of_the_kdc_is_an_error_or_a_ticket() {
+    let key = Key::new(Encryption::Aes256Sha1, &[1; 32]).unwrap();
+    let name = principal("kafka/broker@EXAMPLE.COM");
+    let fields = [
+        (0, key_to_der(&key)),
+        (2, der::integer(7)),
+        (7, der::time(1_766_590_000)),
+        (9, der::text(&name.realm)),
+        (10, name.to_der()),
+    ];
+    let part = der::element(application(26), &der::fields(&fields));
+    let answer_with = |part: &[u8]| {
+        let sealed = encrypted_to_der(&key, Usage::TicketAnswer, part).unwrap();
+        der::element(application(13), &der::fields(&[(5, der::element(application(1), b"ticket")), (6, sealed)]))
+    };
+    let is_read = |answer: &[u8]| read_answer(answer, 13, &key, Usage::TicketAnswer, 7, &name).is_some();
+    assert!(is_read(&answer_with(&part)));
+
+    let check = |(answer, part): (Vec<u8>, Vec<u8>)| {
+        is_read(&answer);
+        is_read(&answer_with(&part));
+        Ok(())
+    };
+    fuzz::runner(500).run(&(fuzz::damaged(answer_with(&part)), fuzz::damaged(part)), check).unwrap();
 }

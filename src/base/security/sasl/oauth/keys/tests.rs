@@ -1,4 +1,5 @@
 use super::*;
+use crate::security::fuzz;
 use crate::security::sasl::oauth::tests::Provider;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -112,4 +113,23 @@ fn no_redirect_leads_out_of_tls() {
     }
     assert_eq!([to("http://one.test/keys"), to("HTTP://one.test/keys"), to("file:///keys")], [None, None, None]);
     assert!(web::redirected("http://one.test/", "https://one.test/").is_ok());
+}
+
+#[test]
+fn no_damaged_key_set_accepts_a_wrong_signature() {
+    let number = BASE64.encode([0x81; 32]);
+    let set = serde_json::json!({ "keys": [
+        { "kty": "RSA", "n": number, "e": "AQAB" },
+        { "kty": "EC", "crv": "P-256", "x": number, "y": number },
+        { "kty": "OKP", "crv": "Ed25519", "x": number },
+    ] });
+
+    let check = |set: Vec<u8>| {
+        for key in parse(&set).unwrap_or_default() {
+            let mut checks = ["RS256", "ES256", "EdDSA"].into_iter().filter_map(check_of);
+            assert!(!checks.any(|check| key.has_signed(check, b"message", &[1; 64])));
+        }
+        Ok(())
+    };
+    fuzz::runner(1000).run(&fuzz::damaged(set.to_string().into_bytes()), check).unwrap();
 }
