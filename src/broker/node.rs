@@ -227,6 +227,8 @@ struct Tasks {
 
 impl Tasks {
     fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        // Boxed, so that the runtime's code is compiled once for all tasks.
+        let task: futures_util::future::BoxFuture<'static, ()> = Box::pin(task);
         self.handles.push(tokio::spawn(task));
     }
 }

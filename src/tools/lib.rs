@@ -179,12 +179,19 @@ fn show(tool: &'static Tool, fault: &Fault, terminal: &mut Terminal) -> u8 {
 /// # Errors
 /// An error of `work`, or if the system cannot create an event queue.
 pub fn block_on<T>(work: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
+    let mut outcome = None;
+    run_to_end(Box::pin(async { outcome = Some(work.await) }))?;
+    outcome.unwrap_or_else(|| Err(Fault::thrown("the work has not ended")))
+}
+
+/// Not generic, so that the runtime's code is compiled once for all tools.
+fn run_to_end(work: std::pin::Pin<Box<dyn Future<Output = ()> + '_>>) -> Result<(), Fault> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(|error| Fault::thrown(format!("cannot create an event queue: {error}")))?;
-    let outcome = runtime.block_on(work);
+    runtime.block_on(work);
     // Do not wait for a name lookup that still runs.
     runtime.shutdown_background();
-    outcome
+    Ok(())
 }

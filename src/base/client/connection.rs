@@ -4,9 +4,10 @@
 //! Several requests may be in flight. A broker answers them in order. This module never retries.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, RequestHeader};
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes, VersionRange};
 use parking_lot::Mutex;
 use smallvec::{SmallVec, smallvec};
 use std::collections::{BTreeMap, VecDeque};
@@ -105,38 +106,40 @@ impl Connection {
     ///
     /// # Errors
     /// [`ClientError::NotKafka`] if the other side speaks another protocol, or an error of [`Self::send`].
-    pub async fn open(
+    pub fn open(
         stream: Stream,
         address: String,
         client_id: &str,
         request_timeout: Duration,
-    ) -> Result<Self, ClientError> {
-        let usable_until = stream.usable_until();
-        let (read_half, write_half) = stream.split();
-        let (frames, queue) = mpsc::unbounded_channel();
-        let state = State { waiting: VecDeque::new(), next_correlation_id: 0, frames: Some(frames), broken: None };
-        let state = Arc::new(Mutex::new(state));
-        let tasks = [
-            tokio::spawn(write(write_half, queue, state.clone(), address.clone())),
-            tokio::spawn(read(read_half, state.clone(), address.clone())),
-        ];
-        let aborts = [tasks[0].abort_handle(), tasks[1].abort_handle()];
-        let client_id = (!client_id.is_empty()).then(|| StrBytes::from_string(client_id.to_owned()));
-        let (versions, transaction_version) = (Versions::new(), 0);
-        let tasks = Mutex::new(Some(tasks));
-        let mut connection = Self {
-            address,
-            client_id,
-            request_timeout,
-            state,
-            aborts,
-            tasks,
-            versions,
-            transaction_version,
-            usable_until,
-        };
-        connection.shake_hands().await?;
-        Ok(connection)
+    ) -> BoxFuture<'_, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let usable_until = stream.usable_until();
+            let (read_half, write_half) = stream.split();
+            let (frames, queue) = mpsc::unbounded_channel();
+            let state = State { waiting: VecDeque::new(), next_correlation_id: 0, frames: Some(frames), broken: None };
+            let state = Arc::new(Mutex::new(state));
+            let tasks = [
+                tokio::spawn(write(write_half, queue, state.clone(), address.clone())),
+                tokio::spawn(read(read_half, state.clone(), address.clone())),
+            ];
+            let aborts = [tasks[0].abort_handle(), tasks[1].abort_handle()];
+            let client_id = (!client_id.is_empty()).then(|| StrBytes::from_string(client_id.to_owned()));
+            let (versions, transaction_version) = (Versions::new(), 0);
+            let tasks = Mutex::new(Some(tasks));
+            let mut connection = Self {
+                address,
+                client_id,
+                request_timeout,
+                state,
+                aborts,
+                tasks,
+                versions,
+                transaction_version,
+                usable_until,
+            };
+            connection.shake_hands().await?;
+            Ok(connection)
+        })
     }
 
     async fn shake_hands(&mut self) -> Result<(), ClientError> {
@@ -151,7 +154,7 @@ impl Connection {
             let is_refused = code == ResponseError::UnsupportedVersion.code();
             let answered_in = if is_refused { 0 } else { version };
             let answer: ApiVersionsResponse =
-                self.decode("ApiVersions", reply.slice(4.min(reply.len())..), answered_in)?;
+                self.decode(ApiKey::ApiVersions as i16, reply.slice(4.min(reply.len())..), answered_in)?;
             if is_refused && version > 0 {
                 let known = answer.api_keys.iter().find(|api| api.api_key == ApiKey::ApiVersions as i16);
                 version = known.map_or(0, |api| api.max_version).clamp(0, version - 1);
@@ -194,7 +197,11 @@ impl Connection {
     /// The highest version that both sides support, at most `at_most`.
     ///
     pub fn version_of<R: Request>(&self, at_most: i16) -> Result<i16, ClientError> {
-        let (ours, theirs) = (R::VERSIONS, self.versions.get(&R::KEY));
+        self.common_version(R::KEY, R::VERSIONS, at_most)
+    }
+
+    fn common_version(&self, api_key: i16, ours: VersionRange, at_most: i16) -> Result<i16, ClientError> {
+        let theirs = self.versions.get(&api_key);
         let (lowest, highest) = (ours.min, ours.max.min(at_most));
         if let Some((min, max)) = theirs
             && (*min).max(lowest) <= (*max).min(highest)
@@ -203,7 +210,7 @@ impl Connection {
         }
         let offered = theirs.map_or("no version of it".to_owned(), |(min, max)| format!("versions {min} to {max}"));
         let wanted = format!("in a version from {lowest} to {highest}");
-        Err(ClientError::Unsupported { address: self.address.clone(), request: name(R::KEY), wanted, offered })
+        Err(ClientError::Unsupported { address: self.address.clone(), request: name(api_key), wanted, offered })
     }
 
     /// Sends a request and waits for its answer, at most `request.timeout.ms`. Get `version` from [`Self::version_of`].
@@ -303,22 +310,21 @@ impl Connection {
 
     /// Removes the header and decodes the body.
     pub fn decode_reply<R: Request>(&self, reply: Bytes, version: i16) -> Result<R::Response, ClientError> {
-        let request = name(R::KEY);
-        let mut body = reply;
-        let header_version = <R::Response as HeaderVersion>::header_version(version);
-        if let Err(error) = kafka_protocol::messages::ResponseHeader::decode(&mut body, header_version) {
-            let what = format!("{error:#}");
-            return Err(ClientError::BadAnswer { address: self.address.clone(), request, what });
-        }
-        self.decode(&request, body, version)
+        let body = self.without_header(R::KEY, reply, <R::Response as HeaderVersion>::header_version(version))?;
+        self.decode(R::KEY, body, version)
     }
 
-    fn decode<T: Decodable>(&self, request: &str, mut body: Bytes, version: i16) -> Result<T, ClientError> {
-        T::decode(&mut body, version).map_err(|error| ClientError::BadAnswer {
-            address: self.address.clone(),
-            request: request.to_owned(),
-            what: format!("{error:#}"),
-        })
+    fn without_header(&self, api_key: i16, mut reply: Bytes, header_version: i16) -> Reply {
+        ResponseHeader::decode(&mut reply, header_version).map_err(|error| self.bad_answer(api_key, error))?;
+        Ok(reply)
+    }
+
+    fn decode<T: Decodable>(&self, api_key: i16, mut body: Bytes, version: i16) -> Result<T, ClientError> {
+        T::decode(&mut body, version).map_err(|error| self.bad_answer(api_key, error))
+    }
+
+    fn bad_answer(&self, api_key: i16, error: anyhow::Error) -> ClientError {
+        ClientError::BadAnswer { address: self.address.clone(), request: name(api_key), what: format!("{error:#}") }
     }
 
     /// Closes the connection. All waiting callers get the error.

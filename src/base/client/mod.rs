@@ -24,6 +24,7 @@ pub use error::{ClientError, Guard};
 pub use properties::ClientProperties;
 pub use server_error::ServerError;
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError::{CoordinatorLoadInProgress, CoordinatorNotAvailable};
 use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest,
@@ -113,6 +114,12 @@ struct State {
     last_view: Arc<ClusterView>,
     /// By type and key.
     coordinators: HashMap<(i8, String), i32>,
+}
+
+struct Retries {
+    deadline: Instant,
+    backoff: Duration,
+    last: Option<ClientError>,
 }
 
 impl Client {
@@ -211,31 +218,38 @@ impl Client {
         mut attempt: impl AsyncFnMut() -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         let deadline = Instant::now() + self.settings.api_timeout;
-        let mut backoff = self.settings.backoff;
-        let mut last = None;
+        let mut retries = Retries { deadline, backoff: self.settings.backoff, last: None };
         loop {
             let met = match tokio::time::timeout_at(deadline, attempt()).await {
                 Ok(Ok(done)) => return Ok(done),
-                Ok(Err(error)) if !error.is_transient() => return Err(error),
                 Ok(Err(error)) => Some(error),
                 Err(_) => None,
             };
-            if let Some(error) = met {
-                self.notices.notify(&format!("{error} Trying for {} s.", self.settings.api_timeout.as_secs()));
-                last = Some(error);
-            }
-            if Instant::now() + backoff >= deadline {
-                let within = self.settings.api_timeout;
-                let last = last.unwrap_or_else(|| ClientError::NoAnswer {
-                    address: self.bootstrap(),
-                    request: call.to_owned(),
-                    within,
-                });
-                return Err(ClientError::Expired { call: call.to_owned(), within, last: Box::new(last) });
-            }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(self.settings.max_backoff);
+            let pause = self.next_pause(call, &mut retries, met)?;
+            tokio::time::sleep(pause).await;
         }
+    }
+
+    /// How long to wait after a failed attempt, or the error of the whole call. `met` is `None` if the time ran out.
+    fn next_pause(&self, call: &str, retries: &mut Retries, met: Option<ClientError>) -> Result<Duration, ClientError> {
+        let within = self.settings.api_timeout;
+        if let Some(error) = met {
+            if !error.is_transient() {
+                return Err(error);
+            }
+            self.notices.notify(&format!("{error} Trying for {} s.", within.as_secs()));
+            retries.last = Some(error);
+        }
+
+        let pause = retries.backoff;
+        if Instant::now() + pause >= retries.deadline {
+            let silence = || ClientError::NoAnswer { address: self.bootstrap(), request: call.to_owned(), within };
+            let last = Box::new(retries.last.take().unwrap_or_else(silence));
+            return Err(ClientError::Expired { call: call.to_owned(), within, last });
+        }
+
+        retries.backoff = (pause * 2).min(self.settings.max_backoff);
+        Ok(pause)
     }
 
     /// Returns an open connection, or tries once to open one.
@@ -243,23 +257,25 @@ impl Client {
     /// # Errors
     /// [`ClientError::Unreachable`], [`ClientError::NotLetIn`], [`ClientError::NotKafka`],
     /// [`ClientError::NoSuchBroker`], or an error from reading the metadata.
-    pub async fn connection(&self, to: &To) -> Result<Arc<Connection>, ClientError> {
-        match to {
-            To::Any => self.any().await,
-            To::Broker(id) => self.broker(*id).await,
-            To::Controller => {
-                let known = self.view().await?.controller;
-                match known {
-                    Some(id) => self.broker(id).await,
-                    None => {
-                        self.forget_view();
-                        Err(self.no_such_broker("controller"))
+    pub fn connection<'a>(&'a self, to: &'a To) -> BoxFuture<'a, Result<Arc<Connection>, ClientError>> {
+        Box::pin(async move {
+            match to {
+                To::Any => self.any().await,
+                To::Broker(id) => self.broker(*id).await,
+                To::Controller => {
+                    let known = self.view().await?.controller;
+                    match known {
+                        Some(id) => self.broker(id).await,
+                        None => {
+                            self.forget_view();
+                            Err(self.no_such_broker("controller"))
+                        }
                     }
                 }
+                To::Group(group) => self.coordinator_connection(GROUP, group).await,
+                To::Transaction(transactional_id) => self.coordinator_connection(TRANSACTION, transactional_id).await,
             }
-            To::Group(group) => self.coordinator_connection(GROUP, group).await,
-            To::Transaction(transactional_id) => self.coordinator_connection(TRANSACTION, transactional_id).await,
-        }
+        })
     }
 
     async fn coordinator_connection(&self, kind: i8, key: &str) -> Result<Arc<Connection>, ClientError> {
@@ -341,21 +357,23 @@ impl Client {
     ///
     /// # Errors
     /// As [`Self::connection`], or [`ClientError::Server`] if the cluster refuses.
-    pub async fn view(&self) -> Result<Arc<ClusterView>, ClientError> {
-        let known = self.state.lock().view.clone();
-        if let Some(view) = known {
-            return Ok(view);
-        }
-        let connection = self.any().await?;
-        let view = match self.settings.is_controller {
-            true => describe_cluster(&connection).await?,
-            false => metadata(&connection).await?,
-        };
-        let view = Arc::new(view);
-        let mut state = self.state.lock();
-        state.view = Some(view.clone());
-        state.last_view = view.clone();
-        Ok(view)
+    pub fn view(&self) -> BoxFuture<'_, Result<Arc<ClusterView>, ClientError>> {
+        Box::pin(async move {
+            let known = self.state.lock().view.clone();
+            if let Some(view) = known {
+                return Ok(view);
+            }
+            let connection = self.any().await?;
+            let view = match self.settings.is_controller {
+                true => describe_cluster(&connection).await?,
+                false => metadata(&connection).await?,
+            };
+            let view = Arc::new(view);
+            let mut state = self.state.lock();
+            state.view = Some(view.clone());
+            state.last_view = view.clone();
+            Ok(view)
+        })
     }
 
     /// The next [`Self::view`] asks again.
@@ -377,23 +395,25 @@ impl Client {
         self.find_coordinator(GROUP, group).await
     }
 
-    async fn find_coordinator(&self, kind: i8, key: &str) -> Result<i32, ClientError> {
-        let of = (kind, key.to_owned());
-        let known = self.state.lock().coordinators.get(&of).copied();
-        if let Some(id) = known {
-            return Ok(id);
-        }
-        let connection = self.any().await?;
-        let version = connection.version_of::<FindCoordinatorRequest>(i16::MAX)?;
-        let text = StrBytes::from_string(key.to_owned());
-        let request = match version >= 4 {
-            true => FindCoordinatorRequest::default().with_coordinator_keys(vec![text]),
-            false => FindCoordinatorRequest::default().with_key(text),
-        };
-        let answer = connection.send(&request.with_key_type(kind), version).await?;
-        let id = self.coordinator_in(&of, &answer, version)?;
-        self.state.lock().coordinators.insert(of, id);
-        Ok(id)
+    fn find_coordinator<'a>(&'a self, kind: i8, key: &'a str) -> BoxFuture<'a, Result<i32, ClientError>> {
+        Box::pin(async move {
+            let of = (kind, key.to_owned());
+            let known = self.state.lock().coordinators.get(&of).copied();
+            if let Some(id) = known {
+                return Ok(id);
+            }
+            let connection = self.any().await?;
+            let version = connection.version_of::<FindCoordinatorRequest>(i16::MAX)?;
+            let text = StrBytes::from_string(key.to_owned());
+            let request = match version >= 4 {
+                true => FindCoordinatorRequest::default().with_coordinator_keys(vec![text]),
+                false => FindCoordinatorRequest::default().with_key(text),
+            };
+            let answer = connection.send(&request.with_key_type(kind), version).await?;
+            let id = self.coordinator_in(&of, &answer, version)?;
+            self.state.lock().coordinators.insert(of, id);
+            Ok(id)
+        })
     }
 
     fn coordinator_in(

@@ -1,7 +1,7 @@
 //! Decodes requests and encodes replies, with the generated messages.
 
 use bytes::{Bytes, BytesMut};
-use kafka_protocol::protocol::{Decodable, Encodable, Message};
+use kafka_protocol::protocol::{Decodable, Encodable, Message, VersionRange};
 use std::fmt::Display;
 use thiserror::Error;
 
@@ -29,13 +29,28 @@ pub enum CodecError {
 /// Decodes a request's body. First checks that every length in it is possible. Strings and byte fields stay slices of `body`. Bytes after the last field are
 /// ignored, as in Kafka. [`newer`] and `older` convert versions that the struct does not have.
 /// Errors: all except [`CodecError::Encode`].
-pub fn decode<T: Decodable + Message>(api_key: i16, api_version: i16, mut body: Bytes) -> Result<T, CodecError> {
+pub fn decode<T: Decodable + Message>(api_key: i16, api_version: i16, body: Bytes) -> Result<T, CodecError> {
+    let (mut body, version) = checked_body(api_key, api_version, T::VERSIONS, body)?;
+    T::decode(&mut body, version).map_err(|error| CodecError::Decode {
+        api_key,
+        api_version,
+        what: format!("{error:#}"),
+    })
+}
+
+/// The body in one of the struct's `versions`, and that version.
+fn checked_body(
+    api_key: i16,
+    api_version: i16,
+    versions: VersionRange,
+    mut body: Bytes,
+) -> Result<(Bytes, i16), CodecError> {
     let refused = |error| CodecError::Guard { api_key, api_version, error };
     let mut version = api_version;
-    if api_version > T::VERSIONS.max {
+    if api_version > versions.max {
         let known = schema::request(api_key).filter(|request| request.has(api_version));
         let request = known.ok_or_else(|| refused(GuardError::NoSchema { api_key, version }))?;
-        version = T::VERSIONS.max;
+        version = versions.max;
         body = newer::convert(request, body, api_version, version).map_err(|error| refused(error.into()))?;
     }
     let walk = guard::walk(api_key, version, &body).map_err(refused)?;
@@ -43,17 +58,13 @@ pub fn decode<T: Decodable + Message>(api_key: i16, api_version: i16, mut body: 
     if bytes > MAX_DECODED_BYTES {
         return Err(CodecError::TooLarge { api_key, api_version, bytes });
     }
-    if api_version < T::VERSIONS.min
+    if api_version < versions.min
         && let Some(request) = schema::request(api_key)
     {
-        version = T::VERSIONS.min;
+        version = versions.min;
         body = older::convert(request, &body, api_version, version).map_err(|error| refused(error.into()))?;
     }
-    T::decode(&mut body, version).map_err(|error| CodecError::Decode {
-        api_key,
-        api_version,
-        what: format!("{error:#}"),
-    })
+    Ok((body, version))
 }
 
 /// Encodes a reply with its header.
@@ -63,19 +74,32 @@ pub fn encode_reply<T: Encodable + Message>(
     correlation_id: i32,
     response: &T,
 ) -> Result<BytesMut, CodecError> {
-    let wrong = |error: &dyn Display| CodecError::Encode { api_key, api_version, what: format!("{error:#}") };
     let version = nearest_version::<T>(api_version);
-    let size = response.compute_size(version).map_err(|error| wrong(&error))?;
+    let size = response.compute_size(version);
+    put_reply(api_key, api_version, correlation_id, version, size, &|out| response.encode(out, version))
+}
+
+/// `encode` writes `size` bytes in `version`.
+fn put_reply(
+    api_key: i16,
+    api_version: i16,
+    correlation_id: i32,
+    version: i16,
+    size: anyhow::Result<usize>,
+    encode: &dyn Fn(&mut BytesMut) -> anyhow::Result<()>,
+) -> Result<BytesMut, CodecError> {
+    let wrong = |error: &dyn Display| CodecError::Encode { api_key, api_version, what: format!("{error:#}") };
+    let size = size.map_err(|error| wrong(&error))?;
     let mut out = BytesMut::with_capacity(size + 5);
     header::put_response(&mut out, api_key, api_version, correlation_id);
     if version == api_version {
-        response.encode(&mut out, version).map_err(|error| wrong(&error))?;
+        encode(&mut out).map_err(|error| wrong(&error))?;
         return Ok(out);
     }
     let known = schema::response(api_key).filter(|response| response.has(api_version));
     let message = known.ok_or_else(|| wrong(&"there is no such version"))?;
     let mut body = BytesMut::with_capacity(size);
-    response.encode(&mut body, version).map_err(|error| wrong(&error))?;
+    encode(&mut body).map_err(|error| wrong(&error))?;
     let converted = match api_version < version {
         true => older::convert(message, &body, version, api_version),
         false => newer::convert(message, body.freeze(), version, api_version),

@@ -2,6 +2,7 @@
 
 use arc_swap::ArcSwap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
@@ -98,10 +99,12 @@ impl Dialer {
     ///
     /// # Errors
     /// The name does not resolve, nobody answers, or [`Self::secure`].
-    pub async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
-        let way = self.0.load_full();
-        way.prepare(host).await?;
-        way.secure(TcpStream::connect((host, port)).await?, host).await
+    pub fn connect<'a>(&'a self, host: &'a str, port: u16) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            let way = self.0.load_full();
+            way.prepare(host).await?;
+            way.secure(TcpStream::connect((host, port)).await?, host).await
+        })
     }
 
     /// Gets the token or ticket for a login at this host. Comes before [`Self::secure`], and takes long if somebody else does
@@ -128,36 +131,40 @@ fn refused(why: String) -> io::Error {
 }
 
 impl Way {
-    async fn prepare(&self, host: &str) -> io::Result<()> {
-        let Some(sasl) = &self.sasl else { return Ok(()) };
-        sasl.prepare(host).await.map_err(|error| match error {
-            SaslError::Configuration(why) => refused(why),
-            // The identity provider or the KDC may answer the next time.
-            SaslError::Peer(why) => io::Error::other(why),
+    fn prepare<'a>(&'a self, host: &'a str) -> BoxFuture<'a, io::Result<()>> {
+        Box::pin(async move {
+            let Some(sasl) = &self.sasl else { return Ok(()) };
+            sasl.prepare(host).await.map_err(|error| match error {
+                SaslError::Configuration(why) => refused(why),
+                // The identity provider or the KDC may answer the next time.
+                SaslError::Peer(why) => io::Error::other(why),
+            })
         })
     }
 
-    async fn secure(&self, socket: TcpStream, host: &str) -> io::Result<Stream> {
-        // Requests are written whole, so the kernel need not wait for more data.
-        let _ = socket.set_nodelay(true);
-        let kind = match &self.tls {
-            None => StreamKind::Plain(socket),
-            Some(tls) => {
-                let name = tls.server_name(host).map_err(io::Error::other)?;
-                let encrypted = tls.connector().connect(name, ReadAhead::new(socket)).await;
-                StreamKind::Tls(Box::new(
-                    encrypted.map_err(|error| io::Error::new(error.kind(), tls::explain(&error)))?,
-                ))
+    fn secure<'a>(&'a self, socket: TcpStream, host: &'a str) -> BoxFuture<'a, io::Result<Stream>> {
+        Box::pin(async move {
+            // Requests are written whole, so the kernel need not wait for more data.
+            let _ = socket.set_nodelay(true);
+            let kind = match &self.tls {
+                None => StreamKind::Plain(socket),
+                Some(tls) => {
+                    let name = tls.server_name(host).map_err(io::Error::other)?;
+                    let encrypted = tls.connector().connect(name, ReadAhead::new(socket)).await;
+                    StreamKind::Tls(Box::new(
+                        encrypted.map_err(|error| io::Error::new(error.kind(), tls::explain(&error)))?,
+                    ))
+                }
+            };
+            let mut stream = Stream { kind, usable_until: None };
+            if let Some(sasl) = &self.sasl {
+                // The other side begins to count before its answer is here.
+                let began = Instant::now();
+                let lifetime = log_in(&mut stream, sasl, host).await?;
+                stream.usable_until = lifetime.and_then(|lifetime| began.checked_add(usable_part(lifetime)));
             }
-        };
-        let mut stream = Stream { kind, usable_until: None };
-        if let Some(sasl) = &self.sasl {
-            // The other side begins to count before its answer is here.
-            let began = Instant::now();
-            let lifetime = log_in(&mut stream, sasl, host).await?;
-            stream.usable_until = lifetime.and_then(|lifetime| began.checked_add(usable_part(lifetime)));
-        }
-        Ok(stream)
+            Ok(stream)
+        })
     }
 }
 

@@ -11,7 +11,17 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 const LONGEST_TURN: Duration = Duration::from_millis(5);
 
 /// Runs `call` here. Meanwhile other threads run the other tasks of this one, if its runtime has several threads.
+#[expect(clippy::expect_used, reason = "the closure has run once")]
 pub fn may_block<T>(call: impl FnOnce() -> T) -> T {
+    let mut call = Some(call);
+    let mut result = None;
+    // Through `dyn`, so that the runtime's code is compiled once for all callers.
+    hand_over_and_run(&mut || result = call.take().map(|call| call()));
+
+    result.expect("the call has run")
+}
+
+fn hand_over_and_run(call: &mut dyn FnMut()) {
     match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
         // Outside a task, nobody else needs this thread.
         Ok(RuntimeFlavor::MultiThread) if tokio::task::try_id().is_some() => tokio::task::block_in_place(call),

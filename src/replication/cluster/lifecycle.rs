@@ -1,6 +1,7 @@
 //! A broker's life in the cluster: it registers, keeps its session by heartbeats, and leaves (Kafka's `BrokerLifecycleManager`). What it asks goes to the
 //! quorum's leader, which may be this very node.
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::error::ResponseError;
 use std::ops::Range;
 use std::sync::Arc;
@@ -70,7 +71,12 @@ fn isr_changed(results: Vec<Result<(), ApiError>>) -> BrokerAnswer {
 
 impl Voter {
     /// Answers a broker as the quorum's leader.
-    pub async fn decide(&self, request: BrokerRequest) -> BrokerAnswer {
+    pub fn decide(&self, request: BrokerRequest) -> BoxFuture<'_, BrokerAnswer> {
+        // Boxed, or each caller would compile it again.
+        Box::pin(self.decide_inline(request))
+    }
+
+    async fn decide_inline(&self, request: BrokerRequest) -> BrokerAnswer {
         let decided = match request {
             BrokerRequest::Register(broker) => self.register(broker, |_| Lacks::default()).await.map(registered),
             BrokerRequest::RegisterUnreliable(broker) => {

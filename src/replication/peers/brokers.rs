@@ -1,5 +1,6 @@
 //! Kafka's requests between brokers, on the listener `inter.broker.listener.name`.
 
+use futures_util::future::BoxFuture;
 use kafka_protocol::protocol::Request;
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -115,14 +116,16 @@ impl Brokers {
         Ok(Endpoint { broker, address: format!("{host}:{port}"), host, port })
     }
 
-    async fn open(&self, endpoint: Endpoint) -> Result<Connection, ClientError> {
-        let Endpoint { broker, host, port, address } = endpoint;
-        let stream = match timeout(REQUEST_TIMEOUT, self.dialer.connect(&host, port)).await {
-            Ok(stream) => stream.map_err(|error| unreachable(broker, &address, error.to_string()))?,
-            Err(_) => return Err(unreachable(broker, &address, "no connection in time".to_owned())),
-        };
-        let client_id = format!("broker-{}", self.own_id);
-        Connection::open(stream, address, &client_id, REQUEST_TIMEOUT).await
+    fn open(&self, endpoint: Endpoint) -> BoxFuture<'_, Result<Connection, ClientError>> {
+        Box::pin(async move {
+            let Endpoint { broker, host, port, address } = endpoint;
+            let stream = match timeout(REQUEST_TIMEOUT, self.dialer.connect(&host, port)).await {
+                Ok(stream) => stream.map_err(|error| unreachable(broker, &address, error.to_string()))?,
+                Err(_) => return Err(unreachable(broker, &address, "no connection in time".to_owned())),
+            };
+            let client_id = format!("broker-{}", self.own_id);
+            Connection::open(stream, address, &client_id, REQUEST_TIMEOUT).await
+        })
     }
 }
 

@@ -149,6 +149,8 @@ fn block_on(work: impl Future<Output = Result<Report, BenchError>>) -> Result<Re
         .enable_all()
         .build()
         .map_err(|source| BenchError::System { what: "cannot create an event queue", source })?;
+    // Boxed, so that the runtime's code is compiled once for all workloads.
+    let work: std::pin::Pin<Box<dyn Future<Output = Result<Report, BenchError>> + '_>> = Box::pin(work);
     let outcome = runtime.block_on(work);
     runtime.shutdown_background();
     outcome

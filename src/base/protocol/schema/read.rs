@@ -108,6 +108,25 @@ impl<'r, 'de> Value<'r, 'de> {
         if is_null && !self.nullable { Err(ReadError::Null(self.name)) } else { Ok(is_null) }
     }
 
+    fn fields(self) -> Result<Fields<'r, 'de>, ReadError> {
+        let name = self.name;
+        let Kind::Struct(fields) = self.kind else { return Err(ReadError::Struct(format!("{name} is no struct"))) };
+        if self.nullable && !self.reader.struct_follows(self.tagged, name)? {
+            return Err(ReadError::Null(name));
+        }
+
+        Ok(Fields {
+            reader: self.reader,
+            version: self.version,
+            with_defaults: self.with_defaults,
+            fields,
+            untagged: fields.iter(),
+            tagged: None,
+            seen: 0,
+            next: None,
+        })
+    }
+
     fn piece(&mut self, length: Option<usize>) -> Result<&'de [u8], ReadError> {
         Ok(self.reader.take(length.ok_or(ReadError::Null(self.name))?, self.name)?)
     }
@@ -144,23 +163,18 @@ impl<'de> Deserializer<'de> for Value<'_, 'de> {
                 let left = self.reader.nullable_array(name)?.ok_or(ReadError::Null(name))?;
                 visitor.visit_seq(Elements { of: self, element: *element, left })
             }
-            Kind::Struct(fields) => {
-                if self.nullable && !self.reader.struct_follows(self.tagged, name)? {
-                    return Err(ReadError::Null(name));
-                }
-                let fields = Fields {
-                    reader: self.reader,
-                    version: self.version,
-                    with_defaults: self.with_defaults,
-                    fields,
-                    untagged: fields.iter(),
-                    tagged: None,
-                    seen: 0,
-                    next: None,
-                };
-                visitor.visit_map(fields)
-            }
+            Kind::Struct(_) => visitor.visit_map(self.fields()?),
         }
+    }
+
+    /// Without the other kinds, which would be compiled for each struct.
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, ReadError> {
+        visitor.visit_map(self.fields()?)
     }
 
     fn deserialize_option<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, ReadError> {
@@ -188,7 +202,7 @@ impl<'de> Deserializer<'de> for Value<'_, 'de> {
     }
 
     forward_to_deserialize_any! {
-        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string byte_buf unit unit_struct seq tuple tuple_struct map struct enum identifier
+        bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string byte_buf unit unit_struct seq tuple tuple_struct map enum identifier
     }
 }
 
