@@ -19,7 +19,7 @@ static TABLE: &[ConfigKey] = keys! {
         "What happens to old records: delete them by age and size, compact them by key, both, or (empty) nothing.";
     "compression.gzip.level", Int, Is("-1"), Valid::GzipLevel, Medium, ClusterWide, Works:
         "The level of gzip, from 1 (fast) to 9 (small); -1 for the library's choice.";
-    "compression.lz4.level", Int, Is("9"), Between(1.0, 17.0), Medium, ClusterWide, Works:
+    "compression.lz4.level", Int, Is("9"), Between(1.0, 17.0), Medium, ClusterWide, Missing:
         "The level of lz4, from 1 (fast) to 17 (small).";
     "compression.type", String, Is("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), Medium, ClusterWide, Works:
         "How record batches are compressed on disk: with one codec, not at all, or as the producer sent them.";
@@ -171,7 +171,7 @@ pub enum CompressionType {
     /// 1 to 9, or -1 for the library's default.
     Gzip(i32),
     Snappy,
-    Lz4(i32),
+    Lz4,
     Zstd(i32),
 }
 
@@ -264,7 +264,7 @@ impl TopicConfig {
             "uncompressed" => CompressionType::Uncompressed,
             "gzip" => CompressionType::Gzip(take(&values, "compression.gzip.level")?),
             "snappy" => CompressionType::Snappy,
-            "lz4" => CompressionType::Lz4(take(&values, "compression.lz4.level")?),
+            "lz4" => CompressionType::Lz4,
             "zstd" => CompressionType::Zstd(take(&values, "compression.zstd.level")?),
             _ => CompressionType::Producer,
         };

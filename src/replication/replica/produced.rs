@@ -40,7 +40,7 @@ fn wanted_codec(partition: &Partition, given: Compression) -> (Compression, Opti
         CompressionType::Uncompressed => (Compression::None, None),
         CompressionType::Gzip(level) => (Compression::Gzip, Some(level)),
         CompressionType::Snappy => (Compression::Snappy, None),
-        CompressionType::Lz4(level) => (Compression::Lz4, Some(level)),
+        CompressionType::Lz4 => (Compression::Lz4, None),
         CompressionType::Zstd(level) => (Compression::Zstd, Some(level)),
     }
 }

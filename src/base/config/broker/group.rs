@@ -62,7 +62,7 @@ pub(super) const GROUP: &[ConfigKey] = keys! {
         "The minimum time between two assignments of a share group.";
     "group.share.assignor.offload.enable", Boolean, Is("true"), Any, Medium, ClusterWide, Missing internal:
         "Whether assignments of share groups are computed on a thread of their own.";
-    "group.share.assignors", List, Is("simple"), FULL_LIST, Medium, ReadOnly, Works:
+    "group.share.assignors", List, Is("simple"), FULL_LIST, Medium, ReadOnly, Missing:
         "The assignor of share groups.";
     "group.share.delivery.count.limit", Int, Is("5"), Between(2.0, 10.0), Medium, ReadOnly, Works:
         "How often a record is delivered to a share group before it counts as undeliverable.";

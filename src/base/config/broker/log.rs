@@ -6,7 +6,7 @@ use crate::config::key::{ConfigKey, keys};
 pub(super) const LOG: &[ConfigKey] = keys! {
     "compression.gzip.level", Int, Is("-1"), Valid::GzipLevel, Medium, ClusterWide, Works:
         "The level of gzip, from 1 (fast) to 9 (small); -1 for the library's choice.";
-    "compression.lz4.level", Int, Is("9"), Between(1.0, 17.0), Medium, ClusterWide, Works:
+    "compression.lz4.level", Int, Is("9"), Between(1.0, 17.0), Medium, ClusterWide, Missing:
         "The level of lz4, from 1 (fast) to 17 (small).";
     "compression.type", String, Is("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), High, ClusterWide, Works:
         "How record batches are compressed on disk: with one codec, not at all, or as the producer sent them.";

@@ -107,7 +107,7 @@ pub(super) const SECURITY: &[ConfigKey] = keys! {
         "Pause before the keys that verify tokens are fetched again after a failure.";
     "sasl.oauthbearer.jwks.endpoint.url", String, Null, Any, Medium, ReadOnly, Works:
         "Where the keys that verify tokens are.";
-    "sasl.oauthbearer.jwt.retriever.class", Class, Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"), Any, Medium, ReadOnly, Works:
+    "sasl.oauthbearer.jwt.retriever.class", Class, Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"), Any, Medium, ReadOnly, Missing:
         "The Java class that gets tokens.";
     "sasl.oauthbearer.jwt.validator.class", Class, Is("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"), Class { own: TOKEN_VALIDATORS, instead: "Remove the key, and set sasl.oauthbearer.jwks.endpoint.url, sasl.oauthbearer.expected.audience and sasl.oauthbearer.expected.issuer" }, Medium, ReadOnly, Guard:
         "The Java class that checks tokens.";
