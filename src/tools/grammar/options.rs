@@ -276,6 +276,25 @@ impl Parsed {
         }
     }
 
+    /// At most one of these may be given.
+    pub fn check_exclusive(&self, options: &[Opt]) -> Result<(), Fault> {
+        let mut given = options.iter().filter(|option| self.has(**option));
+        match (given.next(), given.next()) {
+            (Some(first), Some(second)) => self.check_invalid(*first, &[*second]),
+            _ => Ok(()),
+        }
+    }
+
+    /// As jopt's `availableIf`: `option` needs one of the others.
+    pub fn check_available(&self, option: Opt, needs: &[Opt]) -> Result<(), Fault> {
+        if !self.has(option) || needs.iter().any(|other| self.has(*other)) {
+            return Ok(());
+        }
+
+        let name = option.name;
+        Err(Fault::thrown(format!("Option(s) [{name}] are unavailable given other options on the command line")))
+    }
+
     /// As `CommandLineUtils.checkOneOfArgs`.
     ///
     /// # Errors

@@ -2,4 +2,5 @@
 
 pub mod consumer_groups;
 pub mod share_groups;
+mod states;
 pub mod streams_groups;

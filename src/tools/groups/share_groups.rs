@@ -27,6 +27,7 @@ use crate::groups::consumer_groups::{
     ALL_TOPICS, DRY_RUN, EXECUTE, EXPORT, FROM_FILE, Failed, OFFSETS, TIMEOUT, TO_CURRENT, TO_DATETIME, TO_EARLIEST,
     TO_LATEST, TO_OFFSET, VERBOSE, cause, open_client, reset, wrapped_cause,
 };
+use crate::groups::states;
 use crate::protocol::messages::{DescribeShareGroupOffsetsRequest, OffsetOfPartition, OffsetsOfGroupRequest};
 use crate::{Fault, Terminal, Tool, block_on};
 
@@ -100,12 +101,7 @@ fn check(parsed: &Parsed) -> Result<(), Fault> {
     for (option, needs) in
         [(MEMBERS, &[DESCRIBE][..]), (OFFSETS, &[DESCRIBE]), (STATE, &[DESCRIBE, LIST]), (VERBOSE, &[DESCRIBE])]
     {
-        if has(option) && !needs.iter().any(|other| has(*other)) {
-            return Err(Fault::thrown(format!(
-                "Option(s) [{}] are unavailable given other options on the command line",
-                option.name
-            )));
-        }
+        parsed.check_available(option, needs)?;
     }
     parsed.check_required(&[BOOTSTRAP_SERVER])?;
     let usage = |message: String| Err(Fault::usage(message));
@@ -161,11 +157,7 @@ fn check_reset(parsed: &Parsed) -> Result<(), Fault> {
     if let Some(wrong) = wrong {
         return Err(Fault::usage(format!("Option {RESET_OFFSETS} {wrong}")));
     }
-    for used in SCENARIOS {
-        let others: Vec<Opt> = SCENARIOS.iter().copied().filter(|other| other.name != used.name).collect();
-        parsed.check_invalid(used, &others)?;
-    }
-    Ok(())
+    parsed.check_exclusive(&SCENARIOS)
 }
 
 fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
@@ -216,14 +208,9 @@ async fn list(client: &Client, parsed: &Parsed, terminal: &mut Terminal) -> Resu
         return Ok(());
     }
     const VALID: [&str; 3] = ["Dead", "Empty", "Stable"];
-    let wanted = parsed.value(STATE)?.unwrap_or_default();
-    let states = crate::groups::consumer_groups::named(wanted, &VALID).ok_or_else(|| {
-        Failed::Usage(format!("Invalid state list '{wanted}'. Valid states are: {}", VALID.join(", ")))
-    })?;
+    let states = states::parse(parsed.value(STATE)?.unwrap_or_default(), &VALID)?;
     let found = all(client, &states).await.map_err(cause("listGroups"))?;
-    let widths = [widest(15, found.iter().map(|group| group.group_id.as_str()))];
-    terminal.line(row(&widths, &["GROUP", "STATE"]));
-    found.iter().for_each(|group| terminal.line(row(&widths, &[&group.group_id, &group.state])));
+    states::print(&found, terminal);
     Ok(())
 }
 

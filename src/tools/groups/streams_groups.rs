@@ -15,6 +15,7 @@ use crate::groups::consumer_groups::{
     BY_DURATION, DRY_RUN, EXECUTE, EXPORT, FROM_FILE, Failed, OFFSETS, SHIFT_BY, TIMEOUT, TO_CURRENT, TO_DATETIME,
     TO_EARLIEST, TO_LATEST, TO_OFFSET, VERBOSE, cause, delete_offsets_of, open_client, reset, wrapped_cause,
 };
+use crate::groups::states;
 use crate::protocol::streams::{
     Assignment, DescribedGroup, DescribedSubtopology, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
     TaskIds,
@@ -123,12 +124,7 @@ fn check(parsed: &Parsed) -> Result<(), Fault> {
         (TOPOLOGY, &[DESCRIBE]),
         (VERBOSE, &[DESCRIBE]),
     ] {
-        if has(option) && !needs.iter().any(|other| has(*other)) {
-            return Err(Fault::thrown(format!(
-                "Option(s) [{}] are unavailable given other options on the command line",
-                option.name
-            )));
-        }
+        parsed.check_available(option, needs)?;
     }
     parsed.check_required(&[BOOTSTRAP_SERVER])?;
     let usage = |message: String| Err(Fault::usage(message));
@@ -192,11 +188,7 @@ fn check_reset(parsed: &Parsed, named: bool, either: &str) -> Result<(), Fault> 
     if let Some(wrong) = wrong {
         return Err(Fault::usage(format!("Option {RESET_OFFSETS} {wrong}")));
     }
-    for used in SCENARIOS {
-        let others: Vec<Opt> = SCENARIOS.iter().copied().filter(|other| other.name != used.name).collect();
-        parsed.check_invalid(used, &others)?;
-    }
-    Ok(())
+    parsed.check_exclusive(&SCENARIOS)
 }
 
 fn check_internal_topics(parsed: &Parsed) -> Result<(), Fault> {
@@ -272,14 +264,9 @@ async fn list(client: &Client, parsed: &Parsed, terminal: &mut Terminal) -> Resu
         return Ok(());
     }
     const VALID: [&str; 6] = ["Empty", "NotReady", "Assigning", "Reconciling", "Stable", "Dead"];
-    let wanted = parsed.value(STATE)?.unwrap_or_default();
-    let states = crate::groups::consumer_groups::named(wanted, &VALID).ok_or_else(|| {
-        Failed::Usage(format!("Invalid state list '{wanted}'. Valid states are: {}", VALID.join(", ")))
-    })?;
+    let states = states::parse(parsed.value(STATE)?.unwrap_or_default(), &VALID)?;
     let found = all(client, &states).await?;
-    let widths = [widest(15, found.iter().map(|group| group.group_id.as_str()))];
-    terminal.line(row(&widths, &["GROUP", "STATE"]));
-    found.iter().for_each(|group| terminal.line(row(&widths, &[&group.group_id, &group.state])));
+    states::print(&found, terminal);
     Ok(())
 }
 

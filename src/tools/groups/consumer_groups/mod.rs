@@ -153,12 +153,7 @@ fn check(parsed: &Parsed, terminal: &mut Terminal) -> Result<(), Fault> {
         (STATE, &[DESCRIBE, LIST]),
         (TYPE, &[LIST]),
     ] {
-        if parsed.has(option) && !needs.iter().any(|other| parsed.has(*other)) {
-            return Err(Fault::thrown(format!(
-                "Option(s) [{}] are unavailable given other options on the command line",
-                option.name
-            )));
-        }
+        parsed.check_available(option, needs)?;
     }
     if !parsed.has(VALIDATE_REGEX) {
         parsed.check_required(&[BOOTSTRAP_SERVER])?;
@@ -191,10 +186,7 @@ fn check(parsed: &Parsed, terminal: &mut Terminal) -> Result<(), Fault> {
     if parsed.has(RESET_OFFSETS) {
         check_reset(parsed, terminal)?;
         needs_group(RESET_OFFSETS)?;
-        for used in SCENARIOS {
-            let others: Vec<Opt> = SCENARIOS.iter().copied().filter(|other| other.name != used.name).collect();
-            parsed.check_invalid(used, &others)?;
-        }
+        parsed.check_exclusive(&SCENARIOS)?;
     }
     parsed.check_invalid(GROUP, &[ALL_GROUPS])?;
     parsed.check_invalid(GROUP, &[LIST])?;
