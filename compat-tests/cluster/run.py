@@ -13,6 +13,7 @@ import pathlib
 import signal
 import sys
 
+import mixed_versions
 import releases
 import runner
 import status_pages
@@ -40,7 +41,7 @@ def main() -> int:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     words = sys.argv[1:] or [""]
     tests = {name: test for name, test in all_tests().items() if any(word in name for word in words)}
-    if any(test.__module__ in (upgrade.__name__, status_pages.__name__) for test in tests.values()):
+    if any(test.__module__ in (upgrade.__name__, status_pages.__name__, mixed_versions.__name__) for test in tests.values()):
         releases.prepare()
     jobs = max(1, int(os.environ.get("OTTLA_CLUSTER_JOBS") or JOBS))
     is_long = os.environ.get("OTTLA_TEST_LONG") or os.environ.get("OTTLA_TEST_SECONDS")
