@@ -11,3 +11,5 @@ node api-types.js
 tsc
 cd ../..
 biome check --error-on-warnings "$@" src/broker/web/console/page compat-tests/console
+# The other suites' clients for Node.js, which have no linter of their own.
+python3 scripts/tests/linters.py biome | grep '\.mjs$' | xargs biome lint --error-on-warnings "$@"

@@ -8,6 +8,7 @@ import sys
 import tempfile
 
 import tomllib
+from linters import files_of
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 # Older files whose annotations mypy does not accept. New files are not on this list.
@@ -35,7 +36,7 @@ def main() -> int:
     older = {ROOT / path for pattern in [*unannotated, *OLDER] for path in expanded(pattern)}
     # Each suite is checked alone, because several have a module of the same name.
     suites = collections.defaultdict(list)
-    for file in sorted([*ROOT.glob("compat-tests/**/*.py"), *ROOT.glob("scripts/**/*.py")]):
+    for file in sorted({*ROOT.glob("compat-tests/**/*.py"), *(ROOT / path for path in files_of("python"))}):
         path = file.relative_to(ROOT)
         if file not in older and not {"node_modules", "target"} & set(path.parts):
             suites[path.parent.parts[:2]].append(str(path))

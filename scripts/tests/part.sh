@@ -63,18 +63,26 @@ lint_rust() {
     check "lints, no tests" "${clippy[@]}" -p ottla --bin ottla "${deny[@]}"
 }
 
-lint_scripts() {
+# Runs a linter on the files that linters.py gives it: lint LABEL LINTER COMMAND...
+lint() {
     local files
+    has_tool "$3" || { missing "$1" "$(why_missing "$3")"; return; }
+    mapfile -t files < <(python3 scripts/tests/linters.py "$2")
+    [ "${#files[@]}" -eq 0 ] || check "$1" "${@:3}" "${files[@]}"
+}
+
+lint_scripts() {
+    check "every file has a linter" python3 scripts/tests/linters.py
+    check "keys that work are read" python3 scripts/tests/unread_keys.py
     check links scripts/tests/links.py
     check "lints of Python" "$LINTERS_DIR/bin/ruff" check
     check "types of Python" "$LINTERS_DIR/bin/python" scripts/tests/check_types.py
-    mapfile -t files < <(grep -rlIE '^#!.*\b(ba)?sh\b|^# shellcheck shell=' .ci .github compat-tests deploy scripts --exclude-dir={node_modules,target})
-    check "lints of shell" "$LINTERS_DIR/bin/shellcheck" "${files[@]}"
-    if has_tool actionlint; then
-        check workflows actionlint -shellcheck "$LINTERS_DIR/bin/shellcheck" .github/workflows/*.yml
-    else
-        missing workflows "$(why_missing actionlint)"
-    fi
+    # SC2148: a file without a first line is sourced by bash.
+    lint "lints of shell" shellcheck "$LINTERS_DIR/bin/shellcheck" --exclude=SC2148
+    lint "lints of Java" checkstyle checkstyle -c scripts/tests/checkstyle.xml
+    lint "lints of C" cc cc -Wall -Wextra -Werror -fsyntax-only
+    lint "lints of Helm" helm helm lint --strict
+    lint workflows actionlint actionlint -shellcheck "$LINTERS_DIR/bin/shellcheck"
     count "test scripts" python3 scripts/tests/test_scripts.py
 }
 
@@ -116,7 +124,10 @@ run() {
             ;;
     esac
     case "$part" in
-        format) check format cargo fmt --all --check ;;
+        format)
+            check format cargo fmt --all --check
+            lint "format, other Rust" rustfmt rustfmt --edition 2024 --check
+            ;;
         build) build ;;
         release) release ;;
         scripts) lint_scripts ;;
@@ -168,6 +179,10 @@ run() {
             count prometheus "$folder/run.sh"
             ;;
         compose | testcontainers | kafka-tests) count "$part" "$folder/run.sh" ;;
+        go)
+            lint "format of Go" gofmt "$(go env GOROOT)/bin/gofmt" -s -d
+            count go "${with_broker[@]}" "$folder/run.sh"
+            ;;
         java | java-old) count --repeat maven "$part" "${with_broker[@]}" "$folder/run.sh" ;;
         *) count "$part" "${with_broker[@]}" "$folder/run.sh" ;;
     esac

@@ -10,7 +10,9 @@ import sys
 import tempfile
 import unittest
 
+import linters
 import run
+import unread_keys
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
@@ -35,6 +37,18 @@ class InFolder(unittest.TestCase):
             [str(word) for word in command], cwd=self.folder, env=own | variables, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT, text=True, timeout=300, check=False,
         )
+
+
+class Checks(InFolder):
+    def test_a_file_in_a_new_language_has_no_linter(self) -> None:
+        for name, text, linter in (("new.rb", "puts 1", None), ("tool", "#!/usr/bin/perl", None), ("start", "#!/bin/sh", "shellcheck")):
+            (self.folder / name).write_text(text)
+            self.assertEqual(linters.linter_of(str(self.folder / name)), linter)
+
+    def test_a_key_is_read_only_if_its_field_is(self) -> None:
+        code = '    "a.ms", Int, Null, Any, Low, ReadOnly, Works:\n    a_ms: i32 = "a.ms";\n'
+        self.assertEqual(unread_keys.unread_keys(code), ["a.ms"])
+        self.assertEqual(unread_keys.unread_keys(code + "sleep(config.a_ms)"), [])
 
 
 class Scheduling(unittest.TestCase):

@@ -18,6 +18,6 @@ for await (const [message] of on(group, "message")) {
   if (values.set(message.offset, message.value).size === Number(count)) break;
 }
 const offsets = [...values.keys()].sort((a, b) => a - b);
-offsets.forEach((offset) => console.log(`${offset} ${values.get(offset)}`));
+for (const offset of offsets) console.log(`${offset} ${values.get(offset)}`);
 await promisify(group.sendOffsetCommitRequest).call(group, [{ topic: name, partition: 0, offset: offsets.at(-1) + 1, metadata: "" }]);
 process.exit(0);

@@ -95,7 +95,10 @@ async fn idempotent_small_batches_in_flight_keep_their_order() {
     producer.flush(2 * CALL).unwrap();
     let answer = producer.context().0.lock().unwrap();
     assert_eq!(answer.len(), 2000);
-    assert!((0..2000).all(|i| answer[&i] == i as i64), "a callback has an offset that does not match the order of sending");
+    assert!(
+        (0..2000).all(|i| answer[&i] == i as i64),
+        "a callback has an offset that does not match the order of sending"
+    );
     for (i, message) in read(&reader(&topic, 0, Offset::Beginning, &[]), 2000).iter().enumerate() {
         assert_eq!((message.offset(), message.payload()), (i as i64, Some(i.to_string().as_bytes())));
     }
