@@ -170,7 +170,8 @@ test("a failed task shows everywhere, and is restarted", async () => {
   await visitor.inspect("connect-flow");
 
   mkdirSync(`${folder}/missing`);
-  await page.locator(".flow a.bad").click();
+  // After a while, the groups of the killed Spring program count as stuck, and are marked too.
+  await page.locator(".flow a.bad", { hasText: "archive" }).click();
   await visitor.click("Restart");
   await visitor.submit(/restart_failed/);
   await eventually(() => assert.equal(readFileSync(config.file, "utf8"), "Dearest\n"));
@@ -179,6 +180,7 @@ test("a failed task shows everywhere, and is restarted", async () => {
 test("a connector is paused, gets its dead letter back after an edit, and is deleted", async () => {
   await (await broker.producer()).send({ topic: "lines", messages: [{ value: "no JSON" }] });
   await broker.read("lines-dlq", 1);
+  await visitor.open("connectors/archive");
   await visitor.click("Pause");
   await visitor.submit(/pause/);
   await visitor.sees("paused", "td");
