@@ -125,6 +125,18 @@ def test_no_id_is_given_again_after_the_topic_is_deleted(broker: Broker) -> None
     assert [registry.register(name, '"long"') for name in ("c", ":.foreign:c")] == [3, 8]
 
 
+def test_an_import_gives_a_lost_id_only_to_its_own_schema(broker: Broker) -> None:
+    registry = broker.registry
+    assert [registry.register(name, record(name)) for name in "ab"] == [1, 2]
+    tool("topics", "--delete", "--topic", "_schemas", node=broker)
+    broker.restart()
+
+    registry.ok("PUT", "/mode", {"mode": "IMPORT"})
+    assert registry.refuses("b", record("b"), id=1) == 42205
+    assert registry.register("a", json.dumps(json.loads(record("a")), indent=2), id=1) == 1
+    assert registry.ok("POST", "/subjects/c/versions?force=true", {"schema": record("c"), "id": 2}) == {"id": 2}
+
+
 def test_no_id_is_given_again_after_a_restore(broker: Broker, tmp_path: pathlib.Path) -> None:
     registry = broker.registry
     store(broker, "backup", str(tmp_path / "backup"))

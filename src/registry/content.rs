@@ -47,6 +47,21 @@ impl Content {
         Uuid::from_bytes(guid.finalize().into())
     }
 
+    /// Of what decides how records are read. The metadata store it, so it must never change.
+    pub fn checksum(&self) -> u32 {
+        let mut references: Vec<_> = self.references.iter().map(|to| (&to.subject, to.version)).collect();
+        references.sort_unstable();
+        references.dedup();
+
+        let mut digest = Md5::new_with_prefix(&self.text);
+        for (subject, version) in references {
+            digest.update(subject);
+            digest.update(version.to_be_bytes());
+        }
+        let [a, b, c, d, ..]: [u8; 16] = digest.finalize().into();
+        u32::from_be_bytes([a, b, c, d])
+    }
+
     pub fn property(&self, key: &str) -> Option<&str> {
         self.metadata.as_ref()?.properties.get(key).map(String::as_str)
     }

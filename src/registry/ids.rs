@@ -1,18 +1,29 @@
-//! Keeps the highest ids in the cluster's metadata too, so that no loss of `_schemas` frees one.
+//! Keeps the used ids in the cluster's metadata too, so that no loss of `_schemas` frees one.
 
+use std::collections::BTreeMap;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
+use uuid::Uuid;
 
 use super::error::{RegistryError, Result, code};
+use super::state::State;
 use super::{LEADER_PATIENCE, SchemaRegistry, WORK_PATIENCE};
 use crate::cluster::metadata::schema_ids::{SchemaIds, UsedId};
+use crate::types::blocking::may_block;
 
-/// Keeps an entry of the quorum's log small.
+/// These keep an entry of the quorum's log small.
 const MAX_CONTEXTS_AT_ONCE: usize = 100;
+const MAX_CHECKSUMS_AT_ONCE: usize = 2000;
 
 impl SchemaRegistry {
     pub(super) fn used_ids(&self) -> SchemaIds {
         SchemaIds::of(&self.brokers.cluster.image())
+    }
+
+    /// Whether a schema has or had this id, in any context.
+    pub fn was_given(&self, id: i32) -> bool {
+        let used = self.used_ids();
+        self.state().contexts().any(|context| used.checksum(context, id).is_some())
     }
 
     /// Comes before the schema's record, because anybody may learn the id from that. If the record then fails, the id
@@ -28,10 +39,19 @@ impl SchemaRegistry {
 
     /// Stores the ids that other registries and older versions have given. Runs until it is dropped.
     pub(super) async fn keep_foreign_ids(&self) {
+        let mut compared = Compared::default();
+        let mut complete_at = None;
         loop {
             self.rounds.ended.notified().await;
-            let ids = if self.led().is_ok() { self.ids_only_in_topic() } else { Vec::new() };
+            let state = self.state();
+            let position = Some((state.position.topic_id, state.position.offset));
+            if complete_at == position || self.led().is_err() {
+                continue;
+            }
+
+            let ids = may_block(|| compared.only_in_topic(&state, &self.used_ids()));
             if ids.is_empty() {
+                complete_at = position;
                 continue;
             }
 
@@ -42,13 +62,39 @@ impl SchemaRegistry {
             }
         }
     }
+}
 
-    fn ids_only_in_topic(&self) -> Vec<UsedId> {
-        let state = self.state();
-        let known = self.used_ids();
+/// How far the topic's ids are known to be in the metadata.
+#[derive(Default)]
+pub(super) struct Compared {
+    topic_id: Uuid,
+    /// By context.
+    next_ids: BTreeMap<String, i32>,
+}
 
-        let higher = state.highest_ids().into_iter().filter(|(context, id)| *id > known.highest(context));
-        let used = higher.map(|(context, id)| UsedId { context: context.to_owned(), id, after_restore_offset: None });
-        used.take(MAX_CONTEXTS_AT_ONCE).collect()
+impl Compared {
+    pub fn only_in_topic(&mut self, state: &State, known: &SchemaIds) -> Vec<UsedId> {
+        if self.topic_id != state.position.topic_id {
+            *self = Self { topic_id: state.position.topic_id, ..Self::default() };
+        }
+
+        let mut all = Vec::new();
+        let mut room = MAX_CHECKSUMS_AT_ONCE;
+        for (context, highest) in state.highest_ids() {
+            let next_id = self.next_ids.entry(context.to_owned()).or_default();
+            let missing = state.ids_from(context, *next_id).filter(|id| known.checksum(context, *id).is_none());
+            let with_checksum = |id| Some((id, state.uses(context, id).next()?.schema.content.checksum()));
+            let checksums: BTreeMap<i32, u32> = missing.take(room).filter_map(with_checksum).collect();
+            *next_id = checksums.keys().next().copied().unwrap_or(highest.saturating_add(1));
+            room -= checksums.len();
+
+            if highest > known.highest(context) || !checksums.is_empty() {
+                all.push(UsedId { context: context.to_owned(), id: highest, checksums, ..UsedId::default() });
+            }
+            if room == 0 || all.len() == MAX_CONTEXTS_AT_ONCE {
+                break;
+            }
+        }
+        all
     }
 }

@@ -25,6 +25,9 @@ pub struct Offer {
     pub subject: String,
     pub schema: SchemaJson,
     pub normalize: bool,
+    /// Lets an import take the id of a deleted or lost schema.
+    #[serde(default)]
+    pub force: bool,
 }
 
 /// Nodes send these to the leader as JSON, so the names must stay. After a failover, a change may arrive twice.

@@ -189,6 +189,12 @@ impl State {
         self.contexts.get(context).map_or(0, |context| context.highest_id)
     }
 
+    /// In ascending order, once for each version.
+    pub fn ids_from<'a>(&'a self, context: &str, id: i32) -> impl Iterator<Item = i32> + use<'a> {
+        let places = self.contexts.get(context).map(|context| context.places.range((id, first_place())..));
+        places.into_iter().flatten().map(|(id, _)| *id)
+    }
+
     pub fn highest_ids(&self) -> BTreeMap<&str, i32> {
         self.contexts.iter().map(|(prefix, context)| (&**prefix, context.highest_id)).collect()
     }

@@ -5,6 +5,7 @@ mod other_registries;
 
 use serde_json::{Value, json};
 
+use super::content::{Content, Stored};
 use super::error::Result;
 use super::parser::Parser;
 use super::rules::{Change, Offer, Rules};
@@ -36,7 +37,12 @@ impl Registry {
 
     /// Returns the id and the version.
     fn register(&mut self, subject: &str, body: Value) -> Result<(i32, i32)> {
-        let offer = Offer { subject: subject.into(), schema: serde_json::from_value(body).unwrap(), normalize: false };
+        let offer = Offer {
+            subject: subject.into(),
+            schema: serde_json::from_value(body).unwrap(),
+            normalize: false,
+            force: false,
+        };
         self.change(&Change::Register(Box::new(offer))).map(|answer| serde_json::from_value(answer).unwrap())
     }
 
@@ -83,4 +89,24 @@ fn the_version_minus_one_adds_a_version_that_inherits() {
 
     assert_eq!(registry.register("a", json!({ "schema": schema })), Ok((1, 1)));
     assert_eq!(registry.register("a", json!({ "schema": schema, "version": -1 })), Ok((2, 2)));
+}
+
+#[test]
+fn the_metadata_learn_all_ids_of_another_registry() {
+    let content = |id: i32| Content { text: id.to_string(), ..Content::default() };
+    let stored = |id| crate::record::schema(&format!("s{id}"), 1, id, &Stored::new(content(id), None), false);
+    let mut registry = Registry::default();
+    registry.append((1..2100).map(stored).collect());
+
+    let mut compared = crate::ids::Compared::default();
+    for has_more in [true, true, false] {
+        let known = SchemaIds::of(&registry.image);
+        let missing = compared.only_in_topic(&registry.state, &known);
+        assert_eq!(missing.len(), usize::from(has_more));
+        missing.iter().for_each(|used| registry.commit(&known.records_for(used)));
+    }
+
+    let known = SchemaIds::of(&registry.image);
+    assert!((1..2100).all(|id| known.checksum("", id) == Some(content(id).checksum())));
+    assert_eq!(known.checksum("", 1), Some(0xc4ca_4238));
 }

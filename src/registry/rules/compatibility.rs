@@ -23,7 +23,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(5);
 
 impl Rules<'_> {
     /// What the schema breaks in this version. Without one: in those that a registration would check.
-    pub fn test(self, Offer { subject, schema, normalize }: &Offer, number: Option<i32>) -> Result<Vec<String>> {
+    pub fn test(self, Offer { subject, schema, normalize, .. }: &Offer, number: Option<i32>) -> Result<Vec<String>> {
         let latest = self.state.version(subject, LATEST, Filter::Live);
         let versions: Vec<_> = match number {
             None => self.state.versions(subject, Filter::Live).collect(),

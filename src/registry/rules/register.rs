@@ -1,6 +1,7 @@
 //! Gives a schema its id and its version.
 
 use serde_json::json;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Decision, Offer, Rules};
@@ -9,6 +10,7 @@ use crate::content::{Content, LATEST, Stored};
 use crate::contract::{Metadata, RuleSet, VERSION_PROPERTY};
 use crate::coordinator::records::CoordinatorRecord;
 use crate::error::{RegistryError, Result, code};
+use crate::parser::Candidate;
 use crate::record::{self, Key};
 use crate::schema::Origin;
 use crate::settings::Config;
@@ -19,7 +21,7 @@ impl<'a> Rules<'a> {
     /// The version that makes this registration needless. Producers register at each start, so every node answers
     /// this, in every mode.
     pub fn registered(self, offer: &Offer) -> Option<&'a Version> {
-        let Offer { subject, schema, normalize } = offer;
+        let Offer { subject, schema, normalize, .. } = offer;
         let mut versions: Vec<_> = match (schema.wanted_version(), schema.wanted_id()) {
             (None, _) => self.state.versions(subject, Filter::Live).collect(),
             (Some(number @ LATEST), _) | (Some(number), Some(_)) => {
@@ -65,7 +67,7 @@ impl<'a> Rules<'a> {
         }
     }
 
-    fn evolve(self, Offer { subject, schema, normalize }: &Offer) -> Result<Decision> {
+    fn evolve(self, Offer { subject, schema, normalize, .. }: &Offer) -> Result<Decision> {
         let live: Vec<_> = self.state.versions(subject, Filter::Live).collect();
         let (config, number) = (self.state.config(subject), self.next_version(subject)?);
         let mut content = schema.clone().into_content()?;
@@ -105,13 +107,20 @@ impl<'a> Rules<'a> {
             )
         })?;
         let added = self.add(subject, number, next.id, candidate.content);
-        Ok(Decision { used_id: Some(next), ..added })
+        let used_id = added.used_id.map(|used| UsedId { checksums: used.checksums, ..next });
+        Ok(Decision { used_id, ..added })
     }
 
     /// Takes the schema as it is: it inherits nothing, and need not be compatible.
-    fn import(self, Offer { subject, schema, normalize }: &Offer, id: i32) -> Result<Decision> {
+    fn import(self, Offer { subject, schema, normalize, force }: &Offer, id: i32) -> Result<Decision> {
         let candidate = self.candidate(subject, schema.clone().into_content()?, Origin::Stored, *normalize)?;
         let content = match self.state.uses(subject::context(subject), id).next() {
+            None if !force && self.had_another_schema(subject, id, &candidate, schema.schema.as_deref()) => {
+                return Err(RegistryError::not_permitted(format!(
+                    "Overwrite new schema with id {id} is not permitted: a deleted or lost schema with another text had \
+                     this id. If no record or client still has it, add force=true to this request"
+                )));
+            }
             None => candidate.content,
             Some(used) if self.matching(&candidate, &[used]).is_some() => used.schema.content.clone(),
             Some(_) => {
@@ -131,6 +140,15 @@ impl<'a> Rules<'a> {
         Ok(decision)
     }
 
+    fn had_another_schema(self, subject: &str, id: i32, candidate: &Candidate, sent_text: Option<&str>) -> bool {
+        let Some(old) = self.used_ids.checksum(subject::context(subject), id) else { return false };
+
+        // The schema may have been stored in any of these forms.
+        let normalized = candidate.parsed.normalized().ok();
+        let mut texts = [Some(candidate.parsed.canonical()), normalized.as_deref(), sent_text].into_iter().flatten();
+        texts.all(|text| Content { text: text.to_owned(), ..candidate.content.clone() }.checksum() != old)
+    }
+
     fn next_version(self, subject: &str) -> Result<i32> {
         let last = self.state.versions(subject, Filter::All).next_back().map_or(0, |version| version.number);
         // A soft-deleted schema may still refer to a removed version. A new text there would change what its id means.
@@ -146,6 +164,7 @@ impl<'a> Rules<'a> {
         if !context.is_empty() && !self.state.has(&Key::Context(context.into())) {
             records.push(record::context(context));
         }
+        let checksums = BTreeMap::from([(id, content.checksum())]);
         records.push(record::schema(subject, number, id, &Stored::new(content, None), false));
         // The new version takes the place of soft-deleted ones with the same schema.
         for old in self.state.versions(subject, Filter::Deleted) {
@@ -154,7 +173,7 @@ impl<'a> Rules<'a> {
             }
         }
 
-        let used = UsedId { context: context.to_owned(), id, after_restore_offset: None };
+        let used = UsedId { context: context.to_owned(), id, after_restore_offset: None, checksums };
         Decision { used_id: Some(used), ..decision(records, id, number) }
     }
 }

@@ -227,7 +227,7 @@ fn offer_for(call: &Call, state: &State, subject: String) -> Result<Offer> {
         target.map_or(Ok(()), |target| call.check_references(state, target))?;
     }
 
-    Ok(Offer { subject, schema, normalize: call.flag("normalize") })
+    Ok(Offer { subject, schema, normalize: call.flag("normalize"), force: call.flag("force") })
 }
 
 /// Tags say which fields clients encrypt. So a request to change them must not be ignored.

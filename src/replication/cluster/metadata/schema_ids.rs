@@ -4,6 +4,7 @@
 //! it without knowing it. So the ids are also safe before an upgrade is finalised, and after a way back.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::sync::Arc;
 
@@ -20,6 +21,10 @@ const RESTORE_GAP: &str = "restore.gap";
 const HIGHEST: &str = "highest/";
 /// Before a context's prefix: the [`RESTORE_OFFSET`] whose gap it has skipped.
 const SKIPPED: &str = "skipped/";
+/// Before a context's prefix and the number of a page: `ID=CHECKSUM` for each used id of that page.
+const CHECKSUMS: &str = "checksums/";
+/// Each change of the metadata copies all keys, so the ids share them.
+const IDS_PER_PAGE: i32 = 64;
 
 /// More ids than a registry gives between a backup and its restore.
 const MIN_GAP: i64 = 1_000_000;
@@ -29,12 +34,14 @@ const MIN_GAP: i64 = 1_000_000;
 const GAP_SPREAD: i64 = 10_000_000;
 
 /// No new schema of the context may get this id, or a lower one.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsedId {
     pub context: String,
     pub id: i32,
     /// The restore whose gap lies below this id.
     pub after_restore_offset: Option<i64>,
+    /// Of the schemas that this id or lower ones stand for.
+    pub checksums: BTreeMap<i32, u32>,
 }
 
 /// What one image knows of the ids.
@@ -58,6 +65,17 @@ impl SchemaIds {
         self.number(&format!("{SKIPPED}{context}"))
     }
 
+    /// Of the schema that has or had this id.
+    pub fn checksum(&self, context: &str, id: i32) -> Option<u32> {
+        self.page(&page_key(context, id)).find(|(other, _)| *other == id).map(|(_, checksum)| checksum)
+    }
+
+    fn page<'a>(&'a self, key: &str) -> impl Iterator<Item = (i32, u32)> + use<'a> {
+        let text = self.0.as_ref().and_then(|configs| configs.get(key));
+        let entries = text.into_iter().flat_map(|text| text.split(',')).filter_map(|entry| entry.split_once('='));
+        entries.filter_map(|(id, checksum)| id.parse().ok().zip(checksum.parse().ok()))
+    }
+
     /// The id for a new schema. `None` if none is left.
     pub fn next(&self, context: &str, highest_in_topic: i32) -> Option<UsedId> {
         let highest = i64::from(self.highest(context).max(highest_in_topic));
@@ -71,7 +89,7 @@ impl SchemaIds {
         let gap = full_gap.saturating_mul(all - highest) / all;
 
         let id = i32::try_from(highest + gap + 1).ok()?;
-        Some(UsedId { context: context.to_owned(), id, after_restore_offset })
+        Some(UsedId { context: context.to_owned(), id, after_restore_offset, checksums: BTreeMap::new() })
     }
 
     /// The records that store what is new about `used`. No number ever falls.
@@ -80,12 +98,24 @@ impl SchemaIds {
         let mut records = Vec::new();
 
         if used.id > self.highest(context) {
-            records.push(record(&format!("{HIGHEST}{context}"), used.id.into()));
+            records.push(record(&format!("{HIGHEST}{context}"), used.id));
         }
         if let Some(offset) = used.after_restore_offset
             && Some(offset) > self.skipped(context)
         {
             records.push(record(&format!("{SKIPPED}{context}"), offset));
+        }
+
+        let mut pages: BTreeMap<String, BTreeMap<i32, u32>> = BTreeMap::new();
+        for (&id, &checksum) in &used.checksums {
+            if self.checksum(context, id) != Some(checksum) {
+                let page = pages.entry(page_key(context, id)).or_insert_with_key(|key| self.page(key).collect());
+                page.insert(id, checksum);
+            }
+        }
+        for (key, page) in pages {
+            let entries: Vec<String> = page.iter().map(|(id, checksum)| format!("{id}={checksum}")).collect();
+            records.push(record(&key, entries.join(",")));
         }
         records
     }
@@ -99,7 +129,11 @@ impl SchemaIds {
     }
 }
 
-fn record(key: &str, value: i64) -> Record {
+fn page_key(context: &str, id: i32) -> String {
+    format!("{CHECKSUMS}{context}{}", id / IDS_PER_PAGE)
+}
+
+fn record(key: &str, value: impl ToString) -> Record {
     let resource = ConfigResource::topic(RESOURCE_NAME);
     Record::ConfigChanged { resource, key: key.into(), value: Some(value.to_string().into()) }
 }
