@@ -5,8 +5,9 @@ use serde_json::{Value, from_slice};
 use std::error::Error;
 use std::sync::Arc;
 
+use super::races::Outcome;
 use super::{Context, Filter, Place, State, Version};
-use crate::content::{SchemaJson, Stored};
+use crate::content::{Content, SchemaJson, Stored};
 use crate::record::{self, DeleteSubjectValue, HighestIds, Key, ModeValue};
 use crate::subject;
 
@@ -15,12 +16,16 @@ type Applied = Result<(), Box<dyn Error>>;
 
 impl State {
     pub fn apply(&mut self, key_bytes: &[u8], value: Option<&[u8]>, timestamp_ms: i64) -> Applied {
-        let Some(key) = Key::decode(key_bytes)? else { return Ok(()) };
         let value = value.filter(|value| !value.is_empty());
+        // A record of an unknown type has taken an offset too.
+        let outcome = record::redpanda_seq(key_bytes).map(|seq| self.races.admit(key_bytes, seq, value));
+        let Some(key) = Key::decode(key_bytes)? else { return Ok(()) };
         self.note_spelling(&key, key_bytes, value.is_some());
 
-        let seq = record::redpanda_seq(key_bytes);
-        if seq.is_some_and(|seq| !self.races.admit(key_bytes, seq, value.is_none())) {
+        if outcome == Some(Outcome::Repeated) {
+            return Ok(());
+        }
+        if outcome == Some(Outcome::Lost) {
             if let (Key::Schema(subject, _), Some(value)) = (&key, value) {
                 self.note_skipped_id(subject, value)?;
             }
@@ -110,7 +115,7 @@ impl State {
         let (is_deleted, guid) = (value.deleted.unwrap_or(false), record::stored_guid(&value));
         let content = value.into_content()?;
         if self.races.has_won(key) {
-            self.remove_late_losers(subject::context(&subject), id, &content.text);
+            self.remove_late_losers(subject::context(&subject), id, &content);
         }
         let schema = match self.uses(subject::context(&subject), id).next().map(|used| &used.schema) {
             Some(known) if is_same_text(&known.content.text, &content.text) => Arc::clone(known),
@@ -124,12 +129,13 @@ impl State {
 
     /// After compaction has removed the winner of a race, the loser looks valid. It shows only when Redpanda gives its
     /// id to another schema.
-    fn remove_late_losers(&mut self, context: &str, id: i32, text: &str) {
+    fn remove_late_losers(&mut self, context: &str, id: i32, winner: &Content) {
         let is_from_redpanda = |version: &&Version| {
             let spellings = self.spellings.get(&Key::Schema(Arc::clone(&version.subject), version.number));
             spellings.into_iter().flatten().any(|key| self.races.has_won(key))
         };
-        let others = self.uses(context, id).take_while(|used| !is_same_text(&used.schema.content.text, text));
+        let is_winner = |old: &Content| is_same_text(&old.text, &winner.text) && has_same_references(old, winner);
+        let others = self.uses(context, id).take_while(|used| !is_winner(&used.schema.content));
 
         let losers: Vec<Place> = others.filter(is_from_redpanda).map(place_of).collect();
         losers.iter().for_each(|(subject, number)| self.remove(subject, *number));
@@ -174,6 +180,11 @@ impl State {
 fn is_same_text(one: &str, other: &str) -> bool {
     let json = |text| serde_json::from_str::<Value>(text).ok();
     one == other || json(one).is_some_and(|one| Some(one) == json(other))
+}
+
+fn has_same_references(one: &Content, other: &Content) -> bool {
+    let covers = |all: &Content, some: &Content| some.references.iter().all(|to| all.references.contains(to));
+    covers(one, other) && covers(other, one)
 }
 
 fn place_of(version: &Version) -> Place {

@@ -6,33 +6,43 @@
 
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
+use md5::{Digest, Md5};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    Won,
+    Lost,
+    /// A producer or the copy has sent it twice. The second one must not undo what lies between them.
+    Repeated,
+}
 
 #[derive(Clone, Default)]
 pub struct Races {
     /// The lowest offset that the next record can have had in Redpanda.
     next_offset: i64,
-    /// Whether each key has won. A copy can repeat records, which then take no further offset.
+    /// Whether the first value of each key has won.
     outcomes: OrdMap<Bytes, bool>,
-    tombstones: OrdSet<Bytes>,
+    /// The digests of all records. A repeated one may have had no offset of its own in Redpanda.
+    seen: OrdSet<[u8; 16]>,
 }
 
 impl Races {
-    /// Takes the next record that has a `seq`. Returns whether it counts.
-    pub fn admit(&mut self, key: &[u8], seq: i64, is_tombstone: bool) -> bool {
-        // A tombstone repeats the key of the record that it removes.
-        if is_tombstone {
-            let is_new = self.tombstones.insert(Bytes::copy_from_slice(key)).is_none();
-            self.next_offset = self.next_offset.saturating_add(is_new.into());
-            return true;
+    /// Takes the next record that has a `seq`.
+    pub fn admit(&mut self, key: &[u8], seq: i64, value: Option<&[u8]>) -> Outcome {
+        let digest = Md5::new_with_prefix(key).chain_update(value.unwrap_or_default()).finalize();
+        if self.seen.insert(digest.into()).is_some() {
+            return Outcome::Repeated;
         }
-        if let Some(has_won) = self.outcomes.get(key) {
-            return *has_won;
+        // A tombstone repeats the key of the record that it removes, so it came after that offset.
+        if value.is_none() {
+            self.next_offset = self.next_offset.max(seq.saturating_add(1)).saturating_add(1);
+            return Outcome::Won;
         }
 
         let has_won = seq >= self.next_offset;
         self.next_offset = self.next_offset.max(seq).saturating_add(1);
-        self.outcomes.insert(Bytes::copy_from_slice(key), has_won);
-        has_won
+        self.outcomes.entry(Bytes::copy_from_slice(key)).or_insert(has_won);
+        if has_won { Outcome::Won } else { Outcome::Lost }
     }
 
     pub fn has_won(&self, key: &[u8]) -> bool {

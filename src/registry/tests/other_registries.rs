@@ -50,6 +50,32 @@ fn a_copy_may_close_gaps_and_repeat_records() {
 }
 
 #[test]
+fn a_node_can_lose_against_itself_and_against_an_unknown_record() {
+    assert_eq!(read(&[of_redpanda(0, "a", 1), of_redpanda(0, "a", 2), of_redpanda(1, "b", 3)]), "a=1");
+
+    let unknown = (json!({ "keytype": "FUTURE", "seq": 0, "node": 1 }), Some(json!({})));
+    assert_eq!(read(&[unknown, of_redpanda(0, "a", 1)]), "");
+}
+
+#[test]
+fn a_repeated_record_undoes_nothing() {
+    let first = of_redpanda(0, "a", 1);
+    let tombstone = (first.0.clone(), None);
+
+    assert_eq!(read(&[first.clone(), tombstone.clone(), first.clone()]), "");
+    assert_eq!(read(&[first, tombstone.clone(), of_redpanda(2, "a", 2), tombstone]), "a=2");
+}
+
+#[test]
+fn a_late_loser_may_differ_only_in_its_references() {
+    let referring = |seq, subject, version: i32| {
+        let references = json!([{ "name": "N", "subject": "n", "version": version }]);
+        (of_redpanda(seq, subject, 1).0, Some(json!({ "id": 1, "schema": "N", "references": references })))
+    };
+    assert_eq!(read(&[referring(1, "a", 1), referring(3, "b", 2)]), "b=1");
+}
+
+#[test]
 fn only_a_schema_that_karapace_has_sorted_is_found_in_any_order() {
     let sorted = json!(r#"{"maximum":1.5,"type":"number"}"#);
     let sent = json!({ "schema": r#"{"type":"number","maximum":1.50}"#, "schemaType": "JSON" });
