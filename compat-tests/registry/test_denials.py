@@ -116,3 +116,24 @@ def test_a_consumer_reads_the_references_of_its_schemas(broker: Closed) -> None:
 
     broker.acl("deny", "All", "pay")
     assert ann.error("GET", "/subjects/pay-value/versions/1") == ann.error("GET", f"/schemas/ids/{staff}?format=resolved") == FORBIDDEN
+
+
+def test_a_reference_opens_no_foreign_schema(broker: Closed) -> None:
+    ann = broker.ann
+    to_pay = {"name": "Pay", "subject": "pay-value", "version": 1}
+    to_job = {"name": "Job", "subject": "Job", "version": 1}
+    broker.registry.register("Job", record("Job", pay="Pay"), references=[to_pay])
+    broker.lock_store()
+    broker.acl("allow", "All", "staff")
+
+    ann.ok("PUT", "/config/staff-key", {"alias": "pay-value"})
+    assert ann.error("GET", "/subjects/staff-key/versions/1") == FORBIDDEN
+    assert ann.refuses("staff-value", '"Pay"', references=[to_pay | {"subject": "staff-key"}]) == 42201
+    for reference in (to_pay, to_job, to_pay | {"version": -1}, to_pay | {"version": 2}, to_pay | {"subject": ":.:pay-value"}):
+        for path in ("/subjects/staff-value/versions", "/subjects/:.own:staff-value/versions", "/subjects/staff-value", "/compatibility/subjects/staff-value/versions"):
+            assert ann.error("POST", path, {"schema": '"Pay"', "references": [reference]}) == FORBIDDEN
+
+    broker.registry.register("staff-value", record("Staff", job="Job"), references=[to_job])
+    assert ann.get("/schemas/ids/1")["schema"] == PAY
+    broker.acl("deny", "Read", "Job")
+    assert ann.error("GET", "/schemas/ids/1") == ann.error("GET", "/schemas/ids/2") == FORBIDDEN

@@ -25,8 +25,13 @@ impl State {
     }
 
     /// The versions that refer to this one, directly or not. Soft-deleted ones count, since records still have their ids.
-    pub fn dependents<'a>(&'a self, version: &'a Version) -> impl Iterator<Item = &'a Version> {
-        reachable(version, move |to| self.all_referrers(to))
+    /// The search stops before a version that is not `passable`.
+    pub fn dependents<'a>(
+        &'a self,
+        version: &'a Version,
+        passable: impl Fn(&Version) -> bool + Copy,
+    ) -> impl Iterator<Item = &'a Version> {
+        reachable(version, move |to| self.all_referrers(to).filter(move |from| passable(from)))
     }
 
     /// The versions that this one refers to, directly or not.

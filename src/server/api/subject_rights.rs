@@ -18,9 +18,12 @@ const STORE: Resource<'static> = Resource::Topic(SCHEMAS_TOPIC);
 
 /// The format version of the first release with a registry.
 const REGISTRY_SINCE: u8 = 6;
+/// Before it, each reference needed an ACL of its own. An upgrade opens nothing until it is finalised.
+const OPEN_REFERENCES_SINCE: u8 = 7;
 
 /// The rights of one request's caller. Only [`Self::check`] writes to the audit log.
 pub struct SubjectRights<'a> {
+    broker: &'a Broker,
     access: Access<'a>,
     /// See [`waits_for_finalising`].
     needs_store: bool,
@@ -30,7 +33,7 @@ impl<'a> SubjectRights<'a> {
     pub fn of(broker: &'a Broker, context: &'a RequestContext) -> Self {
         let access = Access::of(broker, context);
         let needs_store = !access.is_unlimited() && waits_for_finalising(&broker.cluster.image());
-        Self { access, needs_store }
+        Self { broker, access, needs_store }
     }
 
     pub fn may_read(&self, subject: &str) -> bool {
@@ -64,7 +67,10 @@ impl<'a> SubjectRights<'a> {
 
     /// Whether the caller may read a schema that cannot be used without this version.
     pub fn may_read_as_reference(&self, state: &State, version: &Version) -> bool {
-        !self.is_denied(&version.subject) && state.dependents(version).any(|from| self.may_read(&from.subject))
+        let is_open = |version: &Version| !self.is_denied(&version.subject);
+        self.broker.cluster.image().format_version() >= OPEN_REFERENCES_SINCE
+            && is_open(version)
+            && state.dependents(version, is_open).any(|from| self.may_read(&from.subject))
     }
 
     /// Whether an answer about this version could show a schema that an ACL denies to the caller.
