@@ -246,8 +246,16 @@ def test_a_schema_decodes_and_encodes(api: Api, name: str, kind: str, schema: st
 
 def test_the_caller_chooses_the_case_and_learns_how_the_line_was_read(api: Api, shop: str) -> None:
     assert [len(api.search(shop, line, case=case)) for line, case in [("JÜRGEN", "ignore"), ("jürgen", "exact")]] == [1, 0]
-    understood = api.get("topics/shop/records", q=f"a OR .b == C from:{NOON_MS}")["understood"]
+    understood = api.get("topics/shop/records", q=f"a OR .b == C from:{NOON_MS}", case="smart")["understood"]
     assert understood == {"terms": ['contains "a" in any case or field .b = "C"'], "from_ms": NOON_MS, "to_ms": None}
+
+
+def test_case_is_ignored_only_if_nothing_matches_exactly(api: Api, name: str) -> None:
+    api.create(name)
+    api.produce(name, [{"value": value} for value in ("FAILED", "failed", "PAID", "Paid")])
+    wanted = {"failed": ["failed"], "-failed": ["FAILED", "PAID", "Paid"], "paid": ["PAID", "Paid"], "open": []}
+    assert {line: values(api.search(name, line, limit=1)) for line in wanted} == wanted
+    assert api.get(f"topics/{name}/records", q="paid")["understood"]["terms"] == ['contains "paid" in any case']
 
 
 @pytest.mark.parametrize("later_bytes", [1, 10_000_000])

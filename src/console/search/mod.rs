@@ -7,6 +7,7 @@ pub mod count;
 pub(super) mod cursor;
 mod decode;
 pub mod download;
+mod fallback;
 mod fields;
 pub(super) mod letters;
 mod needle;
@@ -37,6 +38,7 @@ use crate::security::acl::Operation;
 use crate::types::BrokerId;
 use cursor::{Lane, Order, UNKNOWN, UNREAD};
 use decode::Shown;
+use fallback::slice;
 use query::{Query, Understood};
 use read::MAX_RECORD_BYTES;
 use scan::Scanned;
@@ -65,7 +67,9 @@ pub struct Search {
     key_format: Format,
     value_format: Format,
     max_bytes: Option<usize>,
-    case: Case,
+    case: Option<Case>,
+    #[serde(skip)]
+    tries_other_case: bool,
     readable: bool,
     times_in_order: bool,
     /// Fields, with commas between them.
@@ -94,7 +98,8 @@ impl Search {
             limit: self.limit.unwrap_or(DEFAULT_RECORDS).clamp(1, MAX_RECORDS),
             style,
             lanes: Vec::new(),
-            case: self.case,
+            case: self.case.unwrap_or_default(),
+            tries_other_case: self.tries_other_case,
             times_in_order: self.times_in_order,
             columns: columns.map(str::to_owned).collect(),
         })
@@ -118,6 +123,8 @@ pub struct Slice {
     reached_ms: Option<i64>,
     unavailable: Vec<Unavailable>,
     understood: Understood,
+    #[serde(skip)]
+    has_other_case: bool,
 }
 
 async fn reader_turn(visit: &Visit) -> Option<OwnedSemaphorePermit> {
@@ -167,9 +174,10 @@ fn first_lanes(topic: &Topic, query: &Query, after: &BTreeMap<i64, i64>) -> Vec<
     partitions.into_iter().map(lane).collect()
 }
 
-async fn slice(visit: &Visit, name: &str, search: &Search, style: Style) -> Result<Slice, Fault> {
+async fn slice_in_case(visit: &Visit, name: &str, search: &Search, style: Style) -> Result<Slice, Fault> {
     let (topic, now_ms) = (visit.topic(Operation::Read, name)?, visit.broker().clock.wall_ms());
-    let query = Query::parse(&search.q, now_ms, search.case).map_err(|why| FaultKind::Invalid.because(why))?;
+    let query = Query::parse(&search.q, now_ms, search.case.unwrap_or_default())
+        .map_err(|why| FaultKind::Invalid.because(why))?;
     let after = search.after.as_deref().map(|text| decoded::<2>(&topic, text)).transpose()?.unwrap_or_default();
     let after: BTreeMap<i64, i64> = after.1.into_iter().map(|[partition, end]| (partition, end)).collect();
     let (now_ms, lanes) = match &search.cursor {
@@ -179,6 +187,7 @@ async fn slice(visit: &Visit, name: &str, search: &Search, style: Style) -> Resu
     let scan = search.scan(name, now_ms, style)?;
     let Scan { order, limit, .. } = scan;
     let mut parts = scan_at_leaders(visit, &topic, &scan, &query, &lanes).await?;
+    let has_other_case = parts.iter().any(|part| part.has_other_case);
 
     let mut records = merge(&mut parts, order, limit);
     records.iter_mut().for_each(|record| record.merged_at_ms = None);
@@ -217,6 +226,7 @@ async fn slice(visit: &Visit, name: &str, search: &Search, style: Style) -> Resu
         remaining: unsearched.map(|lane| lane.remaining()).fold(0, i64::saturating_add),
         scanned_bytes,
         understood: query.understood(),
+        has_other_case,
         reached_ms: next_rank.filter(|rank| *rank < UNREAD - 1).map(|rank| order.timestamp_ms(rank)),
         unavailable: failed.into_iter().chain(skipped).map(|(partition, why)| Unavailable { partition, why }).collect(),
     })

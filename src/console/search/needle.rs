@@ -10,8 +10,8 @@ use std::fmt;
 #[serde(rename_all = "snake_case")]
 pub enum Case {
     /// Only if the text has a capital letter.
-    #[default]
     Smart,
+    #[default]
     Exact,
     Ignore,
 }

@@ -50,7 +50,7 @@ struct Comparison {
 }
 
 /// How the line was read. The times are numbers, so that the page can show them in its own zone.
-#[derive(Serialize)]
+#[derive(PartialEq, Serialize)]
 pub struct Understood {
     terms: Vec<String>,
     from_ms: Option<i64>,

@@ -53,6 +53,9 @@ pub struct Scan {
     pub(super) lanes: Vec<Lane>,
     #[serde(default)]
     pub(super) case: Case,
+    /// Asks for [`Scanned::has_other_case`].
+    #[serde(default)]
+    pub(super) tries_other_case: bool,
     #[serde(default)]
     pub(super) times_in_order: bool,
     #[serde(default)]
@@ -72,6 +75,9 @@ pub struct Scanned {
     /// False from Ottla 0.2.
     #[serde(default)]
     pub(super) knows_new_syntax: bool,
+    /// Whether [`Case::Smart`] would have found a record.
+    #[serde(default)]
+    pub(super) has_other_case: bool,
 }
 
 impl Task for Scan {
@@ -107,7 +113,10 @@ impl Task for Scan {
         let slice = move || {
             let (_turn, decoder) = (turn, Decoder::new(&visit, &self.topic, self.style));
             let max_hits = self.limit.min(MAX_HITS / readers.len()).max(1);
-            Slice { visit, scan: self, query, decoder, max_hits, patience: Patience::from_now(), scanned }.run(readers)
+            let other_case = self.tries_other_case.then(|| Query::parse(&self.line, self.now_ms, Case::Smart));
+            let other_case = other_case.and_then(Result::ok).filter(|other| other.understood() != query.understood());
+            Slice { visit, scan: self, query, other_case, decoder, max_hits, patience: Patience::from_now(), scanned }
+                .run(readers)
         };
         Ok(spawn_blocking(slice).await?)
     }
@@ -241,6 +250,8 @@ struct Slice {
     visit: Visit,
     scan: Scan,
     query: Query,
+    /// Until it has found a record.
+    other_case: Option<Query>,
     decoder: Decoder,
     /// For each partition.
     max_hits: usize,
@@ -330,6 +341,9 @@ impl Slice {
         chunk.walk(|_, record, transaction| {
             // The time of the last record alone may be odd.
             reached_ms = Some(order.first_ms(reached_ms.unwrap_or(record.timestamp_ms), record.timestamp_ms));
+            if self.other_case.take_if(|other| other.matches(record, transaction, &mut self.decoder)).is_some() {
+                self.scanned.has_other_case = true;
+            }
             let has_room = order == Order::Newest || hits.len() < most;
             if has_room && self.query.matches(record, transaction, &mut self.decoder) {
                 let hit =
