@@ -1,7 +1,7 @@
 //! Decodes and encodes with the registry's schemas. A schema that the user may not read looks like a missing one, or a
 //! record with its id would show its fields.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use uuid::Uuid;
@@ -13,6 +13,8 @@ use crate::schema::{self, Format, Notation, Schema};
 
 /// Any bytes that begin with a zero look like an id.
 const MAX_REMEMBERED: usize = 256;
+/// A group's offset metadata must have room for them.
+const MAX_UNKNOWN_IDS: usize = 12;
 
 pub struct BySchema {
     pub format: &'static str,
@@ -48,11 +50,28 @@ pub struct Schemas {
     known: HashMap<SchemaId, Result<(i32, Arc<Schema>), String>>,
     /// The registry's leader is asked once at most.
     caught_up: Option<Result<(), String>>,
+    /// Only for a search that must find the same records when it is repeated.
+    pub gaps: Option<Gaps>,
+}
+
+/// The schemas that a search had to do without.
+#[derive(Default)]
+pub struct Gaps {
+    /// No schema ever had these. For this search they stay unknown, also after an import.
+    pub unknown_ids: BTreeSet<i32>,
+    /// Why a record stayed undecoded that another user or an earlier search may have decoded.
+    pub obstacle: Option<String>,
 }
 
 impl Schemas {
     pub fn new(visit: &Visit, topic: &str) -> Self {
-        Self { visit: visit.clone(), subject: format!("{topic}-value"), known: HashMap::new(), caught_up: None }
+        Self {
+            visit: visit.clone(),
+            subject: format!("{topic}-value"),
+            known: HashMap::new(),
+            caught_up: None,
+            gaps: None,
+        }
     }
 
     /// If a `header` names the schema, it has what otherwise stands before the payload.
@@ -60,7 +79,7 @@ impl Schemas {
         let joined = header.map(|header| [header, bytes].concat());
         let framed = joined.as_deref().unwrap_or(bytes);
         let (id, payload) = unframe(framed)?;
-        let (id, schema) = self.get(id)?;
+        let (id, schema) = self.get(id).inspect_err(|why| self.note_gap(id, framed, why))?;
         let format = match schema.format() {
             Format::Avro => "avro",
             Format::Json => "json_schema",
@@ -105,6 +124,25 @@ impl Schemas {
         self.caught_up.as_ref()?.as_ref().err()
     }
 
+    /// Whether no schema has or had this id.
+    pub fn is_unused(&self, id: i32) -> bool {
+        let registry = &self.visit.broker().schemas;
+        registry.find(SchemaId::Number(id), &self.subject).is_none() && !registry.was_given(id)
+    }
+
+    fn note_gap(&mut self, id: SchemaId, framed: &[u8], why: &str) {
+        let Some(mut gaps) = self.gaps.take() else { return };
+        let has_room = gaps.unknown_ids.len() < MAX_UNKNOWN_IDS;
+        match id {
+            SchemaId::Number(id) if gaps.unknown_ids.contains(&id) => {}
+            SchemaId::Number(id) if has_room && self.is_unused(id) => _ = gaps.unknown_ids.insert(id),
+            // Large Longs begin like ever new ids.
+            SchemaId::Number(id) if framed.len() == size_of::<i64>() && self.is_unused(id) => {}
+            _ => gaps.obstacle = Some(why.to_owned()),
+        }
+        self.gaps = Some(gaps);
+    }
+
     /// The beginning of `bytes` if it names schema `id`, and the Protobuf message that follows it.
     fn frame_of<'a>(&mut self, id: i32, bytes: &'a [u8]) -> Option<(&'a [u8], Option<String>)> {
         let (named, payload) = unframe(bytes).ok()?;
@@ -113,6 +151,11 @@ impl Schemas {
     }
 
     fn get(&mut self, id: SchemaId) -> Result<(i32, Arc<Schema>), String> {
+        if let (SchemaId::Number(id), Some(gaps)) = (id, &self.gaps)
+            && gaps.unknown_ids.contains(&id)
+        {
+            return Err(format!("the registry had no schema {id}"));
+        }
         if let Some(known) = self.known.get(&id) {
             return known.clone();
         }

@@ -142,3 +142,11 @@ def test_connectors_and_the_group_of_dead_letters_need_rights(ann: Api) -> None:
     assert {ann.ask("POST", path, body, dry_run="true")[0] for path, body in changes} == {403}
     assert {ann.ask("GET", path)[0] for path in ("connectors", "connectors/a", "connector-plugins", "topics/hidden/count")} == {403}
     assert {ann.ask("DELETE", path)[0] for path in ("connectors/a", "groups/mine/offsets/mine")} == {403}
+
+
+def test_no_dead_letter_goes_back_by_a_search_that_the_user_cannot_decode(admin: Api, ann: Api) -> None:
+    admin.create("dead")
+    schema_id = admin.register("private", '{"type": "record", "name": "Private", "fields": [{"name": "n", "type": "int"}]}')
+    admin.produce("dead", [{"value": schema_id.to_bytes(5, "big") + b"\2", "headers": {"__connect.errors.topic": "mine"}}])
+    admin.ok("POST", "acls", {"acls": [acl("ann", "read", "topic", "dead"), acl("ann", "read", "group", "ottla-send-back-dead")]})
+    wait("it is refused", lambda: "that you may read" in str(ann.ask("POST", "topics/dead/send-back", {"q": ".n=1"})))

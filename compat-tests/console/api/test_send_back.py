@@ -84,6 +84,31 @@ def test_a_round_that_was_half_written_is_completed(api: Api, name: str) -> None
     assert [keys(api, name, index) for index in (0, 1)] == [[0, 2], [1]]
 
 
+def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> None:
+    def schema(record: str) -> str:
+        return json.dumps({"type": "record", "name": record, "fields": [{"name": "state", "type": "string"}]})
+
+    def import_as(record: str, schema_id: int) -> None:
+        assert api.send("PUT", f"/mode/{name}-{record}", {"mode": "IMPORT"})[0].status == 200
+        assert api.send("POST", f"/subjects/{name}-{record}/versions", {"schema": schema(record), "id": schema_id})[0].status == 200
+
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    early = api.register(f"{name}-Early", schema("Early"))
+    late = early + 1
+    api.produce(dead, (one | {"value": schema_id.to_bytes(5, "big") + b"\x08open"} for one, schema_id in zip(letters(name, [0, 1]), (early, late), strict=True)))
+    assert drain(api, dead, q=".state=open") == 1
+
+    for query in ("", "?permanent=true"):
+        api.send("DELETE", f"/subjects/{name}-Early{query}")
+    status, answer = api.ask("POST", f"topics/{dead}/send-back", {})
+    assert status == 409 and f"no schema {early}" in answer["message"]
+
+    import_as("Early", early)
+    import_as("Late", late)
+    assert [drain(api, dead, q=".state=open"), drain(api, dead), keys(api, name)] == [1, 0, [0, 1]]
+
+
 def test_a_killed_broker_sends_no_letter_twice(tmp_path: pathlib.Path) -> None:
     with broker(tmp_path) as api, concurrent.futures.ThreadPoolExecutor() as threads:
         api.create("jobs", 2)

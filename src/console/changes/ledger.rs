@@ -12,7 +12,7 @@ use crate::search::letters::Selection;
 use crate::{Fault, FaultKind, Visit};
 
 /// Leaves room for a [`Pending`] round in the default `offset.metadata.max.bytes`, so that all can still be sent.
-const MAX_SELECTIONS_BYTES: usize = 3500;
+const MAX_SELECTIONS_BYTES: usize = 3300;
 /// With the usual week, dead letters that are kept longer would be sent again.
 const RETENTION_MS: i64 = 100 * 365 * 86_400_000;
 /// The last version of OffsetCommit in which a client chooses the retention (KIP-211).
@@ -84,7 +84,8 @@ impl Ledger {
 
     pub fn note_sent(&mut self, mut new: Selection) {
         self.sent.retain(|old| {
-            let joins = can_join(old, &new);
+            // After an import, the same search finds other letters.
+            let joins = can_join(old, &new) && old.unknown_ids.is_subset(&new.unknown_ids);
             if joins {
                 new.offsets = old.offsets.start.min(new.offsets.start)..old.offsets.end.max(new.offsets.end);
             }

@@ -6,7 +6,7 @@ pub mod configs;
 pub mod connectors;
 pub(super) mod dead_letters;
 pub mod groups;
-mod ledger;
+pub(super) mod ledger;
 pub mod produce;
 pub mod send_back;
 pub mod topics;

@@ -10,7 +10,7 @@
 use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -213,6 +213,7 @@ impl Task for Drain {
             task: &self,
             until: None,
             producer: None,
+            unknown_ids: BTreeSet::new(),
             drained: Drained::default(),
         };
 
@@ -236,6 +237,8 @@ struct Sender<'a> {
     until: Option<Instant>,
     /// The id and the epoch of the last round.
     producer: Option<(i64, i16)>,
+    /// Of the search in the present partition.
+    unknown_ids: BTreeSet<i32>,
     drained: Drained,
 }
 
@@ -249,11 +252,12 @@ impl Sender<'_> {
     }
 
     fn selection(&self, offsets: Range<i64>) -> Selection {
-        Selection { offsets, filter: self.task.filter.clone(), only: None }
+        Selection { offsets, filter: self.task.filter.clone(), only: None, unknown_ids: self.unknown_ids.clone() }
     }
 
     /// Returns the offset that it has reached.
     async fn drain(&mut self, partition: i32, span: Range<i64>) -> Result<i64, Fault> {
+        self.unknown_ids.clear();
         let mut ledger = match self.task.needs_no_ledger(self.visit) {
             true => Ledger::default(),
             false => patiently(|| Ledger::load(self.visit, &self.task.topic, partition)).await?,
@@ -272,6 +276,7 @@ impl Sender<'_> {
         let mut has_sent = false;
         while offset < span.end && !self.is_late() {
             let found = self.find(partition, &ledger, self.selection(offset..span.end)).await?;
+            self.unknown_ids = found.unknown_ids;
             let mut rest = found.letters.as_slice();
             while !self.is_late()
                 && let Some(round) = next_round(&mut rest)

@@ -1,6 +1,7 @@
 //! Finds the next dead letters of a partition that match a search, and that no earlier search has sent back.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use tokio::task::spawn_blocking;
@@ -11,9 +12,11 @@ use super::pace::SMALL_READ_BYTES;
 use super::query::Query;
 use super::read::{Chunk, Patience, RawRecord, charge, failed, led};
 use crate::changes::dead_letters;
+use crate::changes::ledger::group_of;
 use crate::client::producer::partitioner;
 use crate::nodes::Task;
 use crate::protocol::records::Record;
+use crate::schemas::Gaps;
 use crate::security::acl::Operation;
 use crate::{Fault, FaultKind, Visit};
 
@@ -59,6 +62,9 @@ pub struct Selection {
     pub filter: Option<Filter>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub only: Option<FirstPartitions>,
+    /// See [`Gaps::unknown_ids`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unknown_ids: BTreeSet<i32>,
 }
 
 /// The letters for the partitions before the one that has refused its batch.
@@ -75,12 +81,14 @@ struct Matcher {
 }
 
 impl Matcher {
-    fn new(visit: &Visit, topic: &str, Selection { offsets, filter, only }: Selection) -> Result<Self, Fault> {
+    fn new(visit: &Visit, topic: &str, selection: Selection) -> Result<Self, Fault> {
+        let Selection { offsets, filter, only, unknown_ids } = selection;
         let Some(Filter { q, now_ms, case, key, value, readable }) = filter else {
             return Ok(Self { offsets, only, filter: None });
         };
         let query = Query::parse(&q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
-        let decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
+        let mut decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
+        decoder.schemas.gaps = Some(Gaps { unknown_ids, obstacle: None });
         Ok(Self { offsets, only, filter: Some((query, decoder)) })
     }
 
@@ -93,8 +101,25 @@ impl Matcher {
         self.only.is_none_or(|only| letter.partition_among(only.partition_count) < only.below)
     }
 
-    fn outage(&self) -> Option<&String> {
-        self.filter.as_ref()?.1.outage()
+    /// Takes over those ids of an earlier slice that are still unknown, so that the two can be noted as one.
+    fn inherit(&mut self, mut ids: BTreeSet<i32>) {
+        let Some((_, decoder)) = &mut self.filter else { return };
+        ids.retain(|id| decoder.schemas.is_unused(*id));
+        decoder.schemas.gaps.get_or_insert_default().unknown_ids.extend(ids);
+    }
+
+    /// Returns the unknown ids. It fails if a record could not be judged, which would be skipped or sent twice.
+    fn finish(self, search: &str, way_out: &str) -> Result<BTreeSet<i32>, Fault> {
+        let Some((_, decoder)) = self.filter else { return Ok(BTreeSet::new()) };
+        if let Some(why) = decoder.outage() {
+            return Err(failed(why));
+        }
+
+        let Gaps { unknown_ids, obstacle } = decoder.schemas.gaps.unwrap_or_default();
+        let Some(why) = obstacle else { return Ok(unknown_ids) };
+        Err(FaultKind::Conflict.because(format!(
+            "cannot tell which dead letters {search}: {why}. Get the right to read that schema, import it, or {way_out}"
+        )))
     }
 }
 
@@ -135,6 +160,8 @@ pub struct Found {
     pub left_out: Vec<i64>,
     /// Where to go on.
     pub end_offset: i64,
+    /// Of the wanted selection, with those that this read has met.
+    pub unknown_ids: BTreeSet<i32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -172,7 +199,9 @@ impl FindLetters {
         charge(visit, chunk.records.bytes);
 
         let matcher = |selection| Matcher::new(visit, &self.topic, selection);
+        let earlier = self.sent.iter().rfind(|one| one.filter == self.wanted.filter);
         let mut wanted = matcher(self.wanted)?;
+        wanted.inherit(earlier.map(|one| one.unknown_ids.clone()).unwrap_or_default());
         let mut sent = self.sent.into_iter().map(matcher).collect::<Result<Vec<_>, _>>()?;
         let mut found = Found { end_offset: chunk.offsets.end, ..Found::default() };
         let mut bytes = 0;
@@ -200,11 +229,14 @@ impl FindLetters {
             }
         })?;
 
-        // A record that could not be judged now would later count as sent.
-        match sent.iter().chain([&wanted]).find_map(Matcher::outage) {
-            Some(why) => Err(failed(why)),
-            None if is_undecided => Err(failed("a transaction with dead letters is still open: try again")),
-            None => Ok(found),
+        found.unknown_ids = wanted.finish("match", "choose text as the format of keys and values")?;
+        let reset = format!("reset group {}, which forgets what was sent", group_of(&self.topic));
+        for one in sent {
+            one.finish("an earlier search has sent", &reset)?;
         }
+        if is_undecided {
+            return Err(failed("a transaction with dead letters is still open: try again"));
+        }
+        Ok(found)
     }
 }
