@@ -52,6 +52,7 @@ async fn run_named(visit: Visit, name: &str, task: &RawValue) -> serde_json::Res
     tasks!(changes::produce::Append, changes::topics::DeleteRecords);
     tasks!(changes::groups::SetOffsets, changes::groups::DeleteGroup, changes::groups::DeleteOffsets);
     tasks!(search::count::CountRecords, search::letters::FindLetters, changes::send_back::Drain);
+    tasks!(search::written::FindBatch);
     serde_json::to_vec(&Err::<(), _>(too_old(visit.broker().id)))
 }
 

@@ -70,7 +70,8 @@ def test_a_refused_letter_stops_it_until_that_is_repaired(api: Api, name: str) -
     assert (drain(api, dead), [keys(api, name, index) for index in range(3)]) == (1, [[0, 3], [1, 4], [2, 5]])
 
 
-def test_a_round_that_was_half_written_is_completed(api: Api, name: str) -> None:
+def interrupt_a_round(api: Api, name: str) -> str:
+    """Returns the dead-letter topic."""
     api.create(name, 2)
     api.create(dead := f"{name}.dead")
     api.produce(dead, letters(name, [0, 2, 1], 2))
@@ -80,8 +81,23 @@ def test_a_round_that_was_half_written_is_completed(api: Api, name: str) -> None
     pending = {"letters": {"offsets": {"start": 0, "end": 3}}, "partition_count": 2, "producer_id": int(api.search(name)[0]["producer_id"]), "epoch": 0}
     with contextlib.closing(KafkaConsumer(bootstrap_servers=api.node.bootstrap, group_id=f"ottla-send-back-{dead}", enable_auto_commit=False)) as consumer:
         consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps({"sent": [], "pending": pending}), -1)})
-    drain(api, dead)
-    assert [keys(api, name, index) for index in (0, 1)] == [[0, 2], [1]]
+    return dead
+
+
+def test_a_round_that_was_half_written_is_completed_after_its_producer_has_expired(tmp_path: pathlib.Path) -> None:
+    with broker(tmp_path, {"producer.id.expiration.ms": 1, "producer.id.expiration.check.interval.ms": 50}) as api:
+        dead = interrupt_a_round(api, "jobs")
+        describe = ("transactions", "describe-producers", "--topic", "jobs", "--partition", 0)
+        wait("the producer has expired", lambda: len(tool(*describe, node=api.node).strip().splitlines()) == 1)
+        assert drain(api, dead) == 1
+        assert [keys(api, "jobs", index) for index in (0, 1)] == [[0, 2], [1]]
+
+
+def test_an_old_round_that_its_topic_cannot_show_is_not_repeated_silently(api: Api, name: str) -> None:
+    dead = interrupt_a_round(api, name)
+    api.ok("POST", f"topics/{name}/configs", {"configs": {"cleanup.policy": "compact"}})
+    wait("it warns", lambda: "may arrive twice" in str(api.ask("POST", f"topics/{dead}/send-back", {})))
+    assert drain(api, dead) == 1
 
 
 def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> None:

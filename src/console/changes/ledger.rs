@@ -9,6 +9,7 @@ use crate::client::admin::text;
 use crate::client::offsets::{self, NEWEST_BY_NAME, Position};
 use crate::fault::{check, only};
 use crate::search::letters::Selection;
+use crate::search::written::Searched;
 use crate::{Fault, FaultKind, Visit};
 
 /// Leaves room for a [`Pending`] round in the default `offset.metadata.max.bytes`, so that all can still be sent.
@@ -23,7 +24,7 @@ pub fn group_of(topic: &str) -> String {
 }
 
 /// A round that may or may not be written: one batch for each partition of a topic, with the sequence 0. With the same
-/// producer id and epoch, a leader takes its batch only once.
+/// producer id and epoch, a leader takes its batch only once, until `producer.id.expiration.ms` has passed.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Pending {
     pub letters: Selection,
@@ -31,6 +32,20 @@ pub struct Pending {
     pub partition_count: i32,
     pub producer_id: i64,
     pub epoch: i16,
+    #[serde(default)]
+    pub began_ms: i64,
+    #[serde(default)]
+    pub check: Check,
+}
+
+/// What the logs have shown of a [`Pending`] round. Its batches are written in the order of their partitions.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub struct Check {
+    /// Those before it have their batch.
+    pub partition: i32,
+    pub searched: Option<Searched>,
+    /// The user was told that the logs cannot show it.
+    pub has_warned: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -4,8 +4,8 @@
 //! note a round as pending -> write it as an idempotent producer -> note it as sent, with the next pending one
 //! ```
 //!
-//! Whoever finds a pending round in the [`Ledger`] writes it again first. All slices run on the coordinator of the
-//! ledger's group, one at a time, so two people can press the button at once.
+//! Whoever finds a pending round in the [`Ledger`] first writes what the logs lack of it. All slices run on the
+//! coordinator of the ledger's group, one at a time, so two people can press the button at once.
 
 use kafka_protocol::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 use super::command::Command;
-use super::ledger::{Ledger, Pending, group_of};
+use super::ledger::{Check, Ledger, Pending, group_of};
 use super::produce::{Append, BATCH_BYTES};
 use super::{Change, Outcome, Plan};
 use crate::api::request::access::Resource;
@@ -28,6 +28,7 @@ use crate::nodes::Task;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::search::count::Spans;
 use crate::search::letters::{Filter, FindLetters, FirstPartitions, Found, Letter, Scope, Selection};
+use crate::search::written::{FindBatch, Presence};
 use crate::search::{self, Blob, cursor};
 use crate::security::acl::Operation;
 use crate::topics::{self, Logs};
@@ -264,6 +265,9 @@ impl Sender<'_> {
         };
         if !self.task.is_dry_run {
             self.repeat_pending(partition, &mut ledger).await?;
+            if ledger.pending.is_some() {
+                return Ok(span.start);
+            }
         }
         if !ledger.has_room_for(&self.selection(span.clone())) {
             let group = group_of(&self.task.topic);
@@ -307,8 +311,9 @@ impl Sender<'_> {
         self.visit.ask(topics::leader(&self.source, partition)?, task).await
     }
 
+    /// The round stays pending if the slice ends before the logs are checked.
     async fn repeat_pending(&mut self, partition: i32, ledger: &mut Ledger) -> Result<(), Fault> {
-        let Some(pending) = ledger.pending.clone() else { return Ok(()) };
+        let Some(mut pending) = ledger.pending.clone() else { return Ok(()) };
         let mut letters = Vec::new();
         let mut unread = pending.letters.clone();
         while !unread.offsets.is_empty() {
@@ -317,10 +322,57 @@ impl Sender<'_> {
             letters.extend(found.letters);
         }
 
+        let checked = self.drop_written(&mut pending, &mut letters).await;
+        if !matches!(checked, Ok(true)) {
+            ledger.pending = Some(pending);
+            ledger.save(self.visit, &self.task.topic, partition).await?;
+            return checked.map(drop);
+        }
+
         self.write(partition, ledger, &pending, &letters).await?;
         self.drained.progress.sent += letters.len();
         ledger.note_sent(pending.letters);
         ledger.save(self.visit, &self.task.topic, partition).await
+    }
+
+    /// Removes the letters whose batch is in its log. Returns whether it has finished.
+    async fn drop_written(&mut self, pending: &mut Pending, letters: &mut Vec<Letter>) -> Result<bool, Fault> {
+        let Pending { partition_count, producer_id, epoch, began_ms, .. } = *pending;
+        let check = &mut pending.check;
+        // The write says what is wrong with the topic.
+        let Some(Ok(target)) = letters.first().map(|first| self.target(first)) else { return Ok(true) };
+        let age_ms = self.visit.broker().clock.wall_ms().saturating_sub(began_ms);
+        let may_be_forgotten = age_ms >= i64::from(self.visit.broker().config().producer_id_expiration_ms) / 2;
+
+        while !self.is_late() {
+            letters.retain(|letter| letter.partition_among(partition_count) >= check.partition);
+            let next = letters.iter().map(|letter| letter.partition_among(partition_count)).min();
+            let Some(partition) = next else { return Ok(true) };
+
+            let topic = Arc::clone(&target.name);
+            let task = FindBatch { topic, partition, producer_id, epoch, began_ms, searched: check.searched };
+            let presence = match self.visit.ask(topics::leader(&target, partition)?, task).await {
+                Err(fault) if fault.kind == FaultKind::TooOld => Presence::Missing { has_gaps: true },
+                answer => answer?,
+            };
+            match presence {
+                Presence::Written => *check = Check { partition: partition + 1, searched: None, ..*check },
+                Presence::Undecided(searched) => check.searched = Some(searched),
+                Presence::Missing { has_gaps: true } if may_be_forgotten && !check.has_warned => {
+                    check.has_warned = true;
+                    return Err(FaultKind::Conflict.because(format!(
+                        "sending was interrupted, and topic {} no longer shows whether {} from offset {} arrived. \
+                         Send again if they may arrive twice",
+                        target.name,
+                        counted(letters.len(), "dead letter"),
+                        pending.letters.offsets.start
+                    )));
+                }
+                Presence::Missing { .. } => return Ok(true),
+            }
+            self.note_progress();
+        }
+        Ok(false)
     }
 
     /// `letters` are all the unsent hits from the first of them to `end_offset`.
@@ -348,7 +400,14 @@ impl Sender<'_> {
         self.producer = Some((producer_id, epoch));
 
         let selection = self.selection(first.offset..end_offset);
-        let pending = Pending { letters: selection, partition_count: target.partition_count(), producer_id, epoch };
+        let pending = Pending {
+            letters: selection,
+            partition_count: target.partition_count(),
+            producer_id,
+            epoch,
+            began_ms: self.visit.broker().clock.wall_ms(),
+            check: Check::default(),
+        };
         ledger.pending = Some(pending.clone());
         ledger.save(self.visit, &self.task.topic, partition).await?;
         self.write(partition, ledger, &pending, letters).await

@@ -16,6 +16,7 @@ mod query;
 mod read;
 mod scan;
 mod words;
+pub(super) mod written;
 
 pub use decode::Part;
 pub(super) use decode::{Data, Decoder, Format, Style, Transaction};
