@@ -17,8 +17,11 @@ SECRETS = {
     "uri": "mongodb://ann:hush4@db",
     "producer.override.sasl.jaas.config": 'Module required password="hush5";',
     "value.converter.basic.auth.user.info": "ann:hush6",
+    "transforms.mask.seed": "hush7",
+    "key.converter.undeclared": "hush8",
+    "extra": "Authorization: Bearer hush9abc",
 }
-PLAIN = {"connector.class": "a.Sink", "name": "db", "key.converter": "a.Converter"}
+PLAIN = {"connector.class": "a.Sink", "name": "db", "key.converter": "a.Converter", "transforms.mask.type": "a.Mask", "transforms.mask.field": "card"}
 INFO = {"config": PLAIN | SECRETS, "type": "sink"}
 TRACE = f"Failed with {SECRETS}\nCaused by: hush3 and hush4 are wrong"
 STATUS = {"connector": {"state": "RUNNING"}, "tasks": [{"id": 0, "state": "FAILED", "trace": TRACE}]}
@@ -26,6 +29,7 @@ ANSWERS = {
     "/connectors?expand=info&expand=status": {"db": {"info": INFO, "status": STATUS}},
     "/connectors/db": INFO,
     "/connectors/db/status": STATUS,
+    "/connector-plugins/a.Mask/config": [{"name": "seed", "type": "PASSWORD"}],
     "/connector-plugins/a.Sink/config": [{"name": "pin", "type": "PASSWORD"}],
 }
 
@@ -73,6 +77,7 @@ def test_an_edit_keeps_the_secrets_and_shows_none(console: Api) -> None:
 
     refusal = console.ask("POST", "connectors/db/config", {"config": config})
     assert console.ask("POST", "connectors/db/config", {"config": config | {"connector.class": "a.Other"}})[0] == 400
+    assert "no longer be hidden" in str(console.ask("POST", "connectors/db/config", {"config": config | {"transforms.mask.type": "a.Sink"}}))
     assert Worker.saved == [PLAIN | SECRETS | {"tasks.max": "2"}]
     assert "hush" not in f"{preview}{refusal}{console.node.log}"
 

@@ -92,6 +92,12 @@ async fn complete(
 
     let old_secrets = Secrets::of(visit, old).await;
     let new_secrets = Secrets::of(visit, new).await;
+    if let Some(key) = kept.iter().find(|key| old_secrets.has(key) && !new_secrets.has(key)) {
+        return Err(
+            FaultKind::Invalid.because(format!("{key} would no longer be hidden: enter its value, or remove it"))
+        );
+    }
+
     let keys: BTreeSet<&String> = old.keys().chain(new.keys()).filter(|key| !kept.contains(*key)).collect();
     for key in keys {
         let is_secret = old_secrets.has(key) || new_secrets.has(key);

@@ -1,15 +1,19 @@
 //! Which values of a connector's configuration nobody sees. Kafka Connect itself returns them all.
 
+use futures_util::future::join_all;
+use percent_encoding::percent_decode_str;
+use regex::Regex;
 use serde::Deserialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use super::{CLASS, Config, rest};
 use crate::Visit;
 
 pub const HIDDEN: &str = "[hidden]";
 
-/// Many plugins declare their secrets as plain strings, and converters and clients are not declared at all.
+/// Many plugins declare their secrets as plain strings, and the settings of clients are not declared at all.
 const SECRET_WORDS: [&str; 17] = [
     "pass",
     "pwd",
@@ -29,11 +33,29 @@ const SECRET_WORDS: [&str; 17] = [
     "connectionstring",
     "webhook",
 ];
-const SECRET_ENDINGS: [&str; 6] = ["key", "keys", "auth", "headers", "salt", "sig"];
+const SECRET_ENDINGS: [&str; 9] = ["signature", "cookie", "jwt", "key", "keys", "auth", "headers", "salt", "sig"];
 /// What is shown if the worker cannot tell a plugin's secrets.
-const HARMLESS_KEYS: [&str; 5] = [CLASS, "name", "tasks.max", "topics", "topic"];
+const HARMLESS_KEYS: [&str; 6] = [CLASS, "type", "name", "tasks.max", "topics", "topic"];
 /// Shorter texts occur everywhere in a stack trace.
 const MIN_SCRUBBED_BYTES: usize = 3;
+
+/// The first group of each is a secret, whatever its key is.
+const SECRET_SHAPES: [&str; 9] = [
+    // `db://user:SECRET@host`, `https://SECRET@host`, `jdbc:oracle:thin:user/SECRET@host` and `user:SECRET@tcp(host)`.
+    r"://[^\s:/@]*:(\S+)@",
+    r"://([^\s:/@]+)@",
+    r#":[a-z0-9_]+/("[^"]+"|\S+)@"#,
+    r"(?:^|\s)[^\s:/]+:([^\s/]\S*)@",
+    r"(?:bearer|authorization[^a-z]+[a-z]+|^basic) +([a-z0-9._~+/=-]{6,})",
+    // YAML, HTTP headers, XML and command lines.
+    r"(?:password|secret|token|api[_-]?key)(?:: *|>)([^\s<,]+)",
+    r"--(?:password|secret|token) +(\S+)",
+    r"(?s)PRIVATE KEY-----(.+?)(?:-----END|$)",
+    r"(?:://hooks\.[a-z.]+|/webhook[a-z0-9]*)/([a-z0-9/@_-]+)",
+];
+
+static SHAPES: LazyLock<Vec<Regex>> =
+    LazyLock::new(|| SECRET_SHAPES.iter().flat_map(|shape| Regex::new(&format!("(?i){shape}"))).collect());
 
 #[derive(Deserialize)]
 struct Declared {
@@ -42,20 +64,49 @@ struct Declared {
     kind: String,
 }
 
+/// The connector, or one of its converters, transformations and predicates.
+struct Plugin {
+    /// What stands before its keys.
+    prefix: String,
+    /// `None` if the worker cannot tell.
+    declared: Option<Vec<Declared>>,
+}
+
+impl Plugin {
+    /// `None` if the key names no plugin that has settings.
+    async fn named_by(visit: &Visit, config: &Config, key: &str) -> Option<Self> {
+        let prefix = match key.split('.').collect::<Vec<_>>().as_slice() {
+            _ if key == CLASS => String::new(),
+            ["key" | "value" | "header", "converter"] => format!("{key}."),
+            [kind @ ("transforms" | "predicates"), alias, "type"] => format!("{kind}.{alias}."),
+            _ => return None,
+        };
+        config.keys().find(|other| *other != key && other.starts_with(&prefix))?;
+
+        let declared = match config.get(key).and_then(|class| rest::segment(class.as_ref()?.trim()).ok()) {
+            Some(class) => rest::get(visit, &format!("connector-plugins/{class}/config")).await.ok(),
+            None => None,
+        };
+        Some(Self { prefix, declared })
+    }
+
+    fn hides(&self, key: &str) -> bool {
+        key.strip_prefix(&self.prefix).is_some_and(|key| match &self.declared {
+            Some(all) => all.iter().any(|one| one.name == key && one.kind == "PASSWORD"),
+            None => !HARMLESS_KEYS.contains(&key),
+        })
+    }
+}
+
 /// The hidden values by key.
 pub struct Secrets(BTreeMap<String, String>);
 
 impl Secrets {
     pub async fn of(visit: &Visit, config: &Config) -> Self {
-        let declared: Option<Vec<Declared>> =
-            match config.get(CLASS).and_then(|class| rest::segment(class.as_ref()?).ok()) {
-                Some(class) => rest::get(visit, &format!("connector-plugins/{class}/config")).await.ok(),
-                None => None,
-            };
-        let is_declared = |key: &str| match &declared {
-            Some(all) => all.iter().any(|one| one.name == key && one.kind == "PASSWORD"),
-            None => !HARMLESS_KEYS.contains(&key),
-        };
+        let mut asked = vec![Plugin::named_by(visit, config, CLASS)];
+        asked.extend(config.keys().filter(|key| *key != CLASS).map(|key| Plugin::named_by(visit, config, key)));
+        let plugins = join_all(asked).await;
+        let is_declared = |key: &str| plugins.iter().flatten().any(|plugin| plugin.hides(key));
 
         let all = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
         Self(all.filter(|(key, value)| is_declared(key) || is_secret_name(key) || !inside(value).is_empty()).collect())
@@ -72,10 +123,21 @@ impl Secrets {
         // A config provider fills in secrets that the configuration does not have.
         secrets.extend(inside(text));
 
-        secrets.retain(|secret| secret.len() >= MIN_SCRUBBED_BYTES);
-        secrets.sort_unstable_by_key(|secret| Reverse(secret.len()));
-        secrets.into_iter().fold(text.to_owned(), |text, secret| text.replace(secret, HIDDEN))
+        let logins = self.0.iter().filter(|(key, _)| key.ends_with("user.info"));
+        secrets.extend(logins.filter_map(|(_, login)| Some(login.split_once(':')?.1)));
+
+        let mut forms: Vec<String> = secrets.into_iter().flat_map(spellings).collect();
+        forms.retain(|form| form.len() >= MIN_SCRUBBED_BYTES && !HIDDEN.contains(form.as_str()));
+        forms.sort_unstable_by_key(|form| Reverse(form.len()));
+        forms.iter().fold(text.to_owned(), |text, form| text.replace(form, HIDDEN))
     }
+}
+
+/// As it is, as a driver reads it from a URL, and as JSON quotes it.
+fn spellings(secret: &str) -> [String; 3] {
+    let quoted = serde_json::Value::from(secret).to_string();
+    let escaped = quoted.get(1..quoted.len() - 1).unwrap_or_default();
+    [secret.trim().to_owned(), percent_decode_str(secret).decode_utf8_lossy().into_owned(), escaped.to_owned()]
 }
 
 fn is_secret_name(name: &str) -> bool {
@@ -83,24 +145,72 @@ fn is_secret_name(name: &str) -> bool {
     SECRET_WORDS.iter().any(|word| letters.contains(word)) || SECRET_ENDINGS.iter().any(|end| letters.ends_with(end))
 }
 
-/// The secrets in texts such as `db://user:SECRET@host`, `jdbc:oracle:thin:user/SECRET@host`, `?password=SECRET`
-/// and `{"token": "SECRET"}`.
+/// The secrets of [`SECRET_SHAPES`], and those in texts such as `?password=SECRET` and `{"token": "SECRET"}`.
 fn inside(text: &str) -> Vec<&str> {
-    let mut found = Vec::new();
-    for word in text.split_whitespace() {
-        let login = word.rsplit_once('@').map(|(login, _)| login).filter(|login| login.contains(':'));
-        found.extend(login.and_then(|login| login.rsplit([':', '/']).next()));
-    }
+    let matches = SHAPES.iter().flat_map(|shape| shape.captures_iter(text));
+    let mut found: Vec<&str> = matches.filter_map(|groups| Some(groups.get(1)?.as_str().trim_matches('"'))).collect();
 
-    for (at, sign) in text.match_indices("=").chain(text.match_indices("\":")) {
+    for (at, sign) in ["=", ":"].into_iter().flat_map(|sign| text.match_indices(sign)) {
         let (before, after) = text.split_at(at);
-        let name = before.trim_end().rsplit(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c)).next();
-        if name.is_some_and(is_secret_name) {
-            let value = after.trim_start_matches(sign).trim_start_matches([' ', '"', '\'']);
-            found.extend(value.split(|c: char| c.is_whitespace() || "&;\"'".contains(c)).next());
+        // A stack trace has a colon after the name of each exception.
+        let is_assignment = sign == "=" || before.trim_end().ends_with(['"', '\'']);
+        let before = before.trim_end_matches([' ', '"', '\'', '\\']);
+        let name = before.rsplit(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c)).next();
+        if is_assignment && name.is_some_and(is_secret_name) {
+            found.extend(first_value(after.trim_start_matches(sign).trim_start()));
         }
     }
 
     found.retain(|secret| !secret.is_empty());
     found
+}
+
+/// In quotes, or in JDBC's braces, a value can have spaces and separators.
+fn first_value(text: &str) -> Option<&str> {
+    for (open, close) in [("\\\"", "\\\""), ("\"", "\""), ("'", "'"), ("{", "}")] {
+        if let Some(rest) = text.strip_prefix(open) {
+            let mut candidates = rest.match_indices(close).map(|(at, _)| rest.split_at(at).0);
+            return candidates.find(|value| !value.ends_with('\\')).or_else(|| rest.lines().next());
+        }
+    }
+    text.split(|c: char| c.is_whitespace() || "&;\"'".contains(c)).next()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_part_of_a_secret_stays_in_an_error() {
+        assert_eq!(SHAPES.len(), SECRET_SHAPES.len());
+        for text in [
+            "amqp://ann:hush/a:hush@b@host/x",
+            "redis://:hush@host",
+            "https://hush@host",
+            "jdbc:oracle:thin:ann/\"a hush\"@host",
+            "ann:hush@tcp(host)/db",
+            "jdbc:sqlserver://host;password={a;hush};x=1",
+            r#"Module required username="ann" password="a \" hush";"#,
+            r#"{\"token\" : \"a hush\"}"#,
+            "{'secret': 'a hush'}",
+            "Accept:text/plain|Authorization: Basic hush1234",
+            "X-Api-Key:hush",
+            "<password>hush</password>",
+            "load --password hush",
+            "-----BEGIN PRIVATE KEY-----\nhush\n-----END PRIVATE KEY-----",
+            "https://hooks.example.com/services/T1/hush",
+            "db://ann:%68ush@host refuses hush",
+        ] {
+            let shown = Secrets(BTreeMap::new()).scrub(text);
+            assert!(!shown.contains("hush"), "{shown}");
+        }
+    }
+
+    #[test]
+    fn everyday_values_are_no_secrets() {
+        for text in ["jdbc:mysql://db:3306/shop?user=ann", "ann@example.com", "a.InvalidTokenException: It is too old"]
+        {
+            assert!(inside(text).is_empty(), "{text}");
+        }
+    }
 }
