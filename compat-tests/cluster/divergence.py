@@ -1,5 +1,7 @@
 """Replicas that could differ although all are in sync. `src/broker/sim/cluster/divergence.rs` has more such histories."""
 
+from concurrent.futures import ThreadPoolExecutor, wait
+
 from damage import values
 from disks import store
 from losses import create, damage, write
@@ -21,10 +23,12 @@ def test_the_hole_of_a_repair_is_filled_after_an_unclean_election() -> None:
         assert "removed" in store(repaired, "repair", "--yes")
         cluster.restart(repaired)
         eventually("it leads", lambda: "Leader: 2" in tool("topics", "--describe", "--topic", "records", node=quorum))
-        meanwhile = values(quorum)
-        assert "second-17" not in meanwhile and "third-17" in meanwhile
+        with ThreadPoolExecutor() as threads:
+            meanwhile = threads.submit(values, quorum)
+            assert not wait([meanwhile], 2).done, "a consumer skips the hole"
+            cluster.restart(intact)
+            assert meanwhile.result() == written
 
-        cluster.restart(intact)
         eventually("it is mended", lambda: "has all records again" in repaired.log)
         until_in_sync(cluster, 2, "records")
         assert intact.stop() == 0

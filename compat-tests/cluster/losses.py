@@ -258,6 +258,8 @@ def test_a_broker_without_its_spool_does_not_lead() -> None:
         assert "Leader: none" in tool("topics", "--describe", "--topic", "records", node=quorum)
         cluster.restart(other)
         until_in_sync(cluster, 2, "records")
+        # Alone, it could not raise the high watermark, which it may not have heard yet.
+        tool("configs", "--alter", "--entity-type", "topics", "--entity-name", "records", "--add-config", "min.insync.replicas=1", node=quorum)
         other.stop()
         assert read(robbed, "records", "long") == len(errors)
 

@@ -719,7 +719,7 @@ fn old_bugs_are_found() {
     }
 }
 
-/// The quorum's leader keeps in memory what brokers have of partitions without a leader. After a quick restart it leads in the same epoch.
+/// The quorum's leader keeps in memory what brokers have of partitions without a leader. After a quick restart it may lead again.
 #[tokio::test(start_paused = true)]
 async fn a_restarted_leader_of_the_quorum_hears_again_what_replicas_have() {
     let mut world = World::new(1).await;

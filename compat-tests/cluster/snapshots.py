@@ -1,0 +1,142 @@
+"""Disks that go back to a snapshot, and other ways in which the only copy of a record comes into danger."""
+
+import contextlib
+import json
+import pathlib
+import socket
+import struct
+import time
+from collections.abc import Iterator
+
+from backups import BACK_UP, RESTORE, PageNode, closed_nodes
+from disks import store
+from founding import makes_topic, topics
+from losses import RECORDS, create, log_dirs, read, write
+from nodes import Cluster, Node, eventually, pause, resume, tool, until
+from replication import in_sync, until_in_sync
+
+
+@contextlib.contextmanager
+def rolled_back(node: Node) -> Iterator[None]:
+    """Takes a snapshot of a running node. At the end, kills it and rolls back. Files keep their inodes, as on a block device."""
+    (folder,) = log_dirs(node)
+
+    def files() -> list[pathlib.Path]:
+        return [path for path in folder.rglob("*") if path.is_file() and not any(word in path.name for word in ("ballast", "spare"))]
+
+    pause(node)
+    threads = pathlib.Path(f"/proc/{node.process.pid}/task")
+    until("it stands still", lambda: all(path.read_text().rsplit(")", 1)[1].split()[0] == "T" for path in threads.glob("*/stat")))
+    saved = {path: path.read_bytes() for path in files()}
+    resume(node)
+
+    yield
+
+    node.kill()
+    for path in set(files()) - set(saved):
+        path.unlink()
+    for path, content in saved.items():
+        path.write_bytes(content)
+
+
+def generation(node: Node) -> bytes:
+    path = pathlib.Path(node.settings["log.dirs"]) / "history" / "generation"
+    return path.read_bytes() if path.exists() else b""
+
+
+def describe(node: Node) -> str:
+    return tool("topics", "--describe", "--topic", "records", node=node)
+
+
+def test_a_broker_from_a_disk_snapshot_makes_nobody_truncate() -> None:
+    with Cluster(voters=1, outside=2, settings={"broker.heartbeat.interval.ms": 100}) as cluster:
+        quorum, restored, complete = cluster.nodes.values()
+        create(quorum, "records", "2:3", "--config", "min.insync.replicas=2")
+        write(quorum, "records", "first")
+        with rolled_back(restored):
+            write(quorum, "records", "second")
+            complete.kill()
+            until("it is fenced", lambda: in_sync(quorum, "records") == [1])
+            # The broker tells of one generation before it writes the next, and needs the controller to learn of a topic.
+            for number in range(3):
+                before = generation(restored)
+                create(quorum, f"tick-{number}", "1")
+                until("the generation rises", lambda before=before: generation(restored) != before)
+
+        cluster.restart(restored)
+        assert "Leader: 2" not in describe(quorum)
+        cluster.restart(complete)
+        until_in_sync(cluster, 2, "records")
+        assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
+        assert "went back in time" in quorum.log + restored.log
+
+
+def test_a_controller_from_a_disk_snapshot_gets_its_vote_back() -> None:
+    with Cluster() as cluster:
+        restored, second, third = cluster.nodes.values()
+        with rolled_back(restored):
+            for name in ("newer", "newest"):
+                assert makes_topic(second, name)
+                until("it has the topic", lambda name=name: name in topics(restored))
+
+        cluster.restart(restored)
+        eventually("it has noticed", lambda: "takes part again" in restored.log)
+        third.kill()
+        eventually("two are a majority", lambda: makes_topic(second, f"after-{time.monotonic_ns()}"))
+        assert "newest" in topics(restored)
+        assert "has forgotten votes" not in second.log + third.log
+
+
+def test_the_holder_of_an_only_replica_does_not_start_without_its_spool() -> None:
+    with Cluster(voters=1, outside=1, kind=PageNode) as cluster:
+        quorum, robbed = cluster.nodes.values()
+        create(quorum, "records", "2")
+        write(quorum, "records", "synced")
+        until("it has noted its only replica", lambda: generation(robbed).endswith(b"\0"))
+        robbed.kill()
+        (robbed.data / "has-spool").touch()
+        (robbed.data / "records" / "spool").unlink(missing_ok=True)
+
+        assert "ottla store repair" in robbed.refusal()
+        store(robbed, "repair", "--yes")
+        robbed.run()
+        assert read(quorum, "records", "synced") == RECORDS
+
+
+def unregister_as_kafkas_clients(node: Node, broker_id: int) -> None:
+    request = struct.pack(">hhihbib", 64, 0, 1, 0, 0, broker_id, 0)
+    with socket.create_connection((node.host, node.port), 60) as connection, connection.makefile("rb") as answer:
+        connection.sendall(struct.pack(">i", len(request)) + request)
+        *_, error_code = struct.unpack(">iibih", answer.read(15))
+    assert error_code == 0
+
+
+def test_an_unregistered_holder_of_an_only_replica_brings_its_records_back() -> None:
+    """Even if somebody has assigned the partition to another broker meanwhile."""
+    with Cluster(voters=1, outside=1) as cluster:
+        quorum, holder = cluster.nodes.values()
+        create(quorum, "records", "2")
+        write(quorum, "records", "only")
+        holder.kill()
+        unregister_as_kafkas_clients(quorum, 2)
+        plan = cluster.folder / "plan.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "replicas": [1]}]}))
+        tool("reassign-partitions", "--reassignment-json-file", plan, "--execute", node=quorum)
+        assert "Leader: none" in describe(quorum)
+
+        cluster.restart(holder)
+        eventually("it has moved", lambda: "Leader: 1\tReplicas: 1\t" in describe(quorum))
+        assert read(quorum, "records", "only") == RECORDS
+
+
+def test_restore_alone_left_in_the_file_does_not_hold_for_a_later_backup() -> None:
+    with closed_nodes(1) as (node,):
+        node.settings["ottla.restore.alone"] = "true"
+        node.run()
+        node.type(BACK_UP)
+        node.kill()
+        node.type(RESTORE)
+
+        node.start()
+        until("it has decided", lambda: "it would begin a second cluster" in node.new_log or node.is_ready())
+        assert not node.is_ready() and "is left from an earlier start" in node.new_log
