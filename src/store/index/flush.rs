@@ -198,6 +198,25 @@ mod tests {
         assert_eq!(index.flush(true), Err(error));
     }
 
+    /// Without `paranoid_checks` too, a row that the disk has changed must not look like one that was never written.
+    #[test]
+    fn a_changed_byte_in_a_table_is_an_error() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let index = Index::open(folder.path(), 0).expect("open");
+        change(&index, 1);
+        index.flush(true).expect("flush");
+        let tables = index.db.live_files().expect("tables");
+        drop(index);
+
+        for table in tables {
+            let path = folder.path().join(table.name.trim_start_matches('/'));
+            let mut bytes = fs::read(&path).expect("read");
+            bytes[5] ^= 1;
+            fs::write(&path, bytes).expect("write");
+        }
+        assert!(!Index::open(folder.path(), 0).is_ok_and(|index| index.deleted().is_ok()));
+    }
+
     #[test]
     fn an_index_with_a_broken_table_does_not_open() {
         let folder = tempfile::tempdir().expect("a folder");
