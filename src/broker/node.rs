@@ -12,7 +12,7 @@ mod bucket;
 mod channel_security;
 mod controllers_note;
 mod coordinators;
-mod disk_budget;
+pub(crate) mod disk_budget;
 mod follow;
 mod generation;
 mod http;

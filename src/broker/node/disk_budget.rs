@@ -13,6 +13,7 @@ mod choice;
 mod claim;
 mod deletion;
 mod forecast;
+mod host;
 mod leaders;
 mod pace;
 mod pool;
@@ -28,15 +29,17 @@ use crate::replica::Partition;
 use crate::status::losses::{Danger, DiskWarning, Losses, Obstacle};
 use balance::{Balancer, Relief};
 use deletion::{Deleter, Policy};
+pub use host::Host;
 use leaders::Leaders;
 use pool::{Level, Pool, Pools};
+pub use survey::Survey;
 
 /// The interval between checks while room must be made, or soon must. Short, because producers can be fast.
 const NEAR: Duration = Duration::from_millis(100);
 const FAR: Duration = Duration::from_secs(1);
 
 struct Budget {
-    broker: Arc<Broker>,
+    broker: Arc<Host>,
     deleter: Deleter,
     balancer: Balancer,
     leaders: Leaders,
@@ -57,13 +60,18 @@ pub async fn keep(broker: Arc<Broker>, losses: Arc<Losses>) {
     if !broker.config().is_broker() {
         return std::future::pending().await;
     }
+    watch(Arc::new(Host::of(&broker)), Survey::new(&broker), losses).await;
+}
+
+/// Runs until it is dropped.
+pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
     Policy::current(&broker).log_default();
     let scraped = Arc::clone(&losses);
     broker.metrics.on_scrape(move |scrape| scraped.collect(scrape));
 
     let mut pools = Pools::find(&broker).await;
     let mut budget = Budget {
-        deleter: Deleter::new(&broker, Arc::clone(&losses)),
+        deleter: Deleter::new(&broker, survey, Arc::clone(&losses)),
         balancer: Balancer::default(),
         leaders: Leaders::new(&broker),
         broker: Arc::clone(&broker),

@@ -8,6 +8,7 @@
 
 mod archives;
 mod damage;
+mod disk_policies;
 mod divergence;
 mod faults;
 mod full_disks;
@@ -124,6 +125,7 @@ struct World {
     /// Whether all replicas sync each record (`flush.messages=1`), so that no power failure loses anything.
     is_synced: bool,
     remote: Option<archives::Remote>,
+    small_disks: Option<disk_policies::SmallDisks>,
     processes: Processes,
     newest: Mutex<Option<Arc<MetadataImage>>>,
     seen: Arc<Mutex<Seen>>,
@@ -330,6 +332,7 @@ impl World {
             moved: BTreeSet::new(),
             is_synced: seed.is_multiple_of(4),
             remote: None,
+            small_disks: None,
             processes: Processes::default(),
             newest: Mutex::default(),
             seen: Arc::default(),
@@ -390,6 +393,7 @@ impl World {
         let (id, incarnation_id) = (cluster.node_id(), cluster.incarnation_id());
         let settings = if self.remote.is_some() { archives::Remote::settings() } else { Settings::default() };
         let config = BrokerConfig::new(settings).expect("valid settings");
+        let config = self.small_disks.as_ref().map_or(config, |disks| disks.config(id));
         let flush_messages = if self.is_synced { 1 } else { i64::MAX };
         let mut defaults = (*config.topic_defaults).clone();
         (defaults.flush_messages, defaults.min_insync_replicas) = (flush_messages, MIN_IN_SYNC);
@@ -433,6 +437,9 @@ impl World {
             serves_clients: AtomicBool::new(false),
             sent_from: Mutex::default(),
         });
+        if let Some(disks) = &self.small_disks {
+            disks.start(self, &process, Arc::clone(&config));
+        }
         if let Some(remote) = &self.remote {
             remote.start(self, &process, config);
         }

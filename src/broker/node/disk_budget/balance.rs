@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tokio::time::timeout;
 use tracing::warn;
 
+use super::Host;
 use super::pool::Pool;
-use crate::api::Broker;
 use crate::config::kafka_folder;
 use crate::replica::Partition;
 use crate::store::RecordStore;
@@ -53,7 +53,7 @@ impl Balancer {
     /// Starts to move the largest of these partitions that fits elsewhere, unless one is on its way out already.
     pub async fn relieve(
         &mut self,
-        broker: &Broker,
+        broker: &Host,
         pool: &Pool,
         partitions: &[Arc<Partition>],
         targets: &[Target],

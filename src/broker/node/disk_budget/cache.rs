@@ -6,10 +6,10 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use tracing::{debug, warn};
 
+use super::Host;
 use super::choice::{self, Bounds, Cut};
 use super::leaders::Leaders;
 use super::pool::Level;
-use crate::api::Broker;
 use crate::config::topic::RemoteStorage;
 use crate::replica::Partition;
 use crate::replica::space::TailCause;
@@ -36,7 +36,7 @@ fn tail_bytes(partition: &Partition) -> u64 {
     partition.estimated_bytes_from(partition.archive().map_or(0, |archive| archive.end_offset()))
 }
 
-pub async fn shrink(broker: &Broker, partitions: &[Arc<Partition>], level: &Level, leaders: &mut Leaders) -> Shrunk {
+pub async fn shrink(broker: &Host, partitions: &[Arc<Partition>], level: &Level, leaders: &mut Leaders) -> Shrunk {
     if level.live_bytes <= level.cache_bytes {
         return Shrunk { space_comes: !level.is_taken, ..Shrunk::default() };
     }

@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
+use super::Host;
 use super::cache::uses_bucket;
 use super::choice::{self, Bounds, Cut};
 use super::leaders::Leaders;
 use super::survey::Survey;
-use crate::api::Broker;
 use crate::config::disk_full::DiskFullPolicy;
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::log::removal::Reason;
@@ -38,7 +39,7 @@ pub struct Policy {
 }
 
 impl Policy {
-    pub fn current(broker: &Broker) -> Self {
+    pub fn current(broker: &Host) -> Self {
         Self { config: broker.config(), cluster_refuses: broker.cluster.image().refuses_when_full_by_default() }
     }
 
@@ -89,7 +90,7 @@ struct Asked {
 }
 
 pub struct Deleter {
-    broker: Arc<Broker>,
+    broker: Arc<Host>,
     losses: Arc<Losses>,
     survey: Survey,
     warned_at: Option<Instant>,
@@ -98,11 +99,11 @@ pub struct Deleter {
 }
 
 impl Deleter {
-    pub fn new(broker: &Arc<Broker>, losses: Arc<Losses>) -> Self {
+    pub fn new(broker: &Arc<Host>, survey: Survey, losses: Arc<Losses>) -> Self {
         Self {
             broker: Arc::clone(broker),
             losses,
-            survey: Survey::new(broker),
+            survey,
             warned_at: None,
             told_at: HashMap::new(),
             asked: HashMap::new(),
@@ -256,7 +257,7 @@ impl Deleter {
             let labels = [("consumergroup", &**group), ("topic", &**topic)];
             self.broker.metrics.counter(&table::RECORDS_LOST_TO_BUDGET, &labels).increment(records.unsigned_abs());
             let (group, topic) = (Arc::clone(group), Arc::clone(topic));
-            self.losses.note(Loss { group, topic, partition, records, at: Instant::now() });
+            self.losses.note(Loss { group, topic, partition, records, at: Instant::now().into_std() });
         }
     }
 }

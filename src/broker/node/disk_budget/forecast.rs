@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
+use super::Host;
 use super::deletion::Policy;
 use super::pool::{Level, Pool};
-use crate::api::Broker;
 use crate::config::kafka_folder;
 use crate::replica::space::TailCause;
 use crate::status::losses::{DiskWarning, Obstacle};
@@ -71,7 +71,7 @@ fn outlook(before: &Sample, now: &Sample, capacity_bytes: u64) -> Option<Outlook
 }
 
 /// Returns the pool's warning, and notes whether its directories have room for new partitions.
-pub fn look(broker: &Broker, pool: &mut Pool, level: &Level, obstacle: Option<Obstacle>) -> Option<DiskWarning> {
+pub fn look(broker: &Host, pool: &mut Pool, level: &Level, obstacle: Option<Obstacle>) -> Option<DiskWarning> {
     let is_watched = level.live_bytes >= level.capacity_bytes / 100 * WATCHED_PERCENT;
     let needs_sample = pool.forecast.samples.back().is_none_or(|last| last.at.elapsed() >= WINDOW);
     if needs_sample || (is_watched && pool.forecast.next_at.is_none_or(|at| at <= Instant::now())) {
@@ -102,7 +102,7 @@ pub fn look(broker: &Broker, pool: &mut Pool, level: &Level, obstacle: Option<Ob
     Some(warning)
 }
 
-fn renew(broker: &Broker, pool: &mut Pool, level: &Level, keeps_sample: bool) -> Option<DiskWarning> {
+fn renew(broker: &Host, pool: &mut Pool, level: &Level, keeps_sample: bool) -> Option<DiskWarning> {
     let contents = pool.contents(broker);
     let partitions = [contents.own, contents.borrowers].concat();
     let mut now = Sample { at: Instant::now(), bytes: pool.live_bytes(), topic_bytes: HashMap::new() };

@@ -3,33 +3,23 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio::task::{AbortHandle, JoinSet};
-use tracing::debug;
 
-use crate::api::Broker;
+use super::Host;
 use crate::api::nodes::calls::make_room::MakeRoom;
-use crate::peers::brokers::Brokers;
 use crate::replica::Partition;
 use crate::replica::space::DeletionRequest;
 use crate::types::BrokerId;
 
 pub struct Leaders {
-    broker: Arc<Broker>,
-    brokers: Arc<Brokers>,
+    broker: Arc<Host>,
     unsent: BTreeMap<BrokerId, MakeRoom>,
     tasks: JoinSet<()>,
     latest: HashMap<BrokerId, AbortHandle>,
 }
 
 impl Leaders {
-    pub fn new(broker: &Arc<Broker>) -> Self {
-        let brokers = Brokers::new(&broker.quorum_leader, broker.id, &broker.config().listeners.inter_broker);
-        Self {
-            broker: Arc::clone(broker),
-            brokers: Arc::new(brokers),
-            unsent: BTreeMap::new(),
-            tasks: JoinSet::new(),
-            latest: HashMap::new(),
-        }
+    pub fn new(broker: &Arc<Host>) -> Self {
+        Self { broker: Arc::clone(broker), unsent: BTreeMap::new(), tasks: JoinSet::new(), latest: HashMap::new() }
     }
 
     pub fn ask_to_upload(&mut self, partition: &Partition) {
@@ -56,13 +46,7 @@ impl Leaders {
                 continue;
             }
 
-            let brokers = Arc::clone(&self.brokers);
-            let task = self.tasks.spawn(async move {
-                match brokers.call(leader, &wanted).await {
-                    Ok(()) => debug!(leader, "asked a leader to make room"),
-                    Err(error) => debug!(leader, %error, "cannot ask a leader to make room"),
-                }
-            });
+            let task = self.tasks.spawn((self.broker.ask_leader)(leader, wanted));
             self.latest.insert(leader, task);
         }
     }

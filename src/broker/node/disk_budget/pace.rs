@@ -1,7 +1,7 @@
 //! How fast clients fill the log directories.
 
 use std::mem::take;
-use std::time::Instant;
+use tokio::time::Instant;
 
 #[derive(Default)]
 pub struct Pace {

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
+use super::Host;
 use super::balance::Target;
 use super::cache::uses_bucket;
 use super::claim::{Claim, Inherited};
 use super::forecast::Forecast;
 use super::pace::{Change, Pace};
-use crate::api::Broker;
 use crate::config::BrokerConfig;
 use crate::replica::Partition;
 use crate::replica::space::{DirectorySpace, EVICTION_PERCENT};
@@ -106,7 +107,7 @@ impl Spared {
 }
 
 impl Pools {
-    pub async fn find(broker: &Broker) -> Self {
+    pub async fn find(broker: &Host) -> Self {
         let mut budget = Pool::default();
         let mut by_device: BTreeMap<Option<u64>, Pool> = BTreeMap::new();
         for directory in &broker.replicas.space().directories {
@@ -264,7 +265,7 @@ impl Pool {
         })
     }
 
-    pub fn contents(&mut self, broker: &Broker) -> Contents {
+    pub fn contents(&mut self, broker: &Host) -> Contents {
         let partitions = broker.replicas.partitions();
         let mut contents = Contents::default();
         for store in self.stores() {

@@ -53,8 +53,8 @@ impl Reads {
 }
 
 pub struct Survey {
-    broker: Arc<Broker>,
-    brokers: Brokers,
+    /// This broker, and the way to the others.
+    coordinators: Option<(Arc<Broker>, Brokers)>,
     pub reads: Reads,
     /// What the other brokers have answered.
     others: Option<(Instant, Reads)>,
@@ -66,14 +66,12 @@ pub struct Survey {
 impl Survey {
     pub fn new(broker: &Arc<Broker>) -> Self {
         let listener = &broker.config().listeners.inter_broker;
-        Self {
-            broker: Arc::clone(broker),
-            brokers: Brokers::new(&broker.quorum_leader, broker.id, listener),
-            reads: Reads::default(),
-            others: None,
-            asked_at: None,
-            complete_at: Instant::now(),
-        }
+        let brokers = Brokers::new(&broker.quorum_leader, broker.id, listener);
+        Self { coordinators: Some((Arc::clone(broker), brokers)), ..Self::without_groups() }
+    }
+
+    pub fn without_groups() -> Self {
+        Self { coordinators: None, reads: Reads::default(), others: None, asked_at: None, complete_at: Instant::now() }
     }
 
     /// Asks all coordinators, if the last answers are old. Returns whether the reads are known well enough to delete records.
@@ -106,7 +104,8 @@ impl Survey {
     }
 
     async fn ask_own(&self) -> (Reads, bool) {
-        let (survey, now_ms) = (self.broker.groups.survey().await, self.broker.clock.wall_ms());
+        let Some((broker, _)) = &self.coordinators else { return (Reads::default(), true) };
+        let (survey, now_ms) = (broker.groups.survey().await, broker.clock.wall_ms());
         let mut reads = Reads::default();
         for group in &survey.groups {
             for (topic, committed) in &group.offsets {
@@ -126,12 +125,12 @@ impl Survey {
         if self.others.as_ref().is_some_and(|(at, _)| at.elapsed() < OTHERS_COUNT_FOR) {
             return true;
         }
-        let image = self.broker.cluster.image();
-        let others: Vec<BrokerId> =
-            image.brokers().map(|broker| broker.id).filter(|id| *id != self.broker.id).collect();
+        let Some((own, brokers)) = &self.coordinators else { return true };
+        let image = own.cluster.image();
+        let others: Vec<BrokerId> = image.brokers().map(|broker| broker.id).filter(|id| *id != own.id).collect();
         let mut reads = Reads::default();
         for other in others.into_iter().filter(|id| image.is_active(*id)) {
-            let answered = self.ask_other(other, &mut reads).await;
+            let answered = Self::ask_other(brokers, other, &mut reads).await;
             if !matches!(answered, Ok(true)) {
                 debug!(broker = other, ?answered, "a broker has not told of all its consumer groups");
                 return false;
@@ -142,9 +141,9 @@ impl Survey {
     }
 
     /// Returns false while the broker still loads groups.
-    async fn ask_other(&self, broker: BrokerId, reads: &mut Reads) -> Result<bool, ClientError> {
-        let listed = self.brokers.send(broker, &ListGroupsRequest::default()).await?;
-        let connection = self.brokers.connection(broker).await?;
+    async fn ask_other(brokers: &Brokers, broker: BrokerId, reads: &mut Reads) -> Result<bool, ClientError> {
+        let listed = brokers.send(broker, &ListGroupsRequest::default()).await?;
+        let connection = brokers.connection(broker).await?;
         let version = connection.version_of::<OffsetFetchRequest>(NEWEST_BY_NAME)?;
         for groups in listed.groups.chunks(GROUPS_PER_REQUEST) {
             let asked = groups.iter().map(|group| {
