@@ -1,6 +1,7 @@
 //! Kafka's metadata, from KRaft or ZooKeeper, and the records with which Ottla's quorum begins.
 
 use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -40,16 +41,17 @@ pub(super) struct Metadata {
     pub is_migrating: bool,
 }
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Topic {
     pub id: Uuid,
     pub partitions: BTreeMap<i32, Partition>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Partition {
     pub replicas: Replicas,
     pub isr: Replicas,
+    #[serde(skip)]
     pub rare: RarePartitionState,
     pub leader_epoch: i32,
 }

@@ -12,7 +12,7 @@ use crate::config::kafka_folder::KafkaIdentity;
 use crate::config::meta_properties::random_id_text;
 use crate::folder::Folder;
 use crate::kraft::voters::Voters;
-use crate::metadata::Metadata;
+use crate::metadata::{Metadata, Topic};
 use crate::plan::Source;
 use crate::records::Dialect;
 use crate::{AdoptError, failed, kraft};
@@ -40,6 +40,8 @@ pub struct Ancestry {
     pub(super) features: BTreeMap<String, i16>,
     /// Ottla stores this default for all brokers by itself. In Kafka it would hide the one in `server.properties`.
     pub(super) static_min_in_sync: Option<String>,
+    /// As ZooKeeper had them at the swap. Kafka goes on with these if the way back cannot reach it.
+    pub(super) topics: Option<BTreeMap<String, Topic>>,
 }
 
 impl Ancestry {
@@ -66,6 +68,7 @@ impl Ancestry {
             dialect: Dialect::of(&first.path)?,
             features: kafkas.features.clone(),
             static_min_in_sync: (!is_stored).then(|| min_in_sync.to_owned()),
+            topics: matches!(source, Source::ZooKeeper(_)).then(|| kafkas.topics.clone()),
         })
     }
 
@@ -84,7 +87,7 @@ impl Ancestry {
             true => Self::new(config, adopted, &Source::ZooKeeper(String::new()), &Metadata::default())?,
             false => Self::new(config, adopted, &Source::KRaft, &kraft::find(adopted)?)?,
         };
-        Ok(Some(Self { adoption_id: None, ..found }))
+        Ok(Some(Self { adoption_id: None, topics: None, ..found }))
     }
 
     pub fn is_in(image: &MetadataImage) -> bool {

@@ -55,6 +55,7 @@ impl Plan {
         let mut metadata = export::of_image(&image);
         let notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
         let mut obstacles = Vec::from_iter(raised_features(node, &ancestry, &image)?);
+        obstacles.extend(without_candidate(&metadata));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
 
@@ -156,17 +157,24 @@ fn find_route(
             Err(why) => why,
         },
     };
-    Ok((Route::Closed(why), at_the_swap(config, node, image)?))
+    Ok((Route::Closed(why), at_the_swap(config, node, ancestry, image)?))
 }
 
-fn at_the_swap(config: &BrokerConfig, node: &Node, image: &MetadataImage) -> Result<Option<Metadata>, AdoptError> {
+fn at_the_swap(
+    config: &BrokerConfig,
+    node: &Node,
+    ancestry: &Ancestry,
+    image: &MetadataImage,
+) -> Result<Option<Metadata>, AdoptError> {
     if let Some(kept) = node.adopted.iter().find_map(|folder| folder.used_inheritance().transpose()).transpose()? {
         let mut first = MetadataImage::default();
         apply(&mut first, &kept.records, &mut Delta::default()).map_err(failed)?;
         return Ok(Some(export::of_image(&first)));
     }
     if config.adopt_zookeeper_dirs.is_empty() {
-        return Ok(None);
+        // The nodes that have Kafka's files judge the settings, users and ACLs.
+        let topics = ancestry.topics.clone().filter(|_| node.adopted.is_empty());
+        return Ok(topics.map(|topics| Metadata { topics, ..export::of_image(image) }));
     }
     Ok(zookeeper::find(config, Some(&**image.cluster_id()), &[], |_| ())?.map(|found| found.metadata))
 }
@@ -215,6 +223,17 @@ fn raised_features(node: &Node, ancestry: &Ancestry, image: &MetadataImage) -> R
             "these features were raised since the swap: {raised}. Kafka may fail to load the groups and transactions that have used them"
         )
     }))
+}
+
+fn without_candidate(ours: &Metadata) -> Option<String> {
+    let is_offline =
+        |one: &Partition| one.replicas.len() > 1 && one.isr.is_empty() && one.rare.eligible_leader_replicas.is_empty();
+    let offline = ours.partitions().filter(|(.., partition)| is_offline(partition));
+    let offline = crate::some_of(offline.map(|(topic, index, _)| format!("{topic}-{index}")));
+
+    (!offline.is_empty()).then(|| {
+        format!("no replica of {offline} is known to have all records. Start Ottla on all nodes, and wait until these partitions have leaders")
+    })
 }
 
 fn missing_replicas(ours: &Metadata, node_id: BrokerId, here: &LocalStarts) -> Option<String> {
