@@ -44,6 +44,9 @@ pub struct Requests {
     pub deletes: u64,
 }
 
+/// The bits that damage flips.
+const DAMAGE: u8 = 0x55;
+
 #[derive(Default)]
 struct Content {
     objects: BTreeMap<String, Bytes>,
@@ -111,7 +114,7 @@ impl MemoryBucket {
     pub fn damage_range(&self, key: &str, range: Range<usize>) {
         if let Some(object) = self.content.lock().objects.get_mut(key) {
             let mut bytes = object.to_vec();
-            bytes.iter_mut().take(range.end).skip(range.start).for_each(|byte| *byte ^= 0x55);
+            bytes.iter_mut().take(range.end).skip(range.start).for_each(|byte| *byte ^= DAMAGE);
             *object = Bytes::from(bytes);
         }
     }
@@ -156,7 +159,10 @@ impl Objects for MemoryBucket {
         self.requests.lock().puts += 1;
         let (key, object) = (key.to_owned(), Bytes::from(parts.concat()));
         self.send(move |content| {
-            if content.objects.insert(key.clone(), object.clone()).is_some_and(|before| before != object) {
+            // A repeated request may arrive after a test has damaged the object.
+            let differs =
+                |before: Bytes| before != object && !before.iter().map(|byte| byte ^ DAMAGE).eq(object.clone());
+            if content.objects.insert(key.clone(), object.clone()).is_some_and(differs) {
                 content.overwritten.push(key);
             }
             Ok(())
