@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator
 
 PIECE_BYTES = 1 << 20
 LATE_S = 1.0
+NO_BUCKET = b"<Error><Code>NoSuchBucket</Code></Error>"
 SLOW_DOWN = b"<Error><Code>SlowDown</Code><Message>Please reduce your request rate.</Message></Error>"
 
 
@@ -29,6 +30,7 @@ class Fault(enum.Enum):
     LATE = enum.auto()
     # The store gets a request that is years old.
     WRONG_CLOCK = enum.auto()
+    NO_SUCH_BUCKET = enum.auto()
 
 
 PASSING_FAULTS = [Fault.DROP, Fault.BUSY, Fault.LOST_ANSWER, Fault.HALF_ANSWER, Fault.LATE]
@@ -154,6 +156,9 @@ class Proxy:
         self.flowing.wait()
         time.sleep(self.delay_s)
         self.delayed.remove(client)
+        if fault == Fault.NO_SUCH_BUCKET:
+            client.sendall(b"HTTP/1.1 404 Not Found\r\nContent-Length: %d\r\n\r\n%s" % (len(NO_BUCKET), NO_BUCKET))
+            return True
         if fault == Fault.BUSY:
             client.sendall(b"HTTP/1.1 503 Slow Down\r\nContent-Length: %d\r\n\r\n%s" % (len(SLOW_DOWN), SLOW_DOWN))
             return True

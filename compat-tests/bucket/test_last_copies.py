@@ -37,6 +37,17 @@ def spoil_disk(node, number):
             path.write_bytes(spoil_record(path.read_bytes(), number))
 
 
+@contextlib.contextmanager
+def vanished(store):
+    if isinstance(store, FolderStore):
+        moved = store.root.rename(store.root.with_name(f"{store.root.name}-moved"))
+        yield
+        moved.rename(store.root)
+    else:
+        with store.proxy.failing(lambda _: Fault.NO_SUCH_BUCKET):
+            yield
+
+
 def with_tail_only_leader(site):
     """Broker 2 leads, and only broker 1 has the first records on its disk. Returns the topic and its committed records."""
     topic = site.create("letters", WARM, replicas="1")
@@ -126,7 +137,7 @@ def test_a_lost_bucket_is_filled_from_a_followers_disk(folder):
 
 @Schedule(seconds=10)
 def test_a_topic_that_leaves_the_bucket_keeps_what_any_replica_has(folder):
-    with Site(folder, outside=1) as site:
+    with Site(folder, outside=1, log_dirs=2) as site:
         topic, committed = with_tail_only_leader(site)
         site.alter(topic, "remote.storage.enable=false,remote.log.delete.on.disable=true")
         eventually("the topic has left the bucket", lambda: not topic.segments(folder))
@@ -168,16 +179,15 @@ def test_a_repaired_compacted_log_takes_its_records_from_the_bucket(folder):
 
 
 @Schedule(seconds=15)
-def test_a_full_disk_keeps_the_last_copy_while_the_folder_has_vanished(folder):
-    with Site(folder, {"ottla.disk.budget.bytes": 64 * MIB}) as site:
+def test_a_full_disk_keeps_the_last_copy_while_the_bucket_has_vanished(store):
+    with Site(store, {"ottla.disk.budget.bytes": 64 * MIB}) as site:
         topic = site.create("letters", WARM)
         fill(topic, 10)
-        moved = folder.root.rename(folder.root.with_name(f"{folder.root.name}-moved"))
-        end = write_until_refused(topic, 1000, 13_000)
-        failed = metric(site.node, "ottla_bucket_errors_total", "list")
-        eventually("many rounds pass", lambda: metric(site.node, "ottla_bucket_errors_total", "list") > failed + 30)
-        topic.check(range(end))
-        moved.rename(folder.root)
+        with vanished(store):
+            end = write_until_refused(topic, 1000, 13_000)
+            failed = metric(site.node, "ottla_bucket_errors_total", "list")
+            eventually("many rounds pass", lambda: metric(site.node, "ottla_bucket_errors_total", "list") > failed + 30)
+            topic.check(range(end))
 
 
 @Schedule(seconds=12)
