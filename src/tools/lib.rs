@@ -20,6 +20,7 @@ mod records;
 #[cfg(test)]
 mod tests;
 
+pub use admin::nodes::Nodes;
 pub use common::fault::Fault;
 pub use common::progress;
 pub use common::terminal::Terminal;

@@ -93,6 +93,8 @@ enum Command {
     },
     /// Explain why a client or a group is stuck.
     Why(why::Why),
+    /// Show the nodes of a cluster, remove one, check a restart, or switch balancing on.
+    Nodes(tools::Nodes),
     /// Back up log directories. Find damaged records in them and remove them.
     #[command(subcommand)]
     Store(StoreCommand),
@@ -181,6 +183,7 @@ pub fn run<E: Display>(
         Some(Command::Bucket(command)) => return command.run(),
         Some(Command::Compose { image }) => return print_override(&image),
         Some(Command::Why(asked)) => return why::run(&asked),
+        Some(Command::Nodes(asked)) => return ExitCode::from(asked.run(&mut Terminal::standard())),
         Some(Command::Store(command)) => return command.run(|| folders_only(command.config_file(), environment)),
         Some(Command::Bench(workload)) => {
             return match bench::run(&workload) {

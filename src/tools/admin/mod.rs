@@ -11,6 +11,7 @@ pub mod get_offsets;
 pub mod leader_election;
 pub mod log_dirs;
 pub mod metadata_quorum;
+pub mod nodes;
 pub mod reassign_partitions;
 pub mod topics;
 pub mod transactions;
