@@ -1,6 +1,9 @@
 //! Log directories that Apache Kafka has used. There, all of Ottla's files are in one folder, its home, so that Kafka can
 //! come back. The room `adopt` fills the home. For all other code it is an ordinary log directory.
 
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
 use std::path::{Path, PathBuf};
 
 use super::broker::absolute;
@@ -71,6 +74,19 @@ impl KafkaIdentity {
     }
 }
 
+/// A cluster id as these log directories spell it. Some versions of Kafka decode the id and store its bytes encoded anew.
+/// That drops padding, and the four spare bits of the last letter.
+pub fn stored_spelling(given: &str, log_dirs: &[PathBuf]) -> String {
+    let lenient = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
+    let bytes = lenient.decode(given.trim_end_matches('=')).ok().filter(|bytes| bytes.len() == size_of::<u128>());
+    let canonical = bytes.map(|bytes| lenient.encode(bytes)).filter(|canonical| canonical != given);
+
+    let is_stored = |id: &String| {
+        log_dirs.iter().any(|dir| KafkaIdentity::read(dir).is_ok_and(|found| found.cluster_id.as_ref() == Some(id)))
+    };
+    canonical.filter(is_stored).unwrap_or_else(|| given.to_owned())
+}
+
 /// Whether Kafka has run in this log directory. Ottla may have adopted it since.
 pub fn is_of_kafka(log_dir: &Path) -> bool {
     let has = |name: &&str| log_dir.join(name).exists();
@@ -111,6 +127,7 @@ impl Settings {
             // Kafka has ignored CLUSTER_ID, too.
             self.cluster_id = None;
         }
+        self.cluster_id = self.cluster_id.take().map(|given| stored_spelling(&given, &named));
     }
 
     /// As [`home_of`], without a look at the disk.

@@ -212,6 +212,7 @@ fn format(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
     let users = parsed.all(ADD_SCRAM).into_iter().map(FirstUser::parse).collect::<Result<Vec<_>, _>>();
     let users = users.map_err(Fault::thrown)?;
     let cluster_id = parsed.value(CLUSTER_ID)?.unwrap_or_default();
+    let cluster_id = kafka_folder::stored_spelling(cluster_id, &Vec::from_iter(directories(&config)));
     let mut meta = MetaProperties::new(cluster_id, config.node_id);
     meta.directory_id = directory_id.or(meta.directory_id);
     let levels = levels::chosen(metadata, asked);
