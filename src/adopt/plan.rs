@@ -52,6 +52,7 @@ pub(super) struct Plan {
 impl Plan {
     pub(super) fn new(config: &BrokerConfig, folders: &[Folder], say: Say) -> Result<Self, AdoptError> {
         let KafkaIdentity { node_id, mut cluster_id, uses_zookeeper } = identity(folders)?;
+        let uses_zookeeper = uses_zookeeper && !has_left_zookeeper(config, folders);
         let (mut surveys, mut notes) = (Vec::new(), Vec::new());
         for folder in folders.iter().filter(|folder| config.log_dirs().contains(&folder.home)) {
             let survey = records::survey(&folder.path, &progress("reading what Kafka had not synced", say))?;
@@ -278,6 +279,16 @@ impl Plan {
 fn topic_id(metadata: &Metadata, log: &KafkaLog) -> Uuid {
     let (known, derived) = (metadata.topics.get(&log.topic).map(|topic| topic.id), derived_id(&log.topic));
     log.topic_id.filter(|_| known != Some(derived)).or(known).unwrap_or(derived)
+}
+
+/// A broker keeps its `meta.properties` when it migrates to KRaft. KRaft's log alone proves nothing either: it may be left
+/// from a migration that was reverted.
+fn has_left_zookeeper(config: &BrokerConfig, folders: &[Folder]) -> bool {
+    let settings = config.static_settings();
+    let has_roles = settings.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
+    let names_zookeeper =
+        !config.adopt_zookeeper_dirs.is_empty() || (settings.zookeeper_connect().is_some() && !has_roles);
+    !names_zookeeper && folders.iter().any(|folder| folder.path.join(kraft::LOG).exists())
 }
 
 fn named_voters(config: &BrokerConfig) -> usize {

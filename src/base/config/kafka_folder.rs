@@ -54,6 +54,7 @@ pub struct KafkaIdentity {
     pub node_id: BrokerId,
     /// Before Kafka 2.4 only ZooKeeper has it.
     pub cluster_id: Option<String>,
+    /// A migration to KRaft does not change this in the file.
     pub uses_zookeeper: bool,
 }
 
