@@ -79,6 +79,8 @@ pub(super) struct Recovery<'a> {
     pub stopped_cleanly: bool,
     /// Everything below was on stable storage.
     pub recovery_point: Option<i64>,
+    /// Below this offset, a segment may have old messages in its middle. Only a walk through all its headers shows them.
+    pub old_formats_end: i64,
 }
 
 impl Recovery<'_> {
@@ -168,8 +170,9 @@ impl Recovery<'_> {
     ) -> Result<Recovered, RecordsError> {
         let mut log = Recovered { producers, epochs, ..Recovered::default() };
         for ((files, next), glance) in self.segments().zip(glances) {
+            let may_be_mixed = files.base_offset < self.old_formats_end;
             let mut content = match *glance {
-                Some(content) if content.end_offset <= log.producers.replay_from => content,
+                Some(content) if content.end_offset <= log.producers.replay_from && !may_be_mixed => content,
                 _ => match self.read_headers(files, next, &mut log)? {
                     content if content.is_whole => content,
                     broken => glance.unwrap_or(broken),

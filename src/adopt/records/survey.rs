@@ -13,12 +13,15 @@ use super::side_files::{
     self, CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, Offsets, RECOVERY_POINTS, TOPIC_ID,
 };
 use super::{Progress, RecordsError, damaged, if_there};
+use crate::config::kafka_folder::KafkaIdentity;
 use crate::types::LeaderEpoch;
 
 /// They mostly wait for small reads, which a device answers at the same time.
 const THREADS: usize = 16;
 /// A running Kafka removes and cuts files. Then a partition is read again.
 const ATTEMPTS: usize = 5;
+/// Reading all headers of so many bytes takes a few seconds.
+const QUICK_WALK_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -67,7 +70,8 @@ pub fn survey(log_dir: &Path, progress: Progress<'_>) -> Result<Survey, RecordsE
         }
         read => read,
     };
-    let directory = Directory {
+    let mut directory = Directory {
+        trusts_epochs: true,
         path: log_dir,
         stopped_cleanly: names.contains(CLEAN_STOP),
         recovery_points: dispensable(RECOVERY_POINTS)?,
@@ -83,6 +87,10 @@ pub fn survey(log_dir: &Path, progress: Progress<'_>) -> Result<Survey, RecordsE
     let sized =
         in_parallel(&folders, |name| (*name, Listing::read(&log_dir.join(name)).map_or(0, |files| files.bytes())));
     let (all_bytes, done_bytes) = (sized.iter().map(|(_, bytes)| bytes).sum::<u64>(), AtomicU64::new(0));
+    if let Ok(KafkaIdentity { uses_zookeeper: true, cluster_id, .. }) = KafkaIdentity::read(log_dir) {
+        // The cluster id shows Kafka 2.4 or later.
+        directory.trusts_epochs = cluster_id.is_some() && all_bytes > QUICK_WALK_BYTES;
+    }
     let read = in_parallel(&sized, |(name, bytes)| {
         let log = directory.read_patiently(name);
         progress(done_bytes.fetch_add(*bytes, Ordering::Relaxed) + bytes, all_bytes);
@@ -120,6 +128,9 @@ pub(super) fn read_offsets(path: &Path) -> Result<Offsets, RecordsError> {
 struct Directory<'a> {
     path: &'a Path,
     stopped_cleanly: bool,
+    /// Since 2.2, Kafka forgets a partition's leader epochs when it appends a message of an old format. So there is none
+    /// from the first known epoch on.
+    trusts_epochs: bool,
     recovery_points: Offsets,
     high_watermarks: Offsets,
     clean_ends: Offsets,
@@ -147,8 +158,11 @@ impl Directory<'_> {
         let epochs =
             epochs.ok_or_else(|| damaged(&folder.join(EPOCHS), "is damaged. Remove it; no record needs it"))?;
         let (listing, recovery_point) = (&Listing::read(folder)?, self.recovery_points.get(key).copied());
+        let first_epoch = epochs.entries().first().filter(|_| self.trusts_epochs);
+        let old_formats_end = first_epoch.map_or(i64::MAX, |first| first.start_offset);
         let mut recovered =
-            Recovery { folder, listing, stopped_cleanly: self.stopped_cleanly, recovery_point }.run(epochs)?;
+            Recovery { folder, listing, stopped_cleanly: self.stopped_cleanly, recovery_point, old_formats_end }
+                .run(epochs)?;
         let first_offset = listing.segments.first().map_or(0, |first| first.base_offset);
         let start_offset = self.log_starts.get(key).map_or(first_offset, |start| first_offset.max(*start));
         let end_offset = recovered.end_offset().max(start_offset);
