@@ -46,11 +46,13 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
         }
         std::thread::sleep(PAUSE);
     }
-    Ok(vec![
+    let mut lines = vec![
         "The adoption is finished. Kafka cannot start on these folders any more.".to_owned(),
         "While the broker runs, it copies the adopted records into its own files. Its log shows the progress."
             .to_owned(),
-    ])
+    ];
+    lines.extend(super::defaults::were_old(&folders)?.then(|| super::defaults::ENDED.to_owned()));
+    Ok(lines)
 }
 
 /// Finishes the adoption if somebody has asked for that. Returns whether nothing is left to do.

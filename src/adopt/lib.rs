@@ -8,6 +8,8 @@ use ottla_replication::{cluster, log, replica};
 use ottla_store as store;
 
 pub mod back;
+mod check;
+mod defaults;
 pub mod finish;
 mod folder;
 mod guards;
@@ -20,6 +22,7 @@ mod plan;
 mod reader_tests;
 pub mod records;
 mod settings;
+mod space;
 mod start;
 pub mod zookeeper;
 
@@ -29,9 +32,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+pub use check::{Rehearse, check};
 pub use folder::Folder;
 use plan::Plan;
-pub use plan::check;
 pub use start::Adopted;
 
 use crate::config::meta_properties;

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use uuid::Uuid;
 
 use super::back::Ancestry;
-use super::folder::{Folder, Phase, is_used, phase, states};
+use super::folder::{Folder, is_used};
 use super::guards::Guards;
 use super::metadata::{Metadata, derived_id};
 use super::records::{self, KafkaLog, Survey, Target};
-use super::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, settings, some_of, start, zookeeper};
+use super::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, settings, some_of, space, zookeeper};
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
@@ -38,7 +38,7 @@ pub(super) struct Plan {
     pub(super) node_id: BrokerId,
     pub(super) cluster_id: String,
     source: Source,
-    metadata: Metadata,
+    pub(super) metadata: Metadata,
     ancestry: Ancestry,
     /// With the home of each log directory.
     pub(super) surveys: Vec<(PathBuf, Survey)>,
@@ -82,6 +82,7 @@ impl Plan {
             Self { node_id, cluster_id, source, metadata, ancestry, surveys, needed_settings, notes, obstacles };
         plan.check_metadata();
         plan.match_folders();
+        plan.obstacles.extend(plan.surveys.iter().filter_map(|(home, survey)| space::shortage(home, survey)));
         Ok(plan)
     }
 
@@ -311,46 +312,4 @@ fn identity(folders: &[Folder]) -> Result<KafkaIdentity, AdoptError> {
         }
     }
     first.map_or_else(|| refuse("there is no data of Apache Kafka in these folders. Name Kafka's log.dirs"), Ok)
-}
-
-/// `ottla adopt --check`. Returns what to tell people, and whether a start would work. If `config` is not the broker's whole
-/// configuration, what it lacks is only advice.
-pub fn check(config: &BrokerConfig, is_whole: bool, say: Say) -> Result<(Vec<String>, bool), AdoptError> {
-    let folders = Folder::all(config);
-    if matches!(phase(&states(&folders)?), Some(Phase::Finishing | Phase::Finished)) {
-        return Ok((vec!["The adoption is finished. These folders are Ottla's.".to_owned()], true));
-    }
-    if !start::is_new(&folders)? {
-        start::check_resumable(&folders)?;
-        let lines = vec![
-            format!("Ottla has adopted these folders. {}.", start::WAY_BACK),
-            "`ottla adopt --back --check` lists what Kafka would get and lose.".to_owned(),
-        ];
-        return Ok((lines, true));
-    }
-    let plan = Plan::new(config, &folders, say)?;
-    let demands = plan.demands(super::meeting::rehearse(config).as_ref().unwrap_or(config));
-    let works = plan.obstacles.is_empty() && (demands.is_empty() || !is_whole);
-    let mut lines = vec![format!("{}.", plan.origin())];
-    let of_demands = if is_whole {
-        "To change in the configuration:"
-    } else {
-        "Without Kafka's configuration (--config), a start is refused:"
-    };
-    let sections = [
-        ("Taken over:", &plan.contents()),
-        ("To know:", &plan.notes),
-        ("In the way:", &plan.obstacles),
-        (of_demands, &demands),
-    ];
-    for (title, entries) in sections.into_iter().filter(|(_, entries)| !entries.is_empty()) {
-        lines.push(format!("\n{title}"));
-        lines.extend(entries.iter().map(|entry| format!("- {entry}")));
-    }
-    let verdict = match works {
-        true => "Ottla can adopt this. Stop Kafka, and start Ottla with the same configuration.",
-        false => "Ottla cannot adopt this yet.",
-    };
-    lines.push(format!("\n{verdict} Nothing was changed."));
-    Ok((lines, works))
 }

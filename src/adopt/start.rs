@@ -7,7 +7,7 @@ use tracing::{info, warn};
 use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
 use super::guards::Guards;
 use super::histories::{self, Ends, HALF_BACK};
-use super::{AdoptError, Plan, failed, now_ms, progress, records, refuse};
+use super::{AdoptError, Plan, defaults, failed, now_ms, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
@@ -41,6 +41,26 @@ impl Adopted {
             adopted.resume(config)?;
         }
         Ok(adopted)
+    }
+
+    /// Whether [`Self::open`] would begin an adoption.
+    ///
+    /// # Errors
+    /// A refusal, if a broker runs in the folders.
+    pub fn is_pending(config: &BrokerConfig) -> Result<bool, AdoptError> {
+        let folders = Folder::all(config);
+        let _locks = lock_all(&folders)?;
+        is_new(&folders)
+    }
+
+    /// The configuration with the defaults of the adopted Kafka.
+    pub fn with_kafkas_defaults(&self, config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, AdoptError> {
+        let is_on_trial = matches!(phase(&states(&self.folders)?), Some(Phase::Imported | Phase::Serving));
+        if is_on_trial && defaults::were_old(&self.folders)? {
+            defaults::keep(&config).map(Arc::new)
+        } else {
+            Ok(config)
+        }
     }
 
     fn keep_kafka_out(&mut self) -> Result<(), AdoptError> {
@@ -78,6 +98,7 @@ impl Adopted {
             meta_properties::write(&folder.home, &MetaProperties::new(plan.cluster_id.as_str(), plan.node_id))
                 .map_err(failed)?;
             folder.keep_inheritance(&inheritance)?;
+            defaults::note(folder, &plan.metadata)?;
         }
         let progress = progress("adopting Kafka's records", log);
         for (home, survey) in &plan.surveys {

@@ -34,5 +34,5 @@ pub use node::NodeError;
 
 /// The program `ottla`: reads the arguments, then runs a broker or a tool until it ends. `--version` prints `version`.
 pub fn run(version: &'static str) -> std::process::ExitCode {
-    cli::run(version, node::run, NodeError::is_refusal)
+    cli::run(version, node::run, NodeError::is_refusal, node::rehearsal::rehearse)
 }

@@ -21,6 +21,7 @@ mod logging;
 mod membership;
 mod overrules;
 mod producer_limit;
+pub mod rehearsal;
 #[cfg(test)]
 mod share_tests;
 mod signals;
@@ -278,6 +279,7 @@ impl Node {
         let Met { config, presence } = met;
         let declared = bootstrap::declared(&config)?;
         let adopted = adoption::prepare(&config).await?;
+        let config = adopted.with_kafkas_defaults(config)?;
         let (directories, unusable) = directories(&config)?;
         backups::check_restore(&config, &directories)?;
         let identity = Identity::settle(&config, &directories, adopted)?;

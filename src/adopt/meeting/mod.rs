@@ -79,11 +79,11 @@ pub fn attend(config: Arc<BrokerConfig>) -> Result<Met, AdoptError> {
 }
 
 /// What the first broker would start with, for `ottla adopt --check`.
-pub(super) fn rehearse(config: &BrokerConfig) -> Option<BrokerConfig> {
+pub(super) fn rehearse(config: &BrokerConfig) -> Result<Option<BrokerConfig>, AdoptError> {
     if names_quorum(config) || !can_adopt_together(config) {
-        return None;
+        return Ok(None);
     }
-    listener::configure(config, &Note::founding(config.node_id, listener::own_address(config)), true).ok()
+    listener::configure(config, &Note::founding(config.node_id, listener::own_address(config)), true).map(Some)
 }
 
 /// The listeners of the running brokers that have met at this ZooKeeper, each as `PROTOCOL://HOST:PORT`.

@@ -16,6 +16,7 @@ mod import;
 mod install;
 mod listing;
 mod producers;
+mod rate;
 mod recovery;
 mod side_files;
 mod stage;
@@ -29,6 +30,7 @@ pub use dialect::Dialect;
 pub use finish::finish;
 pub use import::{Target, import};
 pub use install::install;
+pub use rate::bytes_per_hour;
 pub use stage::OtherFiles;
 pub use survey::{KafkaLog, Survey, survey};
 

@@ -117,7 +117,6 @@ const GONE: &[&str] = &[
     "host.name",
     "inter.broker.protocol.version",
     "log.message.format.version",
-    "log.message.timestamp.difference.max.ms",
     "port",
     "reserved.broker.max.id",
 ];
@@ -328,7 +327,8 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 fn is_gone(name: &str) -> bool {
-    broker_key(name).is_none() && (name.starts_with("zookeeper.") || GONE.contains(&name))
+    let is_used = broker_key(name).is_some() || super::kafka_folder::OLD_KEYS_IN_USE.contains(&name);
+    !is_used && (name.starts_with("zookeeper.") || GONE.contains(&name))
 }
 
 /// The key that a variable sets, if any.
@@ -390,7 +390,7 @@ pub fn is_sample(path: &std::path::Path) -> bool {
 
 /// Whether the broker or a plug-in of Kafka has this key.
 pub fn is_known(name: &str) -> bool {
-    broker_key(name).is_some() || super::is_of_plugin(name)
+    broker_key(name).is_some() || super::is_of_plugin(name) || super::kafka_folder::OLD_KEYS_IN_USE.contains(&name)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::{FAILED, Overrides, file_owner, print, refused, settings_of};
-use crate::adopt::{self, AdoptError, back, finish, histories};
+use crate::adopt::{self, AdoptError, Rehearse, back, finish, histories};
 use crate::config::kafka_folder::ZOOKEEPER_CONNECT;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
 
@@ -53,7 +53,7 @@ fn say(line: &str) {
 }
 
 impl Adopt {
-    pub(super) fn run(&self, environment: Vec<(String, String)>) -> ExitCode {
+    pub(super) fn run(&self, environment: Vec<(String, String)>, rehearse: Rehearse) -> ExitCode {
         crate::types::open_files::raise_limit();
         let config = match self.configuration(environment) {
             Ok(config) => config,
@@ -65,7 +65,7 @@ impl Adopt {
         {
             return refused(why);
         }
-        match self.step(&config) {
+        match self.step(&config, rehearse) {
             Ok((lines, works)) => {
                 let printed = print(&(lines.join("\n") + "\n"));
                 if works { printed } else { ExitCode::from(FAILED) }
@@ -82,14 +82,17 @@ impl Adopt {
         self.check && !self.back
     }
 
-    fn step(&self, config: &BrokerConfig) -> Result<(Vec<String>, bool), AdoptError> {
+    fn step(&self, config: &BrokerConfig, rehearse: Rehearse) -> Result<(Vec<String>, bool), AdoptError> {
         let lines = match self.keep {
             Some(History::Kafka) => histories::keep_kafka(config, self.force),
             Some(History::Ottla) => histories::keep_ottla(config, self.force),
             None if self.back && self.check => return back::check(config),
             None if self.back => back::run(config, self.force, say),
             None if self.finish => finish::run(config, self.force),
-            None => return adopt::check(config, self.config.is_some() || self.folders.is_empty(), say),
+            None => {
+                let is_whole = self.config.is_some() || self.folders.is_empty();
+                return adopt::check(config, is_whole.then_some(rehearse), say);
+            }
         };
         Ok((lines?, true))
     }

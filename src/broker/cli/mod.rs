@@ -142,6 +142,7 @@ pub fn run<E: Display>(
     version: &'static str,
     serve: impl FnOnce(Arc<BrokerConfig>) -> Result<(), E>,
     is_refusal: fn(&E) -> bool,
+    rehearse: crate::adopt::Rehearse,
 ) -> ExitCode {
     if let Err(error) = volume_owner::follow() {
         return refused(format!("cannot run as the owner of the data folder: {error}. Set the container's user"));
@@ -179,7 +180,7 @@ pub fn run<E: Display>(
         }
         Some(Command::Completions { shell }) => return print_completions(&shell),
         Some(Command::Man { tool }) => return print_man(tool.as_deref()),
-        Some(Command::Adopt(asked)) => return asked.run(environment),
+        Some(Command::Adopt(asked)) => return asked.run(environment, rehearse),
         Some(Command::Bucket(command)) => return command.run(),
         Some(Command::Compose { image }) => return print_override(&image),
         Some(Command::Why(asked)) => return why::run(&asked),

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{NodeError, last_run};
+use super::{NodeError, last_run, rehearsal};
 use crate::adopt::back::{Ancestry, Witness};
 use crate::adopt::meeting::{self, Met, Presence};
 use crate::adopt::{self, AdoptError, Adopted};
@@ -56,6 +56,13 @@ pub(super) async fn prepare(config: &Arc<BrokerConfig>) -> Result<Arc<Adopted>, 
     if adopt::Folder::all(config).is_empty() {
         return Ok(Arc::default());
     }
+
+    let asked = Arc::clone(config);
+    let is_pending = blocking(move || Adopted::is_pending(&asked)).await?;
+    if is_pending && let Some(failure) = rehearsal::failures(config, false).await.into_iter().next() {
+        return Err(failure);
+    }
+
     let config = Arc::clone(config);
     blocking(move || {
         let adopted = Adopted::open(&config)?;

@@ -8,6 +8,8 @@ use tracing::{info, warn};
 use super::{NodeError, Tasks};
 use crate::api::Broker;
 use crate::bucket::cloud::{Cloud, Failure};
+use crate::config::BrokerConfig;
+use crate::metrics::Registry;
 use crate::status::Status;
 use crate::types::BrokerId;
 
@@ -23,6 +25,22 @@ pub(super) fn open(status: &Status) -> Result<(), NodeError> {
         status.cloud.get_or_init(|| Arc::new(cloud));
     }
     Ok(())
+}
+
+/// Fails as the first start with this bucket would, but creates no folder.
+pub(super) async fn rehearse(config: &BrokerConfig) -> Result<(), NodeError> {
+    let Some(url) = &config.bucket_url else { return Ok(()) };
+    let cloud = Cloud::open(url, config, &Registry::new()).map_err(NodeError::Bucket)?;
+    if let Some(folder) = url.strip_prefix("file://") {
+        let writable = super::rehearsal::check_writable(std::path::Path::new(folder));
+        return writable.map_err(|error| NodeError::Bucket(format!("cannot write to ottla.bucket.url {url}: {error}")));
+    }
+
+    let tried = tokio::time::timeout(TRIAL_BOUND, cloud.try_out(config.node_id, false)).await;
+    match tried {
+        Ok(Err(Failure::Wrong(sentence))) => Err(NodeError::Bucket(sentence)),
+        _ => Ok(()),
+    }
 }
 
 /// What the start has learned of the bucket.

@@ -91,7 +91,7 @@ pub(super) fn log_address(broker: &Broker) {
 
 /// Returns `None` if another process has the default port. Apache Kafka has no such port, and its files for several brokers on
 /// one machine name none, so these brokers must start.
-async fn listen(address: &BindAddress, is_default: bool) -> Result<Option<TcpListener>, NodeError> {
+pub(super) async fn listen(address: &BindAddress, is_default: bool) -> Result<Option<TcpListener>, NodeError> {
     let source = match server::bind(address).await {
         Ok(listener) => return Ok(Some(listener)),
         Err(error) => error,

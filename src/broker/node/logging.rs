@@ -65,10 +65,7 @@ pub struct LogLevelsError {
 /// # Errors
 /// When `OTTLA_LOG` is invalid.
 pub fn install(format: LogFormat) -> Result<Arc<dyn Loggers>, LogLevelsError> {
-    let own = match std::env::var(VARIABLE) {
-        Ok(value) if !value.trim().is_empty() => parse(&value)?,
-        _ => DEFAULTS.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect(),
-    };
+    let own = first_levels()?;
     let (filter, handle) = reload::Layer::new(targets(&own));
     let seen = Seen::default();
     let writer = match Output::start(io::stdout()) {
@@ -92,6 +89,13 @@ pub fn install(format: LogFormat) -> Result<Arc<dyn Loggers>, LogLevelsError> {
     match tracing_subscriber::registry().with(filter).with(lines).with(seen.clone()).try_init() {
         Ok(()) => Ok(Arc::new(OwnLog { handle, own: Mutex::new(own), seen })),
         Err(_) => Ok(Arc::new(OthersLog)),
+    }
+}
+
+pub(super) fn first_levels() -> Result<BTreeMap<String, LogLevel>, LogLevelsError> {
+    match std::env::var(VARIABLE) {
+        Ok(value) if !value.trim().is_empty() => parse(&value),
+        _ => Ok(DEFAULTS.iter().map(|(name, level)| ((*name).to_owned(), *level)).collect()),
     }
 }
 
