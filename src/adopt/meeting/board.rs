@@ -3,6 +3,7 @@
 //! ```text
 //! /ottla/brokers/ID   ephemeral: a running broker
 //! /ottla/founder      ephemeral: its owner may begin a quorum, if no broker runs
+//! /ottla/begun-ID     stays: that quorum was begun here, so this ZooKeeper has seen all who joined it
 //! /ottla/several      stays: a cluster of several brokers has been here
 //! ```
 
@@ -16,6 +17,7 @@ use crate::zookeeper::client::{Lifetime, Session};
 
 const BROKERS: &str = "/ottla/brokers";
 const FOUNDER: &str = "/ottla/founder";
+const BEGUN: &str = "/ottla/begun-";
 const SEVERAL: &str = "/ottla/several";
 
 /// The entry of a killed broker stays for this time.
@@ -64,7 +66,8 @@ impl Board {
         let mut entries = Vec::new();
         for id in self.children(BROKERS)? {
             if let Some(data) = self.data(&format!("{BROKERS}/{id}"))? {
-                entries.push(serde_json::from_slice(&data)?);
+                // One bad entry must not hide the others. It still keeps a quorum from beginning.
+                entries.extend(serde_json::from_slice::<Entry>(&data).ok());
             }
         }
         Ok(entries)
@@ -96,6 +99,17 @@ impl Board {
             self.create(SEVERAL, &[], Lifetime::Persistent)?;
         }
         Ok(true)
+    }
+
+    pub fn note_beginning(&mut self, note: &Note) -> io::Result<()> {
+        let Some(founding) = note.founding else { return Ok(()) };
+        self.create(&format!("{BEGUN}{}", founding.id), &[], Lifetime::Persistent).map(drop)
+    }
+
+    /// Whether nobody has ever joined this broker. A ZooKeeper that has lost its data cannot tell.
+    pub fn proves_single(&mut self, note: &Note) -> io::Result<bool> {
+        let Some(founding) = note.founding else { return Ok(false) };
+        Ok(self.data(&format!("{BEGUN}{}", founding.id))?.is_some() && !self.had_several()?)
     }
 
     pub fn had_several(&mut self) -> io::Result<bool> {

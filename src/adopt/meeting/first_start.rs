@@ -8,7 +8,8 @@ use tracing::{info, warn};
 
 use super::board::{Board, Entry};
 use super::note::Note;
-use super::{Met, PAUSE, Presence, address, listener, second_cluster};
+use super::presence::Start;
+use super::{Met, PAUSE, Presence, address, is_protected, listener, second_cluster};
 use crate::config::{BrokerConfig, meta_properties};
 use crate::types::BrokerId;
 use crate::{AdoptError, refuse, some_of, zookeeper};
@@ -25,6 +26,9 @@ const TIME_TO_POST: Duration = Duration::from_secs(2);
 const HEAD_START: Duration = Duration::from_secs(10);
 /// As Kafka's `reserved.broker.max.id` has it.
 const FIRST_GENERATED_ID: BrokerId = 1001;
+
+const PROTECTED: &str = "another broker uses this ZooKeeper, but zookeeper.set.acl=true says that not all of its clients are trusted, and Ottla cannot protect its znodes. \
+    Give all brokers process.roles and controller.quorum.voters. Or let only the brokers reach ZooKeeper, and remove zookeeper.set.acl";
 
 enum Turn {
     Placed(Note),
@@ -72,18 +76,35 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
         ));
     }
     warn!(zookeeper = connect, %error, "ZooKeeper does not answer, so this broker begins a cluster alone. Others can join it when ZooKeeper runs. If there are none, remove zookeeper.connect");
-    newcomer.take_place(Note::founding(config.node_id, newcomer.address.clone()), None)
+    let note = Note { is_provisional: true, ..Note::founding(config.node_id, newcomer.address.clone()) };
+    newcomer.take_place(note, None)
 }
 
 /// A setting that makes no sense for a single broker.
-pub(super) fn sign_of_others(config: &BrokerConfig) -> Option<String> {
+fn sign_of_others(config: &BrokerConfig) -> Option<String> {
     let keys = ["default.replication.factor", "offsets.topic.replication.factor", "min.insync.replicas"];
     let of_replicas = keys.into_iter().find_map(|key| {
         let replicas: i32 = config.static_settings().get(key)?.trim().parse().ok()?;
         (replicas > 1).then(|| format!("{key}={replicas}"))
     });
-    // People count their brokers from 0 or 1.
-    of_replicas.or_else(|| (2..10).contains(&config.node_id).then(|| format!("broker.id={}", config.node_id)))
+    let of_id = || is_later_number(config.node_id).then(|| format!("broker.id={}", config.node_id));
+    let of_host = || {
+        let mut advertised = config.listeners.broker.iter().filter_map(|listener| listener.advertised.as_ref());
+        advertised.find(|address| is_later_host(&address.host)).map(|address| format!("its host is {}", address.host))
+    };
+    of_replicas.or_else(of_id).or_else(of_host)
+}
+
+/// People count their brokers from 0 or 1, or from 101 or 1001.
+fn is_later_number(number: i32) -> bool {
+    (2..10).contains(&(number % 100))
+}
+
+/// Such as `kafka2` or `broker-3.example`.
+fn is_later_host(host: &str) -> bool {
+    let name = host.split('.').next().unwrap_or_default();
+    let rest = name.strip_prefix("kafka").or_else(|| name.strip_prefix("broker"));
+    rest.is_some_and(|rest| rest.trim_start_matches(['-', '_']).parse().is_ok_and(is_later_number))
 }
 
 impl<'a> Newcomer<'a> {
@@ -161,10 +182,14 @@ impl<'a> Newcomer<'a> {
         }
 
         let entries = board.entries()?;
-        let turn = if !entries.is_empty() {
+        let turn = if !entries.is_empty() && is_protected(self.config) {
+            Turn::Hindered(PROTECTED.to_owned())
+        } else if !entries.is_empty() {
             self.join(&entries, kafkas, self.own_cluster_id(board)?)
         } else if may_found && board.may_found()? {
-            Turn::Placed(Note::founding(self.config.node_id, self.address.clone()))
+            let note = Note::founding(self.config.node_id, self.address.clone());
+            board.note_beginning(&note)?;
+            Turn::Placed(note)
         } else {
             Turn::Waits("another broker may be starting")
         };
@@ -212,7 +237,8 @@ impl<'a> Newcomer<'a> {
         };
         let generated = (FIRST_GENERATED_ID..BrokerId::MAX).find(is_free).filter(|_| !listener::has_id(self.config));
 
-        let mut note = Note { node_id: generated.unwrap_or(self.config.node_id), ..host.note.clone() };
+        let mut note =
+            Note { node_id: generated.unwrap_or(self.config.node_id), is_provisional: false, ..host.note.clone() };
         note.controllers.insert(note.node_id, self.address.clone());
         Turn::Placed(note)
     }
@@ -222,7 +248,7 @@ impl<'a> Newcomer<'a> {
         info!(zookeeper = self.connect, controllers = ?note.controllers, "this broker {step} the cluster of its ZooKeeper");
 
         let config = Arc::new(listener::configure(self.config, &note, note.is_alone())?);
-        let presence = Presence::begin(&config, note, board)?;
+        let presence = Presence::begin(&config, note, Start::First(board.map(Box::new)))?;
         Ok(Met { config, presence: Some(presence) })
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! ZooKeeper is only where they meet. The first broker begins a metadata quorum, and the others join it (KIP-853). Each
 //! keeps a [`Note`] of the others, so later starts need no ZooKeeper. Kafka's znodes are never changed.
+//!
+//! Anybody may have written what ZooKeeper says. So after the first meeting it stops no broker, and the addresses come from
+//! the quorum, unless the broker itself has moved.
 
 mod board;
 mod first_start;
@@ -18,11 +21,12 @@ pub use presence::Presence;
 
 use super::zookeeper::NONE;
 use super::{AdoptError, Folder, failed, refuse, start};
-use crate::config::kafka_folder::KafkaIdentity;
+use crate::config::kafka_folder::{KafkaIdentity, ZOOKEEPER_SET_ACL};
 use crate::config::meta_properties::QUORUM;
 use crate::config::{BrokerConfig, Origin};
 use board::{Board, Entry};
 use note::Note;
+use presence::Start;
 
 const RESTORE_ALONE: &str = "ottla.restore.alone";
 
@@ -71,7 +75,7 @@ pub fn attend(config: Arc<BrokerConfig>) -> Result<Met, AdoptError> {
         Some(note) if has_metadata || !note.is_alone() => again(&config, note),
         _ if has_metadata => {
             // It has always run alone, so it opens no further port. Its entry keeps others from starting beside it.
-            let presence = Presence::begin(&config, Note::closed(config.node_id), None)?;
+            let presence = Presence::begin(&config, Note::closed(config.node_id), Start::Later)?;
             Ok(Met { config, presence: Some(presence) })
         }
         _ => first_start::with_empty_folders(config),
@@ -106,9 +110,15 @@ fn address(config: &BrokerConfig) -> Option<&str> {
     config.static_settings().zookeeper_connect().filter(|connect| *connect != NONE)
 }
 
+/// Whether Kafka kept ZooKeeper's other clients from changing its znodes. Then they must not direct Ottla either.
+fn is_protected(config: &BrokerConfig) -> bool {
+    config.static_settings().get(ZOOKEEPER_SET_ACL).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
 fn can_adopt_together(config: &BrokerConfig) -> bool {
     let used_zookeeper = |folder: &Folder| KafkaIdentity::read(&folder.path).is_ok_and(|found| found.uses_zookeeper);
     address(config).is_some()
+        && !is_protected(config)
         && config.adopt_zookeeper_dirs.is_empty()
         && Folder::all(config).iter().all(used_zookeeper)
 }
@@ -118,27 +128,32 @@ fn again(config: &BrokerConfig, mut note: Note) -> Result<Met, AdoptError> {
     let own = listener::own_address(config);
     let has_moved = note.controllers.insert(note.node_id, own.clone()) != Some(own);
 
-    let mut is_single = note.is_alone() && first_start::sign_of_others(config).is_none();
+    let mut is_single = false;
     if note.is_alone()
+        && !is_protected(config)
         && let Some(connect) = address(config)
         && let Ok(mut board) = Board::open(connect)
     {
         // The presence looks again if this fails.
         let entries = board.entries().unwrap_or_default();
-        if let Some(other) = entries.iter().find(|other| note.yields_to(&other.note) && other.note.is_reachable()) {
+        if note.is_provisional
+            && let Some(other) = entries.iter().find(|other| note.yields_to(&other.note) && other.note.is_reachable())
+        {
             return refuse(second_cluster(connect, other));
         }
-        is_single &= !board.had_several().unwrap_or(true);
+        // The note may be from a backup, so it proves nothing.
+        is_single = board.proves_single(&note).unwrap_or(false);
     }
 
-    let searches = has_moved && !note.is_alone() && address(config).is_some();
-    let presence = Presence::begin(config, note, None)?;
+    let searches = has_moved && !note.is_alone() && address(config).is_some() && !is_protected(config);
+    let presence = Presence::begin(config, note, if searches { Start::Moved } else { Start::Later })?;
     if searches {
         info!("this broker has a new address, so it asks ZooKeeper for those of the others");
         let began = Instant::now();
         while !presence.has_seen_majority() && began.elapsed() < SEARCH_LIMIT {
             std::thread::sleep(PAUSE);
         }
+        presence.end_search();
     }
 
     let mut config = listener::configure(config, &presence.note(), true)?;

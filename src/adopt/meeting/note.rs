@@ -19,7 +19,7 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Founding {
     at_ms: i64,
-    id: Uuid,
+    pub id: Uuid,
 }
 
 /// Other versions read it too, so a new field needs a default.
@@ -32,16 +32,26 @@ pub(super) struct Note {
     pub founding: Option<Founding>,
     /// The addresses of these listeners, this node's too.
     pub controllers: BTreeMap<BrokerId, String>,
+    /// Whether its first meeting is still open: it began without ZooKeeper, or found an older cluster there. Otherwise
+    /// nothing in ZooKeeper can keep it from starting.
+    #[serde(default)]
+    pub is_provisional: bool,
 }
 
 impl Note {
     pub fn closed(node_id: BrokerId) -> Self {
-        Self { node_id, cluster_id: None, founding: None, controllers: BTreeMap::new() }
+        Self { node_id, cluster_id: None, founding: None, controllers: BTreeMap::new(), is_provisional: false }
     }
 
     pub fn founding(node_id: BrokerId, address: String) -> Self {
         let founding = Some(Founding { at_ms: now_ms(), id: Uuid::new_v4() });
-        Self { node_id, cluster_id: None, founding, controllers: BTreeMap::from([(node_id, address)]) }
+        Self {
+            node_id,
+            cluster_id: None,
+            founding,
+            controllers: BTreeMap::from([(node_id, address)]),
+            is_provisional: false,
+        }
     }
 
     pub fn address(&self) -> Option<&String> {

@@ -11,7 +11,7 @@ use tracing::{debug, error, warn};
 
 use super::board::{Board, Entry};
 use super::note::Note;
-use super::{address, listener, second_cluster};
+use super::{address, is_protected, listener, second_cluster};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::MET_BROKERS;
 use crate::types::BrokerId;
@@ -22,6 +22,37 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Longer than the entry of a killed broker stays.
 const RIVAL_PATIENCE: Duration = Duration::from_secs(45);
 const LEAVE_LIMIT: Duration = Duration::from_millis(300);
+
+/// A new broker gives way to an older cluster until ZooKeeper has shown none at so many looks.
+const LOOKS_OF_FIRST_MEETING: u32 = 15;
+/// Between two log lines about a second cluster, real or possible.
+const REMINDER_PAUSE: Duration = Duration::from_secs(45);
+
+pub(super) enum Start {
+    /// With the session that has posted the broker's entry.
+    First(Option<Box<Board>>),
+    Later,
+    /// The broker has a new address, so the others may have new ones too.
+    Moved,
+}
+
+/// What the thread remembers between its looks.
+struct Watch {
+    /// The broker can be stopped only while some are left.
+    looks_left: u32,
+    rival_since: Option<Instant>,
+    reminded_at: Option<Instant>,
+}
+
+impl Watch {
+    fn should_remind(&mut self) -> bool {
+        let is_due = self.reminded_at.is_none_or(|at| at.elapsed() >= REMINDER_PAUSE);
+        if is_due {
+            self.reminded_at = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 pub struct Presence {
     folder: PathBuf,
@@ -36,17 +67,24 @@ struct State {
     entry: Entry,
     /// The brokers whose addresses are up to date.
     seen: BTreeSet<BrokerId>,
+    is_searching: bool,
     is_leaving: bool,
     has_session: bool,
 }
 
 impl Presence {
-    pub(super) fn begin(config: &BrokerConfig, note: Note, board: Option<Board>) -> Result<Arc<Self>, AdoptError> {
+    pub(super) fn begin(config: &BrokerConfig, note: Note, start: Start) -> Result<Arc<Self>, AdoptError> {
+        let may_yield = (note.is_provisional || matches!(start, Start::First(_))) && !is_protected(config);
+        let looks_left = if may_yield { LOOKS_OF_FIRST_MEETING } else { 0 };
+        let watch = Watch { looks_left, rival_since: None, reminded_at: None };
+        let is_searching = matches!(start, Start::Moved);
+        let board = if let Start::First(board) = start { board.map(|board| *board) } else { None };
+
         let seen = BTreeSet::from([note.node_id]);
         let entry = Entry { note, has_joined: false, listeners: listener::for_clients(config) };
         let presence = Arc::new(Self {
             folder: config.metadata_log_dir(),
-            state: Mutex::new(State { entry, seen, is_leaving: false, has_session: board.is_some() }),
+            state: Mutex::new(State { entry, seen, is_searching, is_leaving: false, has_session: board.is_some() }),
             changed: Condvar::new(),
             saved: Mutex::default(),
             refusal: watch::Sender::new(None),
@@ -55,7 +93,7 @@ impl Presence {
         if let Some(connect) = address(config).map(str::to_owned) {
             let shared = Arc::clone(&presence);
             let thread = std::thread::Builder::new().name("zookeeper".into());
-            thread.spawn(move || shared.run(&connect, board)).map_err(failed)?;
+            thread.spawn(move || shared.run(&connect, board, watch)).map_err(failed)?;
         }
         Ok(presence)
     }
@@ -67,6 +105,35 @@ impl Presence {
     pub(super) fn has_seen_majority(&self) -> bool {
         let state = self.state.lock();
         2 * state.seen.len() > state.entry.note.controllers.len()
+    }
+
+    pub(super) fn end_search(&self) {
+        self.state.lock().is_searching = false;
+    }
+
+    /// Notes where the quorum reaches its members, for the next start. Blocks.
+    pub fn note_controllers(&self, addresses: Vec<(BrokerId, String)>) {
+        let mut state = self.state.lock();
+        let own_id = state.entry.note.node_id;
+        state.entry.note.controllers.extend(addresses.into_iter().filter(|(id, _)| *id != own_id));
+        drop(state);
+        self.save();
+    }
+
+    fn set_provisional(&self, is_provisional: bool) {
+        self.state.lock().entry.note.is_provisional = is_provisional;
+        self.save();
+    }
+
+    fn save(&self) {
+        let mut saved = self.saved.lock();
+        let note = self.note();
+        if let Some(saved) = saved.as_mut().filter(|saved| **saved != note) {
+            if let Err(error) = note.write(&self.folder) {
+                warn!(%error, "cannot note the addresses of the other brokers; the next start takes them from the metadata");
+            }
+            *saved = note;
+        }
     }
 
     /// Writes the note. It must be on disk before the quorum's log is: a log without a note is a single broker's.
@@ -110,14 +177,16 @@ impl Presence {
         self.changed.wait_while_for(&mut state, |state| state.has_session, LEAVE_LIMIT);
     }
 
-    fn run(&self, connect: &str, mut board: Option<Board>) {
-        let mut rival_since = None;
+    fn run(&self, connect: &str, mut board: Option<Board>, mut watch: Watch) {
         loop {
             let own = self.state.lock().entry.clone();
             match look(connect, &mut board, &own) {
                 Ok(entries) => {
-                    self.learn(&entries);
-                    self.judge(connect, &entries, &mut rival_since);
+                    self.search(&entries);
+                    self.judge(connect, &entries, &mut watch);
+                }
+                Err(error) if own.note.is_provisional && own.note.is_alone() && watch.should_remind() => {
+                    warn!(zookeeper = connect, %error, "this broker has never met others, because it cannot use ZooKeeper. If other brokers name that ZooKeeper, each is a separate cluster: give all of them process.roles and controller.quorum.voters. If there are none, remove zookeeper.connect");
                 }
                 Err(error) => debug!(%error, "ZooKeeper does not answer"),
             }
@@ -135,47 +204,50 @@ impl Presence {
         self.changed.notify_all();
     }
 
-    fn learn(&self, entries: &[Entry]) {
+    /// Takes the new addresses of known brokers, after this one has moved.
+    fn search(&self, entries: &[Entry]) {
         let own = self.note();
         for Entry { note: other, has_joined, .. } in entries {
-            let is_fellow = other.is_with(&own) && other.node_id != own.node_id;
+            let is_fellow =
+                other.is_with(&own) && other.node_id != own.node_id && own.controllers.contains_key(&other.node_id);
             let Some(address) = other.address().filter(|_| is_fellow) else { continue };
 
             let mut state = self.state.lock();
+            if !state.is_searching {
+                return;
+            }
             state.entry.note.controllers.insert(other.node_id, address.clone());
-            // The entry of a killed broker has its old address.
-            let is_current = !has_joined || state.entry.has_joined || state.seen.contains(&other.node_id);
             drop(state);
 
-            if is_current || (other.address() != own.address() && other.is_reachable()) {
+            // The entry of a killed broker has its old address.
+            if !has_joined || (other.address() != own.address() && other.is_reachable()) {
                 self.state.lock().seen.insert(other.node_id);
             }
         }
-
-        let note = self.note();
-        if let Some(saved) = self.saved.lock().as_mut().filter(|saved| saved.controllers != note.controllers) {
-            if let Err(error) = note.write(&self.folder) {
-                warn!(%error, "cannot note the addresses of the other brokers; the next start takes them from the metadata");
-            }
-            *saved = note;
-        }
     }
 
-    fn judge(&self, connect: &str, entries: &[Entry], rival_since: &mut Option<Instant>) {
+    fn judge(&self, connect: &str, entries: &[Entry], watch: &mut Watch) {
         let own = self.note();
+        let has_stronger = entries.iter().any(|entry| own.yields_to(&entry.note));
+        if !has_stronger && watch.looks_left > 0 {
+            watch.looks_left -= 1;
+            self.set_provisional(own.is_provisional && watch.looks_left > 0);
+        }
+
         let rivals = entries.iter().filter(|entry| entry.has_joined && !entry.note.is_with(&own));
         let Some(rival) = rivals.max_by_key(|rival| own.yields_to(&rival.note)) else {
-            *rival_since = None;
+            watch.rival_since = None;
             return;
         };
+        let has_lasted = watch.rival_since.get_or_insert_with(Instant::now).elapsed() >= RIVAL_PATIENCE;
+        let is_alive = has_lasted || (rival.note.address() != own.address() && rival.note.is_reachable());
 
-        let has_lasted = rival_since.get_or_insert_with(Instant::now).elapsed() >= RIVAL_PATIENCE;
-        let is_alive = || has_lasted || (rival.note.address() != own.address() && rival.note.is_reachable());
-        if own.yields_to(&rival.note) && is_alive() {
+        if is_alive && watch.looks_left > 0 && own.yields_to(&rival.note) {
+            // A restart must not bring the second cluster back.
+            self.set_provisional(true);
             self.refusal.send_replace(Some(second_cluster(connect, rival)));
-        } else if has_lasted {
+        } else if is_alive && watch.should_remind() {
             error!("{}", second_cluster(connect, rival));
-            *rival_since = None;
         }
     }
 }

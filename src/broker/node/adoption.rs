@@ -51,6 +51,22 @@ impl Drop for Meeting {
     }
 }
 
+/// Tells the meeting where the quorum reaches the other brokers. Never ends.
+pub(super) async fn note_controllers(presence: Arc<Presence>, broker: Arc<Broker>) {
+    let mut noted = Vec::new();
+    loop {
+        let address = |id| Some((id, broker.cluster.controller_address(id)?));
+        let addresses: Vec<_> = broker.cluster.image().brokers().filter_map(|other| address(other.id)).collect();
+        if addresses != noted {
+            noted.clone_from(&addresses);
+            let presence = Arc::clone(&presence);
+            // It logs its own failures.
+            let _ = tokio::task::spawn_blocking(move || presence.note_controllers(addresses)).await;
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
 /// Adopts Kafka's folders at the first start. At later ones, checks that Kafka has not run meanwhile.
 pub(super) async fn prepare(config: &Arc<BrokerConfig>) -> Result<Arc<Adopted>, NodeError> {
     if adopt::Folder::all(config).is_empty() {
