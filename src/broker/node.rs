@@ -15,6 +15,7 @@ mod coordinators;
 pub(crate) mod disk_budget;
 mod follow;
 mod generation;
+mod health_checks;
 mod http;
 pub mod last_run;
 mod logging;
@@ -419,6 +420,7 @@ impl Node {
         // Other nodes have to reach this one before any of them can go on.
         let [server, controllers] = server.split();
         let controllers = controllers.start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
+        let health_checks = health_checks::answer_early(&broker, &dispatcher, &server);
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
         adoption::joined(&adopted, &broker).await?;
@@ -484,6 +486,7 @@ impl Node {
         broker.cluster.wait_published(broker.cluster.image().offset()).await;
         channels.check_upgrade(&broker.cluster.image())?;
         channel_security::end_start(Arc::clone(channels), Arc::clone(&broker)).await;
+        drop(health_checks);
         let http = http::for_clients(&status, &broker, channels.web_tls(&config), &mut tasks).await?;
         let server = server.with_http(http).start(dispatcher.clone(), &broker.metrics).map_err(failed)?;
         status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));

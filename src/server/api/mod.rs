@@ -9,6 +9,7 @@ pub mod dispatch;
 mod envelope;
 pub mod find_coordinator;
 pub mod groups;
+pub mod health_checks;
 pub mod local_client;
 pub mod nodes;
 pub mod records;

@@ -98,6 +98,28 @@ impl Server {
         Ok(Self { listeners, settings, limits, memory, http: None })
     }
 
+    /// A second server on the same sockets, to answer until this one starts.
+    pub fn try_clone(&self) -> io::Result<Self> {
+        let mut listeners = Vec::new();
+        for BoundListener { name, address, counted, socket, tls } in &self.listeners {
+            let socket = socket.try_clone()?;
+            listeners.push(BoundListener {
+                name: Arc::clone(name),
+                address: *address,
+                counted: *counted,
+                socket,
+                tls: tls.clone(),
+            });
+        }
+        Ok(Self {
+            listeners,
+            settings: self.settings.clone(),
+            limits: self.limits(),
+            memory: self.memory(),
+            http: None,
+        })
+    }
+
     /// Without a service, a connection that begins with an HTTP request is closed.
     pub fn with_http(self, http: Option<Arc<dyn HttpService>>) -> Self {
         Self { http, ..self }

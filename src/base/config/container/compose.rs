@@ -173,7 +173,7 @@ impl Service {
             (is_broker && self.has("JMX"), "there is no JMX. Prometheus finds the metrics on port 9404"),
             (
                 is_broker && waits_for_broker,
-                "remove its wait for a healthy broker: a cluster starts only with a majority",
+                "it waits for a healthy broker. At a restart, that one only lists brokers and topics until a majority runs",
             ),
             (checks_lacking, "its health check needs something that Ottla's image does not have"),
         ];

@@ -224,6 +224,8 @@ pub enum CloseReason {
     Malformed(String),
     #[error("this broker cannot write its metadata log, so clients must use the others; check its disk")]
     StaleMetadata,
+    #[error("this broker waits for a majority of the metadata quorum; start the other brokers")]
+    NoQuorum,
     #[error("{} is not supported", api_name(*.0))]
     UnsupportedApi(i16),
     #[error("{} version {api_version} is not supported, only {} to {}", api_name(*.api_key), .supported.start(), .supported.end())]
