@@ -213,7 +213,7 @@ pub(super) fn configure(
         settings.set("ssl.client.auth", "none", Origin::Ottla);
     }
     if let (Some(image), false) = (image, settings.contains("log.dirs") || settings.contains("log.dir")) {
-        data_folder::set_for(image, &mut settings, data_folder::User::NewBroker);
+        data_folder::set_for(image, &mut settings, data_folder::User::NewBroker)?;
     }
     if let (Some((variable, address)), false) = (of_java_agent, settings.contains("metrics.address")) {
         eprintln!("ottla: metrics are served at {address}, the address of Prometheus' Java agent in {variable}");

@@ -2,7 +2,7 @@
 
 use super::mounts::Mounts;
 use crate::config::kafka_folder::{HOME, KafkaIdentity, home_of};
-use crate::config::{ContainerImage, Origin, Settings, meta_properties};
+use crate::config::{ConfigError, ContainerImage, Origin, Settings, meta_properties};
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -29,7 +29,7 @@ pub(super) enum User {
 }
 
 /// Sets `log.dirs` in a container that replaces `image`.
-pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User) {
+pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User) -> Result<(), ConfigError> {
     let mounts = Mounts::of_this_process();
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let usual = in_volume(image, &mounts, &host_name, is_writable);
@@ -51,9 +51,18 @@ pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User
     let unused = places_for(&mounts, &host_name).find(|place| mounts.keeps(place) && !is_writable(place));
     if let Some(place) = unused.filter(|_| !mounts.keeps(&folder)) {
         let hint = meta_properties::hint(&std::io::ErrorKind::PermissionDenied.into());
+        // A broker that has records outside the volume must go on serving them.
+        if user == User::NewBroker && any_last_use(&folder).is_none() {
+            return Err(ConfigError::Relation(format!(
+                "cannot write {}, which is in your volume{hint}. To keep the records outside that volume, set log.dirs={}",
+                place.display(),
+                folder.display()
+            )));
+        }
         eprintln!("ottla: cannot write {}, so the records are outside that volume{hint}", place.display());
     }
     settings.set("log.dirs", folder.to_string_lossy(), Origin::ContainerImage(image));
+    Ok(())
 }
 
 fn is_writable(folder: &Path) -> bool {

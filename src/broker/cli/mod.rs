@@ -356,7 +356,7 @@ fn settings_of(
     }
     if !settings.contains("log.dirs") && !settings.contains("log.dir") {
         match (settings.container_image(), data_folder) {
-            (Some(image), _) => data_folder::set_for(image, &mut settings, data_folder::User::AnyCommand),
+            (Some(image), _) => data_folder::set_for(image, &mut settings, data_folder::User::AnyCommand)?,
             (None, Some(folder)) => settings.set("log.dirs", folder.to_string_lossy(), Origin::Ottla),
             (None, None) => {
                 let message =
