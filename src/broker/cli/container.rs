@@ -4,6 +4,7 @@
 use super::mounts::Mounts;
 use super::{Switches, data_folder, image_guess, registry_proxy, zookeeper};
 use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known, is_sample};
+use crate::config::listener::SecurityProtocol;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, kafka_folder};
 use crate::security::tls::ServerTls;
 use clap::Subcommand;
@@ -209,6 +210,7 @@ pub(super) fn configure(
         _ => settings.load_environment(environment)?,
     }
     if may_be_old_bitnami && asks_for_certificates_in_vain(&settings) {
+        check_has_open_listener(&settings)?;
         eprintln!("ottla: the truststore has no password, so TLS clients need no certificate, as in bitnami/kafka 2");
         settings.set("ssl.client.auth", "none", Origin::Ottla);
     }
@@ -279,6 +281,18 @@ fn asks_for_certificates_in_vain(settings: &Settings) -> bool {
         && settings.get("listeners").is_some_and(|listeners| listeners.contains("SSL://"));
     let tls = || ServerTls::new(&|key| settings.get(key).map(Into::into));
     is_for_old_image && tls().is_err_and(|error| error.to_string().contains("needs its password"))
+}
+
+/// A guess about the image's age must not open a broker that has no other way in without authentication.
+fn check_has_open_listener(settings: &Settings) -> Result<(), ConfigError> {
+    let config = BrokerConfig::new(settings.clone())?;
+    let has = |protocol| config.listeners.broker.iter().any(|listener| listener.protocol == protocol);
+    if has(SecurityProtocol::Plaintext) || !has(SecurityProtocol::Ssl) {
+        return Ok(());
+    }
+    Err(ConfigError::Relation(
+        "the truststore needs its password to check the certificates of clients: set KAFKA_CFG_SSL_TRUSTSTORE_PASSWORD. If clients need no certificate, set KAFKA_TLS_CLIENT_AUTH=none".into(),
+    ))
 }
 
 /// What to do if the file cannot be written. `own` is the place for a user's own file.
