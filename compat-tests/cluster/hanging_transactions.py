@@ -4,7 +4,8 @@ from confluent_kafka import KafkaException, Producer
 from damage import record_files, values
 from disks import store
 from losses import create
-from nodes import Cluster, Node, eventually
+from nodes import Cluster, Node, eventually, tool
+from replication import until_in_sync
 
 SETTINGS = {"transaction.state.log.num.partitions": 1, "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1}
 
@@ -63,3 +64,29 @@ def test_transactions_that_their_coordinator_has_lost_are_aborted() -> None:
         cluster.restart(coordinator)
         restarted.commit_transaction(60)
         eventually("only committed records are read", lambda: values(first) == ["before", "after"])
+
+
+def test_no_part_of_a_transaction_is_committed_after_all_replicas_of_its_state_are_repaired() -> None:
+    with Cluster(voters=1, settings={**SETTINGS, "transaction.state.log.replication.factor": 2}, outside=1) as cluster:
+        first, second = cluster.nodes.values()
+        for topic in ("records", "forgotten"):
+            create(first, topic, "1")
+        producer = begin(first, "survives", "a part")
+        producer.produce("forgotten", "the rest")
+        assert producer.flush(60) == 0
+        until_in_sync(cluster, 2, "__transaction_state")
+
+        for node in (second, first):
+            assert node.stop() == 0
+            damage_last(node, b"survives")
+            assert "removed" in store(node, "repair", "--yes")
+        for node in (first, second):
+            cluster.restart(node)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=first, check=False)
+
+        try:
+            producer.commit_transaction(60)
+        except KafkaException as error:
+            assert error.args[0].fatal(), error
+        else:
+            raise AssertionError("a part of a transaction is reported as committed")

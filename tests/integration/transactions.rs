@@ -96,7 +96,7 @@ impl Producer {
 }
 
 /// What a consumer with `isolation.level=read_committed` gets. It waits until no transaction is open.
-fn committed(client: &mut Client, topic: &str) -> Vec<String> {
+pub fn committed(client: &mut Client, topic: &str) -> Vec<String> {
     let data = eventually("the end of all transactions", || {
         let request = fetch_request(&[(topic, 0, 0)], 0, 0).with_isolation_level(1);
         let data = client.call(FETCH, &request).responses[0].partitions[0].clone();

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use crate::broker::{Process, command};
 use crate::client::{PLAIN, batch};
+use crate::transactions::{Producer, committed};
 
 const PARTIAL: (&str, &str) = ("ottla.restore.partial", "true");
 const HISTORY: &str = "two/history/generations.json";
@@ -167,4 +168,36 @@ fn backups_without_an_id_are_told_apart_by_the_times_of_their_files() {
     site.assert_refuses("is not from the same backup");
     site.copy("monday/two", "two");
     site.assert_serves(&[]);
+}
+
+#[test]
+fn a_commit_holds_in_a_partition_that_has_lost_its_marker() {
+    let site = Site(tempfile::tempdir().unwrap());
+    let one = site.path("one").display().to_string();
+    let two = site.path("two").display().to_string();
+
+    // The topic is in `two`, and the coordinator's log in `one`.
+    let broker = site.start(&[("cordoned.log.dirs", one.as_str())]).unwrap();
+    broker.client().create_topic("orders", 1, &[]);
+    broker.client().append("orders", 0, batch(PLAIN, &["plain"]));
+    broker.kill();
+    let keys = [("cordoned.log.dirs", two.as_str()), ("transaction.state.log.num.partitions", "1")];
+    let broker = site.start(&keys).unwrap();
+    let mut client = broker.client();
+    let mut producer = Producer::start(&mut client, true);
+
+    assert_eq!(producer.send(&mut client, "orders", "committed"), 0);
+    assert!(site.store("backup monday one two"));
+    producer.end(&mut client, true);
+    // The coordinator goes on to another epoch, so it will not write the marker again.
+    Producer::start(&mut client, true);
+    broker.kill();
+
+    site.copy("monday/two", "two");
+    let broker = site.start(&[PARTIAL]).unwrap();
+    let mut client = broker.client();
+    let mut producer = Producer::start(&mut client, true);
+    assert_eq!(producer.send(&mut client, "orders", "aborted"), 0);
+    producer.end(&mut client, false);
+    assert_eq!(committed(&mut client, "orders"), ["plain", "committed"]);
 }
