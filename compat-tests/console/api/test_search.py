@@ -258,6 +258,14 @@ def test_case_is_ignored_only_if_nothing_matches_exactly(api: Api, name: str) ->
     assert api.get(f"topics/{name}/records", q="paid")["understood"]["terms"] == ['contains "paid" in any case']
 
 
+def test_a_line_that_finds_text_is_not_read_as_operators(api: Api, name: str) -> None:
+    api.create(name)
+    api.produce(name, [{"value": value} for value in ("404 NOT FOUND", "state=A x == y", '{"state":"A","note":""}')])
+    wanted = {"NOT FOUND": [0], "state=A": [1], "x == y": [1], ".note= A": [2], "NOT state": [0], "state == B": [], ".state = A": [2]}
+    assert {line: [one["offset"] for one in api.search(name, line)] for line in wanted} == wanted
+    assert len(api.search(name, "state=A", case="exact")) == 2
+
+
 @pytest.mark.parametrize("later_bytes", [1, 10_000_000])
 def test_to_finds_the_records_behind_a_later_one(api: Api, name: str, later_bytes: int) -> None:
     api.create(name)

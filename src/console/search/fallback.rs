@@ -1,5 +1,5 @@
-//! A search that names no `case` is exact, as scripts expect. Only if that finds nothing, and another case would, it
-//! begins again with [`Case::Smart`].
+//! A search that names no `case` is [`Case::Literal`], as scripts expect. Only if that finds nothing, and
+//! [`Case::Smart`] would, it begins again with that.
 
 use super::needle::Case;
 use super::{Search, Slice, Style, slice_in_case};

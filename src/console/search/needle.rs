@@ -11,8 +11,10 @@ use std::fmt;
 pub enum Case {
     /// Only if the text has a capital letter.
     Smart,
-    #[default]
     Exact,
+    /// Exact, and `NOT FOUND` and `status=FAILED` are only text, as in Ottla 0.2.
+    #[default]
+    Literal,
     Ignore,
 }
 
@@ -20,7 +22,7 @@ impl Case {
     pub fn is_ignored_for(self, text: &str) -> bool {
         let has_capital = text.contains(char::is_uppercase);
         match self {
-            Self::Exact => false,
+            Self::Exact | Self::Literal => false,
             Self::Smart if has_capital => false,
             _ => has_capital || text.contains(char::is_lowercase),
         }

@@ -71,7 +71,9 @@ impl Query {
     pub fn parse(line: &str, now_ms: i64, case: Case) -> Result<Self, String> {
         let too_long = || format!("a search has at most {MAX_TERMS} terms and {MAX_LINE_BYTES} bytes");
         let spaced = (line.len() <= MAX_LINE_BYTES).then(|| words::split_at_spaces(line)).ok_or_else(too_long)?;
-        let mut words = words::joined(&spaced);
+        let has_logic = spaced.len() > 2 && spaced.iter().any(|word| is_or(word) || is_and(word));
+        let case = if case == Case::Literal && has_logic { Case::Exact } else { case };
+        let mut words = words::joined(&spaced, case == Case::Literal);
         if words.len() > 2 {
             words.retain(|word| !is_and(word));
         }
@@ -234,7 +236,7 @@ impl Term {
                     return Err("there are no patterns: use : for a part");
                 }
                 Some(("" | "$", _)) => field(),
-                _ if may_be_field => text()?.or(field()),
+                _ if may_be_field && case != Case::Literal => text()?.or(field()),
                 _ => text()?,
             },
         })

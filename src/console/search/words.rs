@@ -36,15 +36,22 @@ pub fn split_at_spaces(line: &str) -> Vec<&str> {
 }
 
 /// Joins the words of `.status == FAILED`, of `from:2026-01-15 14:00` and of `NOT ping`.
-pub fn joined(words: &[&str]) -> Vec<String> {
+/// If `is_literal`, words stay apart that also make sense alone.
+pub fn joined(words: &[&str], is_literal: bool) -> Vec<String> {
     let mut terms: Vec<String> = Vec::new();
+    let mut has_joined = false;
     for word in words {
+        let count = terms.len();
         match terms.last_mut() {
+            Some(last) if is_literal && !has_joined && stands_alone(last) => {
+                terms.push((*word).to_owned());
+            }
             Some(last) if last == "NOT" => *last = format!("-{word}"),
             Some(last) if is_unfinished(last, word) => last.push_str(word),
             Some(last) if is_date_limit(last) && is_time_of_day(word) => *last = format!("{last}T{word}"),
             _ => terms.push((*word).to_owned()),
         }
+        has_joined = terms.len() == count;
     }
     terms
 }
@@ -52,6 +59,14 @@ pub fn joined(words: &[&str]) -> Vec<String> {
 fn is_name(text: &str) -> bool {
     let first = text.trim_start_matches(['-', '(', '$']).split('.').next().unwrap_or_default();
     NAMES.contains(&first) || (first.is_empty() && text.contains('.'))
+}
+
+/// `.note=` finds an empty field, but `from:` and `.note` want more.
+fn stands_alone(term: &str) -> bool {
+    match split(term) {
+        Some((name, operator, _)) => !NAMES.contains(&name) && (operator == "=" || !is_name(name)),
+        None => !is_name(term),
+    }
 }
 
 fn is_unfinished(term: &str, next: &str) -> bool {
