@@ -278,6 +278,12 @@ test("typed and picked times mean the browser's zone, in winter and in summer", 
   await visitor.sees("from 2024-07-15 14:02:00 UTC+2", ".understood");
 });
 
+test("a search with a wildcard says why it finds nothing", async () => {
+  await write("tame");
+  await visitor.open("topics/tame?q=rec*");
+  await visitor.sees("There are no wildcards");
+});
+
 test("a topic shows its own part of a group's lag, and the group can forget it", async () => {
   for (const [topic, length] of Object.entries({ few: 3, many: 777 })) {
     await write(topic, length);

@@ -295,3 +295,11 @@ def test_readable_records_and_columns(api: Api, name: str) -> None:
     assert found["key"] == {"format": "int", "text": str(NOON_MS), "size_bytes": 8, "cut": False}
     assert (json.loads(found["value"]["summary"]), found["columns"]) == ({"op": "c", "after": event["after"]}, ["a, b", None, "3"])
     assert api.search(name)[0]["key"]["format"] == "hex"
+
+
+def test_flat_names_backslashes_and_optional_items_are_found(api: Api, name: str) -> None:
+    api.create(name)
+    item = {"type": "record", "name": "Item", "fields": [{"name": "sku", "type": "int"}]}
+    schema_id = api.register(f"{name}-value", json.dumps({"type": "array", "items": ["null", item]}))
+    api.produce(name, [{"value": json.dumps({"http.status": 500, "file": r"C:\tmp"})}, {"value": schema_id.to_bytes(5, "big") + b"\2\2\x0e\0"}])
+    assert [len(api.search(name, line)) for line in (".http.status>499", r"C:\tmp", ".sku=7")] == [1, 1, 1]

@@ -65,6 +65,10 @@ impl Path {
         {
             return self.walk(payload, dialect);
         }
+        // Logs often have flat names with dots, such as `http.status`.
+        if found.is_empty() && self.steps.len() > 1 {
+            return Vec::from_iter(member(json, &self.steps.join("."), dialect));
+        }
         found
     }
 
@@ -102,7 +106,10 @@ fn children<'a>(json: &'a str, step: &str, dialect: Dialect) -> Option<Vec<&'a s
     Some(match step.parse() {
         Ok(index) => vec![items.nth(index)?],
         Err(_) if step == ANY_ITEM => items.collect(),
-        Err(_) => items.filter_map(|item| member(item, step, dialect)).collect(),
+        Err(_) => {
+            let below = |item| member(item, step, dialect).or_else(|| member(dialect.in_union(item)?, step, dialect));
+            items.filter_map(below).collect()
+        }
     })
 }
 

@@ -68,8 +68,8 @@ impl fmt::Display for Needle {
 /// Python escapes all that is not ASCII. Gson, Go, .NET and PHP also escape some signs.
 fn spellings(letter: char, ignores_case: bool) -> String {
     let mut pattern = regex::escape(&letter.to_string());
-    if letter == '/' {
-        return r"\\?/".to_owned();
+    if matches!(letter, '/' | '\\') {
+        return format!(r"\\?{pattern}");
     }
     if letter.is_ascii() && !"<>&='+".contains(letter) {
         return pattern;

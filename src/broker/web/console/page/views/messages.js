@@ -16,7 +16,7 @@ import { failure } from "../ui/loaded.js";
 import { badge, button, facts, joined, menu, notice, quiet, row, time } from "../ui/parts.js";
 import { table } from "../ui/table.js";
 import { chosenFormats, RecordPanel, transactionMark } from "./record.js";
-import { chosenColumns, meaning, pickColumns, pickTimes } from "./search-options.js";
+import { chosenColumns, hintFor, meaning, pickColumns, pickTimes } from "./search-options.js";
 
 const TERMS = {
   'timeout "not found"': "records that contain these",
@@ -201,7 +201,7 @@ export function Messages({ topic }) {
   const unavailable = slice?.unavailable ?? [];
   const hasDeadLetters = records.some((record) => record.original_topic);
   const isEmpty = !q && topic.records + records.length + unavailable.length === 0;
-  const none = live || slice?.cursor ? "No record so far." : "No record matches.";
+  const none = live || slice?.cursor ? "No record so far." : `No record matches.${hintFor(q)}`;
   const hasMore = state === "resting" && slice?.cursor && !search.hasGap;
   return html`
     ${row(

@@ -20,6 +20,22 @@ const PERIODS = {
 };
 const MAX_SUGGESTIONS = 24;
 
+/** @type {[RegExp, string][]} Habits from other search tools, which are plain text here. */
+const HINTS = [
+  [/\s(or|and|not|in)\s|\w\|\w/, "Write OR, AND and NOT in capitals, with spaces around them."],
+  [/(?<!\[)\*|%\w+%|\slike\s/i, "There are no wildcards: a text, and .field:text, match any part."],
+  [/(^|\s)'|[“”„]/, 'Put several words in plain double quotes: "not found".'],
+  [/(^|\s)headers\./, "Write a header as header.NAME=text."],
+  [/(^|\s)\w+(:\s|\s[=<>!])|<>/, "Write a field as .status=FAILED or .status!=FAILED."],
+  [/(^|\s)\.[\w.]+=/, "= compares a whole field. Use : for a part, and .list[]= for an item."],
+];
+
+/** Why a line may have found nothing, with a space before it. */
+export function hintFor(line = "") {
+  const hint = HINTS.find(([habit]) => habit.test(line));
+  return hint ? ` ${hint[1]}` : "";
+}
+
 /** @param {Api.Understood} understood */
 export function meaning({ terms, from_ms: fromMs, to_ms: toMs }) {
   /** @type {(word: string, timeMs: number | null) => string[]} */
