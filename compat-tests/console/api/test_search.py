@@ -303,3 +303,15 @@ def test_flat_names_backslashes_and_optional_items_are_found(api: Api, name: str
     schema_id = api.register(f"{name}-value", json.dumps({"type": "array", "items": ["null", item]}))
     api.produce(name, [{"value": json.dumps({"http.status": 500, "file": r"C:\tmp"})}, {"value": schema_id.to_bytes(5, "big") + b"\2\2\x0e\0"}])
     assert [len(api.search(name, line)) for line in (".http.status>499", r"C:\tmp", ".sku=7")] == [1, 1, 1]
+
+
+def test_decimals_of_kafka_connect_are_numbers(api: Api, name: str) -> None:
+    api.create(name)
+    money = {"type": "bytes", "name": "org.apache.kafka.connect.data.Decimal", "parameters": {"scale": "2"}}
+    fields = [{"field": "fees", "type": "array", "items": money}, money | {"field": "price"}, {"field": "raw", "type": "bytes"}]
+    value = json.dumps({"schema": {"type": "struct", "fields": fields}, "payload": {"price": "B88=", "fees": ["+w==", None, 1234], "raw": "B88="}})
+    api.produce(name, [{"value": value}])
+
+    (found,) = api.search(name, ".price>10 19.99", readable=True)
+    assert json.loads(found["value"]["summary"]) == {"price": 19.99, "fees": [-0.05, None, 1234], "raw": "B88="}
+    assert values([found]) == values(api.search(name, ".payload.price=B88=")) == [value]

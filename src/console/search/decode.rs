@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use std::sync::Arc;
 
+use super::decimals;
 use super::fields::{self, Dialect, Path};
 use crate::Visit;
 use crate::changes::dead_letters;
@@ -250,6 +251,9 @@ impl Decoder {
     pub fn other_than_bytes<'a>(&mut self, part: Part, record: &Record<'a>) -> Option<Cow<'a, str>> {
         let (bytes, format, header) = self.find(part, record)?;
         let decoded = match format {
+            Format::Json if self.style.readable && bytes.starts_with(br#"{"schema""#) => {
+                str::from_utf8(bytes).ok().and_then(decimals::as_numbers).map(Cow::Owned)
+            }
             Format::Auto | Format::Json | Format::Text => None,
             _ => self.decode(part, bytes, format, header, usize::MAX, self.style.readable).ok().map(|one| one.text),
         };
@@ -268,7 +272,12 @@ impl Decoder {
                 let decoded = self.decode(part, bytes, format, header, usize::MAX, times_as_text).ok()?;
                 Some((decoded.text, Dialect::of(decoded.format)))
             }
-            (bytes, ..) => Some((str::from_utf8(bytes).ok()?.into(), Dialect::Plain)),
+            (bytes, ..) => {
+                let text = str::from_utf8(bytes).ok()?;
+                let wants_numbers = self.style.readable || !times_as_text;
+                let with_numbers = if wants_numbers { decimals::as_numbers(text) } else { None };
+                Some((with_numbers.map_or(Cow::Borrowed(text), Cow::Owned), Dialect::Plain))
+            }
         }
     }
 

@@ -3,6 +3,7 @@
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 
+use super::decimals;
 use super::decode::Part;
 
 /// To find a field takes memory for each of its neighbours.
@@ -83,7 +84,7 @@ impl Path {
     }
 }
 
-fn members(json: &str) -> Option<BTreeMap<String, &RawValue>> {
+pub fn members(json: &str) -> Option<BTreeMap<String, &RawValue>> {
     serde_json::from_str(json).ok()
 }
 
@@ -130,6 +131,8 @@ pub fn summary(json: &str, dialect: Dialect) -> Option<String> {
     if json.len() > MAX_JSON_BYTES {
         return None;
     }
+    let with_numbers = decimals::as_numbers(json);
+    let json = with_numbers.as_deref().unwrap_or(json);
     let payload = payload(json);
     change_event(payload.unwrap_or(json), dialect).or_else(|| payload.map(str::to_owned))
 }

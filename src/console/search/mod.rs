@@ -5,6 +5,7 @@
 
 pub mod count;
 pub(super) mod cursor;
+mod decimals;
 mod decode;
 pub mod download;
 mod fallback;
