@@ -1,5 +1,8 @@
 """A cluster of the last release that is upgraded node by node under load, goes back, and is upgraded for good."""
 
+import contextlib
+import http.client
+import json
 import socket
 import ssl
 import time
@@ -195,6 +198,31 @@ def test_one_node_with_an_older_format_goes_back_until_it_is_finalised() -> None
         refused(node, old)
         cluster.restart(node)
         assert folders.contents(folders.Clients([node])) == expected
+
+
+def test_references_of_a_schema_stay_closed_until_the_upgrade_is_finalised() -> None:
+    settings = {"authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "allow.everyone.if.no.acl.found": "true"}
+    with Cluster(voters=1, kind=releases.of(releases.released("3f6f476")), settings=folders.SETTINGS | settings) as cluster:
+        node = cluster.nodes[1]
+
+        def status(path: str, **body: object) -> int:
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", node.port, timeout=60)) as connection:
+                connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, {"Content-Type": "application/json"})
+                return connection.getresponse().status
+
+        references = [{"name": "Pay", "subject": "pay", "version": 1}]
+        until("the first schema is stored", lambda: status("/subjects/pay/versions", schema='"int"') == 200)
+        until("the second is stored", lambda: status("/subjects/staff/versions", schema='"long"', references=references) == 200)
+        tool("acls", "--add", "--allow-principal", "User:other", "--topic", "pay", "--topic", "_schemas", node=node)
+        tool("acls", "--add", "--allow-principal", "User:ANONYMOUS", "--topic", "staff", node=node)
+        assert node.stop() == 0
+
+        node.program = None
+        cluster.restart(node)
+        until("the registry answers", lambda: status("/subjects/staff/versions/1") == 200)
+        assert status("/subjects/pay/versions/1") == 403
+        finalise(node)
+        until("the reference is open", lambda: status("/subjects/pay/versions/1") == 200)
 
 
 def test_older_nodes_are_told_why_they_cannot_join() -> None:
