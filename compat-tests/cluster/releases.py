@@ -24,6 +24,8 @@ FORMATS = {"a3b8f0e": 1, "3264c0c": 4, "1d3ea90": 5, "3f6f476": 6}
 LAST = list(FORMATS)[-1]
 # The last release with that version number. It has no console, registry or bucket.
 VERSION_0_1 = "1d3ea90"
+# The last release without balancing.
+VERSION_0_2 = "3f6f476"
 
 FORMAT_SOURCE = ROOT / "src" / "replication" / "cluster" / "metadata" / "format.rs"
 NEWEST_FORMAT = int(re.findall(r"const NEWEST_VERSION: u8 = (\d+);", FORMAT_SOURCE.read_text())[0])

@@ -11,8 +11,9 @@ import folders
 import releases
 from confluent_kafka import KafkaError, KafkaException, Message
 from group import Group
+from joining import machines, ready
 from load import Writer
-from nodes import ROOT, Cluster, Node, free_ports, tool, until
+from nodes import OTTLA, ROOT, Cluster, Node, free_ports, tool, until
 from open_transactions import producers, transact
 from replication import TOPIC, Load, bootstrap, until_in_sync
 from runner import Schedule
@@ -276,3 +277,27 @@ def test_tls_keys_that_only_kafka_configs_has_set_outlive_an_upgrade() -> None:
         node.settings[key] = value
         cluster.restart(node)
         assert not stranger_gets_in()
+
+
+@Schedule(seconds=25)
+def test_a_node_that_joins_an_upgraded_cluster_gets_nothing_until_people_ask() -> None:
+    with machines(2) as (first, new):
+        first.program = releases.released(releases.VERSION_0_2)
+        ready(first.start())
+        first.tool("topics", "--create", "--topic", "letters", "--partitions", 8)
+        assert first.stop() == 0
+        first.program = OTTLA
+        ready(first.start())
+
+        new.start("--join", first.bootstrap)
+        until("it says what it waits for", lambda: "--release-version" in new.new_log)
+        finalise(first)
+        ready(new)
+
+        # With balancing, the first move comes earlier.
+        time.sleep(15)
+        assert first.replicas("letters") == [{1}] * 8
+        assert first.voters() == [1]
+
+        first.tool("nodes", "balance", "--on", "--yes")
+        until("the new node gets its share", lambda: any(2 in replicas for replicas in first.replicas("letters")))

@@ -1,0 +1,159 @@
+"""Clusters that are made with `--cluster` and `--join`: no ids, no list of controllers."""
+
+import contextlib
+import os
+import pathlib
+import re
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator
+
+from nodes import OTTLA, Node, eventually, free_ports, note_crash, tool, until
+from runner import Schedule
+
+
+class Machine(Node):
+    """Its configuration has only ports and a folder. `node_id` numbers the machines; `id` is the cluster's choice."""
+
+    program = OTTLA
+    switches: tuple[str, ...] = ()
+    # What tools need to get in.
+    login: tuple[str, ...] = ()
+    log_start = 0
+
+    def start(self, *switches: str) -> "Machine":
+        """Without switches, it has those of its last start."""
+        if self.process:
+            note_crash(f"machine {self.node_id}", "", self.process.poll())
+        self.switches = switches or self.switches
+        self.log_start = len(self.log)
+
+        command = [self.program, "serve", str(self.write_properties()), *self.switches]
+        environment = {key: value for key, value in os.environ.items() if not key.startswith(("KAFKA_", "CLUSTER_ID"))}
+        with open(self.folder / "log", "ab") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment)
+        return self
+
+    @property
+    def new_log(self) -> str:
+        return self.log[self.log_start :]
+
+    @property
+    def id(self) -> int:
+        return int(re.findall(r"node.id=(\d+)", (self.folder / "data" / "meta.properties").read_text())[0])
+
+    def is_ready(self) -> bool:
+        assert self.process.poll() is None, f"machine {self.node_id} has ended:\n{self.new_log[-3000:]}"
+        return "ready took_ms" in self.new_log
+
+    def refusal(self) -> str:
+        until("it ends", lambda: self.process.poll() is not None)
+        assert self.process.returncode != 0
+        return self.new_log
+
+    def tool(self, name: str, *arguments: object, given: str | None = None, check: bool = True) -> str:
+        return str(tool(name, *self.login, *arguments, node=self, given=given, check=check))
+
+    def with_role(self, roles: str) -> list[int]:
+        said = self.tool("metadata-quorum", "describe", "--replication", check=False)
+        return sorted(int(found) for found in re.findall(rf"^(\d+)\s.*\b(?:{roles})\s*$", said, re.MULTILINE))
+
+    def voters(self) -> list[int]:
+        return self.with_role("Leader|Follower")
+
+    def replicas(self, topic: str, column: str = "Replicas") -> list[set[int]]:
+        said = self.tool("topics", "--describe", "--topic", topic, check=False)
+        return [set(map(int, found.split(","))) for found in re.findall(rf"\t{column}: ([\d,]+)", said)]
+
+    def first_letter(self) -> str:
+        options = ("--topic", "letters", "--partition", 0, "--offset", 0, "--max-messages", 1)
+        return self.tool("console-consumer", *options).splitlines()[0]
+
+
+@contextlib.contextmanager
+def machines(count: int, listener: str = "PLAINTEXT") -> Iterator[list[Machine]]:
+    """None of them runs yet."""
+    folder = pathlib.Path(tempfile.mkdtemp(prefix="ottla-joining-"))
+    ports = free_ports(2 * count)
+    made = []
+    for number in range(count):
+        home = folder / f"machine-{number + 1}"
+        listeners = f"{listener}://127.0.0.1:{ports[number]},CONTROLLER://127.0.0.1:{ports[count + number]}"
+        made.append(Machine(number + 1, ports[number], {"listeners": listeners, "log.dirs": home / "data", "metrics.address": ""}, home))
+
+    try:
+        yield made
+    except BaseException:
+        print(f"the nodes' logs are in {folder}")
+        raise
+    finally:
+        for machine in made:
+            machine.kill()
+    shutil.rmtree(folder)
+
+
+def ready(*started: Machine) -> None:
+    until("the nodes are ready", lambda: all(machine.is_ready() for machine in started), 90)
+
+
+def until_three_have_all(asked: Machine) -> None:
+    until("three nodes vote", lambda: asked.voters() == [1, 2, 3])
+    eventually("three replicas are in sync", lambda: asked.replicas("letters", "Isr") == [{1, 2, 3}])
+
+
+@Schedule(seconds=35)
+def test_the_first_node_with_a_new_disk_makes_no_second_cluster() -> None:
+    with machines(3) as (first, second, third):
+        ready(second.start("--join", first.bootstrap), third.start("--join", first.bootstrap), first.start("--cluster"))
+        first.tool("topics", "--create", "--topic", "letters", "--replication-factor", 3)
+        first.tool("console-producer", "--topic", "letters", given="Dearest\n")
+        until_three_have_all(second)
+
+        # While the others are down, nobody can tell it.
+        for machine in (first, second, third):
+            machine.kill()
+        first.empty()
+        ready(first.start())
+        ready(second.start(), third.start())
+        assert "has begun a second cluster" in first.refusal()
+        assert "is in another cluster" in first.start("--join", second.bootstrap).refusal()
+
+        first.empty()
+        ready(first.start("--cluster"))
+        assert first.id == 1
+        until_three_have_all(first)
+        assert first.first_letter() == "Dearest"
+
+
+@Schedule(seconds=35)
+def test_a_closed_cluster_replaces_its_first_machine() -> None:
+    with machines(4, "SASL_SSL") as all_four:
+        first, second, third, new = all_four
+        token = first.folder.parent / "token"
+        login = first.folder.parent / "client.properties"
+        token.write_bytes(subprocess.check_output([OTTLA, "token"]))
+        login.write_bytes(subprocess.check_output([OTTLA, "token", "--client-properties", token]))
+        for machine in all_four:
+            machine.login = ("--command-config", str(login))
+
+        ready(first.start("--cluster", "--token", str(token)))
+        assert "add --token" in second.start("--secure", "--join", first.bootstrap).refusal()
+        assert "cannot read the token" in second.start("--join", "missing").refusal()
+        second.start("--join", first.bootstrap, "--token", str(token))
+        ready(second, third.start("--join", str(first.folder / "data" / "secure" / "token")))
+        first.tool("topics", "--create", "--topic", "letters", "--replication-factor", 3)
+        first.tool("console-producer", "--topic", "letters", given="Dearest\n")
+        until_three_have_all(second)
+
+        first.kill()
+        ready(new.start("--join", second.bootstrap, "--token", str(token)))
+        second.tool("nodes", "remove", 1)
+        until("the new node votes", lambda: second.voters() == [2, 3, 4])
+        eventually("it has the replica", lambda: second.replicas("letters", "Isr") == [{2, 3, 4}])
+
+        # Their command lines name a machine that is gone.
+        for machine in (second, third, new):
+            assert machine.stop() == 0
+        ready(second.start(), third.start(), new.start())
+        assert new.first_letter() == "Dearest"
