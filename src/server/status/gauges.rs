@@ -97,6 +97,7 @@ pub fn register(broker: &Arc<Broker>, workers: &Arc<Workers>, lags: &Arc<Lags>) 
         partitions(&broker, with_partitions, scrape);
         stores(&broker, scrape);
         cluster(&broker, scrape);
+        balancing(&broker, scrape);
         groups(&broker, &lags, with_partitions, scrape);
         share_groups(&broker, with_partitions, scrape);
         transactions(&broker, scrape);
@@ -111,6 +112,15 @@ pub fn register(broker: &Arc<Broker>, workers: &Arc<Workers>, lags: &Arc<Lags>) 
         broker.old_clients.collect(scrape);
         broker.client_metrics.collect(scrape);
     });
+}
+
+fn balancing(broker: &Broker, scrape: &mut Scrape) {
+    let progress = broker.cluster.balance_progress().unwrap_or_default();
+    scrape.set(&table::BALANCE_MOVES_LEFT, &[], progress.moves_left as f64);
+    scrape.set(&table::BALANCE_MOVES_RUNNING, &[], progress.moves_running as f64);
+    scrape.set(&table::BALANCE_BYTES_LEFT, &[], progress.bytes_left as f64);
+    scrape.set(&table::BALANCE_SECONDS_LEFT, &[], progress.time_left_ms as f64 / 1000.0);
+    scrape.set(&table::BALANCE_OBSTACLES, &[], progress.obstacles.len() as f64);
 }
 
 /// Takes samples. Called at regular intervals.

@@ -4,6 +4,7 @@
 //! It only reads, and holds locks just long enough to copy something. Sentences are for people; programs use `what`.
 
 mod advice;
+mod balancing;
 mod bucket;
 mod clients;
 pub mod cluster;
@@ -243,6 +244,7 @@ fn is_member_of(connection: &Connection, group: &str) -> bool {
 fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         limits.iter().flat_map(|limits| limits.blocked()).map(blocked_connections).collect();
+    findings.extend(balancing::findings(broker));
     for store in broker.replicas.stores() {
         let path = store.path().display();
         match store.health() {
