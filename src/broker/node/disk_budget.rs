@@ -17,6 +17,7 @@ mod host;
 mod leaders;
 mod pace;
 mod pool;
+mod spread;
 mod survey;
 
 use std::sync::Arc;
@@ -70,6 +71,7 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
     broker.metrics.on_scrape(move |scrape| scraped.collect(scrape));
 
     let mut pools = Pools::find(&broker).await;
+    let mut spreader = spread::Spreader::default();
     let mut budget = Budget {
         deleter: Deleter::new(&broker, survey, Arc::clone(&losses)),
         balancer: Balancer::default(),
@@ -88,6 +90,7 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
             round.warnings.extend(forecast::look(&broker, pool, &level, obstacle));
         }
 
+        spreader.look(&broker, &targets);
         budget.leaders.send();
         budget.deleter.warn(round.dangers);
         losses.set_disk_warnings(round.warnings);

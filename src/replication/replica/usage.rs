@@ -53,7 +53,7 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
 }
 
 /// What a disk must keep of a replica. The rest is in the bucket, and can be evicted.
-pub fn kept_bytes(partition: &Partition) -> u64 {
+fn kept_bytes(partition: &Partition) -> u64 {
     match partition.archive().filter(|_| partition.drains_to_bucket()) {
         Some(archive) => partition.estimated_bytes_from(archive.end_offset()),
         None => partition.log().size_bytes(),

@@ -27,6 +27,9 @@ pub struct Target {
     pub store: Arc<dyn RecordStore>,
     pub live_bytes: u64,
     pub allowed_bytes: u64,
+    pub capacity_bytes: u64,
+    /// All log directories on that file system.
+    pub all_stores: Vec<Arc<dyn RecordStore>>,
 }
 
 impl Target {

@@ -164,7 +164,13 @@ impl Pools {
         let target = |pool: &Pool| {
             let store =
                 pool.stores().find(|store| store.health() == Health::Writable && !config.is_cordoned(store.path()))?;
-            Some(Target { store: Arc::clone(store), live_bytes: pool.live_bytes(), allowed_bytes: pool.allowed_bytes })
+            Some(Target {
+                store: Arc::clone(store),
+                live_bytes: pool.live_bytes(),
+                allowed_bytes: pool.allowed_bytes,
+                capacity_bytes: pool.capacity_bytes,
+                all_stores: pool.stores().cloned().collect(),
+            })
         };
         self.file_systems.iter().filter_map(target).collect()
     }

@@ -5,6 +5,7 @@
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
@@ -48,6 +49,8 @@ struct Shared {
 pub struct Move {
     pub partition: Arc<Partition>,
     pub future: FutureLog,
+    /// Up to this size, the copy also keeps to `ottla.balance.rate.bytes`. Not beyond, or it might never catch up.
+    balanced_bytes: AtomicU64,
     is_cancelled: watch::Sender<bool>,
     /// Closes when the task ends.
     over: watch::Receiver<()>,
@@ -100,7 +103,13 @@ impl Moves {
 
     fn start(&self, partition: Arc<Partition>, future: FutureLog) {
         let (ends, over) = watch::channel(());
-        let begun = Arc::new(Move { partition, future, is_cancelled: watch::Sender::new(false), over });
+        let begun = Arc::new(Move {
+            partition,
+            future,
+            balanced_bytes: AtomicU64::new(0),
+            is_cancelled: watch::Sender::new(false),
+            over,
+        });
         self.shared.under_way.lock().insert(begun.partition.id(), Arc::clone(&begun));
         let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
@@ -120,7 +129,7 @@ impl Shared {
         let copied = tokio::select! {
             biased;
             _ = cancelled.wait_for(|is_cancelled| *is_cancelled) => None,
-            copied = self.copy(future) => Some(copied),
+            copied = self.copy(moving) => Some(copied),
         };
         let done = match copied {
             // From here on, it is too late to cancel.
@@ -152,16 +161,24 @@ impl Shared {
     }
 
     /// Copies all records but the newest ones.
-    async fn copy(&self, future: &FutureLog) -> Result<(Content, SemaphorePermit<'_>), LogError> {
+    async fn copy(&self, moving: &Move) -> Result<(Content, SemaphorePermit<'_>), LogError> {
+        let future = &moving.future;
         let worker = self.workers.acquire().await.map_err(|_| StoreError::Closed)?;
         let content = future.begin(&self.memory).await?;
+        let mut copied_bytes = 0;
         let mut is_synced = false;
         loop {
             let copied = future.copy_some(&self.memory).await?;
             if let Some(target) = self.space.directories.iter().find(|directory| future.is_in(&directory.store)) {
                 target.count_copied(copied.bytes);
             }
-            let bytes_per_s = || self.config.load().replica_alter_log_dirs_io_max_bytes_per_second as f64;
+            copied_bytes += copied.bytes;
+            let is_balanced = copied_bytes < moving.balanced_bytes.load(Ordering::Relaxed);
+            let bytes_per_s = || {
+                let config = self.config.load();
+                let most = if is_balanced { config.balance_rate_bytes } else { i64::MAX };
+                config.replica_alter_log_dirs_io_max_bytes_per_second.min(most) as f64
+            };
             self.pace.spend(copied.bytes, bytes_per_s).await;
             if copied.more {
                 continue;
@@ -212,6 +229,15 @@ impl ReplicaManager {
         let future = FutureLog::create(Arc::clone(log), target.clone()).await?;
         info!(topic = %partition.topic(), partition = id.partition, to = %target.path().display(), "moving a replica to another log directory");
         self.moves.start(Arc::clone(partition), future);
+        Ok(())
+    }
+
+    /// As [`Self::move_to`], at `ottla.balance.rate.bytes`.
+    pub async fn move_for_balance(&self, partition: &Arc<Partition>, directory: usize) -> Result<(), StoreError> {
+        self.move_to(partition, directory).await?;
+        if let Some(moving) = self.moves.shared.under_way.lock().get(&partition.id()) {
+            moving.balanced_bytes.store(partition.log().size_bytes(), Ordering::Relaxed);
+        }
         Ok(())
     }
 
