@@ -7,6 +7,7 @@
 //! kept of them must stay.
 
 mod archives;
+mod balancing;
 mod damage;
 mod disk_policies;
 mod divergence;
@@ -126,6 +127,8 @@ struct World {
     is_synced: bool,
     remote: Option<archives::Remote>,
     small_disks: Option<disk_policies::SmallDisks>,
+    /// If it is set, the processes run the balancer.
+    balance_dead_ms: Option<i64>,
     processes: Processes,
     newest: Mutex<Option<Arc<MetadataImage>>>,
     seen: Arc<Mutex<Seen>>,
@@ -333,6 +336,7 @@ impl World {
             is_synced: seed.is_multiple_of(4),
             remote: None,
             small_disks: None,
+            balance_dead_ms: None,
             processes: Processes::default(),
             newest: Mutex::default(),
             seen: Arc::default(),
@@ -394,6 +398,7 @@ impl World {
         let settings = if self.remote.is_some() { archives::Remote::settings() } else { Settings::default() };
         let config = BrokerConfig::new(settings).expect("valid settings");
         let config = self.small_disks.as_ref().map_or(config, |disks| disks.config(id));
+        let config = self.balance_dead_ms.map_or(config, balancing::config);
         let flush_messages = if self.is_synced { 1 } else { i64::MAX };
         let mut defaults = (*config.topic_defaults).clone();
         (defaults.flush_messages, defaults.min_insync_replicas) = (flush_messages, MIN_IN_SYNC);
@@ -439,6 +444,9 @@ impl World {
         });
         if let Some(disks) = &self.small_disks {
             disks.start(self, &process, Arc::clone(&config));
+        }
+        if self.balance_dead_ms.is_some() {
+            balancing::start(&process, &config);
         }
         if let Some(remote) = &self.remote {
             remote.start(self, &process, config);
@@ -585,7 +593,7 @@ impl World {
         all_in_sync && (0..PARTITIONS).all(is_equal) && hosted.iter().all(|(.., partition)| partition.gap().is_none())
     }
 
-    async fn heal(&mut self) {
+    async fn end_faults(&mut self) {
         self.note("all heals".to_owned());
         self.quorum.heal();
         self.processes.lock().values().for_each(|process| process.life.go_on());
@@ -595,6 +603,10 @@ impl World {
             }
             self.start(id).await;
         }
+    }
+
+    async fn heal(&mut self) {
+        self.end_faults().await;
         let deadline = Instant::now() + HEALS_WITHIN;
         self.check();
         while !self.is_healed() {

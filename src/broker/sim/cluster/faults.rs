@@ -252,7 +252,7 @@ impl World {
         }
     }
 
-    async fn join(&mut self) {
+    pub async fn join(&mut self) {
         if !self.ids.contains(&LATECOMER) {
             self.ids.push(LATECOMER);
             let machine = Machine::new(&mut self.random);

@@ -7,6 +7,8 @@ pub mod acls;
 #[cfg(test)]
 mod archive_tests;
 pub mod archives;
+#[cfg(test)]
+mod balance_tests;
 pub mod brokers;
 pub mod configs;
 pub mod elections;

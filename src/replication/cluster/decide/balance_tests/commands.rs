@@ -1,0 +1,218 @@
+//! Removals, pins, growth and restarts.
+
+use super::*;
+use crate::cluster::decide::log_ends::LogEnds;
+use crate::cluster::decide::reassignments::{Permissions, Reassignment, alter};
+use crate::cluster::decide::{elections, restarts};
+
+const NOTHING: Consent = Consent { fewer_replicas: false, lose_records: false };
+const FEWER: Consent = Consent { fewer_replicas: true, ..NOTHING };
+const LOSE: Consent = Consent { lose_records: true, ..NOTHING };
+
+impl Model {
+    fn min_in_sync(&self) -> Option<&str> {
+        self.image.configs(&ConfigResource::topic("t0"))?.get(MIN_IN_SYNC).map(|value| &**value)
+    }
+
+    fn set_min_in_sync(&mut self, value: &str) {
+        let resource = ConfigResource::topic("t0");
+        self.apply(&[Record::ConfigChanged { resource, key: MIN_IN_SYNC.into(), value: Some(value.into()) }]);
+    }
+
+    fn hold(&mut self, id: BrokerId) -> String {
+        self.command(NodesChange::Hold { id, duration_ms: 60_000 }).refusals.concat()
+    }
+}
+
+#[test]
+fn without_the_switch_only_a_removal_moves_anything() {
+    let mut model = Model::new(1, 5);
+    model.command(NodesChange::BalanceOff);
+    let first = model.assign_topic(6, &[1, 2], GB);
+    model.let_grow(first.topic_id);
+    model.assign_topic(6, &[1, 5], GB);
+    model.kill_for_good(5);
+    assert_eq!(model.settle(), []);
+
+    assert_eq!(model.remove(2, NOTHING), "");
+    assert_eq!(model.settle().iter().map(|step| step.change.from).collect::<Vec<_>>(), [Some(2); 6]);
+    assert_eq!((model.image.node_mark(2), model.image.broker(2)), (Some(NodeMark::Removed), None));
+}
+
+#[test]
+fn properties_switch_on_only_a_cluster_where_nothing_would_move() {
+    let mut model = Model::new(1, 1);
+    assert!(!nodes::may_switch_on_unasked(&model.image), "somebody has decided");
+    model.image.configs.clear();
+    model.assign_topic(1, &[1], GB);
+    assert!(nodes::may_switch_on_unasked(&model.image));
+    model.assign_topic(1, &[2], GB);
+    assert!(!nodes::may_switch_on_unasked(&model.image), "an adopted cluster whose second broker comes later");
+}
+
+#[test]
+fn a_topic_follows_the_cluster_up_and_down() {
+    let mut model = Model::new(1, 1);
+    let id = model.assign_topic(4, &[1], GB);
+    model.let_grow(id.topic_id);
+    (2..=5).for_each(|id| model.join(id, 0, 1000 * GB));
+    let chosen = model.assign_topic(4, &[4, 5], GB);
+    model.settle();
+    assert_eq!((model.replicas(id).len(), model.min_in_sync()), (3, Some("2")));
+
+    let refusals = model.command(NodesChange::Resize { nodes: 1, consent: NOTHING }).refusals.concat();
+    assert!(refusals.contains("--fewer-replicas"), "{refusals}");
+    model.command(NodesChange::Resize { nodes: 1, consent: FEWER });
+    model.settle();
+    assert_eq!((model.replicas(id), model.replicas(chosen), model.min_in_sync()), (vec![1], vec![1], None));
+
+    model.set_min_in_sync("1");
+    model.command(NodesChange::Resize { nodes: 3, consent: NOTHING });
+    (2..=3).for_each(|id| model.join(id, 0, 1000 * GB));
+    model.settle();
+    assert_eq!((model.replicas(id).len(), model.replicas(chosen).len(), model.min_in_sync()), (3, 2, Some("1")));
+}
+
+#[test]
+fn a_provisional_minimum_is_a_plain_number_and_the_old_form_is_still_read() {
+    for stored in ["1", "01"] {
+        let mut model = Model::new(1, 3);
+        let mut state = BrokerState { fenced: false, ..broker(1) };
+        state.features.extend([growth::Target { replicas: 3, min_in_sync: Some(2) }.feature("t0")]);
+        model.apply(&[Record::BrokerRegistered(state)]);
+        let id = model.assign_topic(1, &[1], GB);
+        model.set_min_in_sync(stored);
+
+        model.settle();
+        assert_eq!((model.replicas(id).len(), model.min_in_sync()), (3, Some(stored)));
+        model.catch_up(id);
+        model.settle();
+        assert_eq!(model.min_in_sync(), Some("2"));
+        assert!(!model.image.has_provisional_min_in_sync(&id.topic_id));
+    }
+}
+
+#[test]
+fn the_only_copy_on_a_dead_broker_is_given_up_only_on_request() {
+    let mut model = Model::new(1, 4);
+    let only = model.assign_topic(1, &[4], GB);
+    let copied = model.assign_topic(1, &[4, 1], GB);
+    model.kill_for_good(4);
+    model.settle();
+    assert_eq!(model.replicas(only), [4]);
+    assert!(!model.replicas(copied).contains(&4), "it is rebuilt without the dead broker's sizes");
+
+    let refusal = model.remove(4, FEWER);
+    assert!(refusal.contains("1 partition of t0") && refusal.contains("--lose-records"), "{refusal}");
+    assert_eq!(model.remove(4, LOSE), "");
+    model.settle();
+    assert!(model.image.partition(&only).unwrap().has_leader());
+    assert_eq!(model.image.node_mark(4), Some(NodeMark::Removed));
+}
+
+#[test]
+fn a_leaving_broker_that_fails_later_keeps_its_records() {
+    let mut model = Model::new(1, 2);
+    let id = model.assign_topic(1, &[2], GB);
+    assert_eq!(model.remove(2, LOSE), "");
+    model.begin_next();
+    model.kill_for_good(2);
+    model.end_moves(&[]);
+    assert_eq!((model.begin_next(), model.replicas(id)), (vec![], vec![1, 2]));
+
+    let elected = elections::elect_unclean(&model.image, &LogEnds::default(), |_| true, 10);
+    assert_eq!(elected.reply, 0, "the partial copy must not lead");
+    model.apply(&moves::end(&model.image, &BTreeSet::new(), &|_| true).records);
+    assert_eq!(model.replicas(id), [2]);
+}
+
+#[test]
+fn a_removal_needs_space_and_keeps_a_replica_that_others_lack() {
+    let mut model = Model::new(1, 2);
+    model.assign_topic(1, &[1], 750 * GB);
+    model.assign_topic(1, &[2], 60 * GB);
+    assert!(model.remove(2, FEWER).contains("disk budget"));
+
+    let mut model = Model::new(1, 3);
+    model.assign_topic(1, &[1, 2, 3], GB);
+    model.stop(2);
+    assert_eq!(model.remove(3, FEWER), "");
+    assert_eq!(model.settle(), []);
+    assert!(model.obstacles().contains("not all in the ISR"));
+}
+
+#[test]
+fn nothing_is_rebuilt_in_an_outage_or_spread_during_a_restart() {
+    let mut model = Model::new(1, 5);
+    model.assign_topic(9, &[1, 2, 3], GB);
+    model.assign_topic(9, &[3], GB);
+    model.stop(1);
+    assert_eq!(model.settle(), []);
+
+    model.kill_for_good(2);
+    assert_eq!(model.settle(), []);
+    assert!(model.obstacles().contains("outage"));
+}
+
+#[test]
+fn a_cancelled_move_leaves_the_replicas_as_they_were() {
+    let mut model = Model::new(1, 3);
+    model.assign_topic(30, &[1, 2], GB);
+    assert_eq!(model.begin_next().len(), 4, "no more run at a time");
+    model.stop(3);
+    model.end_moves(&[3]);
+    assert!(model.sizes.keys().all(|id| model.replicas(*id) == [1, 2]));
+    assert_eq!((model.image.balancer_moves().count(), model.image.pinned_count()), (0, 0));
+}
+
+#[test]
+fn people_win_over_the_balancer() {
+    let mut model = Model::new(1, 2);
+    model.assign_topic(2, &[1], GB);
+    let planned_on = model.image.clone();
+    let step = model.begin_next()[0];
+
+    let cancel = Reassignment { topic: "t0".into(), partition: step.id.partition, replicas: None };
+    model
+        .apply(&alter(&model.image, &[cancel], &Permissions { replication_factor: true, unclean: &|_| false }).records);
+    assert_eq!(moves::begin(&model.image, &planned_on, &[step]).reply, [], "an old plan is void");
+    model.settle();
+    assert_eq!(model.replicas(step.id), [1]);
+
+    model.remove(1, NOTHING);
+    model.settle();
+    assert_eq!(model.replicas(step.id), [2]);
+}
+
+#[test]
+fn what_waiting_cannot_cure_only_warns_of_a_restart() {
+    let mut model = Model::new(1, 3);
+    model.assign_topic(1, &[1], GB);
+    model.set_min_in_sync("2");
+    model.quorum.voters = [1].into();
+    let verdict = restarts::check(&model.image, &model.quorum, 1, 1);
+    assert_eq!((verdict.refusals.len(), verdict.warnings.len()), (0, 2));
+
+    model.quorum.voters = [1, 2, 3].into();
+    model.quorum.live = [(1, Uuid::nil()), (2, Uuid::nil())].into();
+    assert!(model.hold(1).contains("majority"));
+    assert!(model.hold(9).contains("no node 9"));
+}
+
+#[test]
+fn a_hold_lasts_until_its_broker_is_back_in_sync() {
+    let mut model = Model::new(1, 3);
+    let id = model.assign_topic(1, &[1, 2, 3], GB);
+    model.set_min_in_sync("2");
+    assert_eq!(model.hold(1), "");
+    assert!(model.hold(2).contains("Node 1 holds"));
+
+    model.stop(1);
+    model.join(1, 0, 1000 * GB);
+    assert!(model.hold(2).contains("min.insync.replicas"));
+    model.catch_up(id);
+    assert_eq!(model.hold(2), "");
+
+    model.quorum.now_ms += 60_000;
+    assert_eq!(model.hold(3), "");
+}
