@@ -38,6 +38,7 @@ type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 /// The tasks, which run until they are dropped. They are separate, so that one that waits for a disk does not delay the
 /// others.
 pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, lags: Arc<Lags>) -> Vec<Task> {
+    let drop_check = crate::archive::drop_check(Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
     vec![
         Box::pin(samples(Arc::clone(broker), workers)),
         Box::pin(producers(Arc::clone(broker))),
@@ -52,7 +53,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(disk_budget::keep(Arc::clone(broker), losses)),
         Box::pin(disk_budget::report_to_controller(Arc::clone(broker))),
         Box::pin(usage::report(Arc::clone(&broker.replicas), Arc::clone(&broker.cluster), broker.shared_config())),
-        Box::pin(Arc::clone(&broker.cluster).keep_balanced(broker.shared_config())),
+        Box::pin(Arc::clone(&broker.cluster).keep_balanced(broker.shared_config(), drop_check)),
         Box::pin(Arc::clone(&broker.schemas).follow()),
         Box::pin(few_replicas::watch(Arc::clone(broker))),
         Box::pin(lag::watch(Arc::clone(broker), lags)),

@@ -27,7 +27,7 @@ use tracing::{debug, info, warn};
 
 pub use keeper::Keeper;
 pub use retention::delete_records;
-pub use shrinking::check_shrinking;
+pub use shrinking::{check_shrinking, drop_check};
 
 use crate::bucket::BucketError;
 use crate::cluster::{Cluster, ClusterError};

@@ -2,9 +2,12 @@
 //! bucket must have the rest. A new replica checks that itself, before it is in sync (`recovery.rs`).
 
 use kafka_protocol::ResponseError;
+use std::sync::Arc;
 
+use crate::cluster::controller::drops::DropCheck;
 use crate::cluster::decide::reassignments::Reassignment;
-use crate::cluster::{ApiError, MetadataImage};
+use crate::cluster::{ApiError, Cluster, MetadataImage};
+use crate::replica::ReplicaManager;
 use crate::replica::archiving::Archiving;
 use crate::types::TopicIdPartition;
 
@@ -40,4 +43,13 @@ pub async fn check_shrinking(
              bucket check` passes. To remove the replica anyway, stop its broker first."
         ),
     ))
+}
+
+/// The same check for the balancer.
+pub fn drop_check(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>) -> DropCheck {
+    Box::new(move |wish| {
+        let replicas = Arc::clone(&replicas);
+        let image = cluster.image();
+        Box::pin(async move { check_shrinking(replicas.archiving(), &image, &wish).await })
+    })
 }

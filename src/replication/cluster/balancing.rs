@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use tracing::{debug, info, warn};
 
+use super::controller::drops::{DropCheck, RefusedDrops};
 use super::controller::observations::Observations;
 use super::decide::plan::obstacles::name_partitions;
 use super::decide::plan::{self, Facts, Step, Usage, summary};
@@ -84,6 +85,7 @@ struct Rounds {
     idle_at: Option<(i64, Instant)>,
     /// The size of each running move's copy, and since when it has had that size.
     copies: BTreeMap<TopicIdPartition, (u64, Instant)>,
+    refused_drops: RefusedDrops,
 }
 
 impl Cluster {
@@ -95,14 +97,14 @@ impl Cluster {
     }
 
     /// Runs on every controller until it is dropped.
-    pub async fn keep_balanced(self: Arc<Self>, config: Arc<ArcSwap<BrokerConfig>>) {
+    pub async fn keep_balanced(self: Arc<Self>, config: Arc<ArcSwap<BrokerConfig>>, drop_check: DropCheck) {
         let mut rounds = Rounds::default();
         loop {
             let mut pause = IDLE_PAUSE;
             if let Ok(voter) = self.active_controller() {
                 let config = config.load_full();
                 self.switch_on_if_new(&config).await;
-                match rounds.next(voter, &config).await {
+                match rounds.next(voter, &config, &drop_check).await {
                     Ok(next) => pause = next,
                     Err(error) => debug!(%error, "balancing tries again"),
                 }
@@ -160,7 +162,12 @@ impl Cluster {
 
 impl Rounds {
     /// Returns the pause before the next round.
-    async fn next(&mut self, voter: &Voter, config: &BrokerConfig) -> Result<Duration, ClusterError> {
+    async fn next(
+        &mut self,
+        voter: &Voter,
+        config: &BrokerConfig,
+        drop_check: &DropCheck,
+    ) -> Result<Duration, ClusterError> {
         let image = voter.image();
         voter.observations.lock().note_brokers(&image);
 
@@ -182,7 +189,7 @@ impl Rounds {
             return Ok(IDLE_PAUSE);
         }
         let partitions = u32::try_from(image.partition_count()).unwrap_or(u32::MAX);
-        let is_busy = self.plan_and_begin(voter, image, config).await?;
+        let is_busy = self.plan_and_begin(voter, image, config, drop_check).await?;
         Ok((PAUSE_PER_PARTITION * partitions).max(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE }))
     }
 
@@ -192,6 +199,7 @@ impl Rounds {
         voter: &Voter,
         image: Arc<MetadataImage>,
         config: &BrokerConfig,
+        drop_check: &DropCheck,
     ) -> Result<bool, ClusterError> {
         let is_settled = voter.observations.lock().is_settled();
         let has_all_reports = voter.observations.lock().has_all_reports();
@@ -203,8 +211,11 @@ impl Rounds {
         let facts = voter.facts(&image, config);
         let plan = may_block(|| plan::plan(&image, &facts));
         let steps = moves::next_steps(&image, &facts, &plan, is_settled);
+        let steps = self.refused_drops.filter(&image, steps, drop_check).await;
+
         let mut progress = summary::summarize(&image, &facts, &plan, bytes_per_s(config));
-        let stalled = self.stalled(&image, &facts);
+        let mut stalled = self.stalled(&image, &facts);
+        stalled.extend(self.refused_drops.sentence(&image));
         progress.obstacles.extend_from_slice(&stalled);
         voter.observations.lock().stalled = stalled;
 

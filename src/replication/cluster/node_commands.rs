@@ -68,7 +68,7 @@ impl Cluster {
         }
 
         let mut summary = summary::summarize(&image, &facts, &plan, bytes_per_s(config));
-        if summary.moves_running > 0 {
+        if summary.moves_left > 0 {
             summary.obstacles.extend_from_slice(&voter.observations.lock().stalled);
         }
         Ok(NodesState {

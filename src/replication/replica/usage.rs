@@ -1,6 +1,7 @@
 //! Tells the active controller how full this broker is, and how large its replicas are. The planner needs both.
 
 use arc_swap::ArcSwap;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -66,11 +67,13 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig) -> Option<Usage> {
     let budget_bytes = replicas.archiving().space_bytes()?.min(configured_bytes);
 
     let mut sizes = Vec::new();
+    let mut damaged = BTreeSet::new();
     let mut evictable_bytes = 0;
     for partition in replicas.partitions() {
         let local_bytes = partition.log().size_bytes();
         let bytes = kept_bytes(&partition);
         evictable_bytes += local_bytes.saturating_sub(bytes);
+        damaged.extend(partition.gap().map(|_| partition.id()));
         if bytes > 0 {
             sizes.push((partition.id(), bytes));
         }
@@ -90,5 +93,5 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig) -> Option<Usage> {
         .iter()
         .filter(|one| one.store.health() == Health::Writable && !config.is_cordoned(one.store.path()));
     let room_bytes = open.map(|one| one.room_bytes_below(FULL_PERCENT) + evictable_bytes).max();
-    Some(Usage { disk, room_bytes, sizes })
+    Some(Usage { disk, room_bytes, sizes, damaged })
 }

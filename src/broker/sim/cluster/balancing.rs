@@ -28,9 +28,10 @@ pub fn start(process: &Process, config: &Arc<ArcSwap<BrokerConfig>>) {
     replicas.archiving().note_space(BUDGET_BYTES, false);
     replicas.space().directories.iter().for_each(|directory| directory.note_capacity(BUDGET_BYTES, 0));
 
+    let drop_check = crate::archive::drop_check(Arc::clone(replicas), Arc::clone(cluster));
     let mut tasks = tasks.lock();
     tasks.spawn(life.run(usage::report(Arc::clone(replicas), Arc::clone(cluster), Arc::clone(config))));
-    tasks.spawn(life.run(Arc::clone(cluster).keep_balanced(Arc::clone(config))));
+    tasks.spawn(life.run(Arc::clone(cluster).keep_balanced(Arc::clone(config), drop_check)));
 }
 
 async fn ask(node: Arc<Cluster>, change: NodesChange) -> Option<Verdict> {

@@ -2,6 +2,7 @@
 
 pub(super) mod balance;
 pub mod config_rules;
+pub mod drops;
 pub(super) mod observations;
 pub(super) mod orphans;
 pub(super) mod propose;

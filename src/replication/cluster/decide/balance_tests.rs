@@ -99,7 +99,7 @@ impl Model {
     fn facts(&self) -> Facts {
         let empty = |(id, budget_bytes): (&BrokerId, &u64)| {
             let disk = DiskUse { used_bytes: 0, budget_bytes: *budget_bytes };
-            (*id, Usage { disk, room_bytes: Some(*budget_bytes), sizes: Vec::new() })
+            (*id, Usage { disk, room_bytes: Some(*budget_bytes), ..Usage::default() })
         };
         let mut usage: BTreeMap<BrokerId, Usage> = self.budgets.iter().map(empty).collect();
         for (id, bytes) in &self.sizes {

@@ -90,7 +90,12 @@ pub fn preview(image: &MetadataImage, facts: &Facts, decision: Decision<Verdict>
         let refuses = |consent: Consent| match obstacle.cause {
             Cause::TooFewBrokers | Cause::NoSpace => true,
             Cause::NoLeader => !consent.lose_records,
-            Cause::TargetAway | Cause::OthersLag | Cause::Reassignment | Cause::Pinned | Cause::Outage => false,
+            Cause::Damage
+            | Cause::TargetAway
+            | Cause::OthersLag
+            | Cause::Reassignment
+            | Cause::Pinned
+            | Cause::Outage => false,
         };
         if consent.is_some_and(refuses) {
             verdict.refusals.push(obstacle.sentence);

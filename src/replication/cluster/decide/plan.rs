@@ -38,6 +38,8 @@ pub struct Usage {
     pub room_bytes: Option<u64>,
     /// The bytes of each replica that are not in the bucket, sorted by partition. Empty replicas are left out.
     pub sizes: Vec<(TopicIdPartition, u64)>,
+    /// Replicas that wait for records from other replicas.
+    pub damaged: BTreeSet<TopicIdPartition>,
 }
 
 impl Usage {

@@ -1,6 +1,8 @@
 //! Removals, pins, growth and restarts.
 
 use super::*;
+use crate::cluster::ApiError;
+use crate::cluster::controller::drops::{DropCheck, RefusedDrops};
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::cluster::decide::reassignments::{Permissions, Reassignment, alter};
 use crate::cluster::decide::{elections, restarts};
@@ -215,4 +217,24 @@ fn a_hold_lasts_until_its_broker_is_back_in_sync() {
 
     model.quorum.now_ms += 60_000;
     assert_eq!(model.hold(3), "");
+}
+
+#[tokio::test]
+async fn no_replica_is_dropped_that_may_have_what_the_leader_or_the_bucket_lacks() {
+    let mut model = Model::new(1, 2);
+    let id = model.assign_topic(1, &[1, 2], GB);
+    model.apply(&[Record::ArchiveChanged { id, archive: Arc::default() }]);
+    assert_eq!(model.remove(2, FEWER), "");
+
+    let mut facts = model.facts();
+    Arc::make_mut(facts.usage.get_mut(&1).unwrap()).damaged.insert(id);
+    assert_eq!(plan(&model.image, &facts).steps, []);
+
+    let lost = ApiError::new(kafka_protocol::ResponseError::InvalidReplicaAssignment, "an object is lost");
+    for (answer, passed) in [(Ok(()), 1), (Err(lost), 0)] {
+        let check: DropCheck = Box::new(move |_| Box::pin(std::future::ready(answer.clone())));
+        let mut refused = RefusedDrops::default();
+        assert_eq!(refused.filter(&model.image, model.plan().steps, &check).await.len(), passed);
+        assert_eq!(refused.sentence(&model.image).is_some(), passed == 0);
+    }
 }

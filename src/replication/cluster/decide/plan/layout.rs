@@ -63,6 +63,8 @@ pub struct Row {
     pub bytes: u64,
     pub is_pinned: bool,
     pub has_leader: bool,
+    /// Its leader lacks records, so any other replica may have their last copy.
+    pub is_damaged: bool,
     pub is_reassigned_by_people: bool,
     is_moving: bool,
     last_step: Option<usize>,
@@ -71,7 +73,7 @@ pub struct Row {
 impl Row {
     /// Whether it may be changed only to spread the load.
     pub fn is_free(&self) -> bool {
-        self.has_leader && !self.is_pinned && !self.is_moving && self.lagging.is_empty()
+        self.has_leader && !self.is_damaged && !self.is_pinned && !self.is_moving && self.lagging.is_empty()
     }
 }
 
@@ -147,7 +149,7 @@ impl Layout {
         let mut layout = Self { nodes: nodes(image, facts), ..Self::default() };
         layout.open = (0..layout.nodes.len()).filter(|node| layout.nodes[*node].role == Role::Open).collect();
         for topic in image.topics() {
-            layout.add_topic(image, topic, &sizes);
+            layout.add_topic(image, facts, topic, &sizes);
         }
 
         let staying = layout.nodes.iter().filter(|node| !matches!(node.role, Role::Leaving { .. }));
@@ -157,7 +159,7 @@ impl Layout {
         layout
     }
 
-    fn add_topic(&mut self, image: &MetadataImage, topic: &Topic, sizes: &Sizes) {
+    fn add_topic(&mut self, image: &MetadataImage, facts: &Facts, topic: &Topic, sizes: &Sizes) {
         let counted_nodes = if topic.partitions.len() > SMALL_TOPIC { self.nodes.len() } else { 0 };
         self.topics.push(TopicRows {
             rows: self.rows.len()..self.rows.len() + topic.partitions.len(),
@@ -175,6 +177,7 @@ impl Layout {
                 bytes: sizes.get(&id).copied().unwrap_or(0),
                 is_pinned: image.is_pinned(&id),
                 has_leader: image.is_active(state.leader),
+                is_damaged: facts.usage.get(&state.leader).is_some_and(|usage| usage.damaged.contains(&id)),
                 is_reassigned_by_people: state.is_reassigning() && image.balancer_move(&id).is_none(),
                 is_moving: state.is_reassigning(),
                 last_step: None,

@@ -42,7 +42,7 @@ pub fn repair(layout: &mut Layout, is_balancing: bool) -> Obstacles {
     let racks: BTreeSet<usize> = layout.open.iter().map(|node| layout.node(*node).rack).collect();
     for index in layout.all_rows() {
         let row = layout.row(index);
-        if row.is_pinned || row.is_reassigned_by_people || !row.has_leader {
+        if row.is_pinned || row.is_reassigned_by_people || row.is_damaged || !row.has_leader {
             continue;
         }
         reach_factor(layout, index, &mut obstacles);
@@ -59,6 +59,9 @@ fn replacement(layout: &Layout, index: RowIndex, from: NodeIndex) -> Result<Opti
     let role = layout.node(from).role;
     if !row.has_leader {
         return Err(Cause::NoLeader);
+    }
+    if row.is_damaged {
+        return Err(Cause::Damage);
     }
     if row.is_reassigned_by_people {
         return Err(Cause::Reassignment);
