@@ -16,6 +16,7 @@ use ottla_server::{api, status};
 use ottla_store as store;
 
 pub mod access;
+pub mod balance;
 pub mod brokers;
 pub mod changes;
 pub mod clients;

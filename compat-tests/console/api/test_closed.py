@@ -91,6 +91,7 @@ def test_changes_and_previews_need_their_right_and_are_in_the_audit_log(admin: A
         "topics/mine/partitions": {"count": 2},
         "topics/mine/configs": {"configs": {"retention.ms": "1"}},
         "topics/mine/moves": {"moves": [{"partition": 0, "replicas": [1]}]},
+        "nodes": {"action": "balance_off"},
         "groups/hidden/offsets": {"to": "latest"},
         "groups/mine/offsets": {"to": "latest", "topic": "hidden"},
         "brokers/2/configs": {"configs": {"log.retention.ms": "1"}},

@@ -57,6 +57,11 @@ impl Command {
         values.into_iter().fold(self, |command, value| command.option(name, value))
     }
 
+    /// A value without an option's name. It may begin with a dash.
+    pub fn last_argument(self, value: &str) -> Self {
+        Self(format!("{} -- {}", self.0, quoted(value)))
+    }
+
     pub fn input(self, lines: impl IntoIterator<Item = String>) -> Self {
         let lines: Vec<String> = lines.into_iter().map(|line| quoted(&line)).collect();
         Self(format!("printf '%s\\n' {} | {}", lines.join(" "), self.0))

@@ -7,6 +7,7 @@ pub mod connectors;
 pub(super) mod dead_letters;
 pub mod groups;
 pub(super) mod ledger;
+pub mod nodes;
 pub mod produce;
 pub mod send_back;
 pub mod topics;

@@ -31,6 +31,7 @@ page_files![
     "changes/connectors.js",
     "changes/dead-letters.js",
     "changes/groups.js",
+    "changes/nodes.js",
     "changes/plan.js",
     "changes/records.js",
     "changes/schemas.js",
@@ -77,6 +78,7 @@ page_files![
     "views/record.js",
     "views/schemas.js",
     "views/search-options.js",
+    "views/spread.js",
     "views/topics.js",
 ];
 

@@ -21,7 +21,8 @@ use super::routes::{Right, Routes};
 use crate::console::configs::Configured::{Broker, Group, Topic};
 use crate::console::search::{self, download};
 use crate::console::{
-    Console, Fault, access, brokers, changes, clients, configs, connect, groups, overview, topics, transactions,
+    Console, Fault, access, balance, brokers, changes, clients, configs, connect, groups, overview, topics,
+    transactions,
 };
 use request::Asked;
 
@@ -86,6 +87,8 @@ static API: &[(Method, &str, Handler)] = api! { it:
     GET "/api/brokers" view brokers::list();
     GET "/api/brokers/{node}/configs" view configs::describe(Broker(it.path("node")?));
     POST "/api/brokers/{node}/configs" change changes::configs::alter(Broker(it.path("node")?), it.body()?);
+    GET "/api/nodes" view balance::state();
+    POST "/api/nodes" change changes::nodes::act(it.body()?);
     GET "/api/quotas" view configs::quotas();
 
     GET "/api/users" view access::users();

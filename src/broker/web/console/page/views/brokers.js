@@ -3,10 +3,12 @@
 import { cancelMove } from "../changes/topics.js";
 import { cluster, may, useGet } from "../lib/api.js";
 import { byteRate, bytes, duration, words } from "../lib/format.js";
+import { html } from "../lib/html.js";
 import { link } from "../lib/route.js";
 import { findings, loaded } from "../ui/loaded.js";
 import { badge, bar, button, heading, joined, linkTo, quiet, rowLink, section } from "../ui/parts.js";
 import { numbers, table } from "../ui/table.js";
+import { Spread } from "./spread.js";
 
 /** @param {Api.Broker} broker */
 function nodeName({ node_id: node, is_broker }) {
@@ -103,6 +105,7 @@ export function Brokers() {
     loaded(useGet("brokers"), ({ brokers, moves }) => [
       findings(brokers.flatMap((broker) => broker.findings)),
       nodes(brokers),
+      may("describe") && html`<${Spread} />`,
       disks(brokers),
       moving(moves),
     ]),
