@@ -1,5 +1,6 @@
 //! `kafka-reassign-partitions`: moves replicas of partitions to other brokers (KIP-455) and log directories (KIP-113).
 
+mod balancer;
 mod factor;
 mod log_dirs;
 
@@ -436,6 +437,10 @@ impl Mover<'_> {
     }
 
     async fn execute(&mut self) -> Result<bool, Fault> {
+        if self.leave_to_balancer().await? {
+            return Ok(true);
+        }
+
         let (wanted, log_dirs) = self.wanted().await?;
         let wanted = checked(wanted)?;
         let active = self.active().await?;
