@@ -143,7 +143,10 @@ impl Status {
     pub fn readiness(&self) -> Condition {
         let mut condition = self.health();
         condition.reasons.extend(self.warnings());
-        condition.reasons.extend(self.progress.awaited());
+        // A removed node would otherwise stop every rollout, and use up the disruption budget.
+        if !self.progress.idles_as_removed(self.config.node_id) {
+            condition.reasons.extend(self.progress.awaited());
+        }
         condition
     }
 

@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 
 use super::why::readable;
 use crate::api::Broker;
+use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::{Cluster, Formation, PartitionState};
 use crate::metrics::{Registry, table};
-use crate::types::BrokerId;
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// The steps of a start, in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,6 +100,13 @@ impl Progress {
         self.broker.get()
     }
 
+    /// Whether the node has started as far as a removed node does.
+    pub fn idles_as_removed(&self, node: BrokerId) -> bool {
+        let is_registering = *self.stage.lock() == Stage::Starting(Step::Registering);
+        let cluster = self.cluster.get().filter(|_| is_registering).and_then(Weak::upgrade);
+        cluster.is_some_and(|cluster| cluster.image().node_mark(node) == Some(NodeMark::Removed))
+    }
+
     /// Why clients are not served yet; `None` if they are.
     pub fn awaited(&self) -> Option<String> {
         match *self.stage.lock() {
@@ -124,8 +132,12 @@ impl Progress {
         }
         let image = broker.cluster.image();
         let serves_for = since.elapsed();
-        let lags = |state: &&PartitionState| delays_readiness(state, broker.id, serves_for);
-        let lagging = image.topics().flat_map(|topic| &topic.partitions).filter(lags).count();
+        let lags = |(id, state): &(TopicIdPartition, &PartitionState)| {
+            // A new node serves clients while it gets its share.
+            let is_new_share = state.adding().contains(&broker.id) && image.balancer_move(id).is_some();
+            !is_new_share && delays_readiness(state, broker.id, serves_for)
+        };
+        let lagging = image.topics().flat_map(|topic| topic.partitions_by_id()).filter(lags).count();
         if lagging == 0 {
             self.has_caught_up.store(true, Ordering::Relaxed);
             return None;
