@@ -264,7 +264,9 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     if !names_other_node && secrets.first_node.as_ref() == Some(&node_id) {
         secrets.controllers = for_controllers;
     }
-    let certificate = certificate(&secrets, names(&listeners, advertised, &host), &host)?;
+    let mut names = names(&listeners, advertised, &host);
+    names.extend(shared_names(&given));
+    let certificate = certificate(&secrets, names, &host)?;
     let file = |name: &str, text: &str| -> Result<String, SecureError> {
         let path = folder.join(name);
         match write(&path, text) {
@@ -478,6 +480,15 @@ fn names(listeners: &str, advertised: &str, host: &str) -> BTreeSet<String> {
     let own = hosts(listeners).chain([host]).flat_map(|name| (name, 0).to_socket_addrs().into_iter().flatten());
     let named = hosts(listeners).chain(hosts(advertised)).chain(["localhost", "127.0.0.1", "::1", host]);
     named.map(str::to_owned).chain(own.map(|address| address.ip().to_string())).collect()
+}
+
+/// Names that no listener advertises, such as those of a load balancer or of a Service in Kubernetes.
+fn shared_names(given: &Settings) -> Vec<String> {
+    let is_host_name = |name: &&str| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+    };
+    let listed = given.get("ottla.http.host.names").unwrap_or_default();
+    listed.split(',').map(str::trim).filter(is_host_name).map(str::to_owned).collect()
 }
 
 pub(super) fn host_name() -> String {
