@@ -1,14 +1,15 @@
 # Three nodes of Ottla on Kubernetes: `kubectl apply -f cluster.yaml`. Clients inside the cluster use ottla:9092.
 #
 # Each topic has three replicas. Kubernetes restarts one node after the other, and waits until its replicas are in sync again.
+# The number of nodes is fixed. The chart in ../helm can grow and shrink.
 apiVersion: v1
 kind: ConfigMap
 metadata:
   name: ottla
   labels: {app.kubernetes.io/name: ottla}
 data:
-  # The listeners. KAFKA_ADVERTISED_LISTENERS below contains the address for applications. FORWARD is not in it, so its
-  # clients receive the address that they connected to. This makes `kubectl port-forward` work.
+  # The listeners. KAFKA_ADVERTISED_LISTENERS below contains the address for applications. FORWARD is for
+  # `kubectl port-forward`. A client needs all three pods, so they advertise localhost:9094, 9095 and 9096.
   server.properties: |
     process.roles=broker,controller
     # node.id is the pod's number plus 1: see the container's command.
@@ -108,7 +109,10 @@ spec:
           command:
             - bash
             - -c
-            - exec ottla serve /etc/ottla/server.properties --override node.id=$((${HOSTNAME##*-} + 1))
+            - |
+              ordinal=${HOSTNAME##*-}
+              KAFKA_ADVERTISED_LISTENERS+=,FORWARD://localhost:$((9094 + ordinal))
+              exec ottla serve /etc/ottla/server.properties --override node.id=$((ordinal + 1))
           env:
             # All nodes must have the same id. `ottla storage random-uuid` prints a new one.
             - name: CLUSTER_ID
