@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
 
+use super::Host;
 use super::balance::Target;
-use crate::api::Broker;
 use crate::cluster::decide::plan::directories::shifts;
 use crate::protocol::nodes::DiskUse;
 use crate::replica::Partition;
@@ -25,7 +25,7 @@ pub struct Spreader {
 
 impl Spreader {
     /// Starts at most one move. `disks` is empty unless the broker has several file systems.
-    pub fn look(&mut self, broker: &Broker, disks: &[Target]) {
+    pub fn look(&mut self, broker: &Host, disks: &[Target]) {
         if disks.len() < 2 || !broker.cluster.image().is_balancing() {
             return;
         }
@@ -50,7 +50,7 @@ impl Spreader {
     }
 
     /// The largest replica that makes two disks more even, and the index of its new log directory.
-    fn choose(&self, broker: &Broker, disks: &[Target]) -> Option<(Arc<Partition>, usize)> {
+    fn choose(&self, broker: &Host, disks: &[Target]) -> Option<(Arc<Partition>, usize)> {
         let use_of = |disk: &Target| DiskUse { used_bytes: disk.live_bytes, budget_bytes: disk.capacity_bytes };
         let uses: Vec<DiskUse> = disks.iter().map(use_of).collect();
         let image = broker.cluster.image();
