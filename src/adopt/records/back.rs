@@ -1,6 +1,6 @@
 //! The first half of the way back: writes what Kafka lacks as segments, into the store's folder.
 //!
-//! They get no indexes. Kafka then reads them at its start, and learns their producers, transactions and epochs.
+//! They get no indexes. Kafka then reads them at its start, and learns their producers and transactions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
@@ -296,6 +296,7 @@ impl Back<'_> {
         let translator =
             Translator { dialect: directory.dialect, layout, topic, log: None, leader_epoch, now_ms: self.now_ms };
         self.write_segments(&stage, replica, &translator, 0)?;
+        write_epochs(&stage, replica, &translator)?;
         if layout.needs_topic_ids {
             write_topic_id(&stage, replica)?;
         }
@@ -327,12 +328,7 @@ impl Back<'_> {
             (stage, from_offset) = (begin()?, 0);
             self.write_segments(&stage, replica, translator, from_offset)?;
         }
-        if from_offset < log.end_offset {
-            let kept = log.recovered.epochs.entries().iter().filter(|entry| entry.start_offset < from_offset);
-            stage
-                .write(EPOCHS, checkpoint_text(kept.map(|entry| format!("{} {}", entry.epoch, entry.start_offset))))?;
-        }
-        sync_names(&stage.path)?;
+        write_epochs(&stage, replica, translator)?;
         Ok((stage, from_offset))
     }
 
@@ -380,15 +376,31 @@ impl Back<'_> {
     }
 }
 
+/// Kafka does not learn the epochs when it builds an index. A leader without them would make its followers truncate
+/// the new records again and again.
+fn write_epochs(stage: &Stage, replica: &Replica<'_>, translator: &Translator<'_>) -> Result<(), RecordsError> {
+    let highest = if translator.layout.has_our_metadata { LeaderEpoch::MAX } else { translator.leader_epoch };
+    let epochs = epochs_of(replica)?;
+    let used =
+        epochs.entries().iter().filter(|entry| entry.epoch >= 0 && entry.start_offset < replica.row.log_end_offset);
+
+    let mut starts: Vec<_> = used.map(|entry| (entry.epoch.min(highest), entry.start_offset)).collect();
+    starts.dedup_by_key(|(epoch, _)| *epoch);
+    stage.write(EPOCHS, checkpoint_text(starts.iter().map(|(epoch, offset)| format!("{epoch} {offset}"))))
+}
+
+fn epochs_of(replica: &Replica<'_>) -> Result<Epochs, RecordsError> {
+    let epochs = Epochs::from_rows(&replica.store.state(replica.row.local_id, StateKind::LeaderEpoch)?);
+    epochs.ok_or_else(|| damaged(replica.store.path(), format!("has damaged leader epochs of {}", replica.row.id)))
+}
+
 fn write_topic_id(stage: &Stage, replica: &Replica<'_>) -> Result<(), RecordsError> {
     stage.write(TOPIC_ID, format!("version: 0\ntopic_id: {}\n", uuid_text(replica.row.id.topic_id)))
 }
 
 /// Up to where both logs are the same. As a follower, Ottla may have truncated what Kafka had.
 fn common_end(log: &KafkaLog, origin: &Origin, replica: &Replica<'_>) -> Result<i64, RecordsError> {
-    let ours = Epochs::from_rows(&replica.store.state(replica.row.local_id, StateKind::LeaderEpoch)?);
-    let ours =
-        ours.ok_or_else(|| damaged(replica.store.path(), format!("has damaged leader epochs of {}", origin.folder)))?;
+    let ours = epochs_of(replica)?;
     let (theirs, start_offset) = (&log.recovered.epochs, log.start_offset.max(replica.row.log_start_offset));
     let changes = ours.entries().iter().chain(theirs.entries()).map(|entry| entry.start_offset.max(start_offset));
     let differences = changes.filter(|offset| ours.epoch_at(*offset) != theirs.epoch_at(*offset));
