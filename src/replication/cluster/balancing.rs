@@ -12,7 +12,7 @@ use super::controller::observations::Observations;
 use super::decide::plan::obstacles::name_partitions;
 use super::decide::plan::{self, Facts, Step, Usage, summary};
 use super::decide::restarts::{self, QuorumView};
-use super::decide::{elections, moves, nodes};
+use super::decide::{moves, nodes};
 use super::metadata::balance::NodeMark;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use super::voter::Voter;
@@ -285,11 +285,7 @@ async fn end_moves(voter: &Voter, config: &BrokerConfig) -> Result<(), ClusterEr
     let mut failed: BTreeSet<BrokerId> = image.balancer_moves().filter_map(|(_, running)| running.to).collect();
     failed.retain(|id| voter.observations.lock().has_failed_as_target(*id, patience));
 
-    let node_id = voter.node_id();
-    let by_default = config.topic_defaults.unclean_leader_election_enable;
-    let decide = move |image: &MetadataImage| {
-        moves::end(image, &failed, &|topic| elections::allows_unclean(image, topic, node_id, by_default))
-    };
+    let decide = move |image: &MetadataImage| moves::end(image, &failed);
     if decide(&image).records.is_empty() {
         return Ok(());
     }

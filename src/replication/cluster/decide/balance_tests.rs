@@ -142,7 +142,7 @@ impl Model {
     }
 
     fn end_moves(&mut self, failed: &[BrokerId]) {
-        self.apply(&moves::end(&self.image, &failed.iter().copied().collect(), &|_| false).records);
+        self.apply(&moves::end(&self.image, &failed.iter().copied().collect()).records);
     }
 
     /// As the controller's loop, with moves that end in any order. Returns the steps that were taken.

@@ -144,10 +144,11 @@ pub fn elect_unclean(
 ) -> Decision<usize> {
     let leaderless = |topic: &Topic| topic.partitions.iter().any(|partition| !partition.has_leader());
     let topics = image.topics().filter(|topic| leaderless(topic) && allows(topic));
-    // The balancer first takes back the partial copy that it was adding.
+    // A partial copy that the balancer was adding must not cause an election that would not be held without it.
     let is_orphan = |topic: &Topic, partition, state: &PartitionState| {
-        !state.has_leader()
-            && image.settled_replicas(&TopicIdPartition { topic_id: topic.id, partition }) == state.replicas.len()
+        let target = image.balancer_move(&TopicIdPartition { topic_id: topic.id, partition }).and_then(|one| one.to);
+        let is_arriving = |id: &BrokerId| target == Some(*id) && state.adding().contains(id);
+        !state.has_leader() && state.replicas.iter().any(|id| image.is_active(*id) && !is_arriving(id))
     };
     elect_where(Electorate { image, ends }, topics, Election::Unclean, is_orphan, most)
 }

@@ -6,7 +6,7 @@ use super::Decision;
 use super::plan::{Facts, Plan, Step, is_optional, summary};
 use crate::cluster::metadata::balance::{BalanceChange, Move};
 use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
-use crate::cluster::metadata::image::{MetadataImage, Topic};
+use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::{PartitionState, Record};
 use crate::types::{BrokerId, TopicIdPartition};
 
@@ -157,22 +157,15 @@ pub fn prefer(
 
 /// Forgets complete moves. Cancels those that nobody wants any more, and those to `failed_targets`. The reply has the
 /// cancelled ones.
-pub fn end(
-    image: &MetadataImage,
-    failed_targets: &BTreeSet<BrokerId>,
-    allows_unclean: &dyn Fn(&Topic) -> bool,
-) -> Decision<Vec<(TopicIdPartition, Move)>> {
+pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decision<Vec<(TopicIdPartition, Move)>> {
     let mut decision = Decision::unchanged(Vec::new());
     for (id, running) in image.balancer_moves() {
         if let Some((to, state)) = running.to.zip(image.partition(&id).filter(|state| state.is_reassigning())) {
             let is_removal = running.from.is_some_and(|from| image.node_mark(from).is_some());
             let is_wanted = is_removal || (image.is_balancing() && !image.is_pinned(&id));
-            let cancels = if state.has_leader() {
-                !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some()
-            } else {
-                // The partial copy may be all that is left, so it stays. But it must not be elected unasked.
-                image.topic_by_id(&id.topic_id).is_some_and(|topic| allows_unclean(topic))
-            };
+            let is_useless = !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some();
+            // Without a leader, the partial copy may be all that is left.
+            let cancels = is_useless && state.has_leader();
             if !cancels || state.isr.contains(&to) {
                 continue;
             }

@@ -124,8 +124,8 @@ fn a_leaving_broker_that_fails_later_keeps_its_records() {
 
     let elected = elections::elect_unclean(&model.image, &LogEnds::default(), |_| true, 10);
     assert_eq!(elected.reply, 0, "the partial copy must not lead");
-    model.apply(&moves::end(&model.image, &BTreeSet::new(), &|_| true).records);
-    assert_eq!(model.replicas(id), [2]);
+    model.end_moves(&[1]);
+    assert_eq!(model.replicas(id), [1, 2], "it may be all that is left");
 }
 
 #[test]
