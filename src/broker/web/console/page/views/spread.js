@@ -97,6 +97,8 @@ function picture({ nodes, plan, is_balancing, pinned_partitions: pinned }) {
 /** It loads on its own, because it needs the active controller and the rest of the page does not. */
 export function Spread() {
   const { data, error } = useGet("nodes");
+  if (data?.nodes.length === 1 && !data.is_balancing) return null;
+
   return section(
     "Spread",
     error ? notice("warning", data ? "This may be old." : "Not known.", reasonOf(error)) : null,
