@@ -156,6 +156,7 @@ run() {
             check "oracle, old rights" compat-tests/oracle/compare --start --old --acls --newest
             ;;
         registry) count registry "$folder/run.sh" ;;
+        helm) count helm "$folder/run.sh" ;;
         console)
             check "console, lints" "$folder/lint.sh"
             count "console, API" "$(compat-tests/python/venv.sh)" -m pytest "$folder/api"

@@ -30,6 +30,7 @@ MAY_BE_MISSING = {
     "advisories": "the advisory database is a download of its own, which some networks refuse",
     "mounted-disk": "containers may refuse it to root, too",
     "workflows": "actionlint is not in Debian",
+    "helm": "Helm is not in Debian",
     "minio": "MinIO is not in Debian",
     "counted-paths": "valgrind does not exist for every processor",
     **dict.fromkeys(["compose", "testcontainers", "fresh-machine", "package"], "it needs a container engine, which not every machine has"),

@@ -39,6 +39,7 @@ tools_of() {
         console) echo venv jdk mvn node curl chromium openssl ;;
         rust-client) echo zlib ;;
         cluster) echo venv ;;
+        helm) echo venv helm ;;
         security) echo venv jdk mvn go node openssl curl krb5kdc kadmin.local kinit kcat sasl-gssapi ;;
         compose) echo venv jdk mvn openssl ;;
         testcontainers) echo venv jdk mvn go pgrep ;;
