@@ -1,0 +1,122 @@
+"""The balancer on real nodes: the switch, pins, its throttle, full disks and log directories."""
+
+import json
+import re
+import time
+
+import kafka
+from disk_policy import DELETE, LIMIT_S, RECORD_BYTES, create, page, read_all_and_commit, small_disk, start, value, write
+from nodes import Cluster, Node, eventually, free_ports, tool, until
+from runner import Schedule
+
+COMMON = {"offsets.topic.num.partitions": 1, "broker.rack": None}
+
+
+def replicas(node: Node, topic: str) -> list[str]:
+    return re.findall(r"\tReplicas: ([\d,]+)", tool("topics", "--describe", "--topic", topic, node=node))
+
+
+def settings(node: Node, topic: str) -> str:
+    return tool("configs", "--describe", "--topic", topic, node=node)
+
+
+def configure(node: Node, setting: str) -> None:
+    tool("configs", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", setting, node=node)
+
+
+@Schedule(seconds=12)
+def test_balancing_waits_for_the_switch_and_leaves_pins_alone() -> None:
+    with Cluster(1, 2, COMMON) as cluster:
+        node = cluster.nodes[1]
+        create(node, "by-hand", "1,1,1")
+        tool("topics", "--create", "--topic", "orders", node=node)
+        write(node, "orders", range(4))
+        assert [len(ids.split(",")) for ids in replicas(node, "orders")] == [1]
+
+        configure(node, "ottla.balance.enable=true")
+        until("it has grown", lambda: "min.insync.replicas=2" in settings(node, "orders"), LIMIT_S)
+        assert sorted(replicas(node, "orders")[0].split(",")) == ["1", "2", "3"]
+        assert replicas(node, "by-hand") == ["1", "1", "1"]
+
+        tool("nodes", "unpin", "by-hand", node=cluster.nodes[2])
+        until("it is spread", lambda: sorted(replicas(node, "by-hand")) == ["1", "2", "3"], LIMIT_S)
+        read_all_and_commit(node, "orders", 4)
+
+
+@Schedule(seconds=12)
+def test_balancing_throttles_a_removal_and_stops_no_producer() -> None:
+    # Kafka would take no write while a partition with one replica and this minimum moves.
+    cluster = Cluster(1, 1, COMMON | {"min.insync.replicas": 2, "ottla.balance.rate.bytes": 1024})
+    node = cluster.nodes[1]
+    node.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
+    with cluster:
+        create(node, "orders", "2")
+        tool("configs", "--alter", "--topic", "orders", "--add-config", "leader.replication.throttled.replicas=0:7", node=node)
+        before = settings(node, "orders")
+        write(node, "orders", range(24))
+
+        tool("nodes", "remove", 2, node=node)
+        until("it moves", lambda: "ottla_balance_moves_running 1" in page(node, "/metrics"), LIMIT_S)
+        assert "the balancer still has to move" in page(node, "/why")
+        write(node, "orders", range(24, 28))
+        assert replicas(node, "orders") == ["1,2"], "the move is not throttled"
+        assert settings(node, "orders") == before
+
+        # The producer is faster than the rate.
+        configure(node, f"ottla.balance.rate.bytes={4 * RECORD_BYTES}")
+        count = 28
+        with kafka.KafkaProducer(bootstrap_servers=node.bootstrap, acks="all") as producer:
+            while "is removed from the cluster and idles" not in cluster.nodes[2].log:
+                assert count < 1000, "the move does not end"
+                producer.send("orders", value(count), partition=0).get(LIMIT_S)
+                count += 1
+                time.sleep(0.1)
+
+        cluster.nodes[2].kill()
+        read_all_and_commit(node, "orders", count)
+
+
+@Schedule(seconds=6)
+def test_balancing_refuses_a_removal_that_would_cost_records() -> None:
+    with small_disk(DELETE, outside=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        create(node, "clicks", "2")
+        write(node, "orders", range(100))
+        write(node, "clicks", range(110))
+
+        def answer(*options: str) -> str:
+            return tool("nodes", "remove", 2, *options, node=node, check=False)
+
+        until("the space is lacking", lambda: "disk budget" in answer("--dry-run"), LIMIT_S)
+        assert "disk budget" in answer()
+        assert (start(node, "orders"), replicas(node, "clicks")) == (0, ["2"])
+
+        cluster.nodes[2].kill()
+        until("the only copy is down", lambda: "--lose-records" in answer("--dry-run"), LIMIT_S)
+        assert "1 partition of clicks" in answer("--lose-records")
+        write(node, "clicks", range(2))
+        read_all_and_commit(node, "clicks", 2)
+
+
+@Schedule(seconds=10)
+def test_balancing_moves_replicas_to_an_emptier_log_directory() -> None:
+    with small_disk({}, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        topics = ["a", "b", "c", "d"]
+
+        def on_small_disk() -> set[str]:
+            described = json.loads(tool("log-dirs", "--describe", node=node).splitlines()[-1])
+            small = next(one for one in described["brokers"][0]["logDirs"] if one["logDir"].endswith("data"))
+            return {one["partition"].removesuffix("-0") for one in small["partitions"]}
+
+        for topic in topics:
+            tool("topics", "--create", "--topic", topic, node=node)
+        before = on_small_disk()
+        for topic in before:
+            write(node, topic, range(40))
+
+        configure(node, "ottla.balance.enable=true")
+        eventually("a replica has moved", lambda: on_small_disk() < before)
+        for topic in before:
+            read_all_and_commit(node, topic, 40)
