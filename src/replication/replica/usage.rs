@@ -19,10 +19,13 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_INTERVAL: Duration = Duration::from_secs(10);
 /// With this few partitions a report costs next to nothing, and fresh sizes make better plans.
 const FEW_PARTITIONS: usize = 1000;
+/// A broker whose disks have shown no space this long after its start has none. Its replicas must still be able to leave.
+const MEASURED_WITHIN: Duration = Duration::from_secs(30);
 
 /// Runs until it is dropped.
 pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config: Arc<ArcSwap<BrokerConfig>>) {
-    let mut reported_at = Instant::now();
+    let began = Instant::now();
+    let mut reported_at = began;
     let mut reported_in = None;
     loop {
         sleep(BUSY_INTERVAL).await;
@@ -42,7 +45,9 @@ pub async fn report(replicas: Arc<ReplicaManager>, cluster: Arc<Cluster>, config
             continue;
         }
 
-        let Some(usage) = measure(&replicas, &config.load_full()) else { continue };
+        let space_bytes = replicas.archiving().space_bytes().or((began.elapsed() > MEASURED_WITHIN).then_some(0));
+        let Some(space_bytes) = space_bytes else { continue };
+        let usage = measure(&replicas, &config.load_full(), space_bytes);
         match cluster.report_usage(usage).await {
             Ok(()) => {
                 reported_at = Instant::now();
@@ -61,10 +66,9 @@ fn kept_bytes(partition: &Partition) -> u64 {
     }
 }
 
-/// `None` until the disk budget is known.
-fn measure(replicas: &ReplicaManager, config: &BrokerConfig) -> Option<Usage> {
+fn measure(replicas: &ReplicaManager, config: &BrokerConfig, space_bytes: u64) -> Usage {
     let configured_bytes = u64::try_from(config.disk_budget_bytes).unwrap_or(u64::MAX);
-    let budget_bytes = replicas.archiving().space_bytes()?.min(configured_bytes);
+    let budget_bytes = space_bytes.min(configured_bytes);
 
     let mut sizes = Vec::new();
     let mut damaged = BTreeSet::new();
@@ -93,5 +97,5 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig) -> Option<Usage> {
         .iter()
         .filter(|one| one.store.health() == Health::Writable && !config.is_cordoned(one.store.path()));
     let room_bytes = open.map(|one| one.room_bytes_below(FULL_PERCENT) + evictable_bytes).max();
-    Some(Usage { disk, room_bytes, sizes, damaged })
+    Usage { disk, room_bytes, sizes, damaged }
 }
