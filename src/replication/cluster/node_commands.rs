@@ -116,7 +116,10 @@ impl Cluster {
             Decision { records, reply: Some(reply) }
         };
         let verdict = self.propose(decide).await?.ok_or(ClusterError::Superseded)?;
-        Ok(Verdict { plan: preview.plan, ..verdict })
+        let mut warnings = preview.warnings;
+        warnings.retain(|warning| !verdict.warnings.contains(warning));
+        warnings.extend(verdict.warnings);
+        Ok(Verdict { refusals: verdict.refusals, warnings, plan: preview.plan })
     }
 }
 

@@ -80,6 +80,11 @@ pub fn preview(image: &MetadataImage, facts: &Facts, decision: Decision<Verdict>
     }
 
     let plan = plan(&after, facts);
+    if after.is_balancing() && !image.is_balancing() && !plan.awaited.is_empty() {
+        let awaited = &plan.awaited;
+        verdict.warnings.push(format!("This plan is incomplete: more may move when the brokers {awaited:?} are back."));
+    }
+
     for obstacle in plan.obstacles.explain(&after) {
         let consent = records.iter().find_map(|record| match record {
             Record::BalanceChanged(BalanceChange::Mark { id, mark: Some(NodeMark::Leaving(consent)) }) => {

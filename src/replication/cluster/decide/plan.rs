@@ -82,6 +82,8 @@ pub struct Plan {
     /// New preferred leaders.
     pub leaders: Vec<(TopicIdPartition, BrokerId)>,
     pub obstacles: Obstacles,
+    /// The load is spread only when these brokers are back.
+    pub awaited: Vec<BrokerId>,
     /// How many replicas each broker has afterwards.
     pub replica_counts: BTreeMap<BrokerId, usize>,
     /// What each broker can take now, before any replica has left it.

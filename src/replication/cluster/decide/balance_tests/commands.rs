@@ -150,6 +150,8 @@ fn nothing_is_rebuilt_in_an_outage_or_spread_during_a_restart() {
     model.assign_topic(9, &[3], GB);
     model.stop(1);
     assert_eq!(model.settle(), []);
+    model.command(NodesChange::BalanceOff);
+    assert!(model.command(NodesChange::BalanceOn { pin: Vec::new() }).warnings.concat().contains("incomplete"));
 
     model.kill_for_good(2);
     assert_eq!(model.settle(), []);

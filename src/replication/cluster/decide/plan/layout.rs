@@ -332,6 +332,7 @@ impl Layout {
         self.steps.retain(|step| step.change.from != step.change.to);
         let room_bytes = |node: &Node| percent_of(node.budget_bytes, FULL_PERCENT).saturating_sub(node.occupied_bytes);
         Plan {
+            awaited: self.awaited_brokers(),
             steps: self.steps,
             leaders,
             obstacles,
