@@ -6,6 +6,7 @@ import subprocess
 import urllib.request
 
 import content
+import pytest
 from confluent_kafka.admin import AdminClient
 from harness import LIMIT_S, OTTLA, Kind, Node, Process, Site, listens, ottla, until
 from jars import brokers
@@ -89,14 +90,22 @@ def test_the_added_listener_is_as_closed_as_the_one_between_brokers(tmp_path: pa
 def test_a_single_broker_starts_from_its_backup(tmp_path: pathlib.Path) -> None:
     with Site(tmp_path, Kind("2.8.2", zookeeper=True)) as site:
         site.node.changes = {"broker.id": "1", "auto.create.topics.enable": "true"}
-        stand_in(site)
+        zookeeper = stand_in(site)
         with site.ottla():
             content.write(site.bootstrap, "plain", ["a"])
-            ottla("store", "backup", str(tmp_path / "backup"), str(site.node.folders[0]))
+            for name in ["backup", "second"]:
+                ottla("store", "backup", str(tmp_path / name), str(site.node.folders[0]))
 
         site.node.folders = [tmp_path / "backup"]
         with site.ottla():
             assert content.values(site.bootstrap, "plain") == ["a"]
+
+        # A new ZooKeeper cannot tell whether others have joined since the backup.
+        zookeeper.stop()
+        stand_in(site)
+        site.node.folders = [tmp_path / "second"]
+        unsure = site.node.spawn_ottla()
+        unsure.wait_for("it asks", lambda: "ottla.restore.alone=true" in unsure.log())
 
 
 def test_there_are_never_two_clusters_in_silence(tmp_path: pathlib.Path) -> None:
@@ -106,11 +115,15 @@ def test_there_are_never_two_clusters_in_silence(tmp_path: pathlib.Path) -> None
         older, younger, third = site.nodes
         assert "one of several (broker.id=3)" in third.refusal()
 
+        younger.changes["broker.id"] = "102"
+        assert "one of several (broker.id=102)" in younger.refusal()
+
         younger.changes["broker.id"] = "0"
         older.spawn_ottla().wait_for("it serves", lambda: brokers.serves(older.port))
         apart = younger.spawn_ottla()
         apart.wait_for("it serves", lambda: brokers.serves(younger.port))
         assert "begins a cluster alone" in apart.log()
+        apart.wait_for("its reminder", lambda: "each is a separate cluster" in apart.log())
 
         stand_in(site)
         assert apart.process.wait(LIMIT_S) == 2 and "is in another cluster" in apart.log()
@@ -119,6 +132,45 @@ def test_there_are_never_two_clusters_in_silence(tmp_path: pathlib.Path) -> None
 
         younger.changes["ottla.adopt.zookeeper.connect"] = "none"
         younger.spawn_ottla().wait_for("it serves", lambda: brokers.serves(younger.port))
+
+
+def test_zookeeper_stops_no_broker_after_its_first_start(tmp_path: pathlib.Path) -> None:
+    with Site(tmp_path, THREE) as site:
+        stand_in(site)
+        older, younger, careful = site.nodes
+        older.spawn_ottla().wait_for("it serves", lambda: brokers.serves(older.port))
+        younger.changes = {"zookeeper.connect": f"{site.zookeeper_connect}/apart"}
+        first = younger.spawn_ottla()
+        first.wait_for("it serves", lambda: brokers.serves(younger.port))
+        first.stop()
+
+        younger.changes = {}
+        second = younger.spawn_ottla()
+        second.wait_for("its error", lambda: "is in another cluster" in second.log() and brokers.serves(younger.port))
+
+        careful.changes = {"zookeeper.set.acl": "true"}
+        waiting = careful.spawn_ottla()
+        waiting.wait_for("its objection", lambda: "Ottla cannot protect its znodes" in waiting.log())
+        assert broker_ids(younger) == [2]
+
+
+def test_a_container_is_healthy_before_a_majority_runs(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Site(tmp_path, THREE) as site:
+        stand_in(site)
+        with site.ottla():
+            wait_for_votes(site)
+            content.create(site, {"plain": (1, {})})
+            content.write(site.bootstrap, "plain", ["a"])
+
+        monkeypatch.setenv("OTTLA_IMAGE", "confluent")
+        for node in site.nodes:
+            node.spawn_ottla().wait_for("it answers", lambda: brokers.serves(node.port))
+            if node is site.node:
+                assert ottla("topics", "--bootstrap-server", node.bootstrap, "--list").split() == ["plain"]
+                ottla("broker-api-versions", "--bootstrap-server", node.bootstrap)
+                ottla("cluster", "cluster-id", "--bootstrap-server", node.bootstrap)
+        until("all replicas in sync", lambda: content.is_in_sync(site))
+        assert content.values(site.bootstrap, "plain") == ["a"]
 
 
 def test_brokers_with_kafkas_data_meet_at_the_real_zookeeper(tmp_path: pathlib.Path) -> None:
