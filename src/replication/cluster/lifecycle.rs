@@ -262,7 +262,12 @@ impl Cluster {
 
     async fn ask_other(&self, request: BrokerRequest, deadline: Instant) -> Result<BrokerAnswer, ClusterError> {
         let Some((leader, address)) = self.leader_address() else { return Ok(BrokerAnswer::NotHere) };
-        let asked = self.pulser.network.ask(leader, &address, None, Request::Broker(request));
+        // The leader of before this node's restart may have lost its disk, and lead a second quorum at that address.
+        let member = match self.part() {
+            Part::Voter(voter) => voter.members().leader().filter(|member| member.node_id == leader),
+            Part::Observer(_) => None,
+        };
+        let asked = self.pulser.network.ask(leader, &address, member, Request::Broker(request));
         Ok(match timeout_at(deadline, asked).await {
             Ok(Ok(Response::Broker(answer))) => answer,
             Ok(Ok(other)) => {

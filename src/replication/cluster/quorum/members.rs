@@ -269,6 +269,13 @@ impl Members {
         membership.voter_ids().eq([self.member]) && membership.get_node(&other).is_none()
     }
 
+    /// Whom Raft last knew as the leader.
+    pub fn leader(&self) -> Option<MemberId> {
+        let metrics = self.raft.server_metrics();
+        let now = metrics.borrow();
+        now.current_leader
+    }
+
     /// The voters, and all members.
     pub fn membership(&self) -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
         let metrics = self.raft.server_metrics();
