@@ -32,7 +32,7 @@ services:
     healthcheck:
       test: ["CMD", "curl", "--fail", "--silent", "http://127.0.0.1:9404/ready"]
       interval: 5s
-      timeout: 2s
+      timeout: 5s
       retries: 6
 
 volumes:

@@ -43,7 +43,7 @@ spec:
             - {name: FEWER_REPLICAS, value: "true"}
             {{- end }}
           resources:
-            requests: {cpu: 10m, memory: 32Mi}
+            requests: {cpu: 250m, memory: 32Mi}
             limits: {cpu: 500m, memory: 256Mi}
           volumeMounts: {{- include "ottla.volumeMounts" . | nindent 12 }}
       volumes: {{- include "ottla.volumes" . | nindent 8 }}
