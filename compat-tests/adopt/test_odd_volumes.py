@@ -1,0 +1,81 @@
+"""Volumes with a history go to Ottla and back."""
+
+import pathlib
+import shutil
+import tempfile
+
+import content
+import pytest
+from confluent_kafka import Producer
+from harness import CLUSTER_ID, Kind, Site, ottla, until
+
+
+def test_a_cluster_id_may_have_another_spelling(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        monkeypatch.setenv("CLUSTER_ID", CLUSTER_ID[:-1] + "g")
+        assert f"Set CLUSTER_ID={CLUSTER_ID}" in site.node.refusal()
+
+        same_bytes = CLUSTER_ID[:-1] + "T"
+        monkeypatch.setenv("CLUSTER_ID", same_bytes)
+        for _ in range(2):
+            ottla("storage", "format", "--ignore-formatted", "-t", same_bytes, "-c", site.node.properties())
+            with site.ottla():
+                assert CLUSTER_ID in ottla("cluster", "cluster-id", "--bootstrap-server", site.bootstrap)
+        site.node.adopt("--back")
+
+
+def test_after_a_migration_with_a_link_and_without_a_topic_id(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site, tempfile.TemporaryDirectory(dir="/dev/shm") as other_disk:
+        # A broker keeps this file when it leaves ZooKeeper.
+        for file in tmp_path.glob("data*/meta.properties"):
+            file.write_text(file.read_text().replace("version=1", "version=0").replace("node.id", "broker.id"))
+        next(tmp_path.glob("data*/plain-0/partition.metadata")).unlink()
+        linked = next(tmp_path.glob("data*/again-0"))
+        linked.symlink_to(shutil.move(linked, other_disk))
+
+        assert "KRaft's log" in site.node.adopt("--check")
+        with site.ottla():
+            assert content.observe(site.bootstrap) == site.expected["content"]
+            for topic in ["plain", "again"]:
+                content.write(site.bootstrap, topic, ["new"])
+            expected = content.observe(site.bootstrap)
+
+        site.node.adopt("--back")
+        with site.kafka():
+            until("Kafka's partitions", lambda: content.is_in_sync(site))
+            assert content.observe(site.bootstrap) == expected
+
+
+def test_a_reverted_migration_leaves_zookeeper_in_charge(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8", tmp_path) as site:
+        (site.node.folders[0] / "__cluster_metadata-0").mkdir()
+        assert "ZooKeeper's files" in site.node.adopt("--check")
+
+
+def test_old_messages_in_the_middle_of_a_segment(tmp_path: pathlib.Path) -> None:
+    with Site(tmp_path, Kind("2.8.2", zookeeper=True)) as site:
+        site.start_zookeeper()
+        with site.kafka():
+            content.create(site, {"mixed": (1, {"index.interval.bytes": "1"})})
+            segment = site.node.folders[0] / "mixed-0" / f"{0:020}.log"
+            producer = Producer(content.client(site.bootstrap))
+            content.send(producer, "mixed", ["first"])
+
+            def next_magic() -> int:
+                position = segment.stat().st_size
+                content.send(producer, "mixed", [str(position)])
+                return segment.read_bytes()[position + 16]
+
+            for version, magic in [("0.10.2", 1), ("2.8", 2)]:
+                ottla("configs", "--bootstrap-server", site.bootstrap, "--alter", "--topic", "mixed", "--add-config", f"message.format.version={version}")
+                until("the other format", lambda: next_magic() == magic)
+            expected = content.values(site.bootstrap, "mixed")
+
+        with site.ottla():
+            assert content.values(site.bootstrap, "mixed") == expected
+            content.write(site.bootstrap, "mixed", ["new"])
+
+        site.node.adopt("--back")
+        with site.kafka():
+            until("Kafka's partitions", lambda: content.is_in_sync(site))
+            assert content.values(site.bootstrap, "mixed") == [*expected, "new"]
