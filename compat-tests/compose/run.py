@@ -530,12 +530,15 @@ def check_untidy(command: list[str]) -> None:
     as_chart = f""". /opt/bitnami/scripts/libkafka.sh; retry_while 'pgrep -f kafka-server-star[t]'; wait-for-port --timeout=60 9092
         kafka_common_conf_set /tmp/c security.protocol SASL_PLAINTEXT; kafka_common_conf_set /tmp/c sasl.mechanism PLAIN
         kafka_common_conf_set /tmp/c sasl.jaas.config '{login}'; replace_in_file /tmp/c placeholder secret
+        keytool -keystore /tmp/trust -alias CARoot -import -file /etc/ssl/certs/ca-certificates.crt -storepass secret -noprompt
+        [ "$(grep -c BEGIN /tmp/trust)" = 1 ]
         kafka-topics.sh --bootstrap-server localhost:9092 --command-config /tmp/c --list"""
     scripts = {
         "leftover": "kafka-topics --zookeeper zookeeper:2181/leftover --create --topic kept; cub sr-ready registry 8081 60",
         "hintless": "kafka-topics.sh --zookeeper zookeeper:2181/hintless --create --topic kept",
         "closed": as_chart,
         "redpanda": "rpk cluster info; rpk cluster health; rpk topic create kept -p 2; cub sr-ready localhost 18081 60",
+        "seeded": "ub kafka-ready 2 60 -b seeded:9092",
         "strimzi": "ub kafka-ready 1 60 -b ubuntu:9092",
         "ubuntu": "cub kafka-ready 1 60 -z zookeeper:2181/strimzi",
     }
@@ -563,6 +566,12 @@ def check_stays_closed(_: list[str]) -> None:
         written = docker("run", "--rm", *options, IMAGE, "bash", "-ec", script)
         if f"ssl.client.auth={wanted}" not in written or "SSL://:9094" not in written:
             raise Broken(f"with {truststore}, the broker would start with:\n{written}")
+
+    only_tls = ["--env=KAFKA_CFG_LISTENERS=SSL://:9094", "--env=KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SSL"]
+    script = f"cp /keys/trust-java.p12 {folder}/certs/kafka.truststore.jks; ! /opt/bitnami/scripts/kafka/setup.sh 2>&1"
+    said = docker("run", "--rm", *options, *only_tls, IMAGE, "bash", "-ec", script)
+    if "KAFKA_TLS_CLIENT_AUTH=none" not in said:
+        raise Broken(f"a broker with only TLS and an unreadable truststore said: {said}")
 
 
 def check_swap(command, name):
@@ -620,6 +629,11 @@ def check_refusals(_):
         messages = [line for line in done.stderr.splitlines() if line.startswith("ottla: ")]
         if done.returncode != 2 or len(messages) != 1 or not all(part in messages[0] for part in parts):
             raise Broken(f"{variables}: exit code {done.returncode}, said {done.stderr.strip()!r}; wanted 2 and one sentence with {parts}")
+    with tempfile.TemporaryDirectory() as locked:
+        os.chmod(locked, 0o555)
+        said = docker("run", "--rm", f"--volume={locked}:/bitnami", IMAGE, "bash", "-c", "! timeout 30 ottla container start 2>&1")
+    if "which is in your volume" not in said:
+        raise Broken(f"with a volume that cannot be written, the broker said: {said}")
     volume = docker("volume", "create")
     try:
         mount = ["--volume", f"{volume}:/var/lib/kafka/data"]

@@ -1,4 +1,4 @@
-# What real files have: leftover variables, own files, and the commands of other images. Each broker is a cluster of its own.
+# What real files have: leftover variables, own files, and the commands of other images. Only the two of Redpanda share a cluster.
 services:
   zookeeper:
     image: wurstmeister/zookeeper
@@ -39,8 +39,13 @@ services:
       - --kafka-addr internal://0.0.0.0:9092,external://0.0.0.0:19092
       - --advertise-kafka-addr=internal://redpanda:9092,external://localhost:19092
       - --schema-registry-addr internal://0.0.0.0:8081,external://0.0.0.0:18081
+      - --advertise-rpc-addr redpanda:33145
       - --smp 1
     volumes: ["redpanda:/var/lib/redpanda/data"]
+
+  seeded:
+    image: redpandadata/redpanda
+    command: redpanda start --kafka-addr internal://0.0.0.0 --advertise-kafka-addr internal://seeded --advertise-rpc-addr seeded --seeds redpanda
 
   strimzi:
     image: quay.io/strimzi/kafka:0.39.0-kafka-3.6.1
