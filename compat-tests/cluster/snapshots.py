@@ -5,6 +5,7 @@ import json
 import pathlib
 import socket
 import struct
+import subprocess
 import time
 from collections.abc import Iterator
 
@@ -13,6 +14,8 @@ from disks import store
 from founding import makes_topic, topics
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import Cluster, Node, eventually, pause, resume, tool, until
+from outcomes import NotRun
+from releases import VERSION_0_2, released
 from replication import in_sync, until_in_sync
 
 
@@ -140,3 +143,23 @@ def test_restore_alone_left_in_the_file_does_not_hold_for_a_later_backup() -> No
         node.start()
         until("it has decided", lambda: "it would begin a second cluster" in node.new_log or node.is_ready())
         assert not node.is_ready() and "is left from an earlier start" in node.new_log
+
+
+def test_a_plain_copy_waits_for_later_controllers_before_an_upgrade_is_finalised() -> None:
+    cluster = Cluster(voters=1, kind=PageNode)
+    node = cluster.nodes[1]
+    node.settings["controller.quorum.bootstrap.servers"] = node.settings.pop("controller.quorum.voters").removeprefix("1@")
+    node.command = lambda properties: [released(VERSION_0_2), "serve", str(properties)]
+    with cluster:
+        assert node.stop() == 0
+        del node.command
+        node.run()
+        assert node.stop() == 0
+        if subprocess.check_output(["stat", "--format=%W", node.data]).strip() == b"0":
+            raise NotRun("this file system does not say when a folder was created")
+        node.type("cp -a /var/lib/ottla /var/lib/ottla-monday")
+        node.type(RESTORE)
+
+        node.start()
+        until("it has decided", lambda: "it would begin a second cluster" in node.new_log or node.is_ready())
+        assert not node.is_ready() and (node.data / "history" / "joinable").exists()
