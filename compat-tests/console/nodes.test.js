@@ -41,8 +41,15 @@ test("a topic is spread when balancing is on and its pins are gone", async () =>
   await visitor.click("Unpin topics");
   await visitor.fill({ Topics: "crowded" });
   await visitor.submit(/nodes unpin .* crowded/);
+  // The plan is incomplete until the controller has heard from every node.
+  await eventually(async () => {
+    await visitor.click("Switch balancing on");
+    await visitor.sees("nodes balance", "dialog .command");
+    const preview = await visitor.page.innerText("dialog");
+    await visitor.click("Cancel");
+    assert.match(preview, /crowded-\d.*node 3/s);
+  });
   await visitor.click("Switch balancing on");
-  await visitor.sees(/crowded-\d.*node 3/, "dialog");
   await visitor.submit(/nodes balance --on/);
   await seesNode(/Node 3\s*4 replicas/);
   await visitor.sees("No moves are planned");
