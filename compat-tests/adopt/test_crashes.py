@@ -63,3 +63,22 @@ def test_a_kill_loses_nothing(step: str, killer: pathlib.Path, tmp_path: pathlib
                     assert content.observe(site.bootstrap) == expected
                     broker.kill()
         assert kills >= 4
+
+
+def test_a_kill_while_a_new_disk_becomes_kafkas(killer: pathlib.Path, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        node = site.node
+        node.folders.append(tmp_path / "added")
+        with site.ottla():
+            content.create(site, {"young": (1, {})})
+            content.write(site.bootstrap, "young", ["by Ottla"])
+            expected = content.observe(site.bootstrap)
+
+        # Each attempt gets further than the one before.
+        for path in ["home.unfinished", "added/store.properties", "added/records", "moving.json", "back/young-0", "back-metadata/meta.properties"]:
+            victim = site.spawn("victim", ["env", f"LD_PRELOAD={killer}", f"KILL_PATH={path}", "KILL_AT=1", OTTLA, "adopt", "--back", "--config", node.properties()])
+            assert victim.process.wait() == -signal.SIGKILL, f"{path}: {victim.log()}"
+        node.adopt("--back")
+        with site.ottla():
+            assert content.observe(site.bootstrap) == expected
+            assert content.values(site.bootstrap, "young") == ["by Ottla"]

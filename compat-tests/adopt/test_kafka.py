@@ -44,16 +44,17 @@ def test_there_and_back(name: str, tmp_path: pathlib.Path) -> None:
             content.write(site.bootstrap, "again", ["by Ottla"])
             content.transact(site.bootstrap, "by Ottla")
             content.position(site.bootstrap, commit=77)
-            expected = content.observe(site.bootstrap)
             content.create(site, {"young": (1, {})})
-            content.write(site.bootstrap, "young", ["stays behind"])
-        assert "young-0" in follow(site, "Go back")
+            content.write(site.bootstrap, "young", ["by Ottla"])
+            expected = content.observe(site.bootstrap)
+        assert "the new topic young" in follow(site, "Go back")
 
         # This producer lives through the next swap.
         producer = Producer(content.client(site.bootstrap, {"enable.idempotence": True, "reconnect.backoff.max.ms": 200}))
         with site.kafka():
             until("Kafka's partitions", lambda: content.is_in_sync(site))
             assert content.observe(site.bootstrap) == expected
+            assert content.values(site.bootstrap, "young") == ["by Ottla"]
             content.send(producer, "again", ["by Kafka"])
             content.transact(site.bootstrap, "by Kafka")
             assert "Ottla can adopt this" in follow(site, "Check")
@@ -91,26 +92,3 @@ def test_a_zookeeper_that_starts_late(tmp_path: pathlib.Path) -> None:
         with site.running([broker]):
             assert content.observe(site.bootstrap) == site.expected["content"]
             check_metadata(site)
-
-
-if IS_LONG:
-
-    @pytest.mark.parametrize("name", ["4.3-three", "2.8-three"])
-    def test_three_nodes_go_back(name: str, tmp_path: pathlib.Path) -> None:
-        with Site.stored(name, tmp_path) as site:
-            if site.kind.zookeeper:
-                site.start_zookeeper()
-            for node in site.nodes:
-                node.changes = {}
-            with site.ottla():
-                until("all replicas in sync", lambda: content.is_in_sync(site))
-                content.write(site.bootstrap, "again", ["by Ottla"])
-                content.transact(site.bootstrap, "by Ottla")
-                content.position(site.bootstrap, commit=77)
-                expected = content.observe(site.bootstrap)
-            for node in site.nodes:
-                node.adopt("--back")
-                node.changes = {}
-            with site.kafka():
-                until("all replicas in sync", lambda: content.is_in_sync(site))
-                assert content.observe(site.bootstrap) == expected

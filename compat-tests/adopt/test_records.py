@@ -244,7 +244,7 @@ def test_the_copy_after_finish_survives_a_kill_and_leaves_no_segment(site: Site)
 
 @volumes("4.3", *(["3.9", "2.8", "1.1"] if IS_LONG else []))
 def test_kafka_goes_on_with_all_that_ottla_did(site: Site) -> None:
-    # Each start raises the leader epochs, which Kafka's controller never hears of.
+    # Each start raises the leader epochs, which a stopped ZooKeeper never hears of.
     for value in ["one", "two", "three"]:
         with site.ottla():
             transact(site, "open", value, commits=value != "two")

@@ -195,38 +195,6 @@ def test_people_choose_between_two_histories(choice: str, last: str, tmp_path: p
         site.node.adopt("--back", code=0 if choice == "kafka" else 2)
 
 
-def test_what_stays_behind_can_be_read(tmp_path: pathlib.Path) -> None:
-    with Site.stored("3.9", tmp_path) as site:
-        with site.ottla():
-            content.create(site, {"young": (1, {})})
-            content.write(site.bootstrap, "young", ["stays behind"])
-        assert "again, compacted, empty, plain, txn." in site.node.adopt("--check")
-        assert "young-0" in site.node.adopt("--back")
-        with site.ottla():
-            assert "young" not in content.partitions(site.bootstrap)
-        site.node.changes["log.dirs"] = str(tmp_path / "data1a/__cluster_metadata-1000")
-        with site.ottla():
-            assert content.values(site.bootstrap, "young") == ["stays behind"]
-
-
-def test_no_way_back_from_a_node_that_lacks_records(tmp_path: pathlib.Path) -> None:
-    with Site.stored("4.3-three", tmp_path) as site:
-        with site.ottla() as processes:
-            until("all replicas in sync", lambda: content.is_in_sync(site))
-            plan = tmp_path / "plan.json"
-            plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "again", "partition": 0, "replicas": [1, 2]}]}))
-            tool(site, "reassign-partitions", "--execute", "--reassignment-json-file", str(plan))
-            until("node 3 has dropped it", lambda: "again-0" not in tool(site, "log-dirs", "--describe", "--broker-list", "3"))
-            # A clean stop takes a node out of the in-sync replicas, but it lacks nothing.
-            processes[0].stop()
-        files = site.files()
-        assert "no in-sync replica of again-0." in site.nodes[2].adopt("--back", code=2)
-        assert site.files() == files
-        site.nodes[0].adopt("--back")
-        site.nodes[1].adopt("--back")
-        site.nodes[2].adopt("--back", "--force")
-
-
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_no_way_back_without_the_records_in_the_bucket(end: str, tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
@@ -241,7 +209,7 @@ def test_no_way_back_without_the_records_in_the_bucket(end: str, tmp_path: pathl
             content.write(site.bootstrap, "again", ["c"])
             getattr(broker, end)()
         site.node.changes = {}
-        assert "there: empty-0 (offsets 0 to 1)." in site.node.adopt("--back", code=2)
+        assert "there: empty-0 (offsets 0 to 1), young-0 (offsets 0 to 1)." in site.node.adopt("--back", code=2)
         assert "young-0" in site.node.adopt("--back", "--force")
         with site.ottla():
             assert content.values(site.bootstrap, "again") == ["second life", "a", "b", "c"]

@@ -5,7 +5,7 @@ is stopped, killed, frozen and recreated under load.
 
 run.py                    everything, with the image that scripts/image.sh builds from OTTLA_BIN
 run.py cp-kafka-kraft     only this file
-OTTLA_TEST_LONG=1         swaps the volumes of all four images (swapping.py), not only that of wurstmeister
+OTTLA_TEST_LONG=1         swaps the volumes of all four images and of three brokers (swapping.py), not only that of wurstmeister
 OTTLA_IMAGE_NAME=NAME     with an existing image
 
 It needs a container engine and the ports 9092, 9094, 9404, 29092, 39092 and 49092.
@@ -580,6 +580,12 @@ def check_swap(command, name):
         swapping.check(project, name, documented_command)
 
 
+def check_swap_of_three(command: list[str]) -> None:
+    swapping.build("wurstmeister")
+    with Project(command, "swap/three", replaces=False) as project:
+        swapping.check_three(project, documented_command)
+
+
 def check_users(_):
     """The program takes another user only for a folder in which a broker has run as that user. It keeps no capability."""
     of_broker = "printf 'version=0\\nbroker.id=1\\n' > meta.properties"
@@ -682,7 +688,7 @@ def check_ports():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, closed, bucket, swap-IMAGE")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, closed, bucket, swap-IMAGE, swap-three")
     wanted = parser.parse_args().names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
@@ -700,6 +706,8 @@ def main():
         print("NOT RUN bucket: it needs minio in the path, as under `scripts/test.sh compose`")
     swapped = swapping.IMAGES if wanted or os.environ.get("OTTLA_TEST_LONG") else ["wurstmeister"]
     checks |= {f"swap-{name}": lambda name=name: check_swap(command, name) for name in swapped}
+    if wanted or os.environ.get("OTTLA_TEST_LONG"):
+        checks["swap-three"] = lambda: check_swap_of_three(command)
     passed = failed = 0
     for name in wanted or checks:
         began = time.monotonic()

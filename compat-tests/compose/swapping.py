@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, ConfigResource, NewTopic
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -24,6 +24,8 @@ import jars  # noqa: E402
 CLIENT = {"bootstrap.servers": "localhost:9092", "broker.address.family": "v4", "log_level": 2}
 LIMIT_S = 180
 RETENTION_MS = "123456789"
+# The services of swap/three.yml, with their ports.
+THREE = {"kafka1": 49092, "kafka2": 29092, "kafka3": 39092}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -62,28 +64,28 @@ def build(name: str) -> None:
         output("docker", "build", "--quiet", *tags, *facts, str(context))
 
 
-def wait_until_served(container: str) -> None:
+def wait_until_served(container: str, port: int = 9092) -> None:
     end = time.monotonic() + LIMIT_S
-    while not jars.brokers.serves(9092):
+    while not jars.brokers.serves(port):
         assert output("docker", "inspect", "--format={{.State.Running}}", container) == "true", "the broker has ended"
         assert time.monotonic() < end, f"the broker does not serve after {LIMIT_S} s"
         time.sleep(0.3)
 
 
-def work(turn: int, until: int, read: list[int]) -> None:
+def work(turn: int, until: int, read: list[int], client: dict[str, Any] = CLIENT) -> None:
     """Writes 100 numbers. The group reads on, and leaves some for the next broker."""
-    producer = Producer({**CLIENT, "enable.idempotence": True})
+    producer = Producer({**client, "enable.idempotence": True})
     for number in range(100 * turn, 100 * turn + 100):
         producer.produce("orders", str(number), partition=number % 2)
     assert producer.flush(LIMIT_S) == 0, "the records are not acknowledged"
-    with Consumer({**CLIENT, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False}) as consumer:
+    with Consumer({**client, "group.id": "billing", "auto.offset.reset": "earliest", "enable.auto.commit": False}) as consumer:
         consumer.subscribe(["orders"])
         while len(read) < until:
             message = consumer.poll(LIMIT_S)
             assert message is not None and not message.error(), f"the group has read only {len(read)} of {until} records"
             read.append(int(message.value()))
         consumer.commit(asynchronous=False)
-    admin = AdminClient(CLIENT)
+    admin = AdminClient(client)
     [described] = admin.describe_configs([ConfigResource("topic", "orders")]).values()
     assert described.result()["retention.ms"].value == RETENTION_MS, f"the topic has lost its settings in turn {turn}"
 
@@ -122,3 +124,54 @@ def check(project: Any, name: str, documented: Callable[[str], str]) -> None:
     assert sorted(read) == list(range(300)), f"the group has read {sorted(read)}"
     foreign = output("docker", "exec", container, "find", folder, "!", "-uid", image.owner.split(":")[0])
     assert not foreign, f"these files do not belong to Kafka's user: {foreign}"
+
+
+def start_three(project: Any, client: dict[str, Any]) -> AdminClient:
+    """Returns when all replicas are in sync."""
+    project.run("up", "--detach")
+    for service, port in THREE.items():
+        wait_until_served(project.container(service), port)
+
+    admin = AdminClient(client)
+    end = time.monotonic() + LIMIT_S
+    while True:
+        cluster = admin.list_topics(timeout=LIMIT_S)
+        partitions = [partition for topic in cluster.topics.values() for partition in topic.partitions.values()]
+        if len(cluster.brokers) == len(THREE) and all(len(one.isrs) == len(one.replicas) for one in partitions):
+            return admin
+        assert time.monotonic() < end, f"the cluster is not whole after {LIMIT_S} s"
+        time.sleep(0.5)
+
+
+def check_three(project: Any, documented: Callable[[str], str]) -> None:
+    """As `check`, with swap/three.yml. A topic that begins under Ottla goes back, too."""
+    client = {**CLIENT, "bootstrap.servers": ",".join(f"localhost:{port}" for port in THREE.values())}
+    original = project.changed.read_text()
+    read: list[int] = []
+
+    admin = start_three(project, client)
+    admin.create_topics([NewTopic("orders", 2, 3, config={"retention.ms": RETENTION_MS})])["orders"].result()
+    work(0, 60, read, client)
+    project.run("stop", "--timeout", "90", *THREE)
+
+    subprocess.run(documented("sed "), shell=True, check=True, cwd=project.changed.parent)
+    admin = start_three(project, client)
+    work(1, 160, read, client)
+    admin.create_topics([NewTopic("young", 1, 3)])["young"].result()
+    producer = Producer(client)
+    producer.produce("young", "by Ottla")
+    assert producer.flush(LIMIT_S) == 0, "the record is not acknowledged"
+    project.run("stop", "--timeout", "90", *THREE)
+
+    back = documented("docker run --rm --network").replace("NETWORK", f"{project.name}_default").replace("FOLDER", "/kafka/data")
+    for service in THREE:
+        output(*back.replace("CONTAINER", project.container(service)).split())
+
+    project.changed.write_text(original)
+    start_three(project, client)
+    work(2, 300, read, client)
+    assert sorted(read) == list(range(300)), f"the group has read {sorted(read)}"
+    with Consumer({**client, "group.id": "nobody"}) as consumer:
+        consumer.assign([TopicPartition("young", 0, OFFSET_BEGINNING)])
+        message = consumer.poll(LIMIT_S)
+        assert message is not None and message.value() == b"by Ottla", "the new topic has not come back"
