@@ -24,7 +24,7 @@ pub(super) const MIN_IN_SYNC: &str = "min.insync.replicas";
 
 /// Where Kafka keeps its metadata.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) enum Keeper {
+pub(super) enum MetadataStore {
     KRaft(Voters),
     ZooKeeper,
     /// Ottla has guessed the metadata, so they must never replace ZooKeeper's.
@@ -35,7 +35,7 @@ pub(super) enum Keeper {
 pub struct Ancestry {
     /// Tells two adoptions of one cluster apart. `None` if the metadata have no ancestry.
     pub(super) adoption_id: Option<String>,
-    pub(super) keeper: Keeper,
+    pub(super) keeper: MetadataStore,
     pub(super) dialect: Dialect,
     pub(super) features: BTreeMap<String, i16>,
     /// Ottla stores this default for all brokers by itself. In Kafka it would hide the one in `server.properties`.
@@ -52,9 +52,9 @@ impl Ancestry {
         kafkas: &Metadata,
     ) -> Result<Self, AdoptError> {
         let keeper = match source {
-            Source::KRaft => Keeper::KRaft(Voters::read(folders, kafkas)?),
-            Source::ZooKeeper(_) => Keeper::ZooKeeper,
-            Source::Folders => Keeper::UnreadZooKeeper,
+            Source::KRaft => MetadataStore::KRaft(Voters::read(folders, kafkas)?),
+            Source::ZooKeeper(_) => MetadataStore::ZooKeeper,
+            Source::Folders => MetadataStore::UnreadZooKeeper,
         };
         let first = folders.first().ok_or_else(|| failed("no folder is Kafka's"))?;
 

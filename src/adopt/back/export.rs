@@ -1,6 +1,6 @@
 //! Ottla's metadata in the form that Kafka gets. Nothing here touches a disk.
 
-use super::ancestry::{Ancestry, Keeper, MIN_IN_SYNC};
+use super::ancestry::{Ancestry, MIN_IN_SYNC, MetadataStore};
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::record::Replicas;
 use crate::cluster::{ConfigResource, MetadataImage, PartitionState, ResourceKind};
@@ -81,7 +81,7 @@ pub(super) fn choose_leaders(metadata: &mut Metadata, node_id: BrokerId, is_here
 pub(super) fn fit(ours: &mut Metadata, kafkas: &Metadata, ancestry: &Ancestry) -> Vec<String> {
     ours.features = ancestry.features.clone();
     let level = ancestry.features.get(METADATA_VERSION).copied();
-    let uses_zookeeper = !matches!(ancestry.keeper, Keeper::KRaft(_));
+    let uses_zookeeper = !matches!(ancestry.keeper, MetadataStore::KRaft(_));
     let mut left_out = fit_settings(ours, kafkas, ancestry, uses_zookeeper);
 
     if level.is_some_and(|level| level < USERS_SINCE) {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::fs;
 
-use super::ancestry::{Ancestry, Keeper};
+use super::ancestry::{Ancestry, MetadataStore};
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name, is_home};
 use crate::config::meta_properties::{OWN, random_id_text};
 use crate::folder::{ADOPTION, BARRIER, Folder, Phase, State, if_there, is_used, remove, sync};
@@ -22,8 +22,10 @@ const MOVING: &str = "moving.json";
 /// Kafka's `meta.properties`.
 pub(super) fn identity(ancestry: &Ancestry, cluster_id: &str, node_id: BrokerId, has_metadata: bool) -> String {
     let (mut text, voters_id) = match &ancestry.keeper {
-        Keeper::KRaft(voters) => (format!("version=1\nnode.id={node_id}\n"), voters.directory_of(node_id)),
-        Keeper::ZooKeeper | Keeper::UnreadZooKeeper => (format!("version=0\nbroker.id={node_id}\n"), None),
+        MetadataStore::KRaft(voters) => (format!("version=1\nnode.id={node_id}\n"), voters.directory_of(node_id)),
+        MetadataStore::ZooKeeper | MetadataStore::UnreadZooKeeper => {
+            (format!("version=0\nbroker.id={node_id}\n"), None)
+        }
     };
     if ancestry.dialect != Dialect::Before2_4 {
         let _ = writeln!(text, "cluster.id={cluster_id}");

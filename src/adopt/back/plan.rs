@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::ancestry::{Ancestry, Keeper};
+use super::ancestry::{Ancestry, MetadataStore};
 use super::view::{LocalStarts, View};
 use super::{Node, changes, export};
 use crate::cluster::decide::features::METADATA_VERSION;
@@ -60,7 +60,7 @@ impl Plan {
         obstacles.extend(records_in_bucket(&metadata, &image, here));
 
         export::choose_leaders(&mut metadata, node_id, |id| here.contains_key(id));
-        if let (Route::KRaft(files), Keeper::KRaft(voters)) = (&mut route, &ancestry.keeper) {
+        if let (Route::KRaft(files), MetadataStore::KRaft(voters)) = (&mut route, &ancestry.keeper) {
             *files = kraft::write::files(&metadata, &image, voters, node_id)?;
         }
 
@@ -121,8 +121,8 @@ impl Plan {
             return;
         }
         let way_out = match self.ancestry.keeper {
-            Keeper::UnreadZooKeeper => "Copy the records that you need with MirrorMaker",
-            Keeper::ZooKeeper | Keeper::KRaft(_) => REACH_ZOOKEEPER,
+            MetadataStore::UnreadZooKeeper => "Copy the records that you need with MirrorMaker",
+            MetadataStore::ZooKeeper | MetadataStore::KRaft(_) => REACH_ZOOKEEPER,
         };
         self.obstacles.append(&mut losses);
         self.obstacles.push(format!("{cause}. {way_out}"));
@@ -138,12 +138,12 @@ fn find_route(
 ) -> Result<(Route, Option<Metadata>), AdoptError> {
     const UNREAD: &str = "Ottla has adopted the topics without ZooKeeper's metadata";
     let why = match ancestry.keeper {
-        Keeper::KRaft(_) => {
+        MetadataStore::KRaft(_) => {
             let has_log = node.adopted.iter().any(|folder| folder.path.join(kraft::LOG).exists());
             return Ok((Route::KRaft(Vec::new()), has_log.then(|| kraft::find(&node.adopted)).transpose()?));
         }
-        Keeper::UnreadZooKeeper => UNREAD.to_owned(),
-        Keeper::ZooKeeper => match Ensemble::reach(config, image.cluster_id()) {
+        MetadataStore::UnreadZooKeeper => UNREAD.to_owned(),
+        MetadataStore::ZooKeeper => match Ensemble::reach(config, image.cluster_id()) {
             Ok((ensemble, kafkas)) => {
                 // Without an ancestry, only this shows guessed metadata. They would remove all users and ACLs.
                 let is_closed = !kafkas.acls.is_empty() || !kafkas.users.is_empty();
