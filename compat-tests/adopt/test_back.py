@@ -52,7 +52,8 @@ def check_everything(site: Site, expected: dict) -> None:
     assert len(content.read(users, {"young": 1}, content.login("carol", "carol-secret"))["young-0"]) == 1
     assert sorted(admin.AdminClient(content.client(users, content.login("alice", content.PASSWORD))).list_topics(timeout=LIMIT_S).topics) == ["again", "empty"]
     if site.expected["token"]:
-        file = content.login_file(site, *site.expected["token"], 'tokenauth="true"')
+        token_id, hmac = site.expected["token"]
+        file = content.login_file(site, token_id, hmac, 'tokenauth="true"')
         assert "again" in ottla("topics", "--bootstrap-server", users, "--command-config", file, "--list")
     content.transact(site.bootstrap, "by Kafka")
 
