@@ -6,7 +6,7 @@
 #   scripts/cargo.sh clippy --workspace --all-targets
 #   scripts/cargo.sh build                               writes target/checked/release/ottla
 #
-# With OTTLA_OPTIMISED=1, the build takes longer, and the simulations run several times as fast.
+# With OTTLA_OPTIMISED=1, the program is optimised, and keeps its assertions.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 

@@ -26,15 +26,14 @@ mapfile -t KNOWN < <(names <scripts/tests/parts.txt)
 case "$*" in
     '') PARTS=(format lints rust kafka-python java) ;;
     # run.py adds a build if a part needs it.
-    --all) mapfile -t PARTS < <(grep -vwE '^build|^release' scripts/tests/parts.txt | names) ;;
-    --ci) mapfile -t PARTS < <(grep -vwE '^build|^release|long$' scripts/tests/parts.txt | names) ;;
+    --all) mapfile -t PARTS < <(grep -vwE '^build|^optimised|^release' scripts/tests/parts.txt | names) ;;
+    --ci) mapfile -t PARTS < <(grep -vwE '^build|^optimised|^release|long$' scripts/tests/parts.txt | names) ;;
     --list) exec printf '%s\n' "${KNOWN[@]}" ;;
     -h | --help) exec sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' scripts/test.sh ;;
     *) PARTS=("$@") ;;
 esac
 for part in "${PARTS[@]}"; do
     [[ " ${KNOWN[*]} " == *" $part "* ]] || die "there is no part $part; there are: ${KNOWN[*]}"
-    if [ -z "${OTTLA_BIN:-}" ] && grep -qE "^$part .* optimised\b" scripts/tests/parts.txt; then export OTTLA_OPTIMISED=1; fi
 done
 [ -z "${OTTLA_BIN:-}" ] || [ -x "$OTTLA_BIN" ] || die "OTTLA_BIN is $OTTLA_BIN, which is no program"
 choose_seed

@@ -44,6 +44,13 @@ build() {
         result build 0 0 || result build 0 1
 }
 
+optimised() {
+    local program="$CHECKED_DIR/release/ottla"
+    # With a test among the targets, the libraries get the features of the tests, and are not compiled a second time.
+    compile "$program" env OTTLA_OPTIMISED=1 scripts/cargo.sh build --workspace --locked --bin ottla --test tidy &&
+        install -D "$program" "$CHECKED_DIR/tested/optimised/ottla" && result optimised 0 0 || result optimised 0 1
+}
+
 release() {
     build_ottla && install -D "$TARGET_DIR/release/ottla" "$CHECKED_DIR/tested/release/ottla" &&
         result release 0 0 || result release 0 1
@@ -129,6 +136,7 @@ run() {
             lint "format, other Rust" rustfmt rustfmt --edition 2024 --check
             ;;
         build) build ;;
+        optimised) optimised ;;
         release) release ;;
         scripts) lint_scripts ;;
         lints) lint_rust ;;

@@ -20,8 +20,8 @@ import threading
 import time
 
 HERE = pathlib.Path(__file__).resolve().parent
-# The parts that make a program: the checked one, and the one that users get.
-BUILD, RELEASE = "build", "release"
+# The parts that make a program: the checked one, the same optimised, and the one that users get.
+BUILD, OPTIMISED, RELEASE = "build", "optimised", "release"
 # A first build on a small machine, with RocksDB, takes most of an hour.
 TIMEOUT_S = 3600
 CARGO_TIMEOUT_S = 3 * 3600
@@ -57,9 +57,11 @@ class Plan:
 
 def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan]:
     """The plans of these parts, in their order. A build comes before the first part that needs it."""
+    rows = [line.split() for line in table.read_text().splitlines() if line[:1].isalpha()]
+    fastest = OPTIMISED if any(name in names and OPTIMISED in marks for name, *marks in rows) else BUILD
+    builds = {"build": BUILD} if has_program else {"build": BUILD, "program": fastest, "optimised": OPTIMISED, "release": RELEASE}
     known = {}
-    for name, cores, *marks in (line.split() for line in table.read_text().splitlines() if line[:1].isalpha()):
-        builds = {"build": BUILD} if has_program else {"build": BUILD, "program": BUILD, "optimised": BUILD, "release": RELEASE}
+    for name, cores, *marks in rows:
         build = next((builds[mark] for mark in marks if mark in builds), None)
         known[name] = Plan(name, float(cores), build, frozenset(marks) - {"build", "program", "optimised", "release", "long"})
     chosen = []
@@ -219,7 +221,7 @@ def summary(parts: list[Part]) -> tuple[list[str], int, int]:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("parts", nargs="+")
-    parser.add_argument("--builds", required=True, metavar="FOLDER", help="the parts `build` and `release` put their programs into FOLDER/PART/ottla")
+    parser.add_argument("--builds", required=True, metavar="FOLDER", help="the parts that build put their programs into FOLDER/PART/ottla")
     parser.add_argument("--before", type=int, default=0, metavar="SECONDS", help="the duration of installing tools, for the summary")
     parser.add_argument("--folder", type=pathlib.Path, default=HERE, help="the folder of parts.txt and part.sh")
     args = parser.parse_args()
