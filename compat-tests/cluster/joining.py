@@ -157,3 +157,10 @@ def test_a_closed_cluster_replaces_its_first_machine() -> None:
             assert machine.stop() == 0
         ready(second.start(), third.start(), new.start())
         assert new.first_letter() == "Dearest"
+
+
+def test_the_budget_of_a_joining_node_deletes_nothing_unasked() -> None:
+    with machines(2) as (first, second):
+        second.settings["ottla.disk.budget.bytes"] = 1 << 30
+        ready(first.start("--cluster"), second.start("--join", first.bootstrap))
+        assert "ottla.disk.full.policy=refuse" in second.tool("configs", "--describe", "--all", "--broker", second.id)

@@ -19,7 +19,7 @@ use crate::config::broker::absolute;
 use crate::config::cluster_note::ClusterNote;
 use crate::config::container::APACHE_CLUSTER_ID;
 use crate::config::meta_properties::{self, MetaProperties};
-use crate::config::{BrokerConfig, ConfigError, Origin, Settings, kafka_folder};
+use crate::config::{BrokerConfig, ConfigError, Origin, Settings, disk_full, kafka_folder};
 use crate::protocol::join::{Join, Past, Welcome};
 
 const SERVERS: &str = "controller.quorum.bootstrap.servers";
@@ -64,6 +64,9 @@ impl Clustering {
             .find_map(|place| meta_properties::read(place).ok().flatten());
         // `rm -r data/*` leaves the hidden note. Such a node has lost its disk, and asks again.
         let note = note.filter(|_| meta.is_some()).unwrap_or_default();
+        if note.has_joined || !wanted.seeds.is_empty() {
+            keep_records_on_full_disk(settings);
+        }
 
         // The image's script sets Apache's id if nobody has set one.
         let configured_id = settings.cluster_id().filter(|id| *id != APACHE_CLUSTER_ID).map(str::to_owned);
@@ -165,6 +168,14 @@ impl Clustering {
             }
             _ => Ok(()),
         }
+    }
+}
+
+/// A budget alone means the policy `delete`. But a node that joins gets replicas unasked, and its small disk would then
+/// delete their records on all brokers.
+fn keep_records_on_full_disk(settings: &mut Settings) {
+    if settings.contains("ottla.disk.budget.bytes") && !settings.contains(disk_full::POLICY) {
+        settings.set(disk_full::POLICY, "refuse", Origin::Ottla);
     }
 }
 
