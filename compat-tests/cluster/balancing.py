@@ -100,6 +100,23 @@ def test_balancing_refuses_a_removal_that_would_cost_records() -> None:
 
 
 @Schedule(seconds=10)
+def test_balancing_ends_a_removal_after_an_unclean_election() -> None:
+    with Cluster(1, 1, COMMON | {"ottla.balance.rate.bytes": 1024}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "2")
+        write(node, "orders", range(24))
+        tool("nodes", "remove", 2, node=node)
+        until("it moves", lambda: replicas(node, "orders") == ["1,2"], LIMIT_S)
+        cluster.nodes[2].kill()
+
+        def has_moved() -> bool:
+            tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=node, check=False)
+            return replicas(node, "orders") == ["1"]
+
+        until("the move is complete", has_moved, LIMIT_S)
+
+
+@Schedule(seconds=10)
 def test_balancing_moves_replicas_to_an_emptier_log_directory() -> None:
     with small_disk({}, log_dirs=2) as cluster:
         node = cluster.nodes[1]

@@ -166,7 +166,14 @@ pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decisi
             let is_useless = !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some();
             // Without a leader, the partial copy may be all that is left.
             let cancels = is_useless && state.has_leader();
-            if !cancels || state.isr.contains(&to) {
+            if state.isr.contains(&to) {
+                // An unclean election puts the target into the ISR without completing the reassignment.
+                if state.leader == to {
+                    decision.records.extend(finish(image, id, PartitionChange::new(state), Election::Online));
+                }
+                continue;
+            }
+            if !cancels {
                 continue;
             }
 
