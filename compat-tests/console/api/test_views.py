@@ -141,7 +141,7 @@ def test_the_files_of_the_page(api: Api) -> None:
 def test_with_a_properties_file_the_console_only_reads(tmp_path: pathlib.Path) -> None:
     # Each route takes one of these bodies.
     bodies = [{}, {"name": "b"}, {"configs": {}}, {"count": 2}, {"moves": []}, {"records": []}, {"to": "latest"}, {"password": "p"}, {"acls": []}]
-    bodies += [{"name": "b", "config": {}}, {"config": {}}, {"action": "pause"}]
+    bodies += [{"name": "b", "config": {}}, {"config": {}}, {"action": "pause"}, {"action": "balance_off"}]
     with broker(tmp_path, {"ottla.console": None}) as api:
         tool("topics", "--create", "--topic", "1", node=api.node)
         for pattern, methods in OPENAPI["paths"].items():
