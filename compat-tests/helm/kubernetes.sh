@@ -3,6 +3,7 @@
 # Docker's IMAGE is ottla:latest there. Everything runs in namespaces of its own, without a route to the outside, and
 # ends with the command.
 set -euo pipefail
+. "$(dirname "${BASH_SOURCE[0]}")/../../scripts/report-errors.sh"
 
 if [ $$ -ne 1 ]; then
     WORK="$(mktemp -d)"
