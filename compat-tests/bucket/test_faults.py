@@ -199,8 +199,10 @@ def test_the_metrics_count_what_happens(store):
         assert remote("copybytes_total") >= topic.bytes_in(store) and remote("copyrequests_total") >= segments
         same(remote("copyerrors_total"), 0)
         says(site.tool("log-dirs", "--describe", "--topic-list", "letters"), '"size":0,')
+        verified_bytes = remote("fetchbytes_total")
+        assert 4_000_000 < verified_bytes < 8_000_000
         topic.check(range(400))
-        assert 4_000_000 < remote("fetchbytes_total") < 8_000_000 and remote("fetchrequests_total") >= segments
+        assert 4_000_000 < remote("fetchbytes_total") - verified_bytes < 8_000_000 and remote("fetchrequests_total") >= segments
         site.delete_records(topic, 400)
         eventually("deletions are counted", lambda: remote("deleterequests_total") >= segments and remote("logsizebytes") == 0)
         assert all(metric(site.node, "ottla_bucket_requests_total", kind) for kind in ("put", "get", "list", "delete"))
