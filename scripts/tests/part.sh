@@ -102,6 +102,7 @@ test_rust() {
     local skipped=()
     can_mount || mapfile -t skipped < <(mounting_tests)
     count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast -- "${skipped[@]/#/--skip=}"
+    missing plan-time "it only measures. docs/balancing.md has its command"
     if [ "$(id -u)" -ne 0 ]; then
         missing full-disk "it mounts a small file system, for which it needs root"
     elif ! can_mount; then
@@ -177,7 +178,10 @@ run() {
             missing minio "$(why_missing minio)"
             count bucket "$folder/run.sh" --only folder
             ;;
-        adopt) count adopt "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
+        adopt)
+            count adopt "$(compat-tests/python/venv.sh)" -m pytest "$folder"
+            [ "$(id -u)" -eq 0 ] || missing file-owners "it gives files to another user, for which it needs root"
+            ;;
         security) count security "$(compat-tests/python/venv.sh)" -m pytest "$folder" ;;
         python) count --repeat pytest python "$("$folder/venv.sh")" "$folder/run.py" --with ottla ;;
         kafka-python)

@@ -32,6 +32,7 @@ MAY_BE_MISSING = {
     "workflows": "actionlint is not in Debian",
     "helm": "Helm is not in Debian",
     "minio": "MinIO is not in Debian",
+    "plan-time": "nothing in CI may depend on a fast clock",
     "counted-paths": "valgrind does not exist for every processor",
     **dict.fromkeys(["compose", "testcontainers", "fresh-machine", "package"], "it needs a container engine, which not every machine has"),
 }
