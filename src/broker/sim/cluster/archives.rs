@@ -155,6 +155,15 @@ impl History {
         Self::of(World { remote: Some(remote), ..World::switched_off(seed) }.switch_on().await)
     }
 
+    /// The broker is the only voter. Another one could become the active controller, and would run no keeper here.
+    async fn of_one_node(seed: u64, remote: Remote) -> Self {
+        let mut world = World { remote: Some(remote), ..World::switched_off(seed) };
+        world.quorum.ids = vec![1];
+        world.start(1).await;
+        world.topic_id = timeout(HEALS_WITHIN, world.create_topic(1)).await.expect("the topic is not created");
+        Self::of(world)
+    }
+
     fn of(world: World) -> Self {
         let remote = world.remote.clone().expect("a bucket");
         let clients = Arc::new(Clients::new(&world, remote.policy));

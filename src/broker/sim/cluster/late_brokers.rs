@@ -29,8 +29,8 @@ pub fn topic_config(image: &MetadataImage, defaults: &Arc<TopicConfig>) -> Arc<T
 
 impl World {
     /// All nodes vote, but only the first is a broker. It has the only replicas.
-    pub(super) async fn with_one_broker(seed: u64, remote: Option<archives::Remote>) -> Self {
-        let mut world = Self { remote, ..Self::switched_off(seed) };
+    async fn with_one_broker(seed: u64) -> Self {
+        let mut world = Self::switched_off(seed);
         world.start(1).await;
         world.quorum.up(2).await;
         world.quorum.up(3).await;
@@ -71,7 +71,7 @@ impl World {
 }
 
 async fn run(seed: u64) {
-    let mut world = World::with_one_broker(seed, None).await;
+    let mut world = World::with_one_broker(seed).await;
     let mut producers = JoinSet::new();
     producers.spawn(world.producer().run(Random::new(seed)));
     sleep(Duration::from_secs(3)).await;
@@ -116,7 +116,7 @@ fn a_topic_grows_when_brokers_come_late() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_replica_that_copies_nothing_stops_no_write() {
-    let mut world = World::with_one_broker(1, None).await;
+    let mut world = World::with_one_broker(1).await;
     // It registers, but has no fetchers and no partitions.
     let late = world.quorum.node(2);
     let state = BrokerState { incarnation_id: late.incarnation_id(), features: features(), ..broker(2, 0) };

@@ -252,7 +252,7 @@ async fn run(seed: u64) {
 /// `ottla store repair` cuts archived records out of the only replica of a compacted log.
 async fn run_with_damage(seed: u64) {
     let remote = Remote { policy: Policy::Compacted, ..Remote::new(seed) };
-    let mut history = History::of(World::with_one_broker(seed, Some(remote)).await);
+    let mut history = History::of_one_node(seed, remote).await;
     history.produce(60).await;
 
     history.world.kill(1).await;

@@ -159,7 +159,7 @@ impl History {
 #[tokio::test(start_paused = true)]
 async fn a_single_broker_goes_on_after_its_archives() {
     for seed in 0..3 {
-        let mut history = History::of(World::with_one_broker(seed, Some(Remote::new(seed))).await);
+        let mut history = History::of_one_node(seed, Remote::new(seed)).await;
         history.clients.start(&mut history.world.random);
         for _ in 0..4 {
             history.grow(20).await;
@@ -193,7 +193,7 @@ async fn a_single_broker_goes_on_after_its_archives() {
 #[tokio::test(start_paused = true)]
 async fn lost_markers_are_written_as_the_archive_says() {
     for seed in 0..3 {
-        let mut history = History::of(World::with_one_broker(seed, Some(Remote::new(seed))).await);
+        let mut history = History::of_one_node(seed, Remote::new(seed)).await;
         let clients = Arc::clone(&history.clients);
         let value = |producer_id: i64| clients.value(producer_id == 1);
         let batch =
