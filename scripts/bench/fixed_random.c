@@ -1,4 +1,4 @@
-/* Replaces getrandom() while instructions are counted. Every process gets the same "random" bytes, so hash tables have the same layout. */
+/* Replaces getrandom() while instructions are counted, and in simulations. Every process gets the same "random" bytes, so hash tables have the same layout. */
 #include <stddef.h>
 #include <sys/types.h>
 

@@ -101,7 +101,8 @@ test_rust() {
     fi
     local skipped=()
     can_mount || mapfile -t skipped < <(mounting_tests)
-    count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast -- "${skipped[@]/#/--skip=}"
+    count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast -- --skip=sim::cluster:: "${skipped[@]/#/--skip=}"
+    count simulation scripts/simulate.py
     missing plan-time "it only measures. docs/balancing.md has its command"
     if [ "$(id -u)" -ne 0 ]; then
         missing full-disk "it mounts a small file system, for which it needs root"

@@ -1,14 +1,14 @@
 //! Tasks of the process that begins them. In a simulation, several processes run in one, and each can stand still ([`Process`]).
 
 #[cfg(any(test, feature = "testing"))]
-pub use simulated::{JoinSet, Process, spawn};
+pub use simulated::{JoinSet, Process, make_repeatable, spawn, spawn_blocking};
 #[cfg(not(any(test, feature = "testing")))]
-pub use tokio::{spawn, task::JoinSet};
+pub use tokio::{spawn, task::JoinSet, task::spawn_blocking};
 
 #[cfg(any(test, feature = "testing"))]
 mod simulated {
     use parking_lot::Mutex;
-    use std::cell::RefCell;
+    use std::cell::{Cell, RefCell};
     use std::ops::{Deref, DerefMut};
     use std::pin::Pin;
     use std::sync::Arc;
@@ -18,6 +18,7 @@ mod simulated {
     thread_local! {
         /// Whose task runs now.
         static RUNNING: RefCell<Option<Process>> = const { RefCell::new(None) };
+        static IS_REPEATABLE: Cell<bool> = const { Cell::new(false) };
     }
 
     /// All tasks that are begun within one [`Self::run`], and those that these begin. Clones are the same process.
@@ -85,6 +86,25 @@ mod simulated {
 
     pub fn spawn<F: Future<Output: Send + 'static> + Send + 'static>(future: F) -> JoinHandle<F::Output> {
         tokio::spawn(of_this_process(future))
+    }
+
+    /// From now on, a simulation on this thread depends only on its seed and on the bytes of `getrandom`, which
+    /// `scripts/simulate.py` fixes. Other threads and the addresses in memory decide nothing.
+    pub fn make_repeatable() {
+        struct SameSeed;
+        impl ahash::random_state::RandomSource for SameSeed {
+            fn gen_hasher_seed(&self) -> usize {
+                1
+            }
+        }
+
+        IS_REPEATABLE.set(true);
+        // It fails if an earlier test in this process has made a hash table.
+        let _ = ahash::random_state::set_random_source(SameSeed);
+    }
+
+    pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+        if IS_REPEATABLE.get() { tokio::spawn(async move { work() }) } else { tokio::task::spawn_blocking(work) }
     }
 
     /// As tokio's.

@@ -156,7 +156,7 @@ pub async fn watch(replicas: Arc<ReplicaManager>, distrust: Arc<dyn Fn(usize, &P
                 *is_known = true;
                 replicas.directory_failed(directory);
                 let (path, distrust) = (store.path().to_owned(), Arc::clone(&distrust));
-                let _ = tokio::task::spawn_blocking(move || distrust(directory, &path)).await;
+                let _ = crate::types::task::spawn_blocking(move || distrust(directory, &path)).await;
             }
         }
     }

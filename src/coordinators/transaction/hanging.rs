@@ -146,7 +146,7 @@ impl TransactionCoordinator {
             }
 
             let coordinator = Arc::clone(&self);
-            let listed = tokio::task::spawn_blocking(move || coordinator.list_open(urgent_checks > 0));
+            let listed = crate::types::task::spawn_blocking(move || coordinator.list_open(urgent_checks > 0));
             let now = listed.await.unwrap_or_default();
             self.end_forgotten(now.intersection(&before).cloned().collect()).await;
             before = now;

@@ -117,7 +117,8 @@ impl Pools {
             }
 
             let path = directory.store.path().to_owned();
-            let device = tokio::task::spawn_blocking(move || path.metadata().ok().map(|found| found.dev())).await;
+            let device =
+                crate::types::task::spawn_blocking(move || path.metadata().ok().map(|found| found.dev())).await;
             by_device.entry(device.ok().flatten()).or_default().members.push(Arc::clone(directory));
             budget.members.push(Arc::clone(directory));
         }

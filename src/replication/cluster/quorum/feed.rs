@@ -110,7 +110,7 @@ impl ImageBytes {
         match &*last {
             Some((at, bytes)) if *at == offset => Ok(bytes.clone()),
             _ => {
-                let made = tokio::task::spawn_blocking(move || image.to_bytes());
+                let made = crate::types::task::spawn_blocking(move || image.to_bytes());
                 let bytes = made.await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
                 let bytes = Arc::new(bytes);
                 *last = Some((offset, bytes.clone()));

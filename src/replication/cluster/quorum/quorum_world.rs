@@ -209,6 +209,8 @@ pub struct Quorum {
 impl Quorum {
     /// Nodes 1 to `size`, none of which runs.
     pub fn new(size: BrokerId, seed: u64) -> Self {
+        crate::types::task::make_repeatable();
+
         let ids: Vec<BrokerId> = (1..=size).collect();
         let directories = ids.iter().map(|id| (*id, (directory_id(*id, 0), Arc::default()))).collect();
         let noise = Noise { random: Random::new(seed), lost_in: 0, longest_delay_ms: 1 };

@@ -45,7 +45,7 @@ impl RaftSnapshotBuilder<QuorumTypes> for SnapshotBuilder {
         let image = self.image.clone();
         let snapshots = self.snapshots.clone();
         let saved = meta.clone();
-        let bytes = tokio::task::spawn_blocking(move || -> Result<Vec<u8>, StorageError> {
+        let bytes = crate::types::task::spawn_blocking(move || -> Result<Vec<u8>, StorageError> {
             let bytes = image.to_bytes().map_err(|cause| error(ErrorVerb::Write, cause))?;
             snapshots.save(&saved, bytes.clone())?;
             Ok(bytes)

@@ -124,7 +124,7 @@ impl RaftStateMachine<QuorumTypes> for StateMachine {
     ) -> Result<(), StorageError> {
         let bytes = snapshot.into_inner();
         let (snapshots, saved_meta, saved) = (self.snapshots.clone(), meta.clone(), bytes.clone());
-        tokio::task::spawn_blocking(move || snapshots.save(&saved_meta, saved))
+        crate::types::task::spawn_blocking(move || snapshots.save(&saved_meta, saved))
             .await
             .map_err(|cause| error(ErrorVerb::Write, cause))??;
         self.restore(meta, &bytes)
