@@ -29,6 +29,7 @@ use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
+use crate::replica::handover::verify_objects;
 use crate::types::LeaderEpoch;
 use crate::types::task::JoinSet;
 
@@ -40,7 +41,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 pub(super) async fn keep(archiver: &Arc<Archiver>) {
     let (replicas, archiving) = (&archiver.replicas, archiver.replicas.archiving());
     let (mut running, mut tasks) = (HashSet::new(), JoinSet::new());
-    let turns = Arc::new(Semaphore::new(PARTITIONS_AT_ONCE));
+    // A new leader must not wait for the downloads of new followers.
+    let leaders_turns = Arc::new(Semaphore::new(PARTITIONS_AT_ONCE));
+    let followers_turns = Arc::new(Semaphore::new(PARTITIONS_AT_ONCE));
     loop {
         let ids = tokio::select! {
             biased;
@@ -59,7 +62,8 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
             if !running.insert(id) {
                 continue;
             }
-            let (archiver, turns) = (Arc::clone(archiver), Arc::clone(&turns));
+            let turns = if partition.elected_in().is_some() { &leaders_turns } else { &followers_turns };
+            let (archiver, turns) = (Arc::clone(archiver), Arc::clone(turns));
             tasks.spawn(async move {
                 let turn = turns.acquire().await;
                 let result = match partition.elected_in() {
@@ -100,6 +104,9 @@ async fn skip_archive(archiver: &Archiver, partition: &Partition) -> Result<(), 
             Peers::new(archiver, partition.id()).report_lost(offset).await;
             return Err(awaits_upload(offset));
         }
+        let verified =
+            verify_objects(&archiver.replicas, &*archiver.leaders, &archiver.cluster.image(), partition).await;
+        verified.map_err(|obstacle| ArchiveError::Waits(obstacle.to_string()))?;
         (history, Reason::Evicted { seen_end: to })
     };
 

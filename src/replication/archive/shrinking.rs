@@ -1,5 +1,5 @@
-//! A reassignment that only removes replicas takes effect at once. The remaining ones may have only the tail, so the
-//! bucket must have the rest. A new replica checks that itself, before it is in sync (`recovery.rs`).
+//! After a reassignment that only removes replicas, the remaining ones may have only the tail. So it is refused if the
+//! bucket lacks objects. Damage in them shows later, when a replica verifies its copy (`replica/handover.rs`).
 
 use kafka_protocol::ResponseError;
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use super::controller::observations::Observations;
 use super::decide::plan::obstacles::name_partitions;
 use super::decide::plan::{self, Facts, Step, Usage, summary};
 use super::decide::restarts::{self, QuorumView};
-use super::decide::{moves, nodes};
+use super::decide::{moves, nodes, shrinking};
 use super::metadata::balance::NodeMark;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use super::voter::Voter;
@@ -216,6 +216,7 @@ impl Rounds {
         let mut progress = summary::summarize(&image, &facts, &plan, bytes_per_s(config));
         let mut stalled = self.stalled(&image, &facts);
         stalled.extend(self.refused_drops.sentence(&image));
+        stalled.extend(drops_that_wait_for_mending(&image, &facts));
         progress.obstacles.extend_from_slice(&stalled);
         voter.observations.lock().stalled = stalled;
 
@@ -264,6 +265,22 @@ impl Rounds {
         };
         stalled.into_iter().map(sentence).collect()
     }
+}
+
+fn drops_that_wait_for_mending(image: &MetadataImage, facts: &Facts) -> Option<String> {
+    let is_damaged = |id: &TopicIdPartition| {
+        let usage = shrinking::verifier(image, id).and_then(|broker| facts.usage.get(&broker));
+        usage.is_some_and(|usage| usage.damaged.contains(id))
+    };
+    let ids: Vec<TopicIdPartition> = image.balancer_moves().map(|(id, _)| id).filter(is_damaged).collect();
+
+    (!ids.is_empty()).then(|| {
+        format!(
+            "{} cannot lose a replica yet: the one that stays has damaged records. Start the other replicas' brokers, \
+             or run `ottla cluster unregister` for one that is gone for good.",
+            name_partitions(image, &ids)
+        )
+    })
 }
 
 /// Logs only what is new, because an obstacle can last for days.

@@ -14,7 +14,7 @@ use super::decide::archives::{self, ArchiveRequest};
 use super::decide::brokers::{self, Newcomer};
 use super::decide::isr::{self, IsrChange};
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
-use super::decide::{producer_ids, schemas};
+use super::decide::{producer_ids, schemas, shrinking};
 use super::metadata::record::BrokerState;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
 use super::quorum::raft::message::{Refusal, Request, Response};
@@ -136,6 +136,11 @@ impl Voter {
             BrokerRequest::ChangeIsr { id, epoch, changes } => {
                 let decided = self.propose(move |image| isr::change(image, id, epoch, &changes)).await;
                 decided.map(|(results, _)| results.map_or_else(BrokerAnswer::from, isr_changed))
+            }
+            BrokerRequest::Shrink { id, epoch, partition, partition_epoch } => {
+                let decided =
+                    self.propose(move |image| shrinking::complete(image, id, epoch, partition, partition_epoch)).await;
+                decided.map(|(done, _)| done.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::Shrunk))
             }
             BrokerRequest::LeaveIsr { id, epoch, partitions } => {
                 let decided = self.propose(move |image| isr::leave(image, id, epoch, &partitions)).await;
@@ -555,6 +560,18 @@ impl Cluster {
         let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
         match self.ask_leader(BrokerRequest::ChangeIsr { id: self.node_id, epoch, changes }).await? {
             BrokerAnswer::IsrChanged(refusals) => Ok(refusals.into_iter().map(isr_result).collect()),
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// Completes a reassignment that has waited for this broker to verify its copy.
+    ///
+    /// # Errors
+    /// If the partition has another epoch now, and as [`Self::change_isr`].
+    pub async fn shrink(&self, partition: TopicIdPartition, partition_epoch: i32) -> Result<(), ClusterError> {
+        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        match self.ask_leader(BrokerRequest::Shrink { id: self.node_id, epoch, partition, partition_epoch }).await? {
+            BrokerAnswer::Shrunk => Ok(()),
             other => Err(refusal(other)),
         }
     }

@@ -9,6 +9,7 @@ mod cut_off;
 mod fetcher;
 pub mod followers;
 mod gathered;
+pub(crate) mod handover;
 mod in_sync;
 pub mod leaders;
 mod leaving;

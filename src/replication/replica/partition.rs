@@ -398,6 +398,10 @@ impl Partition {
         let is_removed = |id: &BrokerId| state.rare.as_ref().is_some_and(|rare| rare.removing_replicas.contains(id));
         let will_be_alone = state.replicas.iter().all(|id| *id == self.broker_id || is_removed(id));
         self.will_be_alone.store(will_be_alone, Ordering::Release);
+        self.note_removals(!state.removing().is_empty());
+        if state.is_shrinking() {
+            self.pending_changes.shrink.add(self.id());
+        }
         self.is_counted_on.store(is_counted_on(state, self.broker_id), Ordering::Release);
         let (was_alone, is_alone) = (before.replicas == 1, next.replicas == 1);
         if before.replicas > 0 && was_alone != is_alone && leads && self.sync_sole_replica {
@@ -579,8 +583,9 @@ impl Partition {
             let (topic, partition) = (Arc::clone(&self.topic), self.id().partition);
             return Err(ReplicaError::NotEnoughReplicas { topic, partition, in_sync: leadership.in_sync, needed });
         }
-        // No other replica has this write, so only a sync protects it from a power failure.
-        let must_sync = acks == Acks::All && leadership.in_sync == 1 && self.sync_sole_replica;
+        // No other replica keeps this write, so only a sync protects it from a power failure.
+        let is_alone = leadership.in_sync == 1 || self.will_be_alone.load(Ordering::Acquire);
+        let must_sync = acks == Acks::All && is_alone && self.sync_sole_replica;
         let durability = if must_sync { Durability::Synced } else { Durability::Written };
         let appended = self.log.append(AppendRequest {
             records,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::cut_off;
 use super::fetcher::{Fetcher, Following};
+use super::handover;
 use super::in_sync;
 use super::leaders::Leaders;
 use super::leaving;
@@ -47,6 +48,7 @@ impl Replicator {
             leaving::keep(&replicator),
             leaving::confess(&replicator),
             mender::keep(&replicator),
+            handover::keep(&replicator),
             cut_off::keep(&replicator),
             orphans::tell(&replicator)
         );

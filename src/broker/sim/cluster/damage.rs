@@ -5,6 +5,7 @@
 use std::ops::Range;
 
 use super::*;
+use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
 use crate::sim::memory_store::{Fault, MemoryStore};
 use crate::store::{LocalId, LogStore, ReadRequest, RunInfo};
 
@@ -141,6 +142,23 @@ impl World {
         assert!(self.machines.lock().values().flat_map(Machine::disks).all(|disk| disk.broken().is_empty()));
     }
 
+    /// Reassigns all partitions to one broker, and waits until that is complete.
+    pub(super) async fn reassign_to(&self, id: BrokerId) {
+        let wish =
+            |partition| Reassignment { topic: TOPIC.to_owned(), partition, replicas: Some([id].into_iter().collect()) };
+        let wishes: Vec<_> = (0..PARTITIONS).map(wish).collect();
+        let decide = move |image: &MetadataImage| {
+            reassignments::alter(image, &wishes, &Permissions { replication_factor: true, unclean: &|_| false })
+        };
+        self.quorum.leader().await.propose(decide).await.expect("a quorum");
+
+        let deadline = Instant::now() + HEALS_WITHIN;
+        while self.hosted().iter().any(|(host, ..)| *host != id) {
+            assert!(Instant::now() < deadline, "the reassignment does not end: {:#?}", self.seen.lock().events);
+            sleep(Duration::from_millis(10)).await;
+        }
+    }
+
     async fn end(mut self) {
         for id in BROKERS {
             self.kill(id).await;
@@ -206,6 +224,24 @@ async fn a_missing_file_is_copied_before_anybody_reads_it() {
     sleep(HEALS_WITHIN).await;
     assert_eq!(broken(&world), 0);
     world.end().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_replica_that_stays_is_mended_and_synced_before_the_others_go() {
+    for id in BROKERS {
+        let mut world = filled().await;
+        world.spoil(id, Fault::Byte(30), 2);
+        assert!(!world.machines.lock()[&id].is_whole());
+        world.reassign_to(id).await;
+
+        world.kill(id).await;
+        world.machines.lock().get_mut(&id).expect("a machine").lose_power();
+        world.start(id).await;
+        sleep(HEALS_WITHIN).await;
+        assert_eq!(world.hosted().iter().filter(|(host, ..)| *host == id).count(), PARTITIONS as usize);
+        world.check_acknowledged();
+        world.end().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

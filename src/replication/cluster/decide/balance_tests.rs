@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::plan::{Facts, Plan, Step, Usage, plan};
 use super::restarts::QuorumView;
-use super::{Randomness, SeededRandomness, brokers, growth, moves, nodes};
+use super::{Randomness, SeededRandomness, brokers, growth, moves, nodes, shrinking};
 use crate::cluster::fixtures::broker;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::balance::{BALANCE_SINCE, BalanceChange, NodeMark, WantedFactor};
@@ -138,6 +138,12 @@ impl Model {
         change.isr = change.replicas.iter().copied().filter(|broker| self.image.is_active(*broker)).collect();
         let record = moves::finish(&self.image, id, change, Election::Online);
         self.apply(record.as_slice());
+
+        if let Some(broker) = shrinking::verifier(&self.image, &id) {
+            let partition_epoch = self.image.partition(&id).unwrap().partition_epoch;
+            let broker_epoch = self.image.broker(broker).unwrap().epoch;
+            self.apply(&shrinking::complete(&self.image, broker, broker_epoch, id, partition_epoch).records);
+        }
         self.end_moves(&[]);
     }
 

@@ -39,6 +39,7 @@ pub mod reassignments;
 pub mod restarts;
 pub mod schemas;
 pub mod scram;
+pub mod shrinking;
 #[cfg(test)]
 mod tests;
 pub mod tokens;

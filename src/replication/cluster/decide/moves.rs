@@ -119,8 +119,8 @@ pub fn begin(image: &MetadataImage, planned_on: &MetadataImage, steps: &[Step]) 
                 decision.records.push(BalanceChange::Move { id: step.id, running: Some(step.change) }.into());
             }
             (Some(from), None) if may_drop(image, state, from) => {
-                change.replicas.retain(|broker| *broker != from);
-                change.isr.retain(|broker| *broker != from);
+                change.removing.push(from);
+                decision.records.push(BalanceChange::Move { id: step.id, running: Some(step.change) }.into());
             }
             _ => continue,
         }
@@ -131,11 +131,21 @@ pub fn begin(image: &MetadataImage, planned_on: &MetadataImage, steps: &[Step]) 
 }
 
 /// A broker deletes a replica that is dropped. So one from the ISR goes only if all that stay have its records.
-fn may_drop(image: &MetadataImage, state: &PartitionState, from: BrokerId) -> bool {
+pub(super) fn may_drop(image: &MetadataImage, state: &PartitionState, from: BrokerId) -> bool {
     let others = || state.replicas.iter().copied().filter(|broker| *broker != from);
     let is_in_sync = |broker: BrokerId| state.isr.contains(&broker) && image.is_active(broker);
     let do_all_have_it = others().filter(|broker| image.node_mark(*broker).is_none()).all(is_in_sync);
     others().any(is_in_sync) && (do_all_have_it || !state.isr.contains(&from))
+}
+
+/// Drops these replicas at once, and ends the reassignment.
+pub(super) fn without<'a>(state: &'a PartitionState, dropped: &[BrokerId]) -> PartitionChange<'a> {
+    let mut change = PartitionChange::new(state);
+    change.replicas.retain(|broker| !dropped.contains(broker));
+    change.isr.retain(|broker| !dropped.contains(broker));
+    change.adding.clear();
+    change.removing.clear();
+    change
 }
 
 /// Puts these brokers first among the replicas. With `elects`, they lead at once.
@@ -160,9 +170,11 @@ pub fn prefer(
 pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decision<Vec<(TopicIdPartition, Move)>> {
     let mut decision = Decision::unchanged(Vec::new());
     for (id, running) in image.balancer_moves() {
-        if let Some((to, state)) = running.to.zip(image.partition(&id).filter(|state| state.is_reassigning())) {
-            let is_removal = running.from.is_some_and(|from| image.node_mark(from).is_some());
-            let is_wanted = is_removal || (image.is_balancing() && !image.is_pinned(&id));
+        let state = image.partition(&id).filter(|state| state.is_reassigning());
+        let is_removal = running.from.is_some_and(|from| image.node_mark(from).is_some());
+        let is_wanted = is_removal || (image.is_balancing() && !image.is_pinned(&id));
+
+        if let Some((to, state)) = running.to.zip(state) {
             let is_useless = !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some();
             // Without a leader, the partial copy may be all that is left.
             let cancels = is_useless && state.has_leader();
@@ -178,6 +190,16 @@ pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decisi
             }
 
             decision.records.extend(finish(image, id, reverted(state, running.from, to), Election::Online));
+            decision.reply.push((id, running));
+        } else if let Some((from, state)) = running.from.zip(state) {
+            // Otherwise the next plan decides anew.
+            let has_too_many =
+                image.wanted_factor(&id.topic_id).is_some_and(|wanted| state.replicas.len() > wanted.replicas());
+            if is_wanted && (is_removal || has_too_many) && may_drop(image, state, from) {
+                continue;
+            }
+
+            decision.records.extend(finish(image, id, without(state, &[]), Election::Online));
             decision.reply.push((id, running));
         }
         decision.records.push(BalanceChange::Move { id, running: None }.into());

@@ -5,6 +5,7 @@ use kafka_protocol::error::ResponseError::{self, *};
 use super::isr::{IsrChange, change};
 use super::isr_tests::{FIRST, partition, world};
 use super::reassignments::{Permissions, Reassignment, alter};
+use super::shrinking;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::format::FEATURE;
@@ -54,12 +55,37 @@ fn new_replicas_come_before_the_old_ones_go() {
 }
 
 #[test]
-fn fewer_replicas_are_there_at_once_and_start_a_new_leader_epoch() {
+fn in_an_old_format_fewer_replicas_are_there_at_once_and_start_a_new_leader_epoch() {
     let mut image = world(partition(&[1, 2, 3], &[1, 2, 3]));
     let epoch = image.partition(&FIRST).unwrap().leader_epoch;
     assert_eq!(reassign(&mut image, Some(&[1]), false), Ok(()));
     assert_eq!(state(&image), (vec![1], vec![1], vec![], vec![], 1));
     assert_eq!(image.partition(&FIRST).unwrap().leader_epoch, epoch + 1);
+}
+
+#[test]
+fn running_replicas_go_only_when_one_that_stays_has_verified_its_copy() {
+    let mut image = world(partition(&[1, 2, 3], &[1, 2, 3]));
+    let level = Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 };
+    apply(&mut image, &[level], &mut Delta::default()).unwrap();
+    reassign(&mut image, Some(&[1]), false).unwrap();
+    reassign(&mut image, Some(&[1, 2, 3]), false).unwrap();
+    assert_eq!(state(&image), (vec![1, 2, 3], vec![1, 2, 3], vec![], vec![], 1), "it can be taken back");
+
+    reassign(&mut image, Some(&[2, 3]), false).unwrap();
+    let epoch = image.partition(&FIRST).unwrap().partition_epoch;
+    assert!(shrinking::complete(&image, 1, 10, FIRST, epoch).reply.is_err(), "1 does not stay");
+    assert!(shrinking::complete(&image, 2, 20, FIRST, epoch - 1).reply.is_err());
+    let completed = shrinking::complete(&image, 2, 20, FIRST, epoch).records;
+    apply(&mut image, &completed, &mut Delta::default()).unwrap();
+    assert_eq!(state(&image), (vec![2, 3], vec![2, 3], vec![], vec![], 2));
+
+    reassign(&mut image, Some(&[2]), false).unwrap();
+    let fenced = super::brokers::fence(&image, 3, 30).records;
+    apply(&mut image, &fenced, &mut Delta::default()).unwrap();
+    assert_eq!(state(&image).3, [3], "a restart does not end the wait");
+    reassign(&mut image, Some(&[2]), false).unwrap();
+    assert_eq!(state(&image).0, [2], "people can remove a stopped replica");
 }
 
 #[test]

@@ -58,7 +58,13 @@ fn alter_one(image: &MetadataImage, wish: &Reassignment, allowed: &Permissions<'
             if !allowed.replication_factor {
                 check_replication_factor(partition, target)?;
             }
+            if image.verifies_drops() && partition.is_shrinking() {
+                // Kafka would have completed it at once, so nothing of it may go on.
+                change.removing.clear();
+            }
             aim(&mut change, target);
+            // A broker that is down can mend nothing.
+            change.may_shrink = !change.removing.iter().any(|id| image.is_active(*id));
             Election::Online
         }
     };

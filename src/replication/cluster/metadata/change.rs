@@ -2,6 +2,7 @@
 //!
 //! Decisions store the result in their records. `fence` computes it whenever a record is applied, so an old log needs the same result for ever.
 
+use super::format::VERIFIED_DROPS_SINCE;
 use super::image::{MetadataImage, Topic};
 use super::record::{ConfigResource, NO_LEADER, PartitionState, RarePartitionState, Replicas};
 use crate::types::BrokerId;
@@ -31,6 +32,8 @@ pub struct Conditions<'a> {
     pub waits_for_added: bool,
     /// Whether a last leader that may lack records waits until the logs are compared (`decide/log_ends.rs`). Otherwise it leads as soon as it is back, as in Kafka.
     pub compares_logs: bool,
+    /// Whether a reassignment that adds no replica waits for [`PartitionChange::may_shrink`].
+    pub verifies_drops: bool,
 }
 
 impl<'a> Conditions<'a> {
@@ -42,7 +45,16 @@ impl<'a> Conditions<'a> {
         elr_below: Option<usize>,
     ) -> Self {
         let compares_logs = image.compares_logs();
-        Self { election, can_lead, elr_below, leader_is_counted: true, waits_for_added: true, compares_logs }
+        let verifies_drops = image.verifies_drops();
+        Self {
+            election,
+            can_lead,
+            elr_below,
+            leader_is_counted: true,
+            waits_for_added: true,
+            compares_logs,
+            verifies_drops,
+        }
     }
 }
 
@@ -60,6 +72,11 @@ impl MetadataImage {
     /// Whether all brokers tell what they have of partitions that nobody leads.
     pub fn compares_logs(&self) -> bool {
         self.format_version() >= 5
+    }
+
+    /// Whether all brokers verify their copy before the other replicas go (`decide/shrinking.rs`).
+    pub fn verifies_drops(&self) -> bool {
+        self.format_version() >= VERIFIED_DROPS_SINCE
     }
 
     /// If fewer replicas of the topic are in sync, those that left stay eligible as leaders (KIP-966). `None` if the cluster has not got that feature.
@@ -86,6 +103,8 @@ pub struct PartitionChange<'a> {
     pub recovering: bool,
     /// Replicas that may lack records which they had, because their machine stopped without warning.
     pub unreliable: Replicas,
+    /// Whether replicas may go without a replacement.
+    pub may_shrink: bool,
     eligible: Replicas,
     last_known: Replicas,
 }
@@ -107,6 +126,7 @@ impl<'a> PartitionChange<'a> {
             removing: removing_replicas,
             recovering: before.recovering,
             unreliable: Replicas::new(),
+            may_shrink: false,
             eligible: eligible_leader_replicas,
             last_known: last_known_elr,
         }
@@ -114,7 +134,7 @@ impl<'a> PartitionChange<'a> {
 
     /// The partition after the change, or `None` if it is as before.
     pub fn finish(mut self, conditions: Conditions<'_>) -> Option<PartitionState> {
-        self.complete_reassignment(conditions.waits_for_added);
+        self.complete_reassignment(conditions);
         self.find_eligible(conditions.elr_below);
         let before = self.before;
         let Elected { leader, unclean } = self.elect(conditions);
@@ -163,7 +183,7 @@ impl<'a> PartitionChange<'a> {
 
     /// A reassignment is complete when the new replicas are in sync. It need not wait for a dead one that was there before. But with fewer replicas than before, all must be
     /// in sync: those that go may be the only others with all records.
-    fn complete_reassignment(&mut self, waits_for_added: bool) {
+    fn complete_reassignment(&mut self, conditions: Conditions<'_>) {
         if self.adding.is_empty() && self.removing.is_empty() {
             return;
         }
@@ -171,9 +191,12 @@ impl<'a> PartitionChange<'a> {
             |ids: &Replicas| -> Replicas { ids.iter().copied().filter(|id| !self.removing.contains(id)).collect() };
         let (replicas, isr) = (staying(&self.replicas), staying(&self.isr));
         let added = staying(&self.adding);
+        if added.is_empty() && conditions.verifies_drops && !self.may_shrink {
+            return;
+        }
         // Those in both lists were to be added, until another reassignment came.
         let removed = self.removing.iter().filter(|id| !self.adding.contains(id)).count();
-        let awaited = if waits_for_added && added.len() >= removed { &added } else { &replicas };
+        let awaited = if conditions.waits_for_added && added.len() >= removed { &added } else { &replicas };
         if !replicas.is_empty() && !isr.is_empty() && awaited.iter().all(|id| isr.contains(id)) {
             (self.replicas, self.isr) = (replicas, isr);
             self.adding.clear();

@@ -70,6 +70,7 @@ fn change_partitions(
             leader_is_counted: is_new,
             waits_for_added: is_new,
             compares_logs: image.compares_logs(),
+            verifies_drops: image.verifies_drops(),
         };
         let changed = concerned.filter_map(|(index, partition)| {
             let mut change = PartitionChange::new(partition);

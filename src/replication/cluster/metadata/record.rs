@@ -78,6 +78,11 @@ impl PartitionState {
         !self.adding().is_empty() || !self.removing().is_empty()
     }
 
+    /// Whether a reassignment is under way that adds no replica.
+    pub fn is_shrinking(&self) -> bool {
+        self.is_reassigning() && self.adding().iter().all(|id| self.removing().contains(id))
+    }
+
     pub fn has_preferred_leader(&self) -> bool {
         self.replicas.first() == Some(&self.leader)
     }

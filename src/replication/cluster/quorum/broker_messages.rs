@@ -9,7 +9,7 @@ use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
 use crate::cluster::decide::plan::Usage;
 use crate::cluster::metadata::balance::BALANCE_SINCE;
-use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION};
+use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION, VERIFIED_DROPS_SINCE};
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::metadata::schema_ids::UsedId;
 use crate::cluster::{ApiError, ClusterError};
@@ -73,6 +73,13 @@ pub enum BrokerRequest {
         id: BrokerId,
         usage: Usage,
     },
+    /// The broker's copy is intact and synced, so the replicas that a reassignment removes may go.
+    Shrink {
+        id: BrokerId,
+        epoch: i64,
+        partition: TopicIdPartition,
+        partition_epoch: i32,
+    },
 }
 
 impl BrokerRequest {
@@ -90,6 +97,7 @@ impl BrokerRequest {
             Self::UseSchemaIds(_) => 7,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
+            Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
         }
     }
 }
@@ -141,6 +149,7 @@ pub enum BrokerAnswer {
     SchemaIdsUsed(i64),
     NearlyFullNoted,
     UsageNoted,
+    Shrunk,
 }
 
 impl From<ApiError> for BrokerAnswer {

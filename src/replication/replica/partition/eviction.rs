@@ -44,6 +44,8 @@ struct Findings {
     end_at_start: i64,
     /// The objects below this offset need no download any more.
     verified_end: i64,
+    /// Set while a reassignment removes replicas: the offsets whose objects were downloaded for that.
+    handed_over: Option<Range<i64>>,
     /// The log belongs on the disk, but does not fit.
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
@@ -116,10 +118,33 @@ impl Partition {
         since.is_some_and(|since| since.elapsed() < CATCH_UP_TIME)
     }
 
+    pub(super) fn note_removals(&self, removes_replicas: bool) {
+        let handed_over = &mut self.archive.evidence.0.lock().handed_over;
+        *handed_over = removes_replicas.then(|| handed_over.take().unwrap_or(i64::MAX..i64::MAX));
+    }
+
+    /// A removed replica has records from `start_offset` on. Returns the first offset whose object is not checked yet.
+    /// The lowest start of this reassignment counts, because its broker may be restarting now.
+    pub(in crate::replica) fn hand_over_from(&self, start_offset: i64) -> i64 {
+        let mut findings = self.archive.evidence.0.lock();
+        let Some(checked) = &mut findings.handed_over else { return start_offset };
+        if start_offset < checked.start {
+            *checked = start_offset..start_offset;
+        }
+        checked.end
+    }
+
+    pub(in crate::replica) fn note_handed_over(&self, end_offset: i64) {
+        if let Some(checked) = &mut self.archive.evidence.0.lock().handed_over {
+            checked.end = end_offset.max(checked.start);
+        }
+    }
+
     fn needs_download(&self, segment: &Segment) -> bool {
         let leadership = self.leadership();
         let findings = self.archive.evidence.0.lock();
         let leader_verifies = leadership.leader != self.broker_id
+            && findings.handed_over.is_none()
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start;
 

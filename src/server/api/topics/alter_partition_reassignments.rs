@@ -8,6 +8,8 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
 
 use crate::api::Broker;
 use crate::api::request::context::RequestContext;
@@ -16,9 +18,12 @@ use crate::archive::check_shrinking;
 use crate::cluster::ApiError;
 use crate::cluster::decide::elections;
 use crate::cluster::decide::reassignments::{self, Permissions, Reassignment};
+use crate::cluster::decide::shrinking::verifier;
+use crate::types::TopicIdPartition;
 
 /// Each check may list a folder of the bucket.
 const CHECKS_AT_ONCE: usize = 32;
+const LONGEST_SHRINK_WAIT: Duration = Duration::from_secs(5);
 
 pub async fn handle(
     broker: &Arc<Broker>,
@@ -47,6 +52,9 @@ pub async fn handle(
     });
     match within(deadline(request.timeout_ms), proposal).await {
         Ok(decided) => {
+            let until = deadline(request.timeout_ms / 2).min(Instant::now() + LONGEST_SHRINK_WAIT);
+            let _ = timeout_at(until, shrunk(broker, &request.topics)).await;
+
             let mut decided = decided.into_iter();
             let results =
                 checks.into_iter().filter_map(|check| if check.is_ok() { decided.next() } else { Some(check) });
@@ -54,6 +62,18 @@ pub async fn handle(
         }
         Err(ApiError { error, message }) => {
             response.with_error_code(error.code()).with_error_message(message.map(StrBytes::from_string))
+        }
+    }
+}
+
+/// Kafka removes replicas at once if none is added. Here one first verifies its copy, which is quick for a small log.
+async fn shrunk(broker: &Broker, topics: &[ReassignableTopic]) {
+    let mut image = broker.cluster.image();
+    for wish in topics.iter().flat_map(wishes) {
+        let Some(topic_id) = image.topic_id(&wish.topic) else { continue };
+        while verifier(&image, &TopicIdPartition { topic_id, partition: wish.partition }).is_some() {
+            broker.cluster.wait_applied(image.offset() + 1).await;
+            image = broker.cluster.image();
         }
     }
 }

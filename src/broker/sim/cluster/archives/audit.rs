@@ -27,7 +27,7 @@ impl History {
         all.collect()
     }
 
-    async fn audit_archive(&mut self, number: i32) -> Vec<String> {
+    pub(super) async fn audit_archive(&mut self, number: i32) -> Vec<String> {
         let (id, archive, source) =
             (self.id(number), self.archive(number), format!("the archive of partition {number}"));
         let before = self.archives.insert(number, Arc::clone(&archive)).unwrap_or_default();

@@ -279,6 +279,37 @@ fn a_damaged_compacted_log_takes_its_records_from_the_bucket() {
     assert!(found.is_some(), "no history needs the bucket");
 }
 
+/// Sizes and footers are right, so only a download shows the damage.
+#[tokio::test(start_paused = true)]
+async fn damaged_objects_are_replaced_before_a_reassignment_removes_their_last_copy() {
+    for adds_replica in [false, true] {
+        let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(1) };
+        let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
+        history.produce(120).await;
+        history.calm_down().await;
+        if adds_replica {
+            history.world.reassign_to(LARGEST).await;
+        }
+
+        for (_, number, replica) in history.world.hosted().into_iter().filter(|(id, ..)| *id == LARGEST) {
+            let (key, offsets) = history.objects_of(number).remove(1);
+            // Otherwise a new replica would copy the whole log.
+            replica.evict_below(offsets.start).await.expect("an eviction");
+            history.remote.objects.damage_range(&key, 40..41);
+        }
+        history.world.reassign_to(3).await;
+
+        for number in 0..PARTITIONS {
+            // It downloads each segment, without a broker's cache.
+            history.audit_archive(number).await;
+        }
+        history.check_replicas().await;
+        for id in BROKERS {
+            history.world.kill(id).await;
+        }
+    }
+}
+
 #[test]
 fn old_losses_of_the_last_copy_are_found() {
     for (bug, symptom) in [

@@ -1,0 +1,245 @@
+//! Before a reassignment removes replicas, one that stays makes sure that they have no last intact copy.
+//!
+//! A new replica reads the leader's log, so it only has to check the objects that it skips. Without a new replica, one
+//! that stays also reads its own log and syncs it. Damage that they find is mended while the others still exist.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::fetch_request::FetchPartition;
+use std::collections::HashSet;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::sleep;
+use tracing::{debug, warn};
+
+use super::leaders::Leaders;
+use super::mender::Connections;
+use super::replicator::Replicator;
+use super::{Partition, ReplicaManager};
+use crate::bucket::BucketError;
+use crate::bucket::inventory::unless_lost;
+use crate::cluster::decide::shrinking::verifier;
+use crate::cluster::{MetadataImage, PartitionState};
+use crate::log::LogError;
+use crate::log::patch::{PATCH_BYTES, PATCH_RUNS};
+use crate::protocol::record_batch::BatchView;
+use crate::types::BrokerId;
+use crate::types::task::JoinSet;
+
+const PARTITIONS_AT_ONCE: usize = 32;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("this replica has damaged records, and copies them from the others")]
+    Damaged,
+    #[error("the bucket has lost offset {0}, so the leader must first upload it again")]
+    LostObject(i64),
+    #[error("broker {0} does not say what its disk has")]
+    Silent(BrokerId),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+}
+
+struct Verifier {
+    replicator: Arc<Replicator>,
+    turns: Semaphore,
+    /// One read at a time leaves the disks to clients.
+    reading: Mutex<()>,
+}
+
+pub(super) async fn keep(replicator: &Arc<Replicator>) {
+    let pending = &replicator.replicas.pending_changes.shrink;
+    let turns = Semaphore::new(PARTITIONS_AT_ONCE);
+    let verifier = Arc::new(Verifier { replicator: Arc::clone(replicator), turns, reading: Mutex::new(()) });
+    let mut running = HashSet::new();
+    let mut tasks = JoinSet::new();
+
+    loop {
+        let ids = tokio::select! {
+            biased;
+            Some(Ok(id)) = tasks.join_next() => {
+                running.remove(&id);
+                vec![id]
+            }
+            () = pending.some() => pending.take(),
+        };
+        for id in ids {
+            let Some(partition) = replicator.replicas.partition(id.topic_id, id.partition) else { continue };
+            if verifier.is_shrinking(&partition) && running.insert(id) {
+                let verifier = Arc::clone(&verifier);
+                tasks.spawn(async move {
+                    verifier.run(&partition).await;
+                    id
+                });
+            }
+        }
+    }
+}
+
+impl Verifier {
+    fn is_shrinking(&self, partition: &Partition) -> bool {
+        let image = self.replicator.cluster.image();
+        !partition.is_gone() && image.partition(&partition.id()).is_some_and(|state| state.is_shrinking())
+    }
+
+    /// Returns when the reassignment is complete or cancelled.
+    async fn run(&self, partition: &Partition) {
+        let mut read_end = 0;
+        let mut has_warned = false;
+        while self.is_shrinking(partition) {
+            if let Err(why) = self.try_to_complete(partition, &mut read_end).await
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                warn!(topic = %partition.topic(), partition = partition.id().partition, %why, "a reassignment waits, because it could remove the last intact copy. To remove a replica anyway, stop its broker and then run `ottla reassign-partitions --additional`");
+            }
+            sleep(RETRY_AFTER).await;
+        }
+    }
+
+    /// `read_end`: the log has been read up to there.
+    async fn try_to_complete(&self, partition: &Partition, read_end: &mut i64) -> Result<(), Obstacle> {
+        let Replicator { replicas, cluster, leaders, .. } = &*self.replicator;
+        let _turn = self.turns.acquire().await;
+        let image = cluster.image();
+        let id = partition.id();
+
+        // Once it knows the reassignment, a replica that will be alone syncs each write.
+        let partition_epoch = partition.leadership().partition_epoch;
+        let is_applied = image.partition(&id).is_some_and(|state| state.partition_epoch == partition_epoch);
+        if !is_applied || verifier(&image, &id) != Some(replicas.broker_id()) {
+            return Ok(());
+        }
+
+        let end_offset = partition.high_watermark().min(partition.log().end_offset());
+        while (*read_end).max(partition.log().start_offset()) < end_offset {
+            if !self.is_shrinking(partition) {
+                return Ok(());
+            }
+            *read_end = self.read_some(partition, *read_end, end_offset).await?;
+        }
+        verify_objects(replicas, &**leaders, &image, partition).await?;
+        partition.log().flush().await?;
+        if partition.gap().is_some() {
+            return Err(Obstacle::Damaged);
+        }
+
+        if let Err(error) = cluster.shrink(id, partition_epoch).await {
+            debug!(partition = %id, %error, "the reassignment is not complete yet");
+        }
+        Ok(())
+    }
+
+    /// Returns where to go on. The store compares the checksums.
+    async fn read_some(&self, partition: &Partition, from_offset: i64, end_offset: i64) -> Result<i64, Obstacle> {
+        let _alone = self.reading.lock().await;
+        let from_offset = from_offset.max(partition.log().start_offset());
+        let patch = partition.log().begin_patch(from_offset..end_offset, PATCH_RUNS).await?;
+
+        // What no replica has is no reason to keep one.
+        if let Some(error) = patch.damage.as_ref().filter(|_| !partition.is_lost(from_offset)) {
+            partition.read_failed(error);
+            return Err(Obstacle::Damaged);
+        }
+        Ok(patch.offsets.end)
+    }
+}
+
+/// Downloads the objects whose records are only on the disks that the partition's reassignment removes. A damaged one
+/// is reported, so that the leader uploads it again.
+pub(crate) async fn verify_objects(
+    replicas: &ReplicaManager,
+    leaders: &dyn Leaders,
+    image: &MetadataImage,
+    partition: &Partition,
+) -> Result<(), Obstacle> {
+    let id = partition.id();
+    let stays =
+        |state: &&PartitionState| !state.removing().is_empty() && !state.removing().contains(&replicas.broker_id());
+    let Some(state) = image.partition(&id).filter(stays) else { return Ok(()) };
+    let archive = partition.archive().unwrap_or_default();
+    let Some(chain) = archive.tiered().filter(|_| image.verifies_drops() && partition.config().remote.is_enabled())
+    else {
+        return Ok(());
+    };
+
+    let mut connections = Connections::new(leaders, image, replicas.broker_id(), id);
+    let mut at_risk = only_on_removed_disks(&mut connections, image, state, archive.start_offset).await?;
+    if state.is_shrinking() {
+        // Only this replica reads its log.
+        at_risk.end = partition.log().start_offset();
+    }
+
+    let mut next = partition.hand_over_from(at_risk.start).max(archive.start_offset);
+    while next < at_risk.end.min(chain.end_offset()) {
+        let bucket = replicas.archiving().bucket()?.retrying();
+        let found = unless_lost(bucket.find(id, &chain.newest, next, |_| true).await)?.flatten();
+        let is_intact = match found.filter(|segment| segment.base_offset <= next) {
+            Some(segment) => unless_lost(bucket.verify(id, &segment).await)?.is_some(),
+            None => false,
+        };
+
+        if !is_intact {
+            replicas.archiving().report_lost(id, next);
+            for broker in state.removing().iter().filter(|broker| image.broker(**broker).is_some()) {
+                if may_have(&mut connections, *broker, next).await {
+                    return Err(Obstacle::LostObject(next));
+                }
+            }
+        }
+        next = found.map_or(chain.end_offset(), |segment| segment.end_offset);
+        partition.note_handed_over(next);
+    }
+    Ok(())
+}
+
+/// From the lowest local start of the removed replicas to the lowest one of the ISR that stays.
+async fn only_on_removed_disks(
+    connections: &mut Connections<'_>,
+    image: &MetadataImage,
+    state: &PartitionState,
+    log_start: i64,
+) -> Result<Range<i64>, Obstacle> {
+    let mut offsets = i64::MAX..i64::MAX;
+    for broker in state.replicas.iter().copied().filter(|broker| image.is_active(*broker)) {
+        if state.removing().contains(&broker) {
+            offsets.start = offsets.start.min(local_start(connections, broker, log_start).await?);
+        } else if state.isr.contains(&broker) && !state.is_shrinking() {
+            offsets.end = offsets.end.min(local_start(connections, broker, log_start).await?);
+        }
+    }
+    Ok(offsets)
+}
+
+fn records_from(offset: i64) -> FetchPartition {
+    FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(PATCH_BYTES as i32)
+}
+
+/// False if the replica says that it lacks this record. Then waiting cannot bring it back.
+async fn may_have(connections: &mut Connections<'_>, broker: BrokerId, offset: i64) -> bool {
+    let Some(answer) = connections.fetch(broker, records_from(offset)).await else { return true };
+
+    match ResponseError::try_from_code(answer.error_code) {
+        None | Some(ResponseError::CorruptMessage) => {
+            let records = answer.records.unwrap_or_default();
+            BatchView::parse(&records).is_ok_and(|first| first.header.base_offset <= offset)
+        }
+        Some(ResponseError::OffsetOutOfRange | ResponseError::OffsetMovedToTieredStorage) => false,
+        Some(_) => true,
+    }
+}
+
+/// The first offset on another replica's disk. `i64::MAX` if it has nothing, or if its disk has failed.
+async fn local_start(connections: &mut Connections<'_>, broker: BrokerId, log_start: i64) -> Result<i64, Obstacle> {
+    let answer = connections.fetch(broker, records_from(log_start)).await.ok_or(Obstacle::Silent(broker))?;
+
+    match ResponseError::try_from_code(answer.error_code) {
+        None | Some(ResponseError::CorruptMessage) => Ok(log_start),
+        Some(ResponseError::OffsetMovedToTieredStorage) => Ok(answer.log_start_offset),
+        Some(ResponseError::OffsetOutOfRange | ResponseError::KafkaStorageError) => Ok(i64::MAX),
+        Some(_) => Err(Obstacle::Silent(broker)),
+    }
+}
