@@ -22,6 +22,7 @@ mod logging;
 mod membership;
 mod overrules;
 mod producer_limit;
+mod quorum_note;
 pub mod rehearsal;
 #[cfg(test)]
 mod share_tests;
@@ -423,6 +424,7 @@ impl Node {
         let health_checks = health_checks::answer_early(&broker, &dispatcher, &server);
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
+        quorum_note::write(&config, &broker.cluster.image());
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());
         meta_properties::has_metadata_again(&config.metadata_log_dir());

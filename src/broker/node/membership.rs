@@ -12,7 +12,7 @@ use std::{fs, io};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use super::{NodeError, backups, generation, last_run};
+use super::{NodeError, backups, generation, last_run, quorum_note};
 use crate::adopt::{Adopted, meeting};
 use crate::api::Broker;
 use crate::cluster::decide::features;
@@ -253,6 +253,7 @@ pub(super) async fn open_cluster(
             // A single node with `controller.quorum.voters` must be ready at once, because tests start many of them. Others cannot have a longer list than this node.
             listens: !config.listeners.controller.is_empty() && (config.voters.is_empty() || !config.is_broker()),
             is_id_made_up: config.cluster_id().is_none(),
+            remembered_quorum: quorum_note::read(config)?,
             is_self_managed: note.is_some(),
             joins: note.is_some_and(|note| note.has_joined)
                 || config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),

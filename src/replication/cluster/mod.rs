@@ -75,6 +75,7 @@ use quorum::contacts::Contacts;
 use quorum::early_users::EarlyUsers;
 use quorum::observer::Observer;
 use quorum::pulse::{Pulser, Voters};
+use quorum::quorum_id::OwnQuorum;
 use quorum::raft::MemberId;
 use quorum::raft::network::{Network, QuorumTransport};
 use voter::{Start, Voter};
@@ -125,6 +126,8 @@ pub struct Founding {
     pub joins: bool,
     /// Whether the node has `--cluster` or `--join`, and notes by itself where the other controllers are.
     pub is_self_managed: bool,
+    /// The id of the quorum that a broker outside it has followed before. It follows no other one.
+    pub remembered_quorum: Option<Uuid>,
     /// Whether other voters may have joined since this one's backup. Then it does not go on alone with it.
     pub may_have_grown: bool,
 }
@@ -260,6 +263,7 @@ impl Cluster {
         let mut network = Network {
             member: MemberId::new(node_id, directory_id),
             cluster_id: cluster_id.clone(),
+            quorum: Arc::new(OwnQuorum::new(publisher.clone(), founding.remembered_quorum)),
             incarnation: options.incarnation_id,
             transport,
             contacts: Arc::new(Contacts::new(clock.clone())),
@@ -433,7 +437,7 @@ impl Cluster {
         match self.part() {
             Part::Voter(voter) => voter.formation(),
             Part::Observer(_) if self.image().cluster_id().is_empty() => {
-                Formation::Waits("a voter of the metadata quorum".to_owned())
+                Formation::Waits(self.pulser.network.quorum.awaited())
             }
             Part::Observer(_) => Formation::Member,
         }

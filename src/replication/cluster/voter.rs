@@ -32,6 +32,7 @@ use super::quorum::feed::{Feed, ImageBytes, News, PULL_WAIT, Pulled};
 use super::quorum::form::{Formation, Founder, was_second};
 use super::quorum::majority::Majority;
 use super::quorum::members::Members;
+use super::quorum::quorum_id;
 use super::quorum::raft::log_store::LogStore;
 use super::quorum::raft::message::{self, Message, Refusal, Request, Response};
 use super::quorum::raft::network::Network;
@@ -175,7 +176,7 @@ impl Voter {
             raft: raft.clone(),
             majority: majority.clone(),
             publisher: publisher.clone(),
-            bootstrap: bootstrap(&cluster_id, features, elections.min_in_sync, users),
+            bootstrap: bootstrap(&cluster_id, network.incarnation, features, elections.min_in_sync, users),
             commit_latency_ms: commit_latency_ms.clone(),
             inheritance: inheritance.clone(),
             resumed_at,
@@ -450,6 +451,7 @@ impl Voter {
         };
         match message::to_bytes(answer.since(), &answer) {
             Ok(mut bytes) => {
+                bytes.extend(self.network.quorum.to_bytes());
                 bytes.extend(testimony);
                 bytes.into()
             }
@@ -463,8 +465,17 @@ impl Voter {
     /// Returns the answer, and the testimony that follows it.
     async fn receive(&self, message: Message, reads: u8, rest: &[u8], connection: u64) -> (Response, Vec<u8>) {
         let from = message.from.node_id;
-        let (sender, testimony) = message::split_sender(rest);
+        let (sender, rest) = message::split_sender(rest);
+        let (quorum, testimony) = quorum_id::split(rest);
         self.contacts().reads_up_to(from, reads);
+
+        if message.cluster_id == self.network.cluster_id && self.network.quorum.rejects(quorum, &from) {
+            let member = self.network.member;
+            if message.seeks_node_of(member) {
+                self.elsewhere.sought_by_other_quorum(&message);
+            }
+            return (Response::Refused(Refusal::OtherMember { member }), Vec::new());
+        }
         if let Some(refusal) = self.keeps_out(&message, sender) {
             return (Response::Refused(refusal), Vec::new());
         }
@@ -510,13 +521,9 @@ impl Voter {
 
     /// `reads` is the highest format version that the sender reads.
     async fn respond(&self, message: Message, reads: u8, connection: u64) -> Response {
+        let knows_this_node = message.seeks_node_of(self.network.member);
         let Message { cluster_id, from, to, request } = message;
         let Network { member, cluster_id: own, contacts, .. } = &self.network;
-        let knows_this_node = match (&request, to) {
-            (_, Some(to)) => to.node_id == member.node_id && to != *member,
-            (Request::Meet(other), None) => other.has_log && other.voters.contains_key(&member.node_id),
-            _ => false,
-        };
         if knows_this_node && (to.is_some() || cluster_id != *own) {
             self.elsewhere.sought(from, &cluster_id, &request, cluster_id == *own);
         }
@@ -691,11 +698,13 @@ fn config(
 /// A new cluster's first records.
 fn bootstrap(
     cluster_id: &Arc<str>,
+    random_id: Uuid,
     features: BTreeMap<Arc<str>, i16>,
     min_in_sync: i32,
     users: Vec<FirstUser>,
 ) -> Vec<Record> {
     let created = Record::ClusterCreated { cluster_id: cluster_id.clone() };
+    let founded = quorum_id::first_record(&features, random_id);
     let keeps_elr = features.get(ELR_VERSION).is_some_and(|level| *level > 0);
     let configs = if keeps_elr { before_elr(&MetadataImage::default(), min_in_sync) } else { Vec::new() };
     let levels = features.into_iter().map(|(name, level)| Record::FeatureLevelChanged { name, level });
@@ -704,7 +713,7 @@ fn bootstrap(
         hash,
         credential: Some(credential),
     });
-    std::iter::once(created).chain(configs).chain(levels).chain(credentials).collect()
+    std::iter::once(created).chain(configs).chain(levels).chain(founded).chain(credentials).collect()
 }
 
 #[cfg(test)]

@@ -31,6 +31,10 @@ pub enum MemberChange {
     Departed {
         directory_id: Uuid,
     },
+    /// Among the first records of a quorum. It tells two quorums with the same cluster id apart.
+    Founded {
+        quorum_id: Uuid,
+    },
 }
 
 impl From<MemberChange> for Record {
@@ -44,6 +48,7 @@ pub(crate) struct MemberNotes {
     pub tickets: OrdMap<BrokerId, Uuid>,
     pub votes: OrdMap<BrokerId, VoteChoice>,
     pub departed: OrdSet<Uuid>,
+    pub quorum_id: Option<Uuid>,
 }
 
 impl MemberNotes {
@@ -53,6 +58,7 @@ impl MemberNotes {
             MemberChange::Vote { id, choice: Some(choice) } => _ = self.votes.insert(id, choice),
             MemberChange::Vote { id, choice: None } => _ = self.votes.remove(&id),
             MemberChange::Departed { directory_id } => _ = self.departed.insert(directory_id),
+            MemberChange::Founded { quorum_id } => self.quorum_id = Some(quorum_id),
         }
     }
 
@@ -60,7 +66,8 @@ impl MemberNotes {
         let tickets = self.tickets.iter().map(|(id, ticket)| MemberChange::IdGiven { id: *id, ticket: *ticket });
         let votes = self.votes.iter().map(|(id, choice)| MemberChange::Vote { id: *id, choice: Some(*choice) });
         let departed = self.departed.iter().map(|id| MemberChange::Departed { directory_id: *id });
+        let founded = self.quorum_id.map(|quorum_id| MemberChange::Founded { quorum_id });
 
-        tickets.chain(votes).chain(departed).map(BalanceChange::Member)
+        tickets.chain(votes).chain(departed).chain(founded).map(BalanceChange::Member)
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 
 use super::raft::MemberId;
-use super::raft::message::{Introduction, Request};
+use super::raft::message::{Introduction, Message, Request};
 use crate::types::BrokerId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub struct Seen {
     pub informed: Option<BrokerId>,
     /// A node that looks for this one under the identity of another folder, and its cluster.
     pub seeker: Option<(BrokerId, Arc<str>)>,
+    /// Whether a seeker had this node's cluster id, but the id of another quorum.
+    pub is_other_quorum: bool,
     /// The leader of another quorum of this cluster, if it counts this node among its members.
     pub leader: Option<BrokerId>,
 }
@@ -49,6 +51,11 @@ impl Elsewhere {
         if !other.address.is_empty() {
             seen.voters.insert(other.member.node_id, other.address.clone());
         }
+    }
+
+    pub fn sought_by_other_quorum(&self, message: &Message) {
+        self.seen.lock().is_other_quorum = true;
+        self.sought(message.from, &message.cluster_id, &message.request, true);
     }
 
     /// Somebody has sent a message to a member that this node is not. `is_same_cluster`: the message names this node's cluster.

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::elect::LeaderWatch;
 use super::elsewhere::Elsewhere;
+use super::quorum_id::FILE as QUORUM_ID_FILE;
 use super::raft::message::{Introduction, Refusal, Request, Response};
 use super::raft::network::{Network, TransportError};
 use super::raft::{MemberId, Raft};
@@ -183,7 +184,7 @@ impl Founder {
         // All voters that it knows have answered, and none of them has a log.
         let informed = seen.informed?;
         Some(format!(
-            "this cluster's metadata, which its controllers have lost. Node {informed} still knows them. Bring back the controllers' folders; or, to begin again without topics, stop all brokers until the controllers are ready"
+            "this cluster's metadata, which its controllers have lost. Node {informed} still knows them. Bring back the controllers' folders; or, to begin again without topics, stop all brokers until the controllers are ready, and delete {QUORUM_ID_FILE} in their log directories"
         ))
     }
 
@@ -315,11 +316,14 @@ impl Founder {
 
     /// `--cluster` with an empty folder cannot know of its former cluster while all other nodes are down.
     fn second_cluster(&self) -> Option<String> {
-        let (seeker, cluster) = self.elsewhere.seen().seeker?;
-        (self.founding.is_self_managed && cluster != self.network.cluster_id).then(|| {
+        let seen = self.elsewhere.seen();
+        let (seeker, cluster) = seen.seeker?;
+        let is_other = seen.is_other_quorum || cluster != self.network.cluster_id;
+        (self.founding.is_self_managed && is_other).then(|| {
             format!(
                 "this node has begun a second cluster: node {seeker} of cluster {cluster} knows it from before its folder was emptied. \
-                 What was written here since then is only in this node's folder. Move that folder to a safe place, and start this node again to return to its former cluster. \
+                 What was written here since then is only in this node's folder. Move that folder to a safe place, and start this node again to return to its former cluster; if it was the only voter, restore its backup first. \
+                 To read the moved folder, start a broker on it with other ports. \
                  If instead that cluster is given up, stop its nodes, and start this one again"
             )
         })

@@ -4,6 +4,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::quorum_world::{PATIENCE, Quorum};
+use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::tests::{create_topics, topic};
 use crate::cluster::*;
 
@@ -229,4 +230,39 @@ async fn a_copied_machine_is_kept_out() {
             assert!(timeout(Duration::from_secs(15), node.refused()).await.is_err(), "the original stops, too");
         }
     }
+}
+
+/// The second quorum has more records than the first, so its metadata look newer.
+#[tokio::test(start_paused = true)]
+async fn a_running_broker_takes_nothing_from_a_second_quorum() {
+    for first_level in [6, NEWEST_VERSION] {
+        let mut quorum = Quorum::new(1, 1);
+        quorum.features.insert(FEATURE.into(), first_level.into());
+        quorum.up(1).await;
+        quorum.up_outside(9).await;
+        let before = quorum.agree().await;
+        quorum.down(1).await;
+        let disk = quorum.directories.lock()[&1].clone();
+
+        quorum.empty(1);
+        quorum.isolate(1);
+        quorum.features.insert(FEATURE.into(), NEWEST_VERSION.into());
+        quorum.up(1).await;
+        add_records(&quorum, 20).await;
+        quorum.heal();
+        assert!(timeout(PATIENCE, quorum.node(9).refused()).await.is_err(), "it does not wait for its own quorum");
+        assert_eq!(quorum.node(9).image().offset(), before.offset());
+
+        quorum.down(1).await;
+        quorum.directories.lock().insert(1, disk);
+        quorum.up(1).await;
+        add_records(&quorum, 1).await;
+        quorum.agree().await;
+    }
+}
+
+async fn add_records(quorum: &Quorum, count: usize) {
+    let record = metadata::record::Record::FeatureLevelChanged { name: "any".into(), level: 1 };
+    let records = vec![record; count];
+    quorum.node(1).propose(move |_| Decision { records, reply: () }).await.unwrap();
 }

@@ -20,6 +20,7 @@ pub(super) mod majority;
 pub(super) mod members;
 pub(super) mod observer;
 pub(super) mod pulse;
+pub mod quorum_id;
 #[cfg(test)]
 mod quorum_tests;
 #[allow(clippy::unwrap_used, clippy::expect_used, reason = "only tests use it")]

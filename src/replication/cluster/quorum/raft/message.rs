@@ -30,6 +30,17 @@ pub struct Message {
     pub request: Request,
 }
 
+impl Message {
+    /// Whether the sender knows this member's node with another directory, or counts it among its voters.
+    pub fn seeks_node_of(&self, member: MemberId) -> bool {
+        match (&self.request, self.to) {
+            (_, Some(to)) => to.node_id == member.node_id && to != member,
+            (Request::Meet(other), None) => other.has_log && other.voters.contains_key(&member.node_id),
+            _ => false,
+        }
+    }
+}
+
 /// The bytes of a [`Message`] or a [`Response`]. After it comes the highest format version that its sender reads.
 ///
 /// # Errors
@@ -40,8 +51,8 @@ pub fn to_bytes<T: Serialize>(since: u8, value: &T) -> Result<Vec<u8>, postcard:
     Ok(bytes)
 }
 
-/// The value, the highest format version that its sender reads, and what follows: for an answer a testimony, and for a
-/// message what [`split_sender`] takes. Older nodes do not say these.
+/// The value, the highest format version that its sender reads, and what follows: for an answer its quorum's id and a
+/// testimony, and for a message what [`split_sender`] takes. Older nodes do not say these.
 ///
 /// # Errors
 /// [`FormatError`].
@@ -54,7 +65,7 @@ pub fn from_bytes<'a, T: DeserializeOwned>(
     Ok((value, *reads, rest))
 }
 
-/// The id of the process that has sent a message, and its testimony.
+/// The id of the process that has sent a message, and the rest: its quorum's id and its testimony.
 pub fn split_sender(rest: &[u8]) -> (Option<Uuid>, &[u8]) {
     match rest.split_first_chunk::<16>() {
         Some((sender, testimony)) => (Some(Uuid::from_bytes(*sender)), testimony),
@@ -168,7 +179,7 @@ pub enum Refusal {
     )]
     Copy { node_id: BrokerId, address: String },
     #[error(
-        "this broker has metadata that the quorum has lost with the folders of its controllers: start it again to follow the new metadata. Records of topics that are not in them are set aside"
+        "this broker has metadata that the quorum has lost with the folders of its controllers: restore their backup. To follow the new metadata instead, delete .quorum.id in this broker's log directory and start it again. Records of topics that are not in them are set aside"
     )]
     Forgotten,
 }

@@ -22,6 +22,7 @@ use super::{MemberId, QuorumTypes};
 use crate::cluster::quorum::addresses::Addresses;
 use crate::cluster::quorum::broker_messages::BrokerAnswer;
 use crate::cluster::quorum::contacts::Contacts;
+use crate::cluster::quorum::quorum_id::{self, OwnQuorum};
 use crate::cluster::quorum::witness;
 use crate::types::BrokerId;
 
@@ -86,6 +87,7 @@ impl QuorumTransport for NoTransport {
 pub struct Network {
     pub member: MemberId,
     pub cluster_id: Arc<str>,
+    pub quorum: Arc<OwnQuorum>,
     /// This process's own id, new at each start.
     pub incarnation: Uuid,
     pub transport: Arc<dyn QuorumTransport>,
@@ -178,15 +180,24 @@ impl Network {
         // Nodes of older versions do not look that far.
         bytes.extend(self.incarnation.as_bytes());
         if self.contacts.format_of(node) >= Some(witness::SINCE) {
+            bytes.extend(self.quorum.to_bytes());
             bytes.extend(self.contacts.witness.testify(self.member.node_id, node));
         }
         Ok(bytes.into())
     }
 
     fn read(&self, node: BrokerId, address: &str, answer: &[u8]) -> Result<Response, TransportError> {
-        let (response, reads, testimony) =
+        let (response, reads, rest) =
             message::from_bytes("an answer", answer).map_err(|error| wrong(node, address, error.to_string()))?;
         self.contacts.reads_up_to(node, reads);
+
+        let (quorum, testimony) = quorum_id::split(rest);
+        let is_same_cluster = !matches!(response, Response::Refused(Refusal::OtherCluster { .. }));
+        if is_same_cluster && self.quorum.rejects(quorum, &address) {
+            let what = "the node at this address is in another metadata quorum".to_owned();
+            return Err(TransportError::Unreachable { node, address: address.to_owned(), what });
+        }
+
         self.contacts.witness.hear(self.member.node_id, testimony);
         match response {
             Response::Refused(refusal) => {
