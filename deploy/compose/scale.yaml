@@ -21,8 +21,24 @@ services:
         prefix="$${BASH_REMATCH[1]}"
         number="$${BASH_REMATCH[2]}"
 
-        role=(--join "$${prefix}1:9092")
-        [ "$$number" -gt 1 ] || role=(--cluster)
+        # The folders of other nodes show that there is a cluster, also while they are down.
+        cd /var/lib/kafka/data
+        others=""
+        for folder in [0-9]*; do
+          if [ "$$folder" != "$$number" ] && [ -e "$$folder/meta.properties" ]; then
+            others+=",$$prefix$$folder:9092"
+          fi
+        done
+
+        if [ "$$number" -gt 1 ]; then
+          role=(--join "$${prefix}1:9092$$others")
+        elif [ -e 1/meta.properties ] || [ -z "$$others" ]; then
+          role=(--cluster)
+        else
+          echo "Node 1 has lost its folder, and waits for the others. If it was the only voter, restore its backup." >&2
+          echo "To delete all records and begin a new cluster: docker compose down --volumes" >&2
+          role=(--join "$${others#,}")
+        fi
         exec ottla serve "$${role[@]}" --override "node.id=$$number" --override "log.dirs=/var/lib/kafka/data/$$number" \
           --override "advertised.listeners=PLAINTEXT://$$prefix$$number:9092,CONTROLLER://$$prefix$$number:9093"
     # One folder for each node. Volumes without a name would not be found again after `docker compose down`.

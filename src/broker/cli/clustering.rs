@@ -63,15 +63,24 @@ impl Clustering {
             .flat_map(|home| [home.as_path(), kafka_folder::configured(home)])
             .find_map(|place| meta_properties::read(place).ok().flatten());
         // `rm -r data/*` leaves the hidden note. Such a node has lost its disk, and asks again.
+        let would_begin_cluster = meta.is_none()
+            && wanted.is_cluster
+            && wanted.seeds.is_empty()
+            && !wanted.joins_by_token
+            && !is_given(settings, SERVERS);
+        let seeds = match &note {
+            Some(note) if would_begin_cluster => former::noted_controllers(note),
+            _ => wanted.seeds.clone(),
+        };
         let note = note.filter(|_| meta.is_some()).unwrap_or_default();
-        if note.has_joined || !wanted.seeds.is_empty() {
+        if note.has_joined || !seeds.is_empty() {
             keep_records_on_full_disk(settings);
         }
 
         // The image's script sets Apache's id if nobody has set one.
         let configured_id = settings.cluster_id().filter(|id| *id != APACHE_CLUSTER_ID).map(str::to_owned);
         let is_id_set = is_given(settings, "node.id") || is_given(settings, "broker.id");
-        if !is_id_set && (meta.is_some() || !wanted.seeds.is_empty()) {
+        if !is_id_set && (meta.is_some() || !seeds.is_empty()) {
             // Any id does until the cluster has answered.
             settings.set("node.id", meta.as_ref().map_or(1, |meta| meta.node_id).to_string(), Origin::Ottla);
         }
@@ -80,7 +89,7 @@ impl Clustering {
         }
 
         let start = Self {
-            seeds: wanted.seeds.clone(),
+            seeds,
             cluster_id: meta.as_ref().map(|meta| meta.cluster_id.clone()).or(configured_id),
             has_node_id: is_id_set || meta.is_some(),
             has_servers: is_given(settings, SERVERS),

@@ -6,6 +6,7 @@ use std::task::{Context, Waker};
 use tokio::io::AsyncWrite;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tokio_rustls::rustls::{self, AlertDescription};
 use tokio_rustls::server::TlsStream;
 
 use super::connection::Ended;
@@ -25,7 +26,7 @@ pub async fn encrypt(
         Ok(Ok(stream)) => stream,
         // A client that only looks whether the port is open.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(Ended::ByClient),
-        Ok(Err(error)) => return Err(Ended::Handshake(tls::explain(&error))),
+        Ok(Err(error)) => return Err(Ended::Handshake(explain(&error, connection))),
         Err(_) => return Err(Ended::NoLogin),
     };
     let certificates = stream.get_ref().1.peer_certificates();
@@ -37,6 +38,20 @@ pub async fn encrypt(
         connection.set_principal(tls.principal(certificates).map_err(refused)?);
     }
     Ok(stream)
+}
+
+/// The CAs of all `--secure` clusters have one name, so the nodes of another cluster find a wrong signature. Anybody
+/// can send that alert, so it must not stop this node.
+fn explain(error: &io::Error, connection: &Connection) -> String {
+    let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+    let is_wrong_signature = matches!(cause, Some(rustls::Error::AlertReceived(AlertDescription::DecryptError)));
+    if !is_wrong_signature || &*connection.listener != "CONTROLLER" {
+        return tls::explain(error);
+    }
+
+    "a node with another CA looks for a controller here. If this node has lost its disk, --secure has begun a second cluster: \
+     stop it, move its folder to a safe place, and start it with --join HOST:PORT --token FILE, where FILE is a copy of the other node's secure/token"
+        .to_owned()
 }
 
 impl Socket for TlsStream<ReadAhead> {

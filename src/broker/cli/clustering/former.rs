@@ -13,11 +13,15 @@ use crate::client::Address;
 use crate::client::address::parse_list;
 use crate::cluster::quorum::raft::message::{self, Message, Request};
 use crate::config::BrokerConfig;
+use crate::config::cluster_note::{self, ClusterNote};
 use crate::config::listener::SecurityProtocol;
 use crate::peers::QUORUM_KEY;
 use crate::protocol::join::{Join, Welcome};
 
 const LISTENING: Duration = Duration::from_secs(1);
+
+/// Once somebody has asked for this node. The leader tells its address only after some silence.
+const LISTENING_FOR_ADDRESS: Duration = Duration::from_secs(10);
 
 /// The cluster first has to fence this node's last process, and may have to elect a leader.
 const RETURN_PATIENCE: Duration = Duration::from_secs(20);
@@ -26,8 +30,22 @@ const MAX_MESSAGE_BYTES: u32 = 16 * 1024 * 1024;
 
 struct Seeker {
     from: IpAddr,
-    /// Empty if this node had no vote.
+    /// Empty if nobody has named them.
     voters: Vec<Address>,
+}
+
+/// Whom to ask, if only the note is left in the log directories.
+pub(super) fn noted_controllers(note: &ClusterNote) -> Vec<Address> {
+    let parsed = note.controllers.iter().filter_map(|address| parse_list("controllers", address).ok());
+    let controllers: Vec<Address> = parsed.flatten().collect();
+
+    if !controllers.is_empty() {
+        eprintln!(
+            "ottla: this node has lost its data, and returns to its cluster: start the other nodes. With --secure, add --token and a copy of their secure/token. If it was the only voter, restore its backup. To begin a new cluster, delete {} in its log directories",
+            cluster_note::FILE
+        );
+    }
+    controllers
 }
 
 /// `None` if nobody knows this node.
@@ -52,12 +70,13 @@ pub(super) fn return_to_cluster(config: &BrokerConfig, join: &Join) -> Result<Op
 
 fn listen(listener: &TcpListener) -> Option<Seeker> {
     listener.set_nonblocking(true).ok()?;
-    let deadline = Instant::now() + LISTENING;
+    let began = Instant::now();
+    let mut patience = LISTENING;
     let mut seeker = None;
     // A node gives up its introduction when its other connection ends.
     let mut kept_open = Vec::new();
 
-    while Instant::now() < deadline {
+    while began.elapsed() < patience {
         let Ok((stream, from)) = listener.accept() else {
             std::thread::sleep(LISTENING / 100);
             continue;
@@ -72,7 +91,10 @@ fn listen(listener: &TcpListener) -> Option<Seeker> {
                 let voters = named.filter_map(|address| parse_list("voters", address).ok()).flatten().collect();
                 return Some(Seeker { from, voters });
             }
-            _ if message.to.is_some() => seeker = Some(Seeker { from, voters: Vec::new() }),
+            _ if message.to.is_some() => {
+                seeker = Some(Seeker { from, voters: Vec::new() });
+                patience = LISTENING_FOR_ADDRESS;
+            }
             _ => {}
         }
     }

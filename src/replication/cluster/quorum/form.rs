@@ -6,6 +6,7 @@
 //!
 //! A voter that finds a quorum waits until its leader takes it up ([`super::members`]).
 
+use futures_util::future::join_all;
 use openraft::BasicNode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,6 +46,9 @@ const SELF_SEARCH: Duration = Duration::from_secs(3);
 
 /// A member that misses the leader this long asks who the voters are. All may have changed while it was away.
 const SEARCH_AFTER: Duration = Duration::from_secs(5);
+
+/// A member without a vote that is silent for this long may have lost its disk.
+const GREET_AFTER: Duration = Duration::from_secs(1);
 
 /// How far a voter is on its way into the quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -235,6 +239,9 @@ impl Founder {
                 continue;
             }
             told = self.advise(told);
+            if self.founding.is_self_managed && self.watch.leads_in().is_some() {
+                self.greet_silent_learners().await;
+            }
             let own = self.network.addresses.own();
             let is_unsettled = own.is_empty() && !self.configured_address.is_empty();
             if is_unsettled || logged.is_some_and(|logged| logged != own) || self.watch.standing().misses_leader {
@@ -251,6 +258,27 @@ impl Founder {
                 search_at = Instant::now() + SEARCH_AFTER;
             }
         }
+    }
+
+    /// A node with a new disk needs an address to return to. Pulses tell that only to voters.
+    async fn greet_silent_learners(&self) {
+        let stored = self.raft.server_metrics().borrow().membership_config.clone();
+        let introduction = Introduction {
+            member: self.network.member,
+            address: self.network.addresses.own(),
+            voters: BTreeMap::new(),
+            has_log: true,
+            objection: None,
+        };
+
+        let mut greetings = Vec::new();
+        for (member, node) in stored.nodes() {
+            let is_voter = stored.voter_ids().any(|voter| voter == *member);
+            if !is_voter && !self.network.contacts.answered_within(*member, GREET_AFTER) {
+                greetings.push(self.network.ask(member.node_id, &node.addr, None, Request::Meet(introduction.clone())));
+            }
+        }
+        let _ = timeout(GREET_AFTER, join_all(greetings)).await;
     }
 
     /// Warns if the configuration names fewer controllers than there are voters. `told`: for how many this was done. Returns the same for the next time.
