@@ -13,6 +13,7 @@ use super::metadata::balance::NodeMark;
 use super::voter::Voter;
 use super::{Cluster, ClusterError, Decision, MetadataImage};
 use crate::config::BrokerConfig;
+use crate::config::disk_full::{DiskFullPolicy, POLICY};
 use crate::protocol::nodes::{ChangeNodes, NodeState, NodeStatus, NodesChange, NodesState, Verdict};
 use crate::types::BrokerId;
 use crate::types::blocking::may_block;
@@ -98,10 +99,11 @@ impl Cluster {
         let quorum = voter.quorum_view(config);
         let min_in_sync = default_min_in_sync(config);
         let trial = nodes::change(&image, &quorum, &change, min_in_sync);
-        let preview = match has_plan {
+        let mut preview = match has_plan {
             true => may_block(|| nodes::preview(&image, &voter.facts(&image, config), trial, bytes_per_s(config))),
             false => trial.reply,
         };
+        preview.warnings.extend(policy_warning(&image, config, &change));
         if dry_run || !preview.refusals.is_empty() {
             return Ok(preview);
         }
@@ -121,6 +123,24 @@ impl Cluster {
         warnings.extend(verdict.warnings);
         Ok(Verdict { refusals: verdict.refusals, warnings, plan: preview.plan })
     }
+}
+
+/// For people who rely on a full disk deleting old records, which ends with this change.
+fn policy_warning(image: &MetadataImage, config: &BrokerConfig, change: &NodesChange) -> Option<String> {
+    let defaults = &config.topic_defaults;
+    let in_force = DiskFullPolicy::in_force(defaults, config, image.refuses_when_full_by_default());
+    let deletes_unasked = in_force == DiskFullPolicy::Delete && DiskFullPolicy::configured(defaults).is_none();
+    let uses_balancer = matches!(
+        change,
+        NodesChange::BalanceOn { .. }
+            | NodesChange::BalanceOff
+            | NodesChange::Remove { .. }
+            | NodesChange::Resize { .. }
+    );
+
+    (deletes_unasked && uses_balancer && !image.may_have_moved_replicas()).then(|| {
+        format!("Once replicas can move, a full disk refuses new records. To go on deleting the oldest ones, set {POLICY}=delete.")
+    })
 }
 
 /// Without the counts.

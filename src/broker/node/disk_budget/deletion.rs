@@ -36,14 +36,25 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(10);
 pub struct Policy {
     config: Arc<BrokerConfig>,
     cluster_refuses: bool,
+    may_have_moved_replicas: bool,
 }
 
 impl Policy {
     pub fn current(broker: &Host) -> Self {
-        Self { config: broker.config(), cluster_refuses: broker.cluster.image().refuses_when_full_by_default() }
+        let image = broker.cluster.image();
+        Self {
+            config: broker.config(),
+            cluster_refuses: image.refuses_when_full_by_default(),
+            may_have_moved_replicas: image.may_have_moved_replicas(),
+        }
     }
 
     fn deletes(&self, topic: &TopicConfig) -> bool {
+        // A replica that has moved to a small disk would lose its records on all brokers, so no default may delete.
+        if self.may_have_moved_replicas {
+            return DiskFullPolicy::configured(topic) == Some(DiskFullPolicy::Delete);
+        }
+
         DiskFullPolicy::in_force(topic, &self.config, self.cluster_refuses) == DiskFullPolicy::Delete
     }
 

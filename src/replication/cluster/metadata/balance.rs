@@ -203,6 +203,12 @@ impl MetadataImage {
         self.can_balance() && self.balance_switch() == Some(true)
     }
 
+    /// Whether the balancer may have put replicas on a disk that nobody chose. They stay there when it is switched off.
+    pub fn may_have_moved_replicas(&self) -> bool {
+        let has_grown = self.brokers().count() > 1 || !self.balance.members.tickets.is_empty();
+        (self.balance_switch().is_some() && has_grown) || !self.balance.marks.is_empty()
+    }
+
     pub fn node_mark(&self, id: BrokerId) -> Option<NodeMark> {
         self.balance.marks.get(&id).copied()
     }
