@@ -260,7 +260,7 @@ impl Rounds {
         let sentence = |(to, ids): (BrokerId, Vec<TopicIdPartition>)| {
             let what = name_partitions(image, &ids);
             format!(
-                "Node {to} makes no progress in copying {what}. Check its log and its disks, and that the leaders run."
+                "The copy of {what} to node {to} makes no progress. Check its log and its disks, and that the leaders run."
             )
         };
         stalled.into_iter().map(sentence).collect()

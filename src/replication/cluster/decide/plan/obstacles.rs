@@ -61,7 +61,7 @@ fn advice(cause: Cause) -> String {
     }
 }
 
-/// For example "12 partitions of orders, payments".
+/// For example "12 partitions of orders, payments". A space must follow it, for [`hide_topics`].
 pub fn name_partitions(image: &MetadataImage, ids: &[TopicIdPartition]) -> String {
     let topics: BTreeSet<&str> =
         ids.iter().filter_map(|id| image.topic_name(&id.topic_id)).map(|name| &**name).collect();
@@ -72,5 +72,52 @@ pub fn name_partitions(image: &MetadataImage, ids: &[TopicIdPartition]) -> Strin
     match topics.len() - named.len() {
         0 => text,
         more => format!("{text} and {more} more"),
+    }
+}
+
+/// Takes the topics that a reader may not see out of what [`name_partitions`] has put into a sentence. The balancer
+/// makes its sentences before it knows who will ask.
+pub fn hide_topics(sentence: &str, is_shown: &dyn Fn(&str) -> bool) -> String {
+    let mut said: Vec<String> = Vec::new();
+    let mut words = sentence.split(' ');
+    while let Some(word) = words.next() {
+        let begins_list = matches!(said.as_slice(), [.., count, noun]
+            if word == "of" && noun.starts_with("partition") && count.parse::<usize>().is_ok());
+        said.push(word.to_owned());
+        if !begins_list {
+            continue;
+        }
+
+        // No topic has a space or a comma in its name.
+        let mut names = Vec::new();
+        for name in words.by_ref() {
+            names.push(name.trim_end_matches(','));
+            if !name.ends_with(',') {
+                break;
+            }
+        }
+
+        let count = names.len();
+        names.retain(|name| is_shown(name));
+        if names.len() < count {
+            names.push("topics that you may not describe");
+        }
+        said.push(names.join(", "));
+    }
+    said.join(" ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_names_of_hidden_topics_leave_a_sentence() {
+        let sentence = "The copy of 9 partitions of a., mine, of and 2 more to node 1 waits for 1 partition of to now.";
+        assert_eq!(hide_topics(sentence, &|_| true), sentence);
+        assert_eq!(
+            hide_topics(sentence, &|name| name == "mine").replace("topics that you may not describe", "?"),
+            "The copy of 9 partitions of mine, ? and 2 more to node 1 waits for 1 partition of ? now."
+        );
     }
 }
