@@ -97,5 +97,5 @@ fn measure(replicas: &ReplicaManager, config: &BrokerConfig, space_bytes: u64) -
         .iter()
         .filter(|one| one.store.health() == Health::Writable && !config.is_cordoned(one.store.path()));
     let room_bytes = open.map(|one| one.room_bytes_below(FULL_PERCENT) + evictable_bytes).max();
-    Usage { disk, room_bytes, sizes, damaged }
+    Usage { disk, room_bytes, sizes, damaged, has_bucket: replicas.bucket().is_some() }
 }

@@ -40,6 +40,8 @@ pub struct Usage {
     pub sizes: Vec<(TopicIdPartition, u64)>,
     /// Replicas that wait for records from other replicas.
     pub damaged: BTreeSet<TopicIdPartition>,
+    /// Whether it has `ottla.bucket.url`.
+    pub has_bucket: bool,
 }
 
 impl Usage {

@@ -29,6 +29,7 @@ pub fn summarize(image: &MetadataImage, facts: &Facts, plan: &Plan, bytes_per_s:
         obstacles: plan.obstacles.explain(image).into_iter().map(|obstacle| obstacle.sentence).collect(),
         ..PlanSummary::default()
     };
+    summary.obstacles.extend(missing_buckets(image, facts));
 
     let mut sent_bytes: BTreeMap<BrokerId, u64> = BTreeMap::new();
     let mut received_bytes: BTreeMap<BrokerId, u64> = BTreeMap::new();
@@ -54,4 +55,14 @@ pub fn summarize(image: &MetadataImage, facts: &Facts, plan: &Plan, bytes_per_s:
     let busiest_bytes = sent_bytes.into_values().chain(received_bytes.into_values()).max().unwrap_or(0);
     summary.time_left_ms = busiest_bytes.saturating_mul(1000) / bytes_per_s.max(1);
     summary
+}
+
+fn missing_buckets(image: &MetadataImage, facts: &Facts) -> Vec<String> {
+    let running = || facts.usage.iter().filter(|(id, _)| image.is_active(**id));
+    let Some((other, _)) = running().find(|(_, usage)| usage.has_bucket) else { return Vec::new() };
+
+    let lacking = running().filter(|(_, usage)| !usage.has_bucket);
+    lacking
+        .map(|(id, _)| format!("Node {id} has no ottla.bucket.url, so it cannot take replicas with records in the bucket. Restart it with the bucket settings of node {other}."))
+        .collect()
 }
