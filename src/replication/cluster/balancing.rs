@@ -9,6 +9,7 @@ use tracing::{debug, info, warn};
 
 use super::controller::drops::{DropCheck, RefusedDrops};
 use super::controller::observations::Observations;
+use super::controller::pace::Pace;
 use super::decide::plan::obstacles::name_partitions;
 use super::decide::plan::{self, Facts, Step, Usage, summary};
 use super::decide::restarts::{self, QuorumView};
@@ -86,6 +87,7 @@ struct Rounds {
     /// The size of each running move's copy, and since when it has had that size.
     copies: BTreeMap<TopicIdPartition, (u64, Instant)>,
     refused_drops: RefusedDrops,
+    pace: Pace,
 }
 
 impl Cluster {
@@ -210,7 +212,12 @@ impl Rounds {
 
         let facts = voter.facts(&image, config);
         let plan = may_block(|| plan::plan(&image, &facts));
-        let steps = moves::next_steps(&image, &facts, &plan, is_settled);
+        let mut steps = moves::next_steps(&image, &facts, &plan, is_settled);
+        self.pace.advance(bytes_per_s(config));
+        steps.retain(|step| {
+            let copy = step.change.to.zip(image.partition(&step.id));
+            copy.is_none_or(|(to, state)| self.pace.admit(state.leader, to, step.bytes))
+        });
         let steps = self.refused_drops.filter(&image, steps, drop_check).await;
 
         let mut progress = summary::summarize(&image, &facts, &plan, bytes_per_s(config));

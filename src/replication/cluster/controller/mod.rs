@@ -5,6 +5,7 @@ pub mod config_rules;
 pub mod drops;
 pub(super) mod observations;
 pub(super) mod orphans;
+pub(super) mod pace;
 pub(super) mod propose;
 mod seats;
 pub(super) mod sessions;
