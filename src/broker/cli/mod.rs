@@ -402,10 +402,12 @@ fn close(settings: &mut Settings, wanted: &Wanted) -> Result<(), String> {
     if !has_secrets && is_blank && wanted.joins_by_token {
         return Err("this token names no node. Write: --join HOST:PORT --token FILE".into());
     }
+
+    secure::add_controller_listener(settings, &folder, token, wanted.is_cluster).map_err(|error| error.to_string())?;
     if wanted.seeds.is_empty() && !is_blank {
         secure::look_for_former_self(settings, &folder, token).map_err(|error| error.to_string())?;
     }
-    secure::apply(settings, &folder, token).map_err(|error| error.to_string())
+    secure::apply(settings, &folder, token, wanted.is_cluster).map_err(|error| error.to_string())
 }
 
 fn print(text: &str) -> ExitCode {

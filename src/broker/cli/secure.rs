@@ -90,6 +90,10 @@ struct Secrets {
     controllers: String,
     /// The id of that node.
     first_node: Option<String>,
+    /// Whether a node's controller listener takes the port after that for clients. In 0.2.0 it was always 9093, and a
+    /// cluster knows its nodes by that address.
+    #[serde(default)]
+    uses_next_port: bool,
 }
 
 /// The log directory that has the secrets of an earlier start, or else the first one. People change their order.
@@ -193,11 +197,11 @@ fn address(given: &Settings, listeners: &str, listener: &str, otherwise: &str) -
     Ok(format!("{}:{port}", if is_wildcard(host) { otherwise } else { host }))
 }
 
-/// Chooses everything that makes a broker closed. `folder` is from [`data_folder`].
+/// Chooses everything that makes a broker closed. `folder` is from [`data_folder`], and `is_cluster` stands for `--cluster`.
 ///
 /// # Errors
 /// [`SecureError`].
-pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Result<(), SecureError> {
+pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_cluster: bool) -> Result<(), SecureError> {
     for key in ["listener.security.protocol.map", "security.inter.broker.protocol", "authorizer.class.name"] {
         if is_set(settings, key) {
             return Err(SecureError::Chosen(key));
@@ -246,7 +250,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
                 ));
             }
             let cluster_id = existing.as_ref().map(|existing| existing.cluster_id.as_str()).or(given.cluster_id());
-            found(&for_controllers, &node_id, cluster_id)?
+            Secrets { uses_next_port: is_cluster, ..found(&for_controllers, &node_id, cluster_id)? }
         }
     };
     let is_id_from_cluster = given.origin("node.id") == Some(Origin::Ottla) && existing.is_none();
@@ -325,12 +329,13 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Res
     if given.cluster_id().is_none_or(|id| id == APACHE_CLUSTER_ID) {
         settings.set_cluster_id(&secrets.cluster_id);
     }
+    let join = if secrets.controllers.is_empty() { "--join HOST:PORT --token FILE" } else { "--join FILE" };
     settings.add_notice(format!(
         "only people with a password can use this broker. Clients need the settings in {client}, for example:\n\n    \
          ottla topics --list --bootstrap-server {for_clients} --command-config {client}\n    \
          echo Dearest | kafka-console-producer.sh --topic letters --bootstrap-server {for_clients} --producer.config {client}\n\n\
          A copy of that file works on other machines. For kcat and librdkafka, there is librdkafka.properties beside it.\n\
-         Another node joins with `ottla serve --join FILE`, where FILE is a copy of {token_file}. Whoever has it can do everything"
+         Another node joins with `ottla serve {join}`, where FILE is a copy of {token_file}. Whoever has it can do everything"
     ));
     Ok(())
 }
@@ -366,6 +371,43 @@ fn listeners(given: &Settings) -> Result<String, SecureError> {
     let names_other_protocol = |name: &str| name == "SSL" || name.contains("PLAINTEXT");
     let is_misleading = addresses(set).any(|(name, ..)| names_other_protocol(&name.to_uppercase()));
     if is_misleading { Err(SecureError::Listeners) } else { Ok(entries.join(",")) }
+}
+
+/// Puts the controller listener on the next port, in a cluster that began with `--cluster` or with `ottla token`.
+///
+/// # Errors
+/// [`SecureError`].
+pub fn add_controller_listener(
+    settings: &mut Settings,
+    folder: &Path,
+    token: Option<&str>,
+    is_cluster: bool,
+) -> Result<(), SecureError> {
+    // `apply` reports secrets that cannot be read.
+    let secrets = known(&folder.join("secure")).ok().flatten().or_else(|| decode(token?).ok());
+    if !secrets.map_or(is_cluster, |secrets| secrets.uses_next_port) || !is_set(settings, "listeners") {
+        return Ok(());
+    }
+
+    let mut given = settings.clone();
+    given.resolve()?;
+    let listeners = given.get("listeners").unwrap_or_default();
+    let advertised = given.get("advertised.listeners").unwrap_or_default();
+    let is_named =
+        addresses(listeners).chain(addresses(advertised)).any(|(name, ..)| name.eq_ignore_ascii_case(CONTROLLERS.0));
+
+    if !is_named && let Some(port) = port_after(listeners, CLIENTS.0) {
+        let origin = given.origin("listeners").unwrap_or(Origin::Ottla);
+        settings.set("listeners", format!("{listeners},{}://:{port}", CONTROLLERS.0), origin);
+    }
+    Ok(())
+}
+
+/// The first port after that of the listener `name` which no listener has. `None` if its port is not fixed.
+pub(super) fn port_after(listeners: &str, name: &str) -> Option<u16> {
+    let (.., port) = addresses(listeners).find(|(one, ..)| one.eq_ignore_ascii_case(name))?;
+    let port = port.parse::<u16>().ok().filter(|port| *port != 0)?;
+    (port..=u16::MAX).find(|next| addresses(listeners).all(|(.., used)| used != next.to_string()))
 }
 
 /// The secrets of an earlier start.
@@ -444,6 +486,7 @@ fn found(controllers: &str, node_id: &str, cluster_id: Option<&str>) -> Result<S
         cluster_id: cluster_id.map_or_else(meta_properties::random_id_text, str::to_owned),
         first_node: Some(node_id.to_owned()),
         controllers: controllers.to_owned(),
+        uses_next_port: true,
     })
 }
 
@@ -530,6 +573,29 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::os::unix::fs::PermissionsExt;
+
+    fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>) -> Result<(), SecureError> {
+        super::apply(settings, folder, token, false)
+    }
+
+    #[test]
+    fn the_first_start_of_a_cluster_decides_on_the_controller_port() {
+        let listeners = |folder: &Path, token: Option<&str>, is_cluster: bool| {
+            let mut given = settings(&[("listeners", "SASL_SSL://:5,OUTSIDE://:6")]);
+            add_controller_listener(&mut given, folder, token, is_cluster).unwrap();
+            super::apply(&mut given, folder, token, is_cluster).unwrap();
+            given.get("listeners").unwrap().to_owned()
+        };
+
+        for (is_cluster, end) in [(true, "CONTROLLER://:7"), (false, "CONTROLLER://:9093")] {
+            let [first, second] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            assert!(listeners(first.path(), None, is_cluster).ends_with(end));
+            assert!(listeners(first.path(), None, !is_cluster).ends_with(end));
+
+            let token = fs::read_to_string(first.path().join("secure/token")).unwrap();
+            assert!(listeners(second.path(), Some(&token), false).ends_with(end));
+        }
+    }
 
     #[test]
     fn later_starts_and_other_nodes_have_the_same_secrets() {

@@ -69,8 +69,9 @@ impl Seeds {
             }
             if Instant::now() >= tell_at {
                 tell_at = Instant::now() + TELL_EVERY;
+                let token = if self.dialer.is_encrypted() { ", and a token must be that cluster's" } else { "" };
                 eprintln!(
-                    "ottla: waiting to join the cluster; --join may name any of its brokers. {}",
+                    "ottla: waiting to join the cluster; --join may name any of its brokers{token}. {}",
                     reasons.join("; ")
                 );
             }

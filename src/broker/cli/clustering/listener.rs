@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
-use crate::cli::secure::{addresses, host_name, is_wildcard};
+use crate::cli::secure::{addresses, host_name, is_wildcard, port_after};
 use crate::client::Address;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
 
@@ -34,9 +34,8 @@ pub(super) fn add_for_controllers(settings: &mut Settings) -> Result<(), ConfigE
 
     let between_brokers = given.get("inter.broker.listener.name").unwrap_or("PLAINTEXT").trim();
     // The start reports listeners that make no sense.
-    let Some((host, port)) = find(listeners, between_brokers) else { return Ok(()) };
-    let is_unused = |port: &u16| addresses(listeners).all(|(.., used)| used != port.to_string());
-    let Some(port) = (port..=u16::MAX).find(is_unused).filter(|_| port != 0) else {
+    let Some((host, _)) = find(listeners, between_brokers) else { return Ok(()) };
+    let Some(port) = port_after(listeners, between_brokers) else {
         return Err(ConfigError::Relation("a node of a cluster needs fixed ports in listeners".into()));
     };
 
