@@ -113,13 +113,13 @@ def test_there_are_never_two_clusters_in_silence(tmp_path: pathlib.Path) -> None
         for node in site.nodes:
             node.changes = {"zookeeper.connection.timeout.ms": "1", "offsets.topic.replication.factor": "1"}
         older, younger, third = site.nodes
-        assert "one of several (broker.id=3)" in third.refusal()
-
-        younger.changes["broker.id"] = "102"
-        assert "one of several (broker.id=102)" in younger.refusal()
-
-        younger.changes["broker.id"] = "0"
+        older.changes |= {"broker.id": "102", "offsets.topic.replication.factor": "3"}
         older.spawn_ottla().wait_for("it serves", lambda: brokers.serves(older.port))
+        younger.changes["broker.id"] = "0"
+        assert "another broker on this machine" in younger.refusal()
+
+        # With another spelling of the address, it sees as little of the first broker as on another machine.
+        younger.changes["zookeeper.connect"] = f"{site.zookeeper_connect}/"
         apart = younger.spawn_ottla()
         apart.wait_for("it serves", lambda: brokers.serves(younger.port))
         assert "begins a cluster alone" in apart.log()
@@ -128,7 +128,7 @@ def test_there_are_never_two_clusters_in_silence(tmp_path: pathlib.Path) -> None
         stand_in(site)
         assert apart.process.wait(LIMIT_S) == 2 and "is in another cluster" in apart.log()
         assert "ottla.adopt.zookeeper.connect=none" in younger.refusal()
-        third.spawn_ottla().wait_for("it joins", lambda: broker_ids(older) == [1, 3])
+        third.spawn_ottla().wait_for("it joins", lambda: broker_ids(older) == [3, 102])
 
         younger.changes["ottla.adopt.zookeeper.connect"] = "none"
         younger.spawn_ottla().wait_for("it serves", lambda: brokers.serves(younger.port))

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use tracing::{info, warn};
 
 use super::board::{Board, Entry};
+use super::neighbours::{Claim, earlier_host};
 use super::note::Note;
 use super::presence::Start;
 use super::{Met, PAUSE, Presence, address, is_protected, listener, second_cluster};
@@ -16,6 +17,8 @@ use crate::{AdoptError, refuse, some_of, zookeeper};
 
 /// How long a broker waits for ZooKeeper if it may be the only one. People may have removed that service.
 const PATIENCE_ALONE: Duration = Duration::from_secs(12);
+/// If its settings look like those of a cluster. Kafka gives up after 18 s.
+const PATIENCE_WITH_SIGN: Duration = Duration::from_secs(20);
 /// An ensemble takes connections while it elects its leader, and closes them.
 const PATIENCE_WITH_ELECTION: Duration = Duration::from_secs(40);
 /// How long it waits for ZooKeeper otherwise, and for each obstacle to go away.
@@ -60,27 +63,48 @@ pub(super) fn with_kafkas_data(config: Arc<BrokerConfig>) -> Result<Met, AdoptEr
 
 pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, AdoptError> {
     let Some(connect) = address(&config) else { return Ok(Met::nobody(config)) };
+    let given = zookeeper::given_patience(&config);
     let sign = sign_of_others(&config);
-    let usual = if sign.is_some() { PATIENCE } else { PATIENCE_ALONE };
+    let usual = if sign.is_some() { PATIENCE_WITH_SIGN } else { PATIENCE_ALONE };
     let newcomer = Newcomer::new(&config, false);
-    let error = match newcomer.meet(zookeeper::given_patience(&config).unwrap_or(usual))? {
+    let error = match newcomer.meet(given.unwrap_or(usual))? {
         Outcome::Placed(met) => return Ok(met),
         Outcome::NoZooKeeper(error) => error,
     };
 
-    if let Some(sign) = sign {
-        return refuse(format!(
-            "this broker seems to be one of several ({sign}), but it cannot meet the others at ZooKeeper {connect}: {error}. \
-             Start ZooKeeper without TLS and authentication, or give all brokers process.roles and controller.quorum.voters. \
-             If it is the only broker, remove zookeeper.connect"
-        ));
+    // No cluster of Kafka starts with a dead ZooKeeper. So that setting is a leftover, unless another broker is in sight.
+    let claim = Claim::new(connect, config.node_id);
+    let on_this_machine = claim.is_second.then(|| "another broker on this machine names that ZooKeeper".to_owned());
+    let evidence = on_this_machine
+        .or_else(|| earlier_host(&config).map(|host| format!("the host {host} exists")))
+        .or(sign.filter(|_| has_answered(&error)));
+    if let Some(evidence) = evidence {
+        drop(claim);
+        return match newcomer.meet(given.map_or(PATIENCE.saturating_sub(usual), |_| Duration::ZERO))? {
+            Outcome::Placed(met) => Ok(met),
+            Outcome::NoZooKeeper(error) => refuse(format!(
+                "this broker seems to be one of several ({evidence}), but it cannot meet the others at ZooKeeper {connect}: {error}. \
+                 Start ZooKeeper without TLS and authentication, or give all brokers process.roles and controller.quorum.voters. \
+                 If it is the only broker, remove zookeeper.connect"
+            )),
+        };
     }
+
     warn!(zookeeper = connect, %error, "ZooKeeper does not answer, so this broker begins a cluster alone. Others can join it when ZooKeeper runs. If there are none, remove zookeeper.connect");
     let note = Note { is_provisional: true, ..Note::founding(config.node_id, newcomer.address.clone()) };
-    newcomer.take_place(note, None)
+    let met = newcomer.take_place(note, None)?;
+    if let Some(presence) = &met.presence {
+        presence.keep(claim);
+    }
+    Ok(met)
 }
 
-/// A setting that makes no sense for a single broker.
+/// Whether ZooKeeper runs, and turns this broker away. It may ask for TLS or authentication, which Kafka would have.
+fn has_answered(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::Other)
+}
+
+/// A setting that is unusual for a single broker.
 fn sign_of_others(config: &BrokerConfig) -> Option<String> {
     let keys = ["default.replication.factor", "offsets.topic.replication.factor", "min.insync.replicas"];
     let of_replicas = keys.into_iter().find_map(|key| {

@@ -38,7 +38,7 @@ fn host_name() -> String {
 }
 
 /// An address of this machine that has the name.
-fn own_ip(host: &str) -> Option<IpAddr> {
+pub(super) fn own_ip(host: &str) -> Option<IpAddr> {
     (host, 0).to_socket_addrs().ok()?.find(|address| UdpSocket::bind(address).is_ok()).map(|address| address.ip())
 }
 

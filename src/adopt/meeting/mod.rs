@@ -9,6 +9,7 @@
 mod board;
 mod first_start;
 mod listener;
+mod neighbours;
 mod note;
 mod presence;
 

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tracing::{debug, error, warn};
 
 use super::board::{Board, Entry};
+use super::neighbours::Claim;
 use super::note::Note;
 use super::{address, is_protected, listener, second_cluster};
 use crate::config::BrokerConfig;
@@ -61,6 +62,7 @@ pub struct Presence {
     /// What the note's file has. `None` until the log directories are this node's.
     saved: Mutex<Option<Note>>,
     refusal: watch::Sender<Option<String>>,
+    claim: Mutex<Option<Claim>>,
 }
 
 struct State {
@@ -80,6 +82,7 @@ impl Presence {
         let is_searching = matches!(start, Start::Moved);
         let board = if let Start::First(board) = start { board.map(|board| *board) } else { None };
 
+        let claim = address(config).map(|connect| Claim::new(connect, note.node_id));
         let seen = BTreeSet::from([note.node_id]);
         let entry = Entry { note, has_joined: false, listeners: listener::for_clients(config) };
         let presence = Arc::new(Self {
@@ -88,6 +91,7 @@ impl Presence {
             changed: Condvar::new(),
             saved: Mutex::default(),
             refusal: watch::Sender::new(None),
+            claim: Mutex::new(claim),
         });
 
         if let Some(connect) = address(config).map(str::to_owned) {
@@ -96,6 +100,11 @@ impl Presence {
             thread.spawn(move || shared.run(&connect, board, watch)).map_err(failed)?;
         }
         Ok(presence)
+    }
+
+    /// Takes over a claim that is older than this presence.
+    pub(super) fn keep(&self, claim: Claim) {
+        *self.claim.lock() = Some(claim);
     }
 
     pub(super) fn note(&self) -> Note {
@@ -171,6 +180,8 @@ impl Presence {
 
     /// Removes the entry, so that the next start need not wait until it expires.
     pub fn leave(&self) {
+        *self.claim.lock() = None;
+
         let mut state = self.state.lock();
         state.is_leaving = true;
         self.changed.notify_all();
