@@ -278,9 +278,15 @@ fn asks_for_certificates_in_vain(settings: &Settings) -> bool {
         && is_derived("ssl.truststore.location")
         && !is_derived("ssl.keystore.location")
         && !settings.contains("ssl.truststore.password")
+        && !old_image_asks_for_certificates(settings.get("listener.security.protocol.map").unwrap_or_default())
         && settings.get("listeners").is_some_and(|listeners| listeners.contains("SSL://"));
     let tls = || ServerTls::new(&|key| settings.get(key).map(Into::into));
     is_for_old_image && tls().is_err_and(|error| error.to_string().contains("needs its password"))
+}
+
+/// With one of these anywhere in the map, Bitnami's old images set `ssl.client.auth` for all listeners.
+fn old_image_asks_for_certificates(protocol_map: &str) -> bool {
+    ["INTERNAL:SSL", "INTERNAL:SASL_SSL", "CLIENT:SSL", "EXTERNAL:SSL"].iter().any(|entry| protocol_map.contains(entry))
 }
 
 /// A guess about the image's age must not open a broker that has no other way in without authentication.
@@ -439,6 +445,14 @@ mod tests {
         let pairs = [("OTTLA_IMAGE", "bitnami"), ("KAFKA_CFG_NUM_PARTITIONS", "4")];
         assert_eq!(configured(&pairs, file).unwrap().num_partitions, 2);
         assert_eq!(configured(&pairs, None).unwrap().num_partitions, 4);
+    }
+
+    #[test]
+    fn bitnamis_own_listener_names_always_ask_for_certificates() {
+        for map in ["SSL:SSL,INTERNAL:SASL_SSL", "INTERNAL:PLAINTEXT,CLIENT:SSL", "MY_EXTERNAL:SSL"] {
+            assert!(old_image_asks_for_certificates(map), "{map}");
+        }
+        assert!(!old_image_asks_for_certificates("INTERNAL:PLAINTEXT,CLIENT:SASL_SSL,SSL:SSL"));
     }
 
     #[test]
