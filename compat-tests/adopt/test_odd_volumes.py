@@ -71,6 +71,15 @@ def test_old_messages_in_the_middle_of_a_segment(tmp_path: pathlib.Path) -> None
                 until("the other format", lambda: next_magic() == magic)
             expected = content.values(site.bootstrap, "mixed")
 
+        # A large volume, with the epochs that Kafka rebuilds after a crash. The file is sparse.
+        (segment.parent / "leader-epoch-checkpoint").write_text("0\n1\n0 0\n")
+        large = site.node.folders[0] / "large-0"
+        large.mkdir()
+        with open(large / segment.name, "wb") as file:
+            file.truncate(1 << 30)
+        assert "to copy from old formats: 1 MiB" in site.node.adopt("--check")
+        shutil.rmtree(large)
+
         with site.ottla():
             assert content.values(site.bootstrap, "mixed") == expected
             content.write(site.bootstrap, "mixed", ["new"])

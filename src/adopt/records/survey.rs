@@ -20,8 +20,6 @@ use crate::types::LeaderEpoch;
 const THREADS: usize = 16;
 /// A running Kafka removes and cuts files. Then a partition is read again.
 const ATTEMPTS: usize = 5;
-/// Reading all headers of so many bytes takes a few seconds.
-const QUICK_WALK_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -70,8 +68,8 @@ pub fn survey(log_dir: &Path, progress: Progress<'_>) -> Result<Survey, RecordsE
         }
         read => read,
     };
-    let mut directory = Directory {
-        trusts_epochs: true,
+    let directory = Directory {
+        trusts_epochs: !KafkaIdentity::read(log_dir).is_ok_and(|found| found.uses_zookeeper),
         path: log_dir,
         stopped_cleanly: names.contains(CLEAN_STOP),
         recovery_points: dispensable(RECOVERY_POINTS)?,
@@ -87,10 +85,6 @@ pub fn survey(log_dir: &Path, progress: Progress<'_>) -> Result<Survey, RecordsE
     let sized =
         in_parallel(&folders, |name| (*name, Listing::read(&log_dir.join(name)).map_or(0, |files| files.bytes())));
     let (all_bytes, done_bytes) = (sized.iter().map(|(_, bytes)| bytes).sum::<u64>(), AtomicU64::new(0));
-    if let Ok(KafkaIdentity { uses_zookeeper: true, cluster_id, .. }) = KafkaIdentity::read(log_dir) {
-        // The cluster id shows Kafka 2.4 or later.
-        directory.trusts_epochs = cluster_id.is_some() && all_bytes > QUICK_WALK_BYTES;
-    }
     let read = in_parallel(&sized, |(name, bytes)| {
         let log = directory.read_patiently(name);
         progress(done_bytes.fetch_add(*bytes, Ordering::Relaxed) + bytes, all_bytes);
@@ -128,8 +122,8 @@ pub(super) fn read_offsets(path: &Path) -> Result<Offsets, RecordsError> {
 struct Directory<'a> {
     path: &'a Path,
     stopped_cleanly: bool,
-    /// Since 2.2, Kafka forgets a partition's leader epochs when it appends a message of an old format. So there is none
-    /// from the first known epoch on.
+    /// Whether no message of an old format follows the first known leader epoch. Only brokers with ZooKeeper write such
+    /// messages. They forget the epochs then, but not before Kafka 2.2, and a recovery after a crash brings them back.
     trusts_epochs: bool,
     recovery_points: Offsets,
     high_watermarks: Offsets,
