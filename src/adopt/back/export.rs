@@ -104,15 +104,17 @@ pub(super) fn fit(ours: &mut Metadata, kafkas: &Metadata, ancestry: &Ancestry) -
         stays
     });
 
-    let mut notes = Vec::new();
-    if !left_out.is_empty() {
-        notes.push(format!("this Kafka cannot take {}", left_out.join(", ")));
-    }
+    Vec::from_iter((!left_out.is_empty()).then(|| format!("this Kafka cannot take {}", left_out.join(", "))))
+}
+
+/// One that allows also closes its topics, if `allow.everyone.if.no.acl.found` is set.
+pub(super) fn ignored_acls(ours: &Metadata, kafkas: &Metadata, dialect: Dialect) -> Option<String> {
     let prefixed = some_of(ours.acls.difference(&kafkas.acls).filter(|acl| acl.pattern_type == PatternType::Prefixed));
-    if ancestry.dialect == Dialect::Before2_4 && !prefixed.is_empty() {
-        notes.push(format!("Kafka before 2.0 ignores prefixed ACLs, also those that deny: {prefixed}"));
-    }
-    notes
+    (dialect == Dialect::Before2_4 && !prefixed.is_empty()).then(|| {
+        format!(
+            "Kafka before 2.0 ignores prefixed ACLs, and may let in whom these keep out: {prefixed}. Replace them by literal ones. If your Kafka is 2.0 to 2.3, which its files do not show, add --force"
+        )
+    })
 }
 
 /// Applies the changes since the swap to Kafka's settings. So Kafka keeps those that the adoption has left out.
@@ -175,5 +177,30 @@ pub(super) fn owner(resource: &ConfigResource) -> String {
     match &*resource.name {
         "" => "all brokers".to_owned(),
         name => format!("{} {name}", format!("{:?}", resource.kind).to_lowercase()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::security::acl::Permission;
+    use crate::security::principal::Principal;
+
+    #[test]
+    fn a_new_prefixed_acl_is_in_the_way_of_an_old_kafka() {
+        let acl = Acl {
+            resource_type: ResourceType::Topic,
+            pattern_type: PatternType::Prefixed,
+            resource: "secret".into(),
+            principal: Principal::user("carol"),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Deny,
+        };
+        let ours = Metadata { acls: [acl].into(), ..Metadata::default() };
+
+        assert!(ignored_acls(&ours, &Metadata::default(), Dialect::Before2_4).is_some());
+        assert!(ignored_acls(&ours, &Metadata::default(), Dialect::Before3_7).is_none());
+        assert!(ignored_acls(&ours, &ours, Dialect::Before2_4).is_none());
     }
 }

@@ -98,6 +98,7 @@ impl Plan {
         self.layout.has_our_metadata = true;
         self.layout.expected = expected(&self.metadata, node_id).collect();
         if let Some(kafkas) = kafkas {
+            self.obstacles.extend(export::ignored_acls(&self.metadata, kafkas, self.ancestry.dialect));
             self.carried = changes::between(kafkas, &self.metadata).into_iter().map(|change| change.what).collect();
         }
     }

@@ -230,6 +230,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn more_than_kafka_takes_in_a_batch_is_refused() {
+        let mut metadata = Metadata::default();
+        let settings = (0..=MAX_BYTES / 1024).map(|key| (key.to_string(), "x".repeat(1024))).collect();
+        metadata.configs.insert(crate::cluster::ConfigResource::all_brokers(), settings);
+
+        let written = files(&metadata, &MetadataImage::default(), &Voters::default(), 1);
+        assert!(written.is_err_and(|error| error.is_refusal()));
+    }
+
+    #[test]
     fn no_two_voters_share_an_epoch_and_newer_metadata_win() {
         let voters = Voters { ids: vec![1000, 2000, 3000], record: None };
         let nodes = [7, 1000, 2000, 3000];
