@@ -61,6 +61,7 @@ impl Plan {
 
         export::choose_leaders(&mut metadata, node_id, |id| here.contains_key(id));
         if let (Route::KRaft(files), MetadataStore::KRaft(voters)) = (&mut route, &ancestry.keeper) {
+            obstacles.extend(voters.objection_to(&view.voters));
             *files = kraft::write::files(&metadata, &image, voters, node_id)?;
         }
 

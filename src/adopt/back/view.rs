@@ -44,18 +44,21 @@ struct Note {
     /// Only in the answer to a question.
     local_starts: Vec<(TopicIdPartition, i64)>,
     has_stopped: bool,
+    #[serde(default)]
+    voters: BTreeSet<BrokerId>,
 }
 
 pub(super) struct View {
     pub image: Arc<MetadataImage>,
     /// The replicas that may lack acknowledged records.
     pub behind: BTreeSet<Replica>,
+    pub voters: BTreeSet<BrokerId>,
 }
 
 impl View {
     fn of(note: &Note) -> Result<Self, AdoptError> {
         let image = MetadataImage::from_bytes(&STANDARD.decode(&note.image).map_err(failed)?).map_err(failed)?;
-        Ok(Self { image: Arc::new(image), behind: note.behind.clone() })
+        Ok(Self { image: Arc::new(image), behind: note.behind.clone(), voters: note.voters.clone() })
     }
 
     /// Of a node that does not run. `None` only if it is forced, and nothing is readable.
@@ -64,7 +67,7 @@ impl View {
         let has_stopped = note.as_ref().is_some_and(|note| note.has_stopped);
         let noted = note.as_ref().map(Self::of).transpose()?;
 
-        let stored = match stored_image(folders) {
+        let stored = match stored_view(folders) {
             Err(error) if !is_forced => {
                 return refuse(format!(
                     "cannot read Ottla's metadata, so it is unknown what Kafka would lose: {error}. Start Ottla, which says how to repair them. To go back with what this node has noted, add --force"
@@ -74,9 +77,9 @@ impl View {
         };
 
         match (stored, noted) {
-            (Some(image), Some(noted)) if noted.image.offset() > image.offset() => Ok(Some(noted)),
-            (Some(image), Some(noted)) if has_stopped => Ok(Some(Self { image, ..noted })),
-            (Some(image), _) => Ok(Some(Self { behind: out_of_sync(&image), image })),
+            (Some(stored), Some(noted)) if noted.image.offset() > stored.image.offset() => Ok(Some(noted)),
+            (Some(stored), Some(noted)) if has_stopped => Ok(Some(Self { behind: noted.behind, ..stored })),
+            (Some(stored), _) => Ok(Some(stored)),
             (None, noted) if has_stopped || is_forced => Ok(noted),
             (None, _) => refuse(UNCLEAN),
         }
@@ -111,7 +114,7 @@ impl View {
     }
 }
 
-fn stored_image(folders: &[Folder]) -> Result<Option<Arc<MetadataImage>>, AdoptError> {
+fn stored_view(folders: &[Folder]) -> Result<Option<View>, AdoptError> {
     let Some(path) = folders.iter().map(|folder| folder.home.join(QUORUM)).find(|path| path.exists()) else {
         return Ok(None);
     };
@@ -121,8 +124,10 @@ fn stored_image(folders: &[Folder]) -> Result<Option<Arc<MetadataImage>>, AdoptE
     }
 
     let store = DiskQuorumStore::open(&path).map_err(failed)?;
-    let image = Backup::read(&store).map_err(failed)?.image;
-    Ok((!image.cluster_id().is_empty()).then_some(image))
+    let backup = Backup::read(&store).map_err(failed)?;
+    let voters = backup.voters().into_keys().collect();
+    let view = View { behind: out_of_sync(&backup.image), image: backup.image, voters };
+    Ok((!view.image.cluster_id().is_empty()).then_some(view))
 }
 
 fn is_complete(state: &PartitionState, broker: BrokerId) -> bool {
@@ -248,7 +253,8 @@ impl Witness {
         behind.retain(|replica| left_at.get(replica) != Some(&self.end_offset(&replica.0)));
 
         let image = STANDARD.encode(last.to_bytes().map_err(failed)?);
-        Ok(Note { image, behind, local_starts: Vec::new(), has_stopped: false })
+        let voters = self.cluster.quorum_status().voters.iter().map(|voter| voter.id).collect();
+        Ok(Note { image, behind, local_starts: Vec::new(), has_stopped: false, voters })
     }
 
     /// It has the keys of SCRAM users.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::fs;
 use uuid::Uuid;
 
@@ -10,7 +11,7 @@ use crate::folder::{Folder, if_there};
 use crate::metadata::Metadata;
 use crate::protocol::wire::Reader;
 use crate::types::BrokerId;
-use crate::{AdoptError, at, failed};
+use crate::{AdoptError, at, failed, some_of};
 
 pub(super) const QUORUM_STATE: &str = "quorum-state";
 
@@ -30,6 +31,22 @@ impl Voters {
         };
         ids.sort_unstable();
         Ok(Self { ids, record: metadata.voters_record.clone() })
+    }
+
+    /// Each majority of Kafka's voters must share a node with each majority of Ottla's, or it can elect outdated metadata.
+    pub(crate) fn objection_to(&self, ours: &BTreeSet<BrokerId>) -> Option<String> {
+        let minority = |voters: usize| voters.saturating_sub(1) / 2;
+        let shared = self.ids.iter().filter(|id| ours.contains(*id)).count();
+        let is_safe = shared > minority(self.ids.len()) + minority(ours.len());
+        let are_known = !self.ids.is_empty() && !ours.is_empty();
+
+        (are_known && !is_safe).then(|| {
+            format!(
+                "Kafka's voters are {}, but Ottla's are {}. Kafka may elect a controller with outdated metadata, and delete what that does not know. Make Kafka's voters Ottla's again, with `ottla metadata-quorum add-controller` and `remove-controller`",
+                some_of(&self.ids),
+                some_of(ours)
+            )
+        })
     }
 
     pub(crate) fn directory_of(&self, node_id: BrokerId) -> Option<Uuid> {
@@ -66,4 +83,18 @@ fn directories(record: &[u8]) -> Result<Vec<(BrokerId, Uuid)>, Fault> {
         fields.skip_tagged_fields("voter")?;
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_majorities_of_both_quorums_must_overlap() {
+        let is_safe = |kafkas: &[BrokerId], ours: &[BrokerId]| {
+            Voters { ids: kafkas.to_vec(), record: None }.objection_to(&ours.iter().copied().collect()).is_none()
+        };
+        assert!(is_safe(&[1], &[1]) && is_safe(&[1, 2, 3], &[1, 2, 3]) && is_safe(&[1, 2, 3], &[1, 2]));
+        assert!(!is_safe(&[1], &[1, 2, 3]) && !is_safe(&[1, 2, 3], &[1]) && !is_safe(&[1, 2, 3], &[1, 2, 4]));
+    }
 }

@@ -107,7 +107,7 @@ impl Backup {
     }
 
     /// The voters, with their addresses.
-    pub(crate) fn voters(&self) -> BTreeMap<BrokerId, String> {
+    pub fn voters(&self) -> BTreeMap<BrokerId, String> {
         let address = |voter| self.membership.get_node(&voter).map_or_else(String::new, |node| node.addr.clone());
         self.membership.voter_ids().map(|voter| (voter.node_id, address(voter))).collect()
     }
