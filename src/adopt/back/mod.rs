@@ -7,12 +7,14 @@ mod changes;
 mod export;
 mod fill;
 mod plan;
+mod retention;
 mod view;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub use ancestry::Ancestry;
+pub use retention::is_retention_key;
 pub use view::Witness;
 
 use crate::cluster::MetadataImage;

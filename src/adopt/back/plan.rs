@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::ancestry::{Ancestry, MetadataStore};
 use super::view::{LocalStarts, View};
-use super::{Node, changes, export};
+use super::{Node, changes, export, retention};
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, MetadataImage};
@@ -58,6 +58,7 @@ impl Plan {
         obstacles.extend(without_candidate(&metadata));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
+        obstacles.extend(retention::obstacles(config, &node.all, &image, node_id)?);
 
         export::choose_leaders(&mut metadata, node_id, |id| here.contains_key(id));
         if let (Route::KRaft(files), MetadataStore::KRaft(voters)) = (&mut route, &ancestry.keeper) {

@@ -12,6 +12,7 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::retention;
 use crate::cluster::quorum::storage::DiskQuorumStore;
 use crate::cluster::{Backup, Cluster, Delta, MetadataImage, PartitionState};
 use crate::config::BrokerConfig;
@@ -154,6 +155,7 @@ enum Written {
 
 /// Keeps the file of a running node.
 pub struct Witness {
+    config: Arc<BrokerConfig>,
     folder: Folder,
     others: Vec<Folder>,
     cluster: Arc<Cluster>,
@@ -166,11 +168,11 @@ pub struct Witness {
 }
 
 impl Witness {
-    pub fn new(config: &BrokerConfig, cluster: Arc<Cluster>, replicas: Arc<ReplicaManager>) -> Self {
+    pub fn new(config: Arc<BrokerConfig>, cluster: Arc<Cluster>, replicas: Arc<ReplicaManager>) -> Self {
         let folder = Folder::at(config.metadata_log_dir());
-        let others = Folder::every(config).into_iter().filter(|other| *other != folder).collect();
+        let others = Folder::every(&config).into_iter().filter(|other| *other != folder).collect();
         let written = Mutex::new(Written::Never);
-        Self { folder, others, cluster, replicas, left_at: Mutex::default(), written, locks: Mutex::default() }
+        Self { config, folder, others, cluster, replicas, left_at: Mutex::default(), written, locks: Mutex::default() }
     }
 
     fn end_offset(&self, id: &TopicIdPartition) -> Option<i64> {
@@ -224,7 +226,7 @@ impl Witness {
         if !self.folder.is_kafkas() {
             self.locks.lock().extend(self.folder.try_lock()?);
         }
-        Ok(())
+        retention::note(&self.config)
     }
 
     /// `serving` is from before the node began to stop, which takes its replicas out of the ISR.
@@ -232,7 +234,8 @@ impl Witness {
         if matches!(self.close(), Written::ForTheLastTime) {
             return Ok(());
         }
-        self.write(&Note { has_stopped: true, ..self.note(serving, &self.cluster.image())? })
+        self.write(&Note { has_stopped: true, ..self.note(serving, &self.cluster.image())? })?;
+        retention::note(&self.config)
     }
 
     /// There is no way back any more.

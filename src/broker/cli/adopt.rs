@@ -9,7 +9,7 @@ use crate::adopt::{self, AdoptError, Rehearse, back, finish, histories};
 use crate::config::kafka_folder::ZOOKEEPER_CONNECT;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
 
-/// What the steps after the swap take from the broker's configuration, besides the store's keys and ZooKeeper's address.
+/// What the steps after the swap take from the broker's configuration, besides the store's keys, retention and ZooKeeper's address.
 const NEEDED_KEYS: [&str; 5] =
     ["log.dirs", "log.dir", "metadata.log.dir", "min.insync.replicas", "ottla.adopt.zookeeper.dirs"];
 
@@ -110,7 +110,10 @@ impl Adopt {
         given.resolve()?;
         let mut needed = Settings::default();
         for (key, value, origin) in given.entries() {
-            if NEEDED_KEYS.contains(&key) || key.starts_with("ottla.store.") {
+            if NEEDED_KEYS.contains(&key)
+                || key.starts_with("ottla.store.")
+                || (self.back && back::is_retention_key(key))
+            {
                 needed.set(key, value, origin);
             }
         }

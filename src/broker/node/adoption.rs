@@ -104,7 +104,7 @@ pub(super) async fn joined(adopted: &Arc<Adopted>, broker: &Broker) -> Result<()
 pub(super) fn witness(adopted: &Adopted, broker: &Broker) -> Option<Arc<Witness>> {
     let may_go_back = !adopted.folders.is_empty() || Ancestry::is_in(&broker.cluster.image());
     may_go_back
-        .then(|| Arc::new(Witness::new(&broker.config(), Arc::clone(&broker.cluster), Arc::clone(&broker.replicas))))
+        .then(|| Arc::new(Witness::new(broker.config(), Arc::clone(&broker.cluster), Arc::clone(&broker.replicas))))
 }
 
 /// Serves `ottla adopt` until the adoption is finished.
