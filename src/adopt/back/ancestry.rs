@@ -10,7 +10,7 @@ use crate::cluster::{ConfigResource, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::KafkaIdentity;
 use crate::config::meta_properties::random_id_text;
-use crate::folder::Folder;
+use crate::folder::{Folder, Phase, USED_INHERITANCE, phase, states};
 use crate::kraft::voters::Voters;
 use crate::metadata::{Metadata, Topic};
 use crate::plan::Source;
@@ -33,7 +33,7 @@ pub(super) enum MetadataStore {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Ancestry {
-    /// Tells two adoptions of one cluster apart. `None` if the metadata have no ancestry.
+    /// Tells two adoptions of one cluster apart. `None` if Ottla 0.2 has adopted it.
     pub(super) adoption_id: Option<String>,
     pub(super) keeper: MetadataStore,
     pub(super) dialect: Dialect,
@@ -88,6 +88,19 @@ impl Ancestry {
             false => Self::new(config, adopted, &Source::KRaft, &kraft::find(adopted)?)?,
         };
         Ok(Some(Self { adoption_id: None, topics: None, ..found }))
+    }
+
+    /// The record that the metadata lack, if Ottla 0.2 has adopted these folders and the way back is still open.
+    pub fn missing_record(
+        config: &BrokerConfig,
+        adopted: &[Folder],
+        image: &MetadataImage,
+    ) -> Result<Option<Record>, AdoptError> {
+        let was_stored = Self::is_in(image) || adopted.iter().any(|folder| folder.has_note(USED_INHERITANCE));
+        if was_stored || phase(&states(adopted)?) != Some(Phase::Serving) {
+            return Ok(None);
+        }
+        Self::find(config, adopted, image)?.map(|found| found.record()).transpose()
     }
 
     pub fn is_in(image: &MetadataImage) -> bool {

@@ -14,6 +14,8 @@ use crate::config::BrokerConfig;
 
 /// How often a node looks whether somebody has run `ottla adopt --finish` or `--back --check`.
 const LOOK: Duration = Duration::from_millis(500);
+/// A cluster with an older format version may be adopted without its metadata saying so yet.
+const ANCESTRY_SINCE: u8 = 7;
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(30);
 
 async fn blocking<T: Send + 'static>(
@@ -102,15 +104,24 @@ pub(super) async fn joined(adopted: &Arc<Adopted>, broker: &Broker) -> Result<()
 
 /// `None` if this node has nothing to do with an adoption.
 pub(super) fn witness(adopted: &Adopted, broker: &Broker) -> Option<Arc<Witness>> {
-    let may_go_back = !adopted.folders.is_empty() || Ancestry::is_in(&broker.cluster.image());
+    let image = broker.cluster.image();
+    let may_go_back = !adopted.folders.is_empty() || Ancestry::is_in(&image) || image.format_version() < ANCESTRY_SINCE;
     may_go_back
         .then(|| Arc::new(Witness::new(broker.config(), Arc::clone(&broker.cluster), Arc::clone(&broker.replicas))))
 }
 
 /// Serves `ottla adopt` until the adoption is finished.
 pub(super) async fn keep_way_back(folders: Vec<adopt::Folder>, broker: Arc<Broker>, witness: Arc<Witness>) {
+    while folders.is_empty() && !Ancestry::is_in(&broker.cluster.image()) {
+        if broker.cluster.image().format_version() >= ANCESTRY_SINCE {
+            return;
+        }
+        tokio::time::sleep(LOOK).await;
+    }
+
+    let following = async { tokio::join!(follow_metadata(&broker, &witness), store_ancestry(&folders, &broker)) };
     tokio::select! {
-        () = follow_metadata(&broker, &witness) => {}
+        _ = following => {}
         () = answer_commands(&folders, &broker, &witness) => {}
     }
 
@@ -119,6 +130,26 @@ pub(super) async fn keep_way_back(folders: Vec<adopt::Folder>, broker: Arc<Broke
         if broker.cluster.propose(|_| Decision { records: vec![Ancestry::removal()], reply: () }).await.is_err() {
             tokio::time::sleep(PAUSE_AFTER_FAILURE).await;
         }
+    }
+}
+
+/// Ottla 0.2 has stored none, and nodes with new disks cannot go back without it. Only the quorum's leader can store it.
+async fn store_ancestry(folders: &[adopt::Folder], broker: &Broker) {
+    let folders = folders.to_vec();
+    let config = broker.config();
+    let image = broker.cluster.image();
+    let found = blocking(move || Ancestry::missing_record(&config, &folders, &image)).await;
+    let found =
+        found.inspect_err(|error| tracing::warn!(%error, "cannot prepare the way back for nodes with new disks"));
+    let Ok(Some(record)) = found else { return };
+
+    while !Ancestry::is_in(&broker.cluster.image()) {
+        if broker.cluster.is_leader() {
+            let records = vec![record.clone()];
+            // After a failure, the next turn tries again.
+            let _ = broker.cluster.propose(move |_| Decision { records, reply: () }).await;
+        }
+        tokio::time::sleep(LOOK).await;
     }
 }
 
@@ -167,7 +198,8 @@ async fn answer_commands(folders: &[adopt::Folder], broker: &Arc<Broker>, witnes
 
 /// Lets Kafka in again. `serving` is from before the node began to stop.
 pub(super) async fn stopped(adopted: Arc<Adopted>, witness: Option<Arc<Witness>>, serving: Arc<MetadataImage>) {
-    if let Some(witness) = witness
+    let may_go_back = !adopted.folders.is_empty() || Ancestry::is_in(&serving);
+    if let Some(witness) = witness.filter(|_| may_go_back)
         && let Err(error) = blocking(move || witness.stopped(&serving)).await
     {
         tracing::warn!(%error, "cannot note the metadata; `ottla adopt --back` may need --force");
