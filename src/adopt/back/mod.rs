@@ -30,7 +30,7 @@ use plan::{Plan, Route};
 use view::View;
 
 const NOT_ADOPTED: &str = "Ottla has not adopted these folders, and their cluster knows of no Kafka to go back to. Name the broker's log.dirs. If this node got new disks after Ottla 0.2 had adopted the cluster, run all nodes with this version, and restart this one: it learns of Kafka from an active controller that has Kafka's files. Do not empty its folders, because Kafka may elect it";
-const IN_A_CLUSTER: &str = "Run `ottla adopt --back` on every node before you start any Kafka: also on controllers, and on nodes with new disks. Kafka may elect a node that you leave out, and lose records.";
+const IN_A_CLUSTER: &str = "When all nodes have stopped, `ottla adopt --back --check` must pass on each. Then run `ottla adopt --back` on every node before you start any Kafka: also on controllers, and on nodes with new disks.";
 const COMMANDS: &str = "These commands repeat the changes in Kafka. It applies its retention 30 seconds after its start, so give them at once:";
 
 /// The log directories of this node.
@@ -90,18 +90,18 @@ impl Node {
 }
 
 /// `ottla adopt --back --check`. Returns what to tell people, and whether the way back is free. The node may run.
-pub fn check(config: &BrokerConfig) -> Result<(Vec<String>, bool), AdoptError> {
+pub fn check(config: &BrokerConfig, say: Say) -> Result<(Vec<String>, bool), AdoptError> {
     let node = Node::of(config);
+    let locks = node.all.iter().map(Folder::try_lock).collect::<Result<Option<Vec<_>>, _>>()?;
     match node.phase(false)? {
         Phase::Finishing | Phase::Finished => return refuse(NO_WAY_BACK),
-        Phase::GoingBack => return refuse(HALF_BACK),
+        Phase::GoingBack => return Ok((vec![format!("{HALF_BACK}.")], true)),
         Phase::Importing | Phase::Imported | Phase::Abandoned => {
             return Ok((vec!["Kafka's files are complete. There is nothing to give back.".to_owned()], true));
         }
         Phase::Serving => node.check_folders(false)?,
     }
 
-    let locks = node.all.iter().map(Folder::try_lock).collect::<Result<Option<Vec<_>>, _>>()?;
     let is_running = locks.is_none();
     let (view, here) = if is_running {
         View::ask(&node.all)?
@@ -114,6 +114,9 @@ pub fn check(config: &BrokerConfig) -> Result<(Vec<String>, bool), AdoptError> {
     let is_alone = node.is_alone(Some(&view.image))?;
     if !is_alone {
         judge_other_nodes(&mut plan, &view, is_running);
+    }
+    if !is_running && plan.obstacles.is_empty() {
+        plan.obstacles.extend(rehearse(config, &node, say).err().map(|error| error.to_string()));
     }
 
     let mut lines = vec!["Kafka would get the records and the committed offsets.".to_owned()];
@@ -130,6 +133,20 @@ pub fn check(config: &BrokerConfig) -> Result<(Vec<String>, bool), AdoptError> {
     lines.push(format!("\n{verdict} Nothing was changed."));
     lines.extend((!is_alone).then(|| IN_A_CLUSTER.to_owned()));
     Ok((lines, is_free))
+}
+
+/// Takes each step of [`run`] that can refuse. So a damaged record or a full disk shows before any node has gone back.
+fn rehearse(config: &BrokerConfig, node: &Node, say: Say) -> Result<(), AdoptError> {
+    assert_eq!(node.phase(false)?, Phase::Serving, "in a later phase, Kafka needs the staged files");
+    let _kafka = node.adopted.iter().map(Folder::lock_kafka_out).collect::<Result<Vec<_>, _>>()?;
+
+    let staged = stage(config, node, false, say);
+    node.all.iter().try_for_each(|folder| records::discard(&folder.home))?;
+
+    if let (Some(Plan { route: Route::ZooKeeper(ensemble), ancestry, image, .. }), _) = &staged? {
+        ensemble.lock(ancestry.adoption_id.clone(), image.offset(), say)?;
+    }
+    Ok(())
 }
 
 /// What could make another node refuse after this one has gone back.

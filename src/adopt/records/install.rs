@@ -34,6 +34,13 @@ pub fn install(store_dir: &Path) -> Result<(), RecordsError> {
     [STAGE, OTHER_STAGE].into_iter().try_for_each(|stage| install_stage(store_dir, stage))
 }
 
+/// Removes what is staged. These are only copies, until [`install`] has begun.
+pub fn discard(store_dir: &Path) -> Result<(), RecordsError> {
+    [STAGE, OTHER_STAGE]
+        .into_iter()
+        .try_for_each(|stage| if_there(&store_dir.join(stage), fs::remove_dir_all).map(drop))
+}
+
 fn install_stage(store_dir: &Path, name: &str) -> Result<(), RecordsError> {
     let stage = store_dir.join(name);
     let log_dir = parent(store_dir);

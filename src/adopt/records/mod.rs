@@ -29,7 +29,7 @@ pub use back::{Expected, GivenBack, Layout, give_back, local_starts};
 pub use dialect::Dialect;
 pub use finish::finish;
 pub use import::{Target, import};
-pub use install::install;
+pub use install::{discard, install};
 pub use rate::bytes_per_hour;
 pub use stage::OtherFiles;
 pub use survey::{KafkaLog, Survey, survey};

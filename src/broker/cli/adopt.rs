@@ -86,7 +86,7 @@ impl Adopt {
         let lines = match self.keep {
             Some(History::Kafka) => histories::keep_kafka(config, self.force),
             Some(History::Ottla) => histories::keep_ottla(config, self.force),
-            None if self.back && self.check => return back::check(config),
+            None if self.back && self.check => return back::check(config, say),
             None if self.back => back::run(config, self.force, say),
             None if self.finish => finish::run(config, self.force),
             None => {
