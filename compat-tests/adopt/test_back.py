@@ -125,6 +125,9 @@ def test_kafka_gets_every_change(name: str, tmp_path: pathlib.Path) -> None:
                 assert site.files() == files
             expected = content.observe(site.bootstrap)
 
+        if IS_LONG:
+            old.check_kafka_is_barred()
+
         # The node that knows least comes last.
         for node in sorted(site.nodes, key=lambda node: node is old):
             assert "Stop all clients before you start Kafka" in node.adopt("--back")

@@ -47,6 +47,7 @@ def test_there_and_back(name: str, tmp_path: pathlib.Path) -> None:
             content.create(site, {"young": (1, {})})
             content.write(site.bootstrap, "young", ["by Ottla"])
             expected = content.observe(site.bootstrap)
+        site.node.check_kafka_is_barred()
         assert "the new topic young" in follow(site, "Go back")
 
         # This producer lives through the next swap.
@@ -65,7 +66,9 @@ def test_there_and_back(name: str, tmp_path: pathlib.Path) -> None:
             assert content.values(site.bootstrap, "again") == [*history, "given up"]
 
         if IS_LONG:
-            # Without --back, Kafka goes on from the swap.
+            # Somebody removes the barriers by hand.
+            for barrier in list(tmp_path.rglob("in_use_by_ottla*")):
+                (barrier.rmdir if barrier.is_dir() else barrier.unlink)()
             with site.kafka():
                 content.write(site.bootstrap, "again", ["chosen"])
             history.append("chosen")
