@@ -12,6 +12,7 @@ use std::{fs, io};
 use super::search::Part;
 use crate::config::BrokerConfig;
 use crate::schema::{Format, Origin, Reference, Schema};
+use crate::types::crc::{crc32c, crc32c_append};
 
 /// Of directories, and of imports. Links can form a circle.
 const MAX_DEPTH: usize = 32;
@@ -22,6 +23,8 @@ type Files = BTreeMap<String, String>;
 
 pub struct Message {
     pub name: String,
+    /// Of its name, its file and all that this imports.
+    pub checksum: u32,
     schema: Schema,
     indexes: Vec<u8>,
 }
@@ -108,7 +111,9 @@ impl ProtoFiles {
 
 fn compile(name: &str, text: &str, references: &[Reference]) -> Result<Message, Box<dyn std::error::Error>> {
     let schema = Schema::parse(Format::Protobuf, text, references, Origin::Stored)?;
-    Ok(Message { name: name.to_owned(), indexes: schema.message_indexes(name)?, schema })
+    let texts = references.iter().map(|file| file.text.as_str()).chain([text]);
+    let checksum = texts.fold(crc32c(name.as_bytes()), |before, text| crc32c_append(before, text.as_bytes()));
+    Ok(Message { name: name.to_owned(), checksum, indexes: schema.message_indexes(name)?, schema })
 }
 
 /// Moves each imported file from `unused` to `references`, after those that it needs.

@@ -125,6 +125,26 @@ def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> No
     assert [drain(api, dead, q=".state=open"), drain(api, dead), keys(api, name)] == [1, 0, [0, 1]]
 
 
+def test_other_proto_files_do_not_change_what_was_sent(tmp_path: pathlib.Path) -> None:
+    def with_fields(fields: str) -> contextlib.AbstractContextManager[Api]:
+        (tmp_path / "job.proto").write_text(f'syntax = "proto3"; message Job {{ {fields} }}')
+        return broker(tmp_path, {"ottla.console.protobuf.paths": tmp_path / "job.proto", "ottla.console.protobuf.topics": "dead=Job"})
+
+    with with_fields("int32 a = 1; int32 b = 2;") as api:
+        api.create("jobs")
+        api.create("dead")
+        api.produce("dead", (one | {"value": value} for one, value in zip(letters("jobs", [0, 1]), (b"\x08\7", b"\x10\7"), strict=True)))
+        assert drain(api, "dead", q=".a=7") == 1
+
+    with with_fields("int32 b = 1; int32 a = 2;") as api:
+        wait("it refuses", lambda: "files have changed" in str(api.ask("POST", "topics/dead/send-back", {})))
+        api.produce("dead", letters("jobs", [2]))
+        assert drain(api, "dead", q="offset:2..") == 1
+
+    with with_fields("int32 a = 1; int32 b = 2;") as api:
+        assert (drain(api, "dead"), keys(api, "jobs")) == (1, [0, 2, 1])
+
+
 def test_a_killed_broker_sends_no_letter_twice(tmp_path: pathlib.Path) -> None:
     with broker(tmp_path) as api, concurrent.futures.ThreadPoolExecutor() as threads:
         api.create("jobs", 2)

@@ -97,10 +97,20 @@ impl Ledger {
         bytes <= MAX_SELECTIONS_BYTES || (new.filter.is_none() && new.offsets.start <= self.offset)
     }
 
+    /// The `.proto` files of the slice that `next` continues. One search must not change its meaning halfway.
+    pub fn files_before(&self, next: &Selection) -> Option<u32> {
+        let last_offset = next.offsets.start - 1;
+        self.sent.iter().rfind(|old| old.filter == next.filter && old.offsets.contains(&last_offset))?.files
+    }
+
     pub fn note_sent(&mut self, mut new: Selection) {
+        if new.offsets.is_empty() {
+            return;
+        }
+
         self.sent.retain(|old| {
-            // After an import, the same search finds other letters.
-            let joins = can_join(old, &new) && old.unknown_ids.is_subset(&new.unknown_ids);
+            // After an import, or with other files, the same search finds other letters.
+            let joins = can_join(old, &new) && old.files == new.files && old.unknown_ids.is_subset(&new.unknown_ids);
             if joins {
                 new.offsets = old.offsets.start.min(new.offsets.start)..old.offsets.end.max(new.offsets.end);
             }

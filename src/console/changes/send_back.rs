@@ -215,6 +215,7 @@ impl Task for Drain {
             until: None,
             producer: None,
             unknown_ids: BTreeSet::new(),
+            files: None,
             drained: Drained::default(),
         };
 
@@ -240,6 +241,7 @@ struct Sender<'a> {
     producer: Option<(i64, i16)>,
     /// Of the search in the present partition.
     unknown_ids: BTreeSet<i32>,
+    files: Option<u32>,
     drained: Drained,
 }
 
@@ -253,7 +255,13 @@ impl Sender<'_> {
     }
 
     fn selection(&self, offsets: Range<i64>) -> Selection {
-        Selection { offsets, filter: self.task.filter.clone(), only: None, unknown_ids: self.unknown_ids.clone() }
+        Selection {
+            offsets,
+            filter: self.task.filter.clone(),
+            only: None,
+            unknown_ids: self.unknown_ids.clone(),
+            files: self.files,
+        }
     }
 
     /// Returns the offset that it has reached.
@@ -269,6 +277,7 @@ impl Sender<'_> {
                 return Ok(span.start);
             }
         }
+        self.files = ledger.files_before(&self.selection(span.clone()));
         if !ledger.has_room_for(&self.selection(span.clone())) {
             let group = group_of(&self.task.topic);
             return Err(FaultKind::Conflict.because(format!(
@@ -281,6 +290,7 @@ impl Sender<'_> {
         while offset < span.end && !self.is_late() {
             let found = self.find(partition, &ledger, self.selection(offset..span.end)).await?;
             self.unknown_ids = found.unknown_ids;
+            self.files = found.files;
             let mut rest = found.letters.as_slice();
             while !self.is_late()
                 && let Some(round) = next_round(&mut rest)

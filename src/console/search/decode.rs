@@ -174,12 +174,20 @@ pub struct Decoder {
     pub(crate) schemas: Schemas,
     /// From `.proto` files, for the key and the value.
     messages: [Option<Result<Arc<Message>, String>>; 2],
+    /// Whether other `.proto` files could have given a search another text.
+    pub(super) depends_on_files: bool,
 }
 
 impl Decoder {
     pub fn new(visit: &Visit, topic: &str, style: Style) -> Self {
         let messages = [Part::Key, Part::Value].map(|part| visit.console.proto_files.message_for(topic, part));
-        Self { style, schemas: Schemas::new(visit, topic), messages }
+        Self { style, schemas: Schemas::new(visit, topic), messages, depends_on_files: false }
+    }
+
+    /// It changes with the topic's `.proto` files, also if they come or go.
+    pub(super) fn files_checksum(&self) -> u32 {
+        let of = |part| self.message(part).and_then(Result::ok).map_or(0, |message| message.checksum);
+        of(Part::Key).rotate_left(1) ^ of(Part::Value)
     }
 
     /// The message that the configuration names for this topic.
@@ -295,9 +303,10 @@ impl Decoder {
     }
 
     /// The bytes, their format, and the header that names a schema.
-    fn find<'a>(&self, part: Part, record: &Record<'a>) -> Option<(&'a [u8], Format, Option<&'a [u8]>)> {
+    fn find<'a>(&mut self, part: Part, record: &Record<'a>) -> Option<(&'a [u8], Format, Option<&'a [u8]>)> {
         let bytes = part.of(record)?;
         let header = part.schema_header(record.headers.iter());
+        self.depends_on_files |= header.is_none() && matches!(self.chosen(part), Format::Auto | Format::Schema);
         Some((bytes, self.format(part, bytes, header), header))
     }
 

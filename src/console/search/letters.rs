@@ -65,6 +65,9 @@ pub struct Selection {
     /// See [`Gaps::unknown_ids`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unknown_ids: BTreeSet<i32>,
+    /// The checksum of the `.proto` files by which the filter has judged. `None` before its first read.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub files: Option<u32>,
 }
 
 /// The letters for the partitions before the one that has refused its batch.
@@ -78,18 +81,20 @@ struct Matcher {
     offsets: Range<i64>,
     only: Option<FirstPartitions>,
     filter: Option<(Query, Decoder)>,
+    files: Option<u32>,
 }
 
 impl Matcher {
     fn new(visit: &Visit, topic: &str, selection: Selection) -> Result<Self, Fault> {
-        let Selection { offsets, filter, only, unknown_ids } = selection;
+        let Selection { offsets, filter, only, unknown_ids, files } = selection;
         let Some(Filter { q, now_ms, case, key, value, readable }) = filter else {
-            return Ok(Self { offsets, only, filter: None });
+            return Ok(Self { offsets, only, filter: None, files: None });
         };
         let query = Query::parse(&q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
         let mut decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
         decoder.schemas.gaps = Some(Gaps { unknown_ids, obstacle: None });
-        Ok(Self { offsets, only, filter: Some((query, decoder)) })
+        let files = files.or(Some(decoder.files_checksum()));
+        Ok(Self { offsets, only, filter: Some((query, decoder)), files })
     }
 
     fn has(&mut self, record: &Record<'_>, transaction: Option<Transaction>) -> bool {
@@ -109,10 +114,18 @@ impl Matcher {
     }
 
     /// Returns the unknown ids. It fails if a record could not be judged, which would be skipped or sent twice.
-    fn finish(self, search: &str, way_out: &str) -> Result<BTreeSet<i32>, Fault> {
+    fn finish(self, search: &str, way_out: &str, reset: &str) -> Result<BTreeSet<i32>, Fault> {
         let Some((_, decoder)) = self.filter else { return Ok(BTreeSet::new()) };
         if let Some(why) = decoder.outage() {
             return Err(failed(why));
+        }
+
+        if decoder.depends_on_files && self.files != Some(decoder.files_checksum()) {
+            return Err(FaultKind::Conflict.because(format!(
+                "cannot tell which dead letters {search}: the topic's .proto files have changed, or differ between \
+                 brokers. Restart with the earlier files and ottla.console.protobuf.topics, search only for later \
+                 offsets, or {reset}"
+            )));
         }
 
         let Gaps { unknown_ids, obstacle } = decoder.schemas.gaps.unwrap_or_default();
@@ -162,6 +175,8 @@ pub struct Found {
     pub end_offset: i64,
     /// Of the wanted selection, with those that this read has met.
     pub unknown_ids: BTreeSet<i32>,
+    /// See [`Selection::files`].
+    pub files: Option<u32>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -193,7 +208,7 @@ impl FindLetters {
         let partition = led(visit, &*visit.topic(Operation::Read, &self.topic)?, self.partition)?;
         let offsets = self.wanted.offsets.clone();
         if offsets.end <= partition.start_offset() {
-            return Ok(Found { end_offset: offsets.end, ..Found::default() });
+            return Ok(Found { end_offset: offsets.end, files: self.wanted.files, ..Found::default() });
         }
         let chunk = Chunk::read(&partition, offsets, SMALL_READ_BYTES, Patience::from_now())?;
         charge(visit, chunk.records.bytes);
@@ -203,7 +218,7 @@ impl FindLetters {
         let mut wanted = matcher(self.wanted)?;
         wanted.inherit(earlier.map(|one| one.unknown_ids.clone()).unwrap_or_default());
         let mut sent = self.sent.into_iter().map(matcher).collect::<Result<Vec<_>, _>>()?;
-        let mut found = Found { end_offset: chunk.offsets.end, ..Found::default() };
+        let mut found = Found { end_offset: chunk.offsets.end, files: wanted.files, ..Found::default() };
         let mut bytes = 0;
         let mut is_undecided = false;
 
@@ -229,10 +244,10 @@ impl FindLetters {
             }
         })?;
 
-        found.unknown_ids = wanted.finish("match", "choose text as the format of keys and values")?;
         let reset = format!("reset group {}, which forgets what was sent", group_of(&self.topic));
+        found.unknown_ids = wanted.finish("match", "choose text as the format of keys and values", &reset)?;
         for one in sent {
-            one.finish("an earlier search has sent", &reset)?;
+            one.finish("an earlier search has sent", &reset, &reset)?;
         }
         if is_undecided {
             return Err(failed("a transaction with dead letters is still open: try again"));
