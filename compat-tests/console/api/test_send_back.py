@@ -8,6 +8,7 @@ import pathlib
 from collections.abc import Iterable
 from typing import Any
 
+import pytest
 from console_kit import SETTINGS, Api, broker, wait
 from kafka import KafkaConsumer, OffsetAndMetadata, TopicPartition
 from nodes import Cluster, tool
@@ -93,11 +94,22 @@ def test_a_round_that_was_half_written_is_completed_after_its_producer_has_expir
         assert [keys(api, "jobs", index) for index in (0, 1)] == [[0, 2], [1]]
 
 
-def test_an_old_round_that_its_topic_cannot_show_is_not_repeated_silently(api: Api, name: str) -> None:
-    dead = interrupt_a_round(api, name)
+@pytest.mark.parametrize(("choice", "arrived"), [("send", [1]), ("skip", [])])
+def test_an_old_round_that_its_topic_cannot_show_waits_for_a_choice(api: Api, choice: str, arrived: list[int]) -> None:
+    dead = interrupt_a_round(api, name := f"unconfirmed-{choice}")
     api.ok("POST", f"topics/{name}/configs", {"configs": {"cleanup.policy": "compact"}})
-    wait("it warns", lambda: "may arrive twice" in str(api.ask("POST", f"topics/{dead}/send-back", {})))
-    assert drain(api, dead) == 1
+    for _ in range(2):
+        wait("it refuses", lambda: "may arrive twice" in str(api.ask("POST", f"topics/{dead}/send-back", {})))
+
+    assert [drain(api, dead, unconfirmed=choice), drain(api, dead)] == [len(arrived), 0]
+    assert [keys(api, name, index) for index in (0, 1)] == [[0, 2], arrived]
+
+
+def test_a_deleted_batch_is_known_by_its_producer(api: Api, name: str, tmp_path: pathlib.Path) -> None:
+    dead = interrupt_a_round(api, name)
+    (tmp_path / "offsets.json").write_text(json.dumps({"version": 1, "partitions": [{"topic": name, "partition": 0, "offset": 2}]}))
+    tool("delete-records", "--offset-json-file", tmp_path / "offsets.json", node=api.node)
+    assert (drain(api, dead), keys(api, name, 1)) == (1, [1])
 
 
 def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> None:

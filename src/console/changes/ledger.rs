@@ -35,6 +35,8 @@ pub struct Pending {
     #[serde(default)]
     pub began_ms: i64,
     #[serde(default)]
+    pub was_compacted: bool,
+    #[serde(default)]
     pub check: Check,
 }
 
@@ -44,8 +46,6 @@ pub struct Check {
     /// Those before it have their batch.
     pub partition: i32,
     pub searched: Option<Searched>,
-    /// The user was told that the logs cannot show it.
-    pub has_warned: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]

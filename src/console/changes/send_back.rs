@@ -42,6 +42,16 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Each can need a write of its own, and a slice ends only between rounds.
 const ROUND_LETTERS: usize = 200;
+/// A partition with very many producers forgets the oldest after five minutes, whatever their expiration is.
+const SURELY_REMEMBERED_MS: i64 = 240_000;
+
+/// What the user wants for the letters of an interrupted round, if nothing shows whether they have arrived.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Unconfirmed {
+    Send,
+    Skip,
+}
 
 /// A misspelled `q` must not send everything.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -52,6 +62,8 @@ pub struct SendBack {
     key_format: search::Format,
     value_format: search::Format,
     readable: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<Unconfirmed>,
     #[serde(skip_serializing)]
     cursor: Option<String>,
 }
@@ -74,7 +86,7 @@ pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run
     change.command = Command::curl(visit, &format!("/api/topics/{name}/send-back"), &json!(wanted).to_string()).text();
     change.command += "\n# This sends for a second. Repeat it with progress.cursor as cursor, until that is null.";
 
-    let SendBack { q, case, key_format, value_format, readable, cursor } = wanted;
+    let SendBack { q, case, key_format, value_format, readable, unconfirmed, cursor } = wanted;
     let (began_ms, rows) = cursor.map(|text| search::decoded::<3>(&topic, &text)).transpose()?.unzip();
     let began_ms = began_ms.unwrap_or_else(|| visit.broker().clock.wall_ms());
     let scope = Scope::of(Filter { q, now_ms: began_ms, case, key: key_format, value: value_format, readable })?;
@@ -84,7 +96,7 @@ pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run
         }
         None => first_spans(visit, &topic, &scope).await?,
     };
-    let task = Drain { topic: Arc::clone(&topic.name), filter: scope.filter, spans, is_dry_run };
+    let task = Drain { topic: Arc::clone(&topic.name), filter: scope.filter, spans, unconfirmed, is_dry_run };
 
     if is_dry_run {
         let drained = task.clone().at_coordinator(visit).await?;
@@ -174,6 +186,7 @@ pub struct Drain {
     topic: Arc<str>,
     filter: Option<Filter>,
     spans: Spans,
+    unconfirmed: Option<Unconfirmed>,
     is_dry_run: bool,
 }
 
@@ -332,7 +345,7 @@ impl Sender<'_> {
             letters.extend(found.letters);
         }
 
-        let checked = self.drop_written(&mut pending, &mut letters).await;
+        let checked = self.drop_written(partition, &mut pending, &mut letters).await;
         if !matches!(checked, Ok(true)) {
             ledger.pending = Some(pending);
             ledger.save(self.visit, &self.task.topic, partition).await?;
@@ -346,13 +359,19 @@ impl Sender<'_> {
     }
 
     /// Removes the letters whose batch is in its log. Returns whether it has finished.
-    async fn drop_written(&mut self, pending: &mut Pending, letters: &mut Vec<Letter>) -> Result<bool, Fault> {
-        let Pending { partition_count, producer_id, epoch, began_ms, .. } = *pending;
+    async fn drop_written(
+        &mut self,
+        source_partition: i32,
+        pending: &mut Pending,
+        letters: &mut Vec<Letter>,
+    ) -> Result<bool, Fault> {
+        let Pending { partition_count, producer_id, epoch, began_ms, was_compacted, .. } = *pending;
         let check = &mut pending.check;
         // The write says what is wrong with the topic.
         let Some(Ok(target)) = letters.first().map(|first| self.target(first)) else { return Ok(true) };
         let age_ms = self.visit.broker().clock.wall_ms().saturating_sub(began_ms);
-        let may_be_forgotten = age_ms >= i64::from(self.visit.broker().config().producer_id_expiration_ms) / 2;
+        let expiration_ms = i64::from(self.visit.broker().config().producer_id_expiration_ms);
+        let may_be_forgotten = age_ms >= SURELY_REMEMBERED_MS.min(expiration_ms / 2);
 
         while !self.is_late() {
             letters.retain(|letter| letter.partition_among(partition_count) >= check.partition);
@@ -365,18 +384,16 @@ impl Sender<'_> {
                 Err(fault) if fault.kind == FaultKind::TooOld => Presence::Missing { has_gaps: true },
                 answer => answer?,
             };
+            let next_check = Check { partition: partition + 1, searched: None };
             match presence {
-                Presence::Written => *check = Check { partition: partition + 1, searched: None, ..*check },
+                Presence::Written => *check = next_check,
                 Presence::Undecided(searched) => check.searched = Some(searched),
-                Presence::Missing { has_gaps: true } if may_be_forgotten && !check.has_warned => {
-                    check.has_warned = true;
-                    return Err(FaultKind::Conflict.because(format!(
-                        "sending was interrupted, and topic {} no longer shows whether {} from offset {} arrived. \
-                         Send again if they may arrive twice",
-                        target.name,
-                        counted(letters.len(), "dead letter"),
-                        pending.letters.offsets.start
-                    )));
+                Presence::Missing { has_gaps } if may_be_forgotten && (has_gaps || was_compacted) => {
+                    match self.task.unconfirmed {
+                        Some(Unconfirmed::Skip) => *check = next_check,
+                        Some(Unconfirmed::Send) => return Ok(true),
+                        None => return Err(unconfirmed_round(source_partition, &target.name, letters)),
+                    }
                 }
                 Presence::Missing { .. } => return Ok(true),
             }
@@ -416,6 +433,7 @@ impl Sender<'_> {
             producer_id,
             epoch,
             began_ms: self.visit.broker().clock.wall_ms(),
+            was_compacted: is_compacted,
             check: Check::default(),
         };
         ledger.pending = Some(pending.clone());
@@ -473,6 +491,15 @@ impl Sender<'_> {
         let append = Append { topic: Arc::clone(&target.name), partition, batch };
         self.visit.ask(topics::leader(&target, partition)?, append).await
     }
+}
+
+fn unconfirmed_round(partition: i32, target: &str, letters: &[Letter]) -> Fault {
+    let count = counted(letters.len(), "dead letter");
+    let offset = letters.first().map_or(0, |first| first.offset);
+    FaultKind::Conflict.because(format!(
+        "sending was interrupted, and topic {target} no longer shows whether {count} from offset {offset} of partition \
+         {partition} arrived. Set unconfirmed to send if they may arrive twice, or to skip if they may be missing"
+    ))
 }
 
 fn stopped_at(partition: i32, Letter { offset, topic, .. }: &Letter, Fault { kind, message }: Fault) -> Fault {

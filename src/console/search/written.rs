@@ -68,11 +68,23 @@ impl Task for FindBatch {
 }
 
 impl FindBatch {
+    /// After retention or compaction, the leader may still know the producer.
+    fn is_remembered(&self, partition: &Partition, end_offset: i64) -> Result<bool, Fault> {
+        let producers = partition.log().producers().map_err(failed)?;
+        let own = producers.iter().find(|(id, entry)| *id == self.producer_id && entry.producer_epoch == self.epoch);
+        Ok(own.and_then(|(_, entry)| entry.batches.last()).is_some_and(|batch| batch.last_offset < end_offset))
+    }
+
     /// Reads once. Blocks.
     fn read(&self, partition: &Partition, Searched { offset, mut has_gaps }: Searched) -> Result<Presence, Fault> {
         let start_offset = partition.start_offset();
         let end_offset = partition.high_watermark();
-        has_gaps |= start_offset > 0 && offset <= start_offset;
+        if self.is_remembered(partition, end_offset)? {
+            return Ok(Presence::Written);
+        }
+
+        // Clients choose timestamps, so an older record that is left does not show that the batch would be left too.
+        has_gaps |= start_offset > 0;
         if offset.max(start_offset) >= end_offset {
             return Ok(Presence::Missing { has_gaps });
         }

@@ -1,6 +1,6 @@
 // Sends all dead letters that a search finds back, slice by slice. The broker notes which it has sent.
 
-import { request, urlOf } from "../lib/api.js";
+import { reasonOf, request, urlOf } from "../lib/api.js";
 import { count, plural } from "../lib/format.js";
 import { html } from "../lib/html.js";
 import { openChange } from "../ui/change.js";
@@ -33,12 +33,29 @@ export async function planSendBack(topic, search) {
   });
 }
 
+const UNCONFIRMED = { "": "Choose…", send: "Send: they may arrive twice", skip: "Skip: they may be missing" };
+
 /** @type {(topic: string, search: Api.SendBack) => void} */
-export const sendBack = (topic, search) =>
+export function sendBack(topic, search) {
+  let mustChoose = false;
+  /** @param {unknown} error */
+  const noteQuestion = (error) => {
+    mustChoose ||= reasonOf(error).includes("Set unconfirmed");
+    throw error;
+  };
+
   openChange({
     title: search.q ? "Send back all that this search finds" : "Send all dead letters back",
     verb: "Send",
-    values: {},
-    fields: () => quiet("The oldest go first, and those that were sent before stay. You can stop, and go on later."),
-    plan: () => planSendBack(topic, search),
+    values: { choice: "" },
+    fields: (field) => [
+      quiet("The oldest go first, and those that were sent before stay. You can stop, and go on later."),
+      mustChoose && field("choice", "Unconfirmed letters", { options: UNCONFIRMED }),
+    ],
+    async plan({ choice }) {
+      const unconfirmed = /** @type {Api.SendBack["unconfirmed"]} */ (choice || undefined);
+      const { apply, ...plan } = await planSendBack(topic, { ...search, unconfirmed });
+      return { ...plan, apply: apply && ((work) => apply(work).catch(noteQuestion)) };
+    },
   });
+}
