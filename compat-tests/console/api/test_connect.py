@@ -19,9 +19,12 @@ SECRETS = {
     "value.converter.basic.auth.user.info": "ann:hush6",
     "transforms.mask.seed": "hush7",
     "key.converter.undeclared": "hush8",
+    "region": "hush10",
+    "transforms.mask.other": "hush11",
     "extra": "Authorization: Bearer hush9abc",
 }
 PLAIN = {"connector.class": "a.Sink", "name": "db", "key.converter": "a.Converter", "transforms.mask.type": "a.Mask", "transforms.mask.field": "card"}
+PLAIN |= {"errors.tolerance": "all", "consumer.override.max.poll.records": "7", "verbose": "true"}
 INFO = {"config": PLAIN | SECRETS, "type": "sink"}
 TRACE = f"Failed with {SECRETS}\nCaused by: hush3 and hush4 are wrong"
 STATUS = {"connector": {"state": "RUNNING"}, "tasks": [{"id": 0, "state": "FAILED", "trace": TRACE}]}
@@ -29,8 +32,9 @@ ANSWERS = {
     "/connectors?expand=info&expand=status": {"db": {"info": INFO, "status": STATUS}},
     "/connectors/db": INFO,
     "/connectors/db/status": STATUS,
-    "/connector-plugins/a.Mask/config": [{"name": "seed", "type": "PASSWORD"}],
-    "/connector-plugins/a.Sink/config": [{"name": "pin", "type": "PASSWORD"}],
+    "/connector-plugins/a.Mask/config": [{"name": "seed", "type": "PASSWORD"}, {"name": "field", "type": "STRING"}],
+    "/connector-plugins/a.Sink/config": [{"name": "pin", "type": "PASSWORD"}, *({"name": name, "type": "STRING"} for name in ("database.password", "connection.url", "uri", "extra"))],
+    "/connector-plugins/a.Open/config": [{"name": "seed", "type": "STRING"}],
 }
 
 
@@ -77,7 +81,7 @@ def test_an_edit_keeps_the_secrets_and_shows_none(console: Api) -> None:
 
     refusal = console.ask("POST", "connectors/db/config", {"config": config})
     assert console.ask("POST", "connectors/db/config", {"config": config | {"connector.class": "a.Other"}})[0] == 400
-    assert "no longer be hidden" in str(console.ask("POST", "connectors/db/config", {"config": config | {"transforms.mask.type": "a.Sink"}}))
+    assert "no longer be hidden" in str(console.ask("POST", "connectors/db/config", {"config": config | {"transforms.mask.type": "a.Open"}}))
     assert Worker.saved == [PLAIN | SECRETS | {"tasks.max": "2"}]
     assert "hush" not in f"{preview}{refusal}{console.node.log}"
 

@@ -13,7 +13,7 @@ use crate::Visit;
 
 pub const HIDDEN: &str = "[hidden]";
 
-/// Many plugins declare their secrets as plain strings, and the settings of clients are not declared at all.
+/// Many plugins declare their secrets as plain strings.
 const SECRET_WORDS: [&str; 17] = [
     "pass",
     "pwd",
@@ -34,8 +34,18 @@ const SECRET_WORDS: [&str; 17] = [
     "webhook",
 ];
 const SECRET_ENDINGS: [&str; 9] = ["signature", "cookie", "jwt", "key", "keys", "auth", "headers", "salt", "sig"];
-/// What is shown if the worker cannot tell a plugin's secrets.
-const HARMLESS_KEYS: [&str; 6] = [CLASS, "type", "name", "tasks.max", "topics", "topic"];
+/// Connect's own settings, which a plugin's list can lack.
+const CONNECT_KEYS: &str = r"(?x)^(
+    name | connector\.class | tasks\.max(\.enforce)? | topics? | topics\.regex | config\.action\.reload
+    | (key|value|header)\.converter(\.schemas\.enable | \.schema\.registry\.url)?
+    | (transforms|predicates)(\.[^.]+\.(type|predicate|negate))?
+    | errors\.(tolerance | retry\.(timeout|delay\.max\.ms) | log\.(enable|include\.messages))
+    | errors\.deadletterqueue\.(topic\.(name|replication\.factor) | context\.headers\.enable)
+    | topic\.creation\.(groups | [^.]+\.(include|exclude|partitions|replication\.factor|cleanup\.policy))
+    | exactly\.once\.support | transaction\.boundary(\.interval\.ms)? | offsets\.storage\.topic
+    | (producer|consumer|admin)\.override\.(bootstrap\.servers | (group|client)\.id | auto\.offset\.reset
+        | security\.protocol | sasl\.mechanism | compression\.type | acks | [a-z.]+\.(ms|bytes|size|records))
+)$";
 /// Shorter texts occur everywhere in a stack trace.
 const MIN_SCRUBBED_BYTES: usize = 3;
 
@@ -56,6 +66,8 @@ const SECRET_SHAPES: [&str; 9] = [
 
 static SHAPES: LazyLock<Vec<Regex>> =
     LazyLock::new(|| SECRET_SHAPES.iter().flat_map(|shape| Regex::new(&format!("(?i){shape}"))).collect());
+
+static OF_CONNECT: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(CONNECT_KEYS).ok());
 
 #[derive(Deserialize)]
 struct Declared {
@@ -90,12 +102,19 @@ impl Plugin {
         Some(Self { prefix, declared })
     }
 
-    fn hides(&self, key: &str) -> bool {
-        key.strip_prefix(&self.prefix).is_some_and(|key| match &self.declared {
-            Some(all) => all.iter().any(|one| one.name == key && one.kind == "PASSWORD"),
-            None => !HARMLESS_KEYS.contains(&key),
-        })
+    fn declaration(&self, key: &str) -> Option<&Declared> {
+        let name = key.strip_prefix(&self.prefix)?;
+        self.declared.as_ref()?.iter().find(|one| one.name == name)
     }
+}
+
+/// Plugins also read keys that they do not declare, so any of those can hold a secret.
+fn is_declared_plain(plugins: &[Option<Plugin>], key: &str, value: &str) -> bool {
+    let declared: Vec<&Declared> = plugins.iter().flatten().filter_map(|plugin| plugin.declaration(key)).collect();
+    if declared.is_empty() {
+        return matches!(value, "true" | "false") || OF_CONNECT.as_ref().is_some_and(|keys| keys.is_match(key));
+    }
+    declared.iter().all(|one| one.kind != "PASSWORD")
 }
 
 /// The hidden values by key.
@@ -106,10 +125,12 @@ impl Secrets {
         let mut asked = vec![Plugin::named_by(visit, config, CLASS)];
         asked.extend(config.keys().filter(|key| *key != CLASS).map(|key| Plugin::named_by(visit, config, key)));
         let plugins = join_all(asked).await;
-        let is_declared = |key: &str| plugins.iter().flatten().any(|plugin| plugin.hides(key));
+        let is_secret = |key: &str, value: &str| {
+            !is_declared_plain(&plugins, key, value) || is_secret_name(key) || !inside(value).is_empty()
+        };
 
         let all = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
-        Self(all.filter(|(key, value)| is_declared(key) || is_secret_name(key) || !inside(value).is_empty()).collect())
+        Self(all.filter(|(key, value)| is_secret(key, value)).collect())
     }
 
     pub fn has(&self, key: &str) -> bool {
