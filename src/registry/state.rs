@@ -271,6 +271,13 @@ impl State {
         let spellings = self.spellings.get(key).into_iter().flatten().cloned();
         spellings.chain(self.has(key).then(|| key.encode())).map(|key| CoordinatorRecord { key, value: None }).collect()
     }
+
+    /// Removes the schemas that have lost a race in Redpanda. They would count once compaction has removed the winner.
+    pub fn tombstones_of_losers(&self) -> Vec<CoordinatorRecord> {
+        let unused = self.spellings.iter().filter(|(key, _)| matches!(key, Key::Schema(..)) && !self.has(key));
+        let losers = unused.flat_map(|(_, spellings)| spellings).filter(|key| self.races.has_lost(key));
+        losers.map(|key| CoordinatorRecord { key: key.clone(), value: None }).collect()
+    }
 }
 
 /// These scopes have settings even if nobody has set any.

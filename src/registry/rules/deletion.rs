@@ -74,7 +74,8 @@ impl Rules<'_> {
         self.check_unreferenced(versions)?;
         let ids = (!versions.is_empty()).then(|| record::highest_ids(&self.state.highest_ids()));
         let keys = versions.iter().map(|version| Key::Schema(Arc::clone(&version.subject), version.number));
-        Ok(ids.into_iter().chain(keys.flat_map(|key| self.state.tombstones(&key))).collect())
+        let losers = if versions.is_empty() { Vec::new() } else { self.state.tombstones_of_losers() };
+        Ok(ids.into_iter().chain(losers).chain(keys.flat_map(|key| self.state.tombstones(&key))).collect())
     }
 
     fn check_unreferenced(self, versions: &[&Version]) -> Result<()> {

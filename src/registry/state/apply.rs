@@ -9,6 +9,7 @@ use super::races::Outcome;
 use super::{Context, Filter, Place, State, Version};
 use crate::content::{Content, SchemaJson, Stored};
 use crate::record::{self, DeleteSubjectValue, HighestIds, Key, ModeValue};
+use crate::schema::{Origin, Schema};
 use crate::subject;
 
 /// The error says why the record was skipped.
@@ -46,7 +47,9 @@ impl State {
             (Key::Mode(scope), Some(value)) => _ = self.modes.insert(scope, from_slice::<ModeValue>(value)?.mode),
             (Key::Mode(scope), None) => _ = self.modes.remove(&scope),
             (Key::DeleteSubject(subject), Some(value)) => {
-                let last = from_slice::<DeleteSubjectValue>(value)?.version.unwrap_or(i32::MAX);
+                // Redpanda deletes all versions, even if its record names one.
+                let named = from_slice::<DeleteSubjectValue>(value)?.version.filter(|_| outcome.is_none());
+                let last = named.unwrap_or(i32::MAX);
                 let live = self.versions(&subject, Filter::Live).filter(|version| version.number <= last);
                 let deleted: Vec<_> = live.map(|version| Version { is_deleted: true, ..version.clone() }).collect();
                 deleted.into_iter().for_each(|version| self.insert(version));
@@ -115,7 +118,7 @@ impl State {
         let (is_deleted, guid) = (value.deleted.unwrap_or(false), record::stored_guid(&value));
         let content = value.into_content()?;
         if self.races.has_won(key) {
-            self.remove_late_losers(subject::context(&subject), id, &content);
+            self.redefine(subject::context(&subject), id, &content, is_deleted);
         }
         let schema = match self.uses(subject::context(&subject), id).next().map(|used| &used.schema) {
             Some(known) if is_same_text(&known.content.text, &content.text) => Arc::clone(known),
@@ -127,18 +130,30 @@ impl State {
         Ok(())
     }
 
-    /// After compaction has removed the winner of a race, the loser looks valid. It shows only when Redpanda gives its
-    /// id to another schema.
-    fn remove_late_losers(&mut self, context: &str, id: i32, winner: &Content) {
-        let is_from_redpanda = |version: &&Version| {
-            let spellings = self.spellings.get(&Key::Schema(Arc::clone(&version.subject), version.number));
-            spellings.into_iter().flatten().any(|key| self.races.has_won(key))
-        };
-        let is_winner = |old: &Content| is_same_text(&old.text, &winner.text) && has_same_references(old, winner);
-        let others = self.uses(context, id).take_while(|used| !is_winner(&used.schema.content));
+    /// Redpanda has written an id again. If the text differs, a newer release may just print it differently, and the last
+    /// text counts. Or the earlier record has lost a race, and looked valid because compaction has removed the winner.
+    fn redefine(&mut self, context: &str, id: i32, new: &Content, is_deletion: bool) {
+        let is_same = |old: &Content| is_same_text(&old.text, &new.text) && has_same_references(old, new);
+        let others: Vec<Version> =
+            self.uses(context, id).take_while(|used| !is_same(&used.schema.content)).cloned().collect();
 
-        let losers: Vec<Place> = others.filter(is_from_redpanda).map(place_of).collect();
-        losers.iter().for_each(|(subject, number)| self.remove(subject, *number));
+        let mut kept = Vec::new();
+        for old in others {
+            let spellings = self.spellings.get(&Key::Schema(Arc::clone(&old.subject), old.number));
+            let key = spellings.into_iter().flatten().rfind(|key| self.races.has_won(key));
+            let Some(seq) = key.and_then(|key| record::redpanda_seq(key)) else { continue };
+
+            self.remove(&old.subject, old.number);
+            if is_deletion || self.races.is_confirmed(seq) || is_reprinted(&old.schema.content, new) {
+                kept.push(old);
+            }
+        }
+
+        for old in kept {
+            let known = self.uses(context, id).next().map(|used| Arc::clone(&used.schema));
+            let schema = known.unwrap_or_else(|| Stored::new(new.clone(), None));
+            self.insert(Version { schema, ..old });
+        }
     }
 
     fn insert(&mut self, version: Version) {
@@ -180,6 +195,12 @@ impl State {
 fn is_same_text(one: &str, other: &str) -> bool {
     let json = |text| serde_json::from_str::<Value>(text).ok();
     one == other || json(one).is_some_and(|one| Some(one) == json(other))
+}
+
+fn is_reprinted(one: &Content, other: &Content) -> bool {
+    let normalized =
+        |content: &Content| Schema::parse(content.format, &content.text, &[], Origin::Stored).ok()?.normalized().ok();
+    has_same_references(one, other) && normalized(one).is_some_and(|text| Some(text) == normalized(other))
 }
 
 fn has_same_references(one: &Content, other: &Content) -> bool {

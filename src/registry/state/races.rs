@@ -22,6 +22,8 @@ pub struct Races {
     next_offset: i64,
     /// Whether the first value of each key has won.
     outcomes: OrdMap<Bytes, bool>,
+    /// The `seq` of each value that has won.
+    winners: OrdSet<i64>,
     /// The digests of all records. A repeated one may have had no offset of its own in Redpanda.
     seen: OrdSet<[u8; 16]>,
 }
@@ -42,7 +44,17 @@ impl Races {
         let has_won = seq >= self.next_offset;
         self.next_offset = self.next_offset.max(seq).saturating_add(1);
         self.outcomes.entry(Bytes::copy_from_slice(key)).or_insert(has_won);
+        self.winners.extend(has_won.then_some(seq));
         if has_won { Outcome::Won } else { Outcome::Lost }
+    }
+
+    /// A loser lies behind the offset that it names. So if another record has won the next offset, this one is none.
+    pub fn is_confirmed(&self, seq: i64) -> bool {
+        self.winners.contains(&seq.saturating_add(1))
+    }
+
+    pub fn has_lost(&self, key: &[u8]) -> bool {
+        self.outcomes.get(key) == Some(&false)
     }
 
     pub fn has_won(&self, key: &[u8]) -> bool {

@@ -76,6 +76,41 @@ fn a_late_loser_may_differ_only_in_its_references() {
 }
 
 #[test]
+fn redpanda_ignores_the_version_in_the_deletion_of_a_subject() {
+    let key = json!({ "keytype": "DELETE_SUBJECT", "subject": "a", "magic": 0, "seq": 1, "node": 0 });
+    assert_eq!(read(&[of_redpanda(0, "a", 1), (key, Some(json!({ "subject": "a", "version": 0 })))]), "");
+}
+
+#[test]
+fn a_schema_that_redpanda_prints_anew_stays_in_its_other_subjects() {
+    let written = |seq, subject, text: &str, is_deleted: bool| {
+        (of_redpanda(seq, subject, 1).0, Some(json!({ "id": 1, "schema": text, "deleted": is_deleted })))
+    };
+
+    assert_eq!(read(&[written(0, "a", "old", false), written(1, "b", "new", false)]), "a=1 b=1");
+    assert_eq!(
+        read(&[written(0, "a", "old", false), written(3, "b", "old", false), written(6, "b", "new", true)]),
+        "a=1"
+    );
+    assert_eq!(read(&[written(0, "a", r#"{"type":"int"}"#, false), written(3, "b", r#""int""#, false)]), "a=1 b=1");
+}
+
+#[test]
+fn a_loser_does_not_inherit_the_id_of_a_deleted_winner() {
+    let mut registry = Registry::default();
+    let loser = of_redpanda(0, "b", 1);
+    for (key, value) in [of_redpanda(0, "a", 1), loser.clone()] {
+        let _ = registry.state.apply(key.to_string().as_bytes(), Some(value.unwrap().to_string().as_bytes()), 0);
+    }
+
+    for permanent in [false, true] {
+        registry.change(&Change::DeleteSubject { subject: "a".into(), permanent }).unwrap();
+    }
+    let tombstone = registry.topic.iter().find(|record| record.key == loser.0.to_string().as_bytes());
+    assert!(tombstone.unwrap().value.is_none());
+}
+
+#[test]
 fn only_a_schema_that_karapace_has_sorted_is_found_in_any_order() {
     let sorted = json!(r#"{"maximum":1.5,"type":"number"}"#);
     let sent = json!({ "schema": r#"{"type":"number","maximum":1.50}"#, "schemaType": "JSON" });
