@@ -137,6 +137,16 @@ def test_an_import_gives_a_lost_id_only_to_its_own_schema(broker: Broker) -> Non
     assert registry.ok("POST", "/subjects/c/versions?force=true", {"schema": record("c"), "id": 2}) == {"id": 2}
 
 
+def test_an_import_takes_the_ids_of_schemas_that_were_deleted_on_purpose(broker: Broker) -> None:
+    registry = broker.registry
+    assert [registry.register(name, record(name)) for name in "ab"] == [1, 2]
+    registry.remove("a")
+    registry.ok("DELETE", "/subjects/b")
+
+    registry.ok("PUT", "/mode", {"mode": "IMPORT"})
+    assert [registry.register("c", record("c"), id=1), registry.register("d", record("d"), id=2)] == [1, 2]
+
+
 def test_no_id_is_given_again_after_a_restore(broker: Broker, tmp_path: pathlib.Path) -> None:
     registry = broker.registry
     store(broker, "backup", str(tmp_path / "backup"))

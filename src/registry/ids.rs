@@ -1,12 +1,16 @@
 //! Keeps the used ids in the cluster's metadata too, so that no loss of `_schemas` frees one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tokio::time::{sleep, timeout};
 use tracing::debug;
 use uuid::Uuid;
 
 use super::error::{RegistryError, Result, code};
-use super::state::State;
+use super::record::Key;
+use super::rules::Decision;
+use super::state::{Filter, State, Version};
+use super::subject;
 use super::{LEADER_PATIENCE, SchemaRegistry, WORK_PATIENCE};
 use crate::cluster::metadata::schema_ids::{SchemaIds, UsedId};
 use crate::types::blocking::may_block;
@@ -33,7 +37,10 @@ impl SchemaRegistry {
             return Ok(());
         }
         self.brokers.cluster.use_schema_ids(vec![used]).await.map_err(|error| {
-            RegistryError::new(code::STORE, format!("The metadata quorum cannot store the new id: {error}. Try again"))
+            RegistryError::new(
+                code::STORE,
+                format!("The metadata quorum cannot store the schema's id: {error}. Try again"),
+            )
         })
     }
 
@@ -62,6 +69,33 @@ impl SchemaRegistry {
             }
         }
     }
+}
+
+/// What the metadata must have before the decision's records are written: its id, and the ids that lose their last version.
+pub(super) fn changed_by(decision: &Decision, state: &State) -> Vec<UsedId> {
+    let tombstones = decision.records.iter().filter(|record| record.value.is_none());
+    let removed: BTreeSet<Key> = tombstones.filter_map(|record| Key::decode(&record.key).ok().flatten()).collect();
+    let is_removed = |version: &Version| removed.contains(&Key::Schema(Arc::clone(&version.subject), version.number));
+
+    let mut by_context: BTreeMap<&str, BTreeMap<i32, u32>> = BTreeMap::new();
+    for key in &removed {
+        let Key::Schema(name, number) = key else { continue };
+        let Some(version) = state.version(name, *number, Filter::All) else { continue };
+
+        let context = subject::context(name);
+        let is_added_again = decision.used_id.as_ref().is_some_and(|used| used.id == version.id);
+        if !is_added_again && state.uses(context, version.id).all(is_removed) {
+            by_context.entry(context).or_default().insert(version.id, version.schema.content.checksum());
+        }
+    }
+
+    let deletions = by_context.into_iter().map(|(context, deleted)| UsedId {
+        context: context.to_owned(),
+        checksums: deleted.clone(),
+        deleted,
+        ..UsedId::default()
+    });
+    deletions.chain(decision.used_id.clone()).collect()
 }
 
 /// How far the topic's ids are known to be in the metadata.

@@ -14,7 +14,7 @@ use tracing::info;
 use super::error::{RegistryError, Result, code};
 use super::message::{Chunk, Position};
 use super::rules::{Change, Decision};
-use super::{SchemaRegistry, WORK_PATIENCE};
+use super::{SchemaRegistry, WORK_PATIENCE, ids};
 use crate::cluster::decide;
 use crate::cluster::metadata::record::{ConfigResource, Record};
 use crate::coordinator::log::{AppendError, Batch, CoordinatorLog, LoadError};
@@ -106,8 +106,11 @@ impl SchemaRegistry {
         let led = self.led()?;
         led.partition.all_committed().await.map_err(RegistryError::no_leader)?;
         self.catch_up().await?;
-        let decided = self.work(move |rules| Ok((rules.decide(&change)?, rules.state.position))).await;
-        let (Decision { records, answer, used_id }, position) = decided?;
+        let decided = self.work(move |rules| {
+            let decision = rules.decide(&change)?;
+            Ok((ids::changed_by(&decision, rules.state), decision, rules.state.position))
+        });
+        let (used_ids, Decision { records, answer, .. }, position) = decided.await?;
         if records.is_empty() {
             return Ok(answer);
         }
@@ -121,7 +124,7 @@ impl SchemaRegistry {
         if matches!(led.partition.log().place().store.health(), Health::LowSpace { .. }) {
             return Err(RegistryError::store("the disk of its leader is full. Delete topics or add space"));
         }
-        if let Some(used) = used_id {
+        for used in used_ids {
             self.reserve(used).await?;
             // The wait may have been long enough for the topic to be created anew, with the same leader epoch.
             if self.led()?.partition.id().topic_id != position.topic_id {

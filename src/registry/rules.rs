@@ -25,7 +25,7 @@ pub struct Offer {
     pub subject: String,
     pub schema: SchemaJson,
     pub normalize: bool,
-    /// Lets an import take the id of a deleted or lost schema.
+    /// Lets an import take the id of a lost schema.
     #[serde(default)]
     pub force: bool,
 }

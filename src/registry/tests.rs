@@ -28,8 +28,8 @@ impl Registry {
         let used_ids = SchemaIds::of(&self.image);
         let decision = Rules { state: &self.state, parser: &Parser::default(), used_ids: &used_ids }.decide(change)?;
 
-        if let Some(used) = &decision.used_id {
-            self.commit(&used_ids.records_for(used));
+        for used in crate::ids::changed_by(&decision, &self.state) {
+            self.commit(&SchemaIds::of(&self.image).records_for(&used));
         }
         self.append(decision.records);
         Ok(decision.answer)

@@ -115,9 +115,9 @@ impl<'a> Rules<'a> {
     fn import(self, Offer { subject, schema, normalize, force }: &Offer, id: i32) -> Result<Decision> {
         let candidate = self.candidate(subject, schema.clone().into_content()?, Origin::Stored, *normalize)?;
         let content = match self.state.uses(subject::context(subject), id).next() {
-            None if !force && self.had_another_schema(subject, id, &candidate, schema.schema.as_deref()) => {
+            None if !force && self.has_lost_another_schema(subject, id, &candidate, schema.schema.as_deref()) => {
                 return Err(RegistryError::not_permitted(format!(
-                    "Overwrite new schema with id {id} is not permitted: a deleted or lost schema with another text had \
+                    "Overwrite new schema with id {id} is not permitted: a lost schema with another text had \
                      this id. If no record or client still has it, add force=true to this request"
                 )));
             }
@@ -140,8 +140,12 @@ impl<'a> Rules<'a> {
         Ok(decision)
     }
 
-    fn had_another_schema(self, subject: &str, id: i32, candidate: &Candidate, sent_text: Option<&str>) -> bool {
+    /// A migration deletes all schemas and imports others with their ids. Confluent's registry allows that too.
+    fn has_lost_another_schema(self, subject: &str, id: i32, candidate: &Candidate, sent_text: Option<&str>) -> bool {
         let Some(old) = self.used_ids.checksum(subject::context(subject), id) else { return false };
+        if self.used_ids.was_deleted(subject::context(subject), id) {
+            return false;
+        }
 
         // The schema may have been stored in any of these forms.
         let normalized = candidate.parsed.normalized().ok();
@@ -173,7 +177,7 @@ impl<'a> Rules<'a> {
             }
         }
 
-        let used = UsedId { context: context.to_owned(), id, after_restore_offset: None, checksums };
+        let used = UsedId { context: context.to_owned(), id, checksums, ..UsedId::default() };
         Decision { used_id: Some(used), ..decision(records, id, number) }
     }
 }

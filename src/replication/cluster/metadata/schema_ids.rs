@@ -23,6 +23,8 @@ const HIGHEST: &str = "highest/";
 const SKIPPED: &str = "skipped/";
 /// Before a context's prefix and the number of a page: `ID=CHECKSUM` for each used id of that page.
 const CHECKSUMS: &str = "checksums/";
+/// The same, for the schemas that somebody has deleted permanently.
+const DELETED: &str = "deleted/";
 /// Each change of the metadata copies all keys, so the ids share them.
 const IDS_PER_PAGE: i32 = 64;
 
@@ -42,6 +44,8 @@ pub struct UsedId {
     pub after_restore_offset: Option<i64>,
     /// Of the schemas that this id or lower ones stand for.
     pub checksums: BTreeMap<i32, u32>,
+    /// The checksums of schemas that are about to be deleted permanently.
+    pub deleted: BTreeMap<i32, u32>,
 }
 
 /// What one image knows of the ids.
@@ -67,7 +71,16 @@ impl SchemaIds {
 
     /// Of the schema that has or had this id.
     pub fn checksum(&self, context: &str, id: i32) -> Option<u32> {
-        self.page(&page_key(context, id)).find(|(other, _)| *other == id).map(|(_, checksum)| checksum)
+        self.entry(CHECKSUMS, context, id)
+    }
+
+    /// Whether the last schema with this id was deleted on purpose.
+    pub fn was_deleted(&self, context: &str, id: i32) -> bool {
+        self.entry(DELETED, context, id).is_some_and(|deleted| Some(deleted) == self.checksum(context, id))
+    }
+
+    fn entry(&self, table: &str, context: &str, id: i32) -> Option<u32> {
+        self.page(&page_key(table, context, id)).find(|(other, _)| *other == id).map(|(_, checksum)| checksum)
     }
 
     fn page<'a>(&'a self, key: &str) -> impl Iterator<Item = (i32, u32)> + use<'a> {
@@ -89,7 +102,7 @@ impl SchemaIds {
         let gap = full_gap.saturating_mul(all - highest) / all;
 
         let id = i32::try_from(highest + gap + 1).ok()?;
-        Some(UsedId { context: context.to_owned(), id, after_restore_offset, checksums: BTreeMap::new() })
+        Some(UsedId { context: context.to_owned(), id, after_restore_offset, ..UsedId::default() })
     }
 
     /// The records that store what is new about `used`. No number ever falls.
@@ -107,10 +120,13 @@ impl SchemaIds {
         }
 
         let mut pages: BTreeMap<String, BTreeMap<i32, u32>> = BTreeMap::new();
-        for (&id, &checksum) in &used.checksums {
-            if self.checksum(context, id) != Some(checksum) {
-                let page = pages.entry(page_key(context, id)).or_insert_with_key(|key| self.page(key).collect());
-                page.insert(id, checksum);
+        for (table, entries) in [(CHECKSUMS, &used.checksums), (DELETED, &used.deleted)] {
+            for (&id, &checksum) in entries {
+                if self.entry(table, context, id) != Some(checksum) {
+                    let page =
+                        pages.entry(page_key(table, context, id)).or_insert_with_key(|key| self.page(key).collect());
+                    page.insert(id, checksum);
+                }
             }
         }
         for (key, page) in pages {
@@ -129,8 +145,8 @@ impl SchemaIds {
     }
 }
 
-fn page_key(context: &str, id: i32) -> String {
-    format!("{CHECKSUMS}{context}{}", id / IDS_PER_PAGE)
+fn page_key(table: &str, context: &str, id: i32) -> String {
+    format!("{table}{context}{}", id / IDS_PER_PAGE)
 }
 
 fn record(key: &str, value: impl ToString) -> Record {
