@@ -121,6 +121,7 @@ def test_no_id_is_given_again_after_the_topic_is_deleted(broker: Broker) -> None
     assert [registry.register(name, record(name)) for name in "ab"] == [1, 2]
 
     tool("topics", "--delete", "--topic", "_schemas", node=broker)
+    broker.stop()
     broker.restart()
     assert [registry.register(name, '"long"') for name in ("c", ":.foreign:c")] == [3, 8]
 
@@ -158,12 +159,21 @@ def test_no_id_is_given_again_after_a_restore(broker: Broker, tmp_path: pathlib.
         shutil.copytree(tmp_path / "backup", tmp_path / "data")
         broker.restart()
         given.append(registry.register("a", schema))
-    assert len(set(given)) == 3
+    assert given[0] < given[1] < given[2]
 
+    broker.stop()
     broker.restart()
     assert registry.register("b", '"string"') == given[-1] + 1
     registry.ok("PUT", "/mode/lost", {"mode": "IMPORT"})
     assert registry.register("lost", '"int"', id=given[0]) == given[0]
+
+
+def test_ids_jump_after_a_kill_because_a_snapshot_looks_the_same(broker: Broker) -> None:
+    assert broker.registry.register("a", '"int"') == 1
+    broker.restart()
+    broker.stop()
+    broker.restart()
+    assert broker.registry.register("b", '"long"') > 1_000_000
 
 
 def test_schemas_survive_a_kill_and_are_in_a_backup(broker: Broker, tmp_path: pathlib.Path) -> None:

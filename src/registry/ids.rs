@@ -36,6 +36,11 @@ impl SchemaRegistry {
         if self.used_ids().records_for(&used).is_empty() {
             return Ok(());
         }
+        if used.after_restore_offset.is_some() {
+            let wait = self.used_ids().clock().wait_for(used.id, self.clock.wall_ms());
+            sleep(wait).await;
+        }
+
         self.brokers.cluster.use_schema_ids(vec![used]).await.map_err(|error| {
             RegistryError::new(
                 code::STORE,

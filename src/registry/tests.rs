@@ -12,6 +12,7 @@ use super::rules::{Change, Offer, Rules};
 use super::state::{Filter, State};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::schema_clock::SchemaClock;
 use crate::cluster::metadata::schema_ids::SchemaIds;
 use crate::cluster::{Delta, MetadataImage};
 use crate::coordinator::records::CoordinatorRecord;
@@ -78,6 +79,31 @@ fn a_thousand_restores_leave_ids() {
         let (id, _) = registry.register("a", json!({ "schema": r#""int""# })).unwrap();
         assert!(id > last_id + 10_000, "{id} after {last_id}");
         last_id = id;
+    }
+}
+
+#[test]
+fn each_restore_of_one_backup_goes_on_above_all_earlier_ids() {
+    for has_clock in [false, true] {
+        let mut now_ms = SchemaClock::EARLIEST.start_ms + 1_000_000_000;
+        let mut backup = Registry::default();
+        if has_clock {
+            backup.commit(SchemaIds::default().record_for_clock(now_ms).as_slice());
+        }
+
+        let mut last_id = 0;
+        for pause_ms in [1, 0, 10_000_000, 0, 9_000_000, 100_000_000_000, 0, 1] {
+            now_ms += pause_ms;
+            let mut registry = backup.clone();
+            registry.mark_restored(now_ms);
+
+            for name in ["int", "long", "bytes"] {
+                let (id, _) = registry.register(name, json!({ "schema": json!(name).to_string() })).unwrap();
+                assert!(id > last_id, "{id} after {last_id}");
+                last_id = id;
+                now_ms += SchemaIds::of(&registry.image).clock().wait_for(id, now_ms).as_millis() as i64;
+            }
+        }
     }
 }
 

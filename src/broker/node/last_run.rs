@@ -77,6 +77,12 @@ pub(super) fn was_killed(directory: &Path) -> bool {
     !has_stopped && !whole_since(directory).is_empty()
 }
 
+/// Whether the metadata may be from a snapshot of a running node. Only a broker notes that it runs.
+pub(super) fn may_be_snapshot(config: &BrokerConfig) -> bool {
+    let last = fs::read_to_string(config.metadata_log_dir().join(LAST_RUN));
+    !config.is_broker() || last.is_ok_and(|text| text.trim() != STOPPED)
+}
+
 /// Whether `ottla store repair` may have cut records out since the last registration.
 pub fn was_repaired(directory: &Path) -> bool {
     directory.join(REPAIRED).exists()

@@ -236,6 +236,7 @@ pub(super) async fn open_cluster(
         features::SUPPORTED.iter().map(|(name, _, highest)| (Arc::from(*name), level(name, *highest))).collect();
     let note = ClusterNote::find(&config.log_dirs())?;
     let options = ClusterOptions {
+        may_be_snapshot: last_run::may_be_snapshot(config),
         node_id: config.node_id,
         // Kafka's tools know voters by the id in meta.properties, if the configuration does not name them.
         directory_id: Some(identity.directory_id)

@@ -268,7 +268,7 @@ fn the_rules_agree_with_the_model_and_no_id_means_two_schemas() {
         println!("seed {seed}");
         let mut run = Run {
             random: SeededRandomness::new(seed),
-            now_ms: 0,
+            now_ms: SchemaClock::EARLIEST.start_ms,
             registry: Registry::default(),
             model: Model::default(),
             backup: Default::default(),

@@ -25,6 +25,7 @@ pub fn options(node_id: BrokerId, store: Arc<dyn QuorumStorage>) -> ClusterOptio
         restores_without: BTreeSet::new(),
         transport: Arc::new(NoTransport),
         store: Some(store),
+        may_be_snapshot: false,
         clock: Arc::new(SystemClock),
         timing: QuorumTiming::default(),
         elections: ElectionConfig::default(),

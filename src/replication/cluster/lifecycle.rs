@@ -130,7 +130,8 @@ impl Voter {
                 })
             }
             BrokerRequest::UseSchemaIds(ids) => {
-                let decided = self.propose(move |image| schemas::use_ids(image, &ids)).await;
+                let now_ms = self.clock.wall_ms();
+                let decided = self.propose(move |image| schemas::use_ids(image, &ids, now_ms)).await;
                 decided.map(|((), offset)| BrokerAnswer::SchemaIdsUsed(offset))
             }
             BrokerRequest::ChangeIsr { id, epoch, changes } => {

@@ -108,6 +108,8 @@ pub struct ClusterOptions {
     /// Where a voter keeps its log. `None` for a broker outside the quorum, which follows what the voters commit.
     pub store: Option<Arc<dyn QuorumStorage>>,
     pub clock: SharedClock,
+    /// The last process is not known to have stopped properly. A snapshot of a running node looks the same.
+    pub may_be_snapshot: bool,
     pub timing: QuorumTiming,
     pub elections: ElectionConfig,
     pub metrics: ClusterMetrics,
@@ -296,6 +298,7 @@ impl Cluster {
                     left_out: options.restores_without,
                     store,
                     clock,
+                    may_be_snapshot: options.may_be_snapshot,
                     timing,
                     elections,
                     metrics,

@@ -96,6 +96,7 @@ pub struct Start {
     pub left_out: BTreeSet<BrokerId>,
     pub store: Arc<dyn QuorumStorage>,
     pub clock: SharedClock,
+    pub may_be_snapshot: bool,
     pub timing: QuorumTiming,
     pub elections: ElectionConfig,
     pub metrics: ClusterMetrics,
@@ -127,7 +128,7 @@ pub struct Voter {
     /// Closed once Raft's last task has let go of the store.
     store_closed: watch::Receiver<()>,
     proposals: Proposals,
-    clock: SharedClock,
+    pub clock: SharedClock,
     members: Arc<Members>,
     majority: Majority,
     catch_up: CatchUp,
@@ -181,6 +182,7 @@ impl Voter {
             inheritance: inheritance.clone(),
             resumed_at,
             forgotten_after,
+            may_be_snapshot: start.may_be_snapshot,
             clock: clock.clone(),
             caught_up_in: None,
         };

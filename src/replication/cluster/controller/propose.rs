@@ -57,6 +57,8 @@ pub(crate) struct Proposer {
     pub resumed_at: Option<i64>,
     /// The offset of the last backup from which this voter has let the cluster go on.
     pub forgotten_after: Option<i64>,
+    /// Until this voter first leads: the metadata may be from a snapshot of its disk.
+    pub may_be_snapshot: bool,
     pub clock: SharedClock,
     pub commit_latency_ms: Arc<Sampled>,
     /// The term in which this leader has seen all that came before.
@@ -184,7 +186,7 @@ impl Proposer {
         Ok(())
     }
 
-    fn begin(&self) -> Batch {
+    fn begin(&mut self) -> Batch {
         let image = MetadataImage::clone(&self.publisher.image());
         let mut batch =
             Batch { base_offset: image.offset(), image, records: Vec::new(), weight: 0, completes: Vec::new() };
@@ -197,6 +199,9 @@ impl Proposer {
             // The next leader may be a node that was not restored, so the metadata must say it.
             let records = vec![Record::OwnerChanged(OwnerChange::Restored)];
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
+        }
+        if std::mem::take(&mut self.may_be_snapshot) && !SchemaIds::of(&batch.image).is_empty() {
+            self.forgotten_after = Some(batch.base_offset);
         }
         if let Some(offset) = self.forgotten_after {
             let records = SchemaIds::of(&batch.image).records_for_restore(offset, self.clock.wall_ms());

@@ -9,9 +9,10 @@ use crate::cluster::metadata::schema_ids::{SchemaIds, UsedId};
 use crate::types::topic_name::SCHEMAS_TOPIC;
 
 /// The ids must be of different contexts.
-pub fn use_ids(image: &MetadataImage, ids: &[UsedId]) -> Decision<()> {
+pub fn use_ids(image: &MetadataImage, ids: &[UsedId], now_ms: i64) -> Decision<()> {
     let known = SchemaIds::of(image);
-    Decision { records: ids.iter().flat_map(|used| known.records_for(used)).collect(), reply: () }
+    let records = ids.iter().flat_map(|used| known.records_for(used)).chain(known.record_for_clock(now_ms));
+    Decision { records: records.collect(), reply: () }
 }
 
 /// Commands for all topics also meet `_schemas`, which Kafka's tools do not count as internal.

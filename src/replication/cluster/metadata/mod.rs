@@ -14,4 +14,5 @@ pub mod owner;
 pub(super) mod publish;
 pub mod quota;
 pub mod record;
+pub mod schema_clock;
 pub mod schema_ids;

@@ -10,13 +10,16 @@ use std::sync::Arc;
 
 use super::image::{Configs, MetadataImage};
 use super::record::{ConfigResource, Record};
+use super::schema_clock::SchemaClock;
 
 const RESOURCE_NAME: &str = "schema ids";
 
 /// The metadata offset of the last backup from which the cluster has gone on.
 const RESTORE_OFFSET: &str = "restore.offset";
-/// How many ids each context skips after that restore.
-const RESTORE_GAP: &str = "restore.gap";
+/// The time of that restore.
+const RESTORE_MS: &str = "restore.ms";
+/// When the first id was stored.
+const CLOCK_START_MS: &str = "clock.start.ms";
 /// Before a context's prefix: its highest id.
 const HIGHEST: &str = "highest/";
 /// Before a context's prefix: the [`RESTORE_OFFSET`] whose gap it has skipped.
@@ -31,8 +34,8 @@ const IDS_PER_PAGE: i32 = 64;
 /// More ids than a registry gives between a backup and its restore.
 const MIN_GAP: i64 = 1_000_000;
 
-/// One backup can be restored twice, and nothing remembers the first time. So the gap grows by one id in each
-/// millisecond, which is faster than ids are given, and begins again after so many.
+/// Where the [`SchemaClock`] is of no use, two restores of one backup should still differ. So the gap grows by one id in
+/// each millisecond, and begins again after so many.
 const GAP_SPREAD: i64 = 10_000_000;
 
 /// No new schema of the context may get this id, or a lower one.
@@ -94,15 +97,35 @@ impl SchemaIds {
         let highest = i64::from(self.highest(context).max(highest_in_topic));
         let after_restore_offset = self.number(RESTORE_OFFSET);
         let must_skip = self.skipped(context) < after_restore_offset;
-        let full_gap: i64 = if must_skip { self.number(RESTORE_GAP).unwrap_or(MIN_GAP) } else { 0 };
+        let last = if must_skip { self.highest_forgotten(highest) } else { highest };
 
-        // Each copy of a data folder counts as a restore. The gap shrinks with the ids that are left, so that
-        // thousands of copies do not use them up.
-        let all = i64::from(i32::MAX);
-        let gap = full_gap.saturating_mul(all - highest) / all;
-
-        let id = i32::try_from(highest + gap + 1).ok()?;
+        let id = i32::try_from(last + 1).ok()?;
         Some(UsedId { context: context.to_owned(), id, after_restore_offset, ..UsedId::default() })
+    }
+
+    /// The highest id that can have been given before the last restore.
+    fn highest_forgotten(&self, highest: i64) -> i64 {
+        let restore_ms: i64 = self.number(RESTORE_MS).unwrap_or(0);
+        if let Some(id) = self.clock().id_at(restore_ms).filter(|id| *id >= highest) {
+            return id;
+        }
+
+        // The gap shrinks with the ids that are left, so that thousands of restores do not use them up.
+        let all = i64::from(i32::MAX);
+        highest + (MIN_GAP + restore_ms.rem_euclid(GAP_SPREAD)) * (all - highest) / all
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.as_ref().is_none_or(|configs| configs.is_empty())
+    }
+
+    pub fn clock(&self) -> SchemaClock {
+        self.number(CLOCK_START_MS).map_or(SchemaClock::EARLIEST, |start_ms| SchemaClock { start_ms })
+    }
+
+    /// Goes with the first id.
+    pub fn record_for_clock(&self, now_ms: i64) -> Option<Record> {
+        self.is_empty().then(|| record(CLOCK_START_MS, now_ms.max(SchemaClock::EARLIEST.start_ms)))
     }
 
     /// The records that store what is new about `used`. No number ever falls.
@@ -141,7 +164,7 @@ impl SchemaIds {
         if self.number::<i64>(RESTORE_OFFSET) >= Some(backup_offset) {
             return Vec::new();
         }
-        vec![record(RESTORE_OFFSET, backup_offset), record(RESTORE_GAP, MIN_GAP + now_ms.rem_euclid(GAP_SPREAD))]
+        vec![record(RESTORE_OFFSET, backup_offset), record(RESTORE_MS, now_ms)]
     }
 }
 
