@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from backups import BACK_UP, RESTORE, PageNode, closed_nodes
 from disks import store
 from founding import makes_topic, topics
-from losses import RECORDS, create, log_dirs, read, write
+from losses import RECORDS, create, log_dirs, lose_power, read, write
 from nodes import Cluster, Node, eventually, pause, resume, tool, until
 from outcomes import NotRun
 from releases import VERSION_0_2, released
@@ -72,6 +72,29 @@ def test_a_broker_from_a_disk_snapshot_makes_nobody_truncate() -> None:
         until_in_sync(cluster, 2, "records")
         assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
         assert "went back in time" in quorum.log + restored.log
+
+
+def test_a_leader_from_a_snapshot_that_nobody_has_noticed_gives_way_to_a_longer_log() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        quorum, restored, complete = cluster.nodes.values()
+        create(quorum, "records", "2:1:3", "--config", "min.insync.replicas=2")
+        write(quorum, "records", "first")
+        with rolled_back(restored):
+            write(quorum, "records", "second")
+            for node in (quorum, complete, restored):
+                node.kill()
+            newest = generation(restored)
+        # As if the snapshot were too recent for any other node to know a later generation.
+        (log_dirs(restored)[0] / "history" / "generation").write_bytes(newest)
+        # It is not eligible then, so the snapshot leads.
+        lose_power(quorum)
+
+        quorum.start()
+        cluster.restart(restored)
+        eventually("it has given way", lambda: "have more than this broker had" in restored.log)
+        cluster.restart(complete)
+        until_in_sync(cluster, 3, "records")
+        assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
 
 
 def test_a_controller_from_a_disk_snapshot_gets_its_vote_back() -> None:

@@ -359,6 +359,7 @@ fn endpoint(broker: &Broker, listener: &Listener) -> Endpoint {
 pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let config = broker.config();
     let directories = last_run::directories(&config);
+    broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id())?;
     let mut features = features::supported();

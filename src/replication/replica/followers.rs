@@ -33,6 +33,8 @@ struct Follower {
     last_fetch: Option<(Instant, i64)>,
     /// It has all its records from this leader, and has not been in sync with them yet.
     is_new_copy: bool,
+    /// Where its log ends, if it keeps records that this leader may have lost (`partition/lost_tail.rs`).
+    longer_end: Option<i64>,
 }
 
 impl Follower {
@@ -45,6 +47,7 @@ impl Follower {
             caught_up_at,
             last_fetch: None,
             is_new_copy: false,
+            longer_end: None,
         }
     }
 }
@@ -221,6 +224,7 @@ impl Followers {
             return;
         }
         follower.end_offset = fetch.fetch_offset;
+        follower.longer_end = None;
         follower.broker_epoch = fetch.broker_epoch;
         follower.log_start_offset = fetch.log_start_offset;
         let is_empty = fetch.fetch_offset <= fetch.log_start_offset;
@@ -238,6 +242,28 @@ impl Followers {
             follower.caught_up_at = follower.caught_up_at.max(Some(at));
         }
         follower.last_fetch = Some((now, end_offset));
+    }
+
+    /// As [`Self::fetched`], for a follower that has all records before this leader's epoch, and more in its place.
+    pub fn fetched_longer(&mut self, fetch: &FollowerFetch, is_absent: bool) {
+        let common_end = self.epoch_start_offset;
+        self.fetched(&FollowerFetch { fetch_offset: common_end, ..*fetch }, common_end, is_absent);
+
+        let is_sender = |one: &&mut Follower| one.id == fetch.replica && one.broker_epoch == fetch.broker_epoch;
+        if let Some(follower) = self.followers.iter_mut().find(is_sender) {
+            follower.longer_end = Some(fetch.fetch_offset);
+        }
+    }
+
+    /// The follower that should lead, because it has most of what this leader may have lost.
+    pub fn successor(&self) -> Option<BrokerId> {
+        let longer = self.followers.iter().filter(|one| one.longer_end.is_some() && self.is_recent(one));
+        longer.max_by_key(|follower| follower.longer_end).map(|follower| follower.id)
+    }
+
+    /// Whether the successor is elected if this leader leaves the ISR.
+    pub fn is_successor_next(&self) -> bool {
+        self.asked.is_none() && self.isr.len() == 2 && self.successor().is_some_and(|id| self.is_in_sync(id))
     }
 
     /// Whether other replicas are in sync, and all of them have lacked records for this time without a fetch. A follower
@@ -338,7 +364,14 @@ impl Followers {
             // Without eligible leader replicas, brokers that died together are still in the list.
             let is_there = |id: &BrokerId| *id == own.0 || is_eligible(*id, -1);
             let stay = self.isr.iter().copied().filter(|id| !is_late(id) && is_there(id));
-            stay.chain(self.followers.iter().filter(joins).map(|follower| follower.id)).collect()
+            let mut wanted: Replicas =
+                stay.chain(self.followers.iter().filter(joins).map(|follower| follower.id)).collect();
+
+            // Any other member could win the election, and make the successor truncate.
+            if let Some(successor) = self.successor().filter(|id| wanted.contains(id)) {
+                wanted.retain(|id| *id == own.0 || *id == successor);
+            }
+            wanted
         });
         if asked.len() == self.isr.len() && asked.iter().all(|id| self.isr.contains(id)) {
             return None;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
-use tracing::{error, warn};
+use tracing::{error, info, warn};
 
 use super::replicator::Replicator;
 use crate::cluster::decide::losses::Losses;
@@ -75,6 +75,30 @@ pub(super) async fn confess(replicator: &Replicator) {
                 damaged.into_iter().for_each(|id| pending.add(id));
                 sleep(PAUSE).await;
             }
+        }
+    }
+}
+
+/// Lets followers lead that have a longer log. Their next fetch repeats a request that fails.
+pub(super) async fn give_way(replicator: &Replicator) {
+    let pending = &replicator.replicas.pending_changes.give_way;
+    loop {
+        pending.some().await;
+        sleep(GATHER).await;
+
+        let image = replicator.cluster.image();
+        let mut ids = pending.take();
+        ids.retain(|id| image.partition(id).is_some_and(|state| state.leader == replicator.replicas.broker_id()));
+        if ids.is_empty() {
+            continue;
+        }
+
+        match replicator.cluster.leave_isr(ids).await {
+            Ok(0) => {}
+            Ok(partitions) => {
+                info!(partitions, "other replicas have more than this broker had at its start, so they lead")
+            }
+            Err(error) => warn!(%error, "cannot let replicas with more records lead; trying again"),
         }
     }
 }

@@ -12,6 +12,7 @@ mod damage;
 mod eviction;
 mod lease;
 mod listeners;
+mod lost_tail;
 mod recovery;
 mod replication;
 mod space;
@@ -249,6 +250,7 @@ pub struct Partition {
     /// Whether the quorum may make this replica leader, because it should have all records.
     is_counted_on: AtomicBool,
     gap: Gap,
+    lost_tail: lost_tail::LostTail,
     archive: archive::ArchiveState,
     recovery: recovery::Recovery,
     /// The partition was deleted, or moved to other brokers.
@@ -334,6 +336,7 @@ impl Partition {
             will_be_alone: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
             gap: Gap::default(),
+            lost_tail: lost_tail::LostTail::default(),
             archive: archive::ArchiveState::new(row.log_end_offset),
             recovery: recovery::Recovery::default(),
             gone: AtomicBool::new(false),
@@ -411,6 +414,10 @@ impl Partition {
         let is_new_epoch = before.leader_epoch < next.leader_epoch || has_waited;
         if leads && is_new_epoch {
             self.lead_with_gap(state);
+            if state.recovering {
+                // An unclean election has chosen this log as it is.
+                self.lost_tail.rule_out();
+            }
             // Nobody has led before the first epoch.
             self.log.begin_leader_epoch(next.leader_epoch, next.replicas > 1 && next.leader_epoch > 0);
             let absent = self.absent.read();

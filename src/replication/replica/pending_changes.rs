@@ -14,6 +14,8 @@ pub struct PendingChanges {
     pub leave: Gathered<TopicIdPartition>,
     /// The partitions in these log directories leave, too ([`super::stalls`]).
     pub stalled: Stalled,
+    /// This broker leads them, and the only other member of the ISR has a longer log.
+    pub give_way: Gathered<TopicIdPartition>,
     /// This broker may have lost some of their records.
     pub lost: Gathered<TopicIdPartition>,
     /// Some of their records are damaged here ([`super::mender`]).

@@ -47,6 +47,7 @@ impl Replicator {
             in_sync::keep(&replicator),
             leaving::keep(&replicator),
             leaving::confess(&replicator),
+            leaving::give_way(&replicator),
             mender::keep(&replicator),
             handover::keep(&replicator),
             cut_off::keep(&replicator),

@@ -55,6 +55,10 @@ impl Partition {
         if fetch.last_fetched_epoch >= 0
             && let Some((epoch, end_offset)) = log.diverging_epoch(fetch.last_fetched_epoch, fetch.fetch_offset)?
         {
+            if self.gives_way_to(fetch, epoch, end_offset) {
+                // The follower removes nothing, and asks again.
+                return Err(LogError::Truncating(self.id()).into());
+            }
             return Ok(Location::Diverges { epoch, end_offset });
         }
         let (mut location, mut is_replica) = (Location::Continues, true);
@@ -284,6 +288,7 @@ impl Partition {
             let _unchanged = self.check_follower(leader_epoch)?;
             let end_offset = log.end_offset();
             self.leader_offset.store(leader.high_watermark, Ordering::Relaxed);
+            self.lost_tail.rule_out();
             match leader.location {
                 Location::Continues => {
                     let committed = leader.high_watermark.min(end_offset);

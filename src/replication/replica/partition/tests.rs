@@ -53,7 +53,7 @@ pub(super) fn fixture() -> (Arc<MemoryStore>, Partition) {
     (store, partition)
 }
 
-fn append(partition: &Partition) -> Result<OffsetWait, ReplicaError> {
+pub(super) fn append(partition: &Partition) -> Result<OffsetWait, ReplicaError> {
     let records = build(&plain(&[1]));
     let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
     partition.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None).map(|(_, wait)| wait)
