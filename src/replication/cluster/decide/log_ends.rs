@@ -203,7 +203,9 @@ mod tests {
     use crate::cluster::metadata::change::{ELR_VERSION, MIN_IN_SYNC};
     use crate::cluster::metadata::delta::Delta;
     use crate::cluster::metadata::format::FEATURE;
-    use crate::cluster::metadata::record::{ConfigResource, NO_LEADER, RarePartitionState, Record, Replicas};
+    use crate::cluster::metadata::record::{
+        BrokerStatus, ConfigResource, NO_LEADER, RarePartitionState, Record, Replicas,
+    };
 
     /// Three replicas, of which nobody knows who was in sync.
     fn orphan(min_in_sync: &str) -> MetadataImage {
@@ -338,6 +340,27 @@ mod tests {
         tell(&mut ends, &image, 2, Some((3, 80)), false);
         tell(&mut ends, &image, 3, Some((3, 81)), false);
         assert_eq!(compared(&image, &ends), 3);
+    }
+
+    #[test]
+    fn without_eligible_leader_replicas_the_last_member_of_the_isr_is_compared_too() {
+        let is_back = |replicas: &[BrokerId], level| {
+            let records = [
+                Record::FeatureLevelChanged { name: FEATURE.into(), level },
+                Record::BrokerTurned { id: 1, epoch: 10, to: BrokerStatus::Unreliable },
+                Record::BrokerTurned { id: 1, epoch: 10, to: BrokerStatus::Active },
+            ];
+            after(&world(PartitionState { leader_epoch: 4, ..partition(replicas, &[1]) }), &records)
+        };
+        assert_eq!(leader(&is_back(&[1], 7), &[]), 1, "there is nothing to compare");
+        assert_eq!(leader(&is_back(&[1, 2], 6), &[]), 1, "older nodes must get the same result");
+
+        let image = is_back(&[1, 2], 7);
+        let mut ends = LogEnds::default();
+        tell(&mut ends, &image, 1, Some((3, 80)), false);
+        assert_eq!(compared(&image, &ends), NO_LEADER, "2 may have more");
+        tell(&mut ends, &image, 2, Some((3, 90)), false);
+        assert_eq!(compared(&image, &ends), 2);
     }
 
     #[test]

@@ -103,6 +103,8 @@ pub struct PartitionChange<'a> {
     pub recovering: bool,
     /// Replicas that may lack records which they had, because their machine stopped without warning.
     pub unreliable: Replicas,
+    /// Whether the last member of the ISR leaves it even without eligible leader replicas, so that the logs are compared.
+    pub doubts_last_member: bool,
     /// Whether replicas may go without a replacement.
     pub may_shrink: bool,
     eligible: Replicas,
@@ -126,6 +128,7 @@ impl<'a> PartitionChange<'a> {
             removing: removing_replicas,
             recovering: before.recovering,
             unreliable: Replicas::new(),
+            doubts_last_member: false,
             may_shrink: false,
             eligible: eligible_leader_replicas,
             last_known: last_known_elr,
@@ -150,10 +153,15 @@ impl<'a> PartitionChange<'a> {
             }
         }
         if self.isr.is_empty() && conditions.elr_below.is_none() {
-            // The last one in sync stays in the list, so that it is known who has all records.
-            self.isr = before.isr.clone();
+            if self.doubts_last_member && self.replicas.len() > 1 {
+                self.last_known = before.isr.clone();
+            } else {
+                // The last one in sync stays in the list, so that it is known who has all records.
+                self.isr = before.isr.clone();
+            }
         }
-        self.note_last_leader(leader, conditions.elr_below.is_some());
+        let awaits_comparison = self.isr.is_empty() && conditions.compares_logs;
+        self.note_last_leader(leader, conditions.elr_below.is_some() || awaits_comparison);
         let is_smaller = before.replicas.iter().any(|id| !self.replicas.contains(id));
         let rare = RarePartitionState {
             adding_replicas: self.adding,
@@ -247,8 +255,8 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// While nobody has all records, the last leader is the best choice that is left.
-    fn note_last_leader(&mut self, leader: BrokerId, keeps_elr: bool) {
-        if leader != NO_LEADER || !keeps_elr {
+    fn note_last_leader(&mut self, leader: BrokerId, is_kept: bool) {
+        if leader != NO_LEADER || !is_kept {
             self.last_known.clear();
         } else if self.isr.is_empty() && self.before.has_leader() {
             self.last_known = Replicas::from_slice(&[self.before.leader]);

@@ -12,6 +12,9 @@ use super::image::{MetadataImage, Topic};
 use super::record::{PartitionState, RarePartitionState, Replicas};
 use crate::types::{BrokerId, TopicIdPartition};
 
+/// From this format version on, a last member of the ISR that may lack records does not simply lead again.
+const DOUBTS_LAST_MEMBER_SINCE: u8 = 7;
+
 /// What differs between the records that use the functions below.
 #[derive(Clone, Copy)]
 pub struct Rules {
@@ -33,10 +36,12 @@ pub fn leave_partitions(image: &mut MetadataImage, brokers: &[BrokerId], rules: 
         let is_eligible = || partition.rare.as_ref().is_some_and(|rare| has_one(&rare.eligible_leader_replicas));
         has_one(&[partition.leader]) || has_one(&partition.isr) || (rules.is_unreliable && is_eligible())
     };
+    let doubts_last_member = image.format_version() >= DOUBTS_LAST_MEMBER_SINCE;
     change_partitions(image, rules, delta, concerns, |change| {
         change.isr.retain(|id| !brokers.contains(id));
         if rules.is_unreliable {
             change.unreliable.extend_from_slice(brokers);
+            change.doubts_last_member = doubts_last_member;
         }
     });
 }
@@ -86,11 +91,13 @@ fn change_partitions(
 /// or are in sync if the cluster does not keep eligible replicas any more.
 pub fn clear_eligible(image: &mut MetadataImage, topic_id: Option<Uuid>, delta: &mut Delta) {
     let keeps_elr = image.keeps_elr();
+    let doubts_last_member = image.format_version() >= DOUBTS_LAST_MEMBER_SINCE;
     let cleared = |partition: &PartitionState| {
         let rare = partition.rare.as_deref()?;
         let (eligible, last_known) = (&rare.eligible_leader_replicas, &rare.last_known_elr);
         let is_orphan = partition.isr.is_empty();
-        if (eligible.is_empty() && last_known.is_empty()) || (is_orphan && keeps_elr) {
+        let awaits_comparison = doubts_last_member && eligible.is_empty();
+        if (eligible.is_empty() && last_known.is_empty()) || (is_orphan && (keeps_elr || awaits_comparison)) {
             return None;
         }
         let in_sync = [&partition.isr, eligible, last_known].into_iter().find(|ids| !ids.is_empty())?;
