@@ -12,7 +12,7 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tracing::warn;
 
 use super::meta_properties::{self, BACKUP, LAST_RUN, OLDER_BACKUP, OWN, QUORUM, random_id_text};
@@ -21,6 +21,9 @@ use crate::types::id::uuid_text;
 /// A folder, because 0.2.0 takes unknown files for another program's, and `cp backup/*` leaves hidden ones out.
 pub const FOLDER: &str = "history";
 const FILE: &str = "generations.json";
+
+/// The year 2020. Some archivers give all files one fixed time before that.
+const EARLIEST_BACKUP: Duration = Duration::from_secs(1_577_836_800);
 
 #[derive(Clone, Serialize, Deserialize)]
 struct History {
@@ -66,7 +69,8 @@ impl<'a> Directory<'a> {
             None if is_backup(other.path) == Some(false) => true,
             // Only one of the two backups is by 0.2.0.
             None if self.history.is_some() => is_backup(other.path) == Some(true),
-            None => finishing(self.path).zip(finishing(other.path)).is_some_and(|(own, others)| own.end < others.start),
+            None if other.history.is_none() && self.id != other.id => return misfit_by_times(self.path, other.path),
+            None => false,
         };
         if is_other_history {
             return Some("is not from the same backup as");
@@ -91,21 +95,41 @@ pub fn is_backup(directory: &Path) -> Option<bool> {
     Some([BACKUP, OLDER_BACKUP].contains(&last_run.trim()))
 }
 
-/// When 0.2.0 had saved the records of this backup, and when it wrote `last.run`. It gave its backups no id. But it
-/// saved the records of all directories first, so these spans overlap within one backup. `None` unless the directory is
-/// a copy that has kept the times of its files, as `cp -a` does.
-fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
-    let is_untouched =
-        fs::read_to_string(directory.join(LAST_RUN)).ok()?.trim() == BACKUP && !directory.join("index").exists();
-    let kept_time = |name: &str| {
-        let file = fs::metadata(directory.join(name)).ok()?;
-        let modified = file.modified().ok()?;
-        (modified < file.created().ok()?).then_some(modified)
+/// Compares two backups of 0.2.0, which gave them no id. But it saved the records of all directories before it finished
+/// any, which the times of their files show. Without that proof, they do not fit.
+fn misfit_by_times(one: &Path, other: &Path) -> Option<&'static str> {
+    let has_saved_records = |directory: &Path| {
+        directory.join(OWN).exists()
+            && fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|text| text.trim() == BACKUP)
     };
+    if !has_saved_records(one) || !has_saved_records(other) {
+        return None;
+    }
 
-    let times = [kept_time("records")?, kept_time(meta_properties::FILE)?, kept_time(OWN)?, kept_time(LAST_RUN)?];
+    let are_original = has_kept_times(one) && has_kept_times(other);
+    match finishing(one).zip(finishing(other)) {
+        Some((own, others)) if are_original => (own.end < others.start).then_some("is not from the same backup as"),
+        // They were moved. Copies that are made one after the other do not overlap.
+        Some((own, others)) if others.start < own.end => None,
+        _ => Some(
+            "is a backup of version 0.2.0 whose file times (which `cp -a` keeps) do not show that it is from the same backup as",
+        ),
+    }
+}
+
+/// When the records of this backup were saved, and when `last.run` was written. `None` if the times cannot be a backup's.
+fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
+    let time = |name: &str| fs::metadata(directory.join(name)).ok()?.modified().ok();
+
+    let times = [time("records")?, time(meta_properties::FILE)?, time(OWN)?, time(LAST_RUN)?];
     let [start, .., end] = times;
-    (is_untouched && times.is_sorted()).then_some(start..end)
+    (times.is_sorted() && start > UNIX_EPOCH + EARLIEST_BACKUP).then_some(start..end)
+}
+
+/// Whether the directory is a copy with the times of its original, as `cp -a` makes it.
+fn has_kept_times(directory: &Path) -> bool {
+    let is_kept = |file: fs::Metadata| Ok(file.modified()? < file.created()?);
+    fs::metadata(directory.join(LAST_RUN)).and_then(is_kept).unwrap_or(false)
 }
 
 /// A fact about earlier starts, as a file in [`FOLDER`].

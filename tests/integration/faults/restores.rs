@@ -59,8 +59,12 @@ impl Site {
     }
 
     fn copy(&self, from: &str, to: &str) {
+        self.copy_with("-a", from, to);
+    }
+
+    fn copy_with(&self, option: &str, from: &str, to: &str) {
         let _ = fs::remove_dir_all(self.path(to));
-        assert!(Command::new("cp").arg("-a").args([self.path(from), self.path(to)]).status().unwrap().success());
+        assert!(Command::new("cp").arg(option).args([self.path(from), self.path(to)]).status().unwrap().success());
     }
 }
 
@@ -168,6 +172,11 @@ fn backups_without_an_id_are_told_apart_by_the_times_of_their_files() {
     site.assert_refuses("is not from the same backup");
     site.copy("monday/two", "two");
     site.assert_serves(&[]);
+
+    site.copy_with("-r", "monday/one", "one");
+    site.copy_with("-r", "tuesday/two", "two");
+    site.assert_refuses("do not show that it is from the same backup");
+    site.assert_serves(&[PARTIAL]);
 }
 
 #[test]
