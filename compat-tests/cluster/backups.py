@@ -129,6 +129,9 @@ def test_a_closed_node_is_restored_as_the_page_says_and_never_starts_open() -> N
         node.kill()
         node.type(RESTORE)
         assert modes(node.data / "secure") == before
+        node.start()
+        until("it asks", lambda: "ottla.restore.alone=true" in node.new_log, 60)
+        node.kill()
         node.settings["ottla.restore.alone"] = "true"
         node.run()
         assert "Dearest" in tool("console-consumer", "--topic", "letters", "--partition", 0, "--offset", "earliest", "--max-messages", 1, *login, node=node)
@@ -240,6 +243,17 @@ def test_a_cluster_is_restored_as_the_page_says() -> None:
         tool("configs", "--alter", "--entity-type", "topics", "--entity-name", "c", "--add-config", "min.insync.replicas=1", node=third)
         eventually("it leads", lambda: f"c:0:{RECORDS}" in tool("get-offsets", "--topic", "c", node=third, check=False))
         assert read(third, "c", "saved") == RECORDS
+
+        # The key stays in the file, and the backup does not know that it was used.
+        third.kill()
+        left = shutil.copy2(third.folder / "server.properties", third.folder / "left.properties")
+        third.command = lambda _: [OTTLA, "serve", str(left)]
+        third.forget("before")
+        third.type(RESTORE)
+        if subprocess.check_output(["stat", "--format=%W", third.data]).strip() != b"0":
+            third.start()
+            until("it has decided", lambda: "waits for node 1" in third.new_log or third.is_ready(), 60)
+            assert not third.is_ready() and "may be left from an earlier restore" in third.new_log
 
 
 def test_a_backup_of_two_disks_has_no_half_transaction() -> None:

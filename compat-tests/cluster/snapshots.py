@@ -165,7 +165,7 @@ def test_restore_alone_left_in_the_file_does_not_hold_for_a_later_backup() -> No
 
         node.start()
         until("it has decided", lambda: "it would begin a second cluster" in node.new_log or node.is_ready())
-        assert not node.is_ready() and "is left from an earlier start" in node.new_log
+        assert not node.is_ready() and "may be left from an earlier restore" in node.new_log
 
 
 def test_a_plain_copy_waits_for_later_controllers_before_an_upgrade_is_finalised() -> None:

@@ -135,19 +135,25 @@ fn has_kept_times(directory: &Path) -> bool {
 /// A fact about earlier starts, as a file in [`FOLDER`].
 #[derive(Clone, Copy, Debug)]
 pub enum Mark {
-    UsedRestorePartial,
-    UsedRestoreAlone,
+    /// A start without this key has not got through, and none has since.
+    AskedPartial,
+    AskedAlone,
+    AskedWithoutNodes,
+    /// A start with this key has got through, and all since have had the key.
+    UsedWithoutNodes,
     /// A version after 0.2.0 has run here, and other controllers could join it.
     Joinable,
 }
 
 impl Mark {
-    pub const BACKED_UP: [Self; 2] = [Self::UsedRestorePartial, Self::UsedRestoreAlone];
+    pub const BACKED_UP: [Self; 1] = [Self::UsedWithoutNodes];
 
     fn name(self) -> &'static str {
         match self {
-            Self::UsedRestorePartial => "used-restore-partial",
-            Self::UsedRestoreAlone => "used-restore-alone",
+            Self::AskedPartial => "asked-restore-partial",
+            Self::AskedAlone => "asked-restore-alone",
+            Self::AskedWithoutNodes => "asked-restore-without-nodes",
+            Self::UsedWithoutNodes => "used-restore-without-nodes",
             Self::Joinable => "joinable",
         }
     }
@@ -160,6 +166,11 @@ impl Mark {
     /// When the directory cannot be written.
     pub fn put(self, directory: &Path, is_there: bool) -> io::Result<()> {
         match (self.is_in(directory), is_there) {
+            // Each start of a controller leaves this one, and must not wait for an fsync.
+            (false, true) if matches!(self, Self::AskedWithoutNodes) => {
+                fs::create_dir_all(directory.join(FOLDER))?;
+                fs::write(directory.join(FOLDER).join(self.name()), "")
+            }
             (false, true) => write(directory, self.name(), &true),
             (true, false) => fs::remove_file(directory.join(FOLDER).join(self.name())),
             _ => Ok(()),

@@ -34,13 +34,14 @@ const PAUSE_FACTOR: u32 = 20;
 /// # Errors
 /// When the directories are from different times, or one is an incomplete copy of a backup.
 pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> Result<(), NodeError> {
-    overrules::renew(config, directories);
     let lack = directories.iter().find_map(|directory| backup_manifest::lack(directory));
-    match (lack.or_else(|| directory_history::misfit(directories)), Overrule::Partial.holds(config)) {
+    let problem = lack.or_else(|| directory_history::misfit(directories));
+    let is_overruled = problem.is_some() && Overrule::Partial.ask(config);
+    match (problem, is_overruled) {
         (Some(problem), false) => {
-            let used_up = Overrule::Partial.why_not(config).map(|why| format!(". {why}")).unwrap_or_default();
+            let unasked = if config.restore_partial { ". That key counts only after a start without it" } else { "" };
             return Err(ConfigError::Relation(format!(
-                "{problem}. Records could be missing, groups could skip new ones, and transactions could be half there. Restore all log directories, whole, from one backup. To go on with what is there, for example because other replicas have the rest, start once with ottla.restore.partial=true{used_up}"
+                "{problem}. Records could be missing, groups could skip new ones, and transactions could be half there. Restore all log directories, whole, from one backup. To go on with what is there, for example because other replicas have the rest, start once with ottla.restore.partial=true{unasked}"
             ))
             .into());
         }
@@ -107,7 +108,7 @@ fn online_directories(config: &BrokerConfig, stores: &[Arc<dyn RecordStore>]) ->
 /// Whether the store is from a backup, after which other controllers may have joined without this node's configuration
 /// naming them. `controller.quorum.voters` always names all.
 pub(super) fn may_have_grown(config: &BrokerConfig, store: &dyn QuorumStorage) -> Result<bool, NodeError> {
-    if !Backup::is_in(store)? || !can_be_joined(config) || Overrule::Alone.holds(config) {
+    if !Backup::is_in(store)? || !can_be_joined(config) || Overrule::Alone.ask(config) {
         return Ok(false);
     }
 
@@ -167,6 +168,22 @@ fn was_closed(backup: &Backup, node_id: BrokerId) -> bool {
     backup.image.broker(node_id).is_some_and(|broker| {
         matches!(&broker.endpoints[..], [only] if &*only.name == "SASL_SSL" && only.security_protocol == closed as i16)
     })
+}
+
+/// The controllers for which this start does not wait.
+pub(super) fn not_awaited(
+    config: &BrokerConfig,
+    store: Option<&dyn QuorumStorage>,
+) -> Result<BTreeSet<BrokerId>, NodeError> {
+    let named = left_out(config)?;
+    let Some(store) = store else { return Ok(named) };
+
+    // A snapshot is noticed only later, so any start among other controllers may come to wait.
+    let is_backup = Backup::is_in(store)?;
+    let may_wait = is_backup || config.voters.len() > 1 || can_be_joined(config);
+    let holds = (is_backup && overrules::are_nodes_named_for_backup(config))
+        || (may_wait && Overrule::WithoutNodes.ask(config));
+    Ok(if holds { named } else { BTreeSet::new() })
 }
 
 /// `ottla.restore.without.nodes`

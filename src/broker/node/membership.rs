@@ -260,7 +260,7 @@ pub(super) async fn open_cluster(
                 || config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),
             may_have_grown: store.as_deref().map_or(Ok(false), |store| backups::may_have_grown(config, store))?,
         },
-        restores_without: backups::left_out(config)?,
+        restores_without: backups::not_awaited(config, store.as_deref())?,
         transport,
         store,
         clock,

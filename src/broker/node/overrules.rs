@@ -1,35 +1,40 @@
-//! `ottla.restore.partial` and `ottla.restore.alone` hold for one start, even if they stay in the configuration.
+//! The keys `ottla.restore.*` overrule one refusal, even if they stay in the configuration.
 //!
-//! A start that succeeds with such a key leaves a mark in each directory, which backups take along. A start without the
-//! key removes it.
+//! A start without the key leaves a mark in the directories that it refuses. The key counts only while all have that
+//! mark. No backup has it, and a start that succeeds removes it.
 
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use tracing::warn;
 
 use super::last_run;
 use crate::config::directory_history::Mark;
-use crate::config::{BrokerConfig, Origin};
+use crate::config::{BrokerConfig, Origin, meta_properties};
 
 #[derive(Clone, Copy)]
 pub(super) enum Overrule {
     Partial,
     Alone,
+    WithoutNodes,
 }
 
 impl Overrule {
-    const ALL: [Self; 2] = [Self::Partial, Self::Alone];
+    const ALL: [Self; 3] = [Self::Partial, Self::Alone, Self::WithoutNodes];
 
     fn key(self) -> &'static str {
         match self {
             Self::Partial => "ottla.restore.partial",
             Self::Alone => "ottla.restore.alone",
+            Self::WithoutNodes => "ottla.restore.without.nodes",
         }
     }
 
     fn mark(self) -> Mark {
         match self {
-            Self::Partial => Mark::UsedRestorePartial,
-            Self::Alone => Mark::UsedRestoreAlone,
+            Self::Partial => Mark::AskedPartial,
+            Self::Alone => Mark::AskedAlone,
+            Self::WithoutNodes => Mark::AskedWithoutNodes,
         }
     }
 
@@ -37,47 +42,70 @@ impl Overrule {
         match self {
             Self::Partial => config.restore_partial,
             Self::Alone => config.restore_alone,
+            Self::WithoutNodes => !config.restore_without_nodes.is_empty(),
         }
     }
 
-    /// What Ottla sets itself, it has decided for this start.
-    fn is_set_by_user(self, config: &BrokerConfig) -> bool {
-        self.is_set(config) && config.origin(self.key()) != Some(Origin::Ottla)
+    fn directories(self, config: &BrokerConfig) -> Vec<PathBuf> {
+        match self {
+            Self::Partial => last_run::directories(config),
+            Self::Alone | Self::WithoutNodes => vec![config.metadata_log_dir()],
+        }
     }
 
-    fn is_used_up(self, config: &BrokerConfig) -> bool {
-        self.is_set_by_user(config) && last_run::directories(config).iter().any(|path| self.mark().is_in(path))
+    /// Whether the key overrules what this start has found. If it is not set, it may do so at the next start.
+    pub(super) fn ask(self, config: &BrokerConfig) -> bool {
+        let directories = self.directories(config);
+        if !self.is_set(config) {
+            directories.iter().for_each(|path| put(self.mark(), path, true));
+            return false;
+        }
+
+        // What Ottla sets itself, it has decided for this start.
+        let is_own = config.origin(self.key()) == Some(Origin::Ottla);
+        let holds = is_own || directories.iter().all(|path| self.may_have_asked_in(path));
+        if !holds {
+            warn!(
+                "{} has no effect, because it may be left from an earlier restore: remove it. If the next start asks for it, set it again",
+                self.key()
+            );
+        }
+        holds
     }
 
-    pub(super) fn holds(self, config: &BrokerConfig) -> bool {
-        self.is_set(config) && !self.is_used_up(config)
-    }
+    /// A full or failed disk cannot take the mark, and must not block the way out.
+    fn may_have_asked_in(self, directory: &Path) -> bool {
+        if self.mark().is_in(directory) {
+            return true;
+        }
 
-    /// A sentence for people, if the key is set and does not hold.
-    pub(super) fn why_not(self, config: &BrokerConfig) -> Option<String> {
-        let key = self.key();
-        self.is_used_up(config).then(|| {
-            format!("{key} is left from an earlier start, and has no effect: remove it. To use it again, try one start without it first")
-        })
+        let is_writable = self.mark().put(directory, true).is_ok();
+        put(self.mark(), directory, false);
+        !is_writable
     }
 }
 
-/// Runs at the beginning of a start, so that a refused one counts too.
-pub(super) fn renew(config: &BrokerConfig, directories: &[PathBuf]) {
-    for overrule in Overrule::ALL {
-        if let Some(sentence) = overrule.why_not(config) {
-            warn!("{sentence}");
-        } else if !overrule.is_set_by_user(config) {
-            directories.iter().for_each(|path| put(overrule.mark(), path, false));
-        }
-    }
+/// 0.2.0 takes `ottla.restore.without.nodes` at the first start of a backup. That still works, unless the key is known
+/// to be older than this restore.
+pub(super) fn are_nodes_named_for_backup(config: &BrokerConfig) -> bool {
+    let overrule = Overrule::WithoutNodes;
+    let directory = config.metadata_log_dir();
+    let is_older = |file: &str| -> io::Result<bool> {
+        let copied_at = fs::metadata(directory.join(meta_properties::QUORUM))?.created()?;
+        Ok(fs::metadata(file)?.modified()? < copied_at)
+    };
+
+    let is_in_older_file =
+        matches!(config.origin(overrule.key()), Some(Origin::File(file)) if is_older(&file).unwrap_or(false));
+    overrule.is_set(config) && !is_in_older_file && !Mark::UsedWithoutNodes.is_in(&directory)
 }
 
 /// The node has joined its quorum.
 pub(super) fn use_up(config: &BrokerConfig) {
-    for overrule in Overrule::ALL.into_iter().filter(|overrule| overrule.is_set_by_user(config)) {
-        last_run::directories(config).iter().for_each(|path| put(overrule.mark(), path, true));
+    for overrule in Overrule::ALL {
+        overrule.directories(config).iter().for_each(|path| put(overrule.mark(), path, false));
     }
+    put(Mark::UsedWithoutNodes, &config.metadata_log_dir(), Overrule::WithoutNodes.is_set(config));
 }
 
 pub(super) fn put(mark: Mark, directory: &Path, is_there: bool) {

@@ -91,6 +91,7 @@ fn log_directories_start_only_from_the_same_backup() {
     site.assert_refuses("two is not from the same backup");
 
     site.copy("tuesday/two", "two");
+    site.assert_refuses("same backup");
     site.assert_serves(&[PARTIAL]);
     site.assert_serves(&[]);
 }
@@ -133,17 +134,20 @@ fn an_incomplete_copy_of_a_backup_is_noticed() {
 #[test]
 fn a_key_that_is_left_in_the_file_overrules_no_later_restore() {
     let (site, broker) = Site::new();
-    assert!(site.store("backup monday one two"));
+    assert!(site.store("backup monday one two") && site.store("backup tuesday one two"));
     broker.kill();
     site.copy("monday/two", "two");
+    site.assert_refuses("is not from the same backup");
     site.assert_serves(&[PARTIAL]);
     site.assert_serves(&[PARTIAL]);
 
-    assert!(site.store("backup tuesday one two"));
+    // Neither backup knows that the key was used.
     site.copy("tuesday/one", "one");
     site.copy("monday/two", "two");
-    let said = site.start(&[PARTIAL]).err().expect("it has started");
-    assert!(said.contains("is left from an earlier start"), "{said}");
+    for _ in 0..2 {
+        let said = site.start(&[PARTIAL]).err().expect("it has started");
+        assert!(said.contains("counts only after a start without it"), "{said}");
+    }
 
     site.assert_refuses("is not from the same backup");
     site.assert_serves(&[PARTIAL]);
@@ -203,6 +207,7 @@ fn a_commit_holds_in_a_partition_that_has_lost_its_marker() {
     broker.kill();
 
     site.copy("monday/two", "two");
+    site.assert_refuses("same backup");
     let broker = site.start(&[PARTIAL]).unwrap();
     let mut client = broker.client();
     let mut producer = Producer::start(&mut client, true);

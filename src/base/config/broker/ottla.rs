@@ -75,9 +75,9 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
     "ottla.registry.enable", Boolean, Is("true"), Any, Medium, ReadOnly, Works:
         "Whether the broker serves a schema registry, on the listeners for clients.";
     "ottla.restore.alone", Boolean, Is("false"), Any, Low, ReadOnly, Works:
-        "Confirms that no other controller has joined since this node's backup was made. Without it, a restored node that others could have joined waits for them. It holds for one start.";
+        "Confirms that no other controller has joined since this node's backup was made. Without it, a restored node that others could have joined waits for them. It counts only after a start without it has asked for it.";
     "ottla.restore.partial", Boolean, Is("false"), Any, Low, ReadOnly, Works:
-        "Whether the node starts with log directories from different times, or with an incomplete copy of a backup. It holds for one start.";
+        "Whether the node starts with log directories from different times, or with an incomplete copy of a backup. It counts only after a start without it has asked for it.";
     "ottla.restore.without.nodes", List, Is(""), LIST, Low, ReadOnly, Works:
         "Ids of controllers for which this one does not wait when it starts from a backup. Metadata that only they have are lost, and they may only come back with empty folders.";
     "ottla.ssl.crl.location", String, Null, Any, Medium, PerBroker, Works:
