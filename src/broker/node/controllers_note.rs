@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::Broker;
+use crate::cluster::metadata::balance::NodeMark;
 use crate::config::cluster_note::ClusterNote;
 use crate::config::meta_properties;
 
@@ -42,6 +43,9 @@ fn other_controllers(broker: &Broker) -> Vec<String> {
     let own = broker.cluster.own_address();
 
     let others = status.voters.iter().chain(&status.observers).filter(|other| other.id != broker.id);
+    // A removed node may still follow the metadata.
+    let image = broker.cluster.image();
+    let others = others.filter(|other| image.node_mark(other.id) != Some(NodeMark::Removed));
     let addresses = others.filter_map(|other| broker.cluster.controller_address(other.id));
     addresses.filter(|address| *address != own).take(MAX_ADDRESSES).collect()
 }

@@ -86,6 +86,8 @@ pub struct Comparison {
     left_out: BTreeSet<BrokerId>,
     /// Whether there may be voters that neither the backup nor the configuration names.
     misses_voters: bool,
+    /// Whether each address of `controller.quorum.bootstrap.servers` stands for a voter.
+    counts_servers: bool,
     heard: Mutex<Heard>,
     /// [`Formation::Member`] once the voter has started.
     pub formation: watch::Sender<Formation>,
@@ -107,7 +109,10 @@ impl Comparison {
         addresses.remove(&network.member.node_id);
         let is_alone = addresses.is_empty() && !start.founding.listens;
         let left_out = start.left_out.clone();
-        let knows_others = backup.voters().len() > 1 || start.voters.len() > 1 || !left_out.is_empty();
+        // A list that the node has noted itself is no newer than the backup's voters, and may name removed nodes.
+        let counts_servers = !start.founding.is_self_managed || backup.voters().is_empty();
+        let names_others = counts_servers && start.voters.len() > 1;
+        let knows_others = backup.voters().len() > 1 || names_others || !left_out.is_empty();
         let comparison = Self {
             network,
             backup,
@@ -115,6 +120,7 @@ impl Comparison {
             configured_address: start.address.clone(),
             left_out,
             misses_voters: start.founding.may_have_grown && !knows_others,
+            counts_servers,
             heard: Mutex::new(Heard { addresses, ..Heard::default() }),
             formation: watch::Sender::new(Formation::Waits("the other controllers, to compare its backup".to_owned())),
         };
@@ -305,7 +311,7 @@ impl Comparison {
         }
         // Addresses have no ids, and this node may not reach its own. So they are counted.
         let servers: Vec<(&BrokerId, &String)> = self.network.configured.iter().filter(|(id, _)| **id < 0).collect();
-        if answers.len() + 1 + self.left_out.iter().filter(is_absent).count() < servers.len() {
+        if self.counts_servers && answers.len() + 1 + self.left_out.iter().filter(is_absent).count() < servers.len() {
             let silent = servers.iter().filter(|(id, _)| failures.contains_key(id));
             let silent = silent.map(|(_, address)| address.as_str()).collect::<Vec<_>>().join(" and ");
             if !silent.is_empty() {
