@@ -4,7 +4,7 @@ from confluent_kafka import KafkaException, Producer
 from damage import record_files, values
 from disks import store
 from losses import create
-from nodes import Cluster, Node, eventually, tool
+from nodes import Cluster, Node, eventually, tool, until
 from replication import until_in_sync
 
 SETTINGS = {"transaction.state.log.num.partitions": 1, "transaction.state.log.replication.factor": 1, "transaction.state.log.min.isr": 1}
@@ -27,13 +27,61 @@ def damage_last(node: Node, text: bytes) -> None:
     path.write_bytes(content)
 
 
+def other_and_coordinator(cluster: Cluster) -> list[Node]:
+    Producer({"bootstrap.servers": cluster.nodes[1].bootstrap, "transactional.id": "first-of-all", "log_level": 0}).init_transactions(60)
+    return sorted(cluster.nodes.values(), key=lambda node: any(b"first-of-all" in path.read_bytes() for path in record_files(node)))
+
+
+def test_a_transaction_whose_commit_decision_is_lost_waits_for_a_person() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
+        coordinator, away = cluster.nodes.values()
+        create(coordinator, "__transaction_state", "1", "--config", "cleanup.policy=compact")
+        create(coordinator, "records", "2")
+        create(coordinator, "ended", "1")
+        producer = begin(coordinator, "decides", "a part")
+        producer.produce("ended", "the rest")
+        assert producer.flush(60) == 0
+        assert away.stop() == 0
+        producer.commit_transaction(60)
+
+        assert coordinator.stop() == 0
+        damage_last(coordinator, b"decides")
+        assert "removed" in store(coordinator, "repair", "--yes")
+        for node in (coordinator, away):
+            cluster.restart(node)
+        begin(coordinator, "decides", "aborted").abort_transaction(60)
+
+        place = "--topic records --partition 0 --start-offset 0"
+        until("the log asks", lambda: place in away.log, 120)
+        tool("transactions", "commit", *place.split(), node=coordinator)
+        eventually("it is whole", lambda: values(coordinator) == ["a part"])
+
+
+def test_the_repeated_marker_of_an_older_client_does_not_commit_its_next_transaction() -> None:
+    with Cluster(voters=1, settings=SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        producer = begin(node, "repeats", "before")
+        producer.commit_transaction(60)
+        producer.begin_transaction()
+        producer.produce("records", "never committed")
+        assert producer.flush(60) == 0
+
+        assert node.stop() == 0
+        # The decision is the last record that is left.
+        for _ in ("Ongoing", "CompleteCommit"):
+            damage_last(node, b"repeats")
+        assert "removed" in store(node, "repair", "--yes")
+        cluster.restart(node)
+
+        begin(node, "repeats", "after").commit_transaction(60)
+        eventually("only committed records are read", lambda: values(node) == ["before", "after"])
+
+
 def test_transactions_that_their_coordinator_has_lost_are_aborted() -> None:
     with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
         first = cluster.nodes[1]
-        Producer({"bootstrap.servers": first.bootstrap, "transactional.id": "first-of-all", "log_level": 0}).init_transactions(60)
-        leader, coordinator = sorted(
-            cluster.nodes.values(), key=lambda node: any(b"first-of-all" in path.read_bytes() for path in record_files(node))
-        )
+        leader, coordinator = other_and_coordinator(cluster)
         create(first, "records", str(leader.node_id))
 
         producers = {name: begin(first, name, "never committed") for name in ("restarts", "vanishes")}

@@ -522,6 +522,7 @@ impl Node {
         let Self { broker, server, controllers, tasks, compactor, http, adopted, witness, status } = self;
         status.progress.stops();
         let serving = broker.cluster.image();
+        broker.transactions.note_settled_before_stop().await;
         if broker.config().controlled_shutdown_enable {
             broker.cluster.leave().await;
         }

@@ -50,7 +50,7 @@ impl Producer {
     }
 
     /// Old clients add partitions themselves.
-    fn add(&self, client: &mut Client, topic: &str) -> i16 {
+    pub fn add(&self, client: &mut Client, topic: &str) -> i16 {
         let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(topic)).with_partitions(vec![0]);
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(id())

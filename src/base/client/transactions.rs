@@ -282,8 +282,8 @@ impl fmt::Display for OpenTransaction {
     }
 }
 
-/// Writes a marker that aborts a transaction in one partition, without its coordinator.
-pub async fn abort(client: &Client, open: &OpenTransaction) -> Result<(), ClientError> {
+/// Writes a marker that ends a transaction in one partition, without its coordinator.
+pub async fn end(client: &Client, open: &OpenTransaction, commits: bool) -> Result<(), ClientError> {
     let leaders = leaders(client, &BTreeSet::from([open.partition.clone()])).await?;
     let leader = leaders.get(&open.partition).cloned();
     let leader = leader.unwrap_or_else(|| Err(ServerError::new(UnknownTopicOrPartition)))?;
@@ -293,7 +293,7 @@ pub async fn abort(client: &Client, open: &OpenTransaction) -> Result<(), Client
     let marker = WritableTxnMarker::default()
         .with_producer_id(ProducerId(open.producer_id))
         .with_producer_epoch(open.producer_epoch)
-        .with_transaction_result(false)
+        .with_transaction_result(commits)
         .with_topics(vec![topic])
         .with_coordinator_epoch(open.coordinator_epoch);
     let request = WriteTxnMarkersRequest::default().with_markers(vec![marker]);

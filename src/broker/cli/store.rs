@@ -392,7 +392,7 @@ fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -
     if removed > 0 || lost_writes {
         // Only the metadata know which topic id is that of `__transaction_state`.
         println!(
-            "If they have none and you use transactions, the broker aborts those that their coordinator has forgotten, and fences their producers: restart these."
+            "If they have none and you use transactions, the broker fences the producers that their coordinator has forgotten: restart these. Its log names each open transaction that may have been committed, for you to decide."
         );
     }
     Ok(0)

@@ -43,6 +43,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(samples(Arc::clone(broker), workers)),
         Box::pin(producers(Arc::clone(broker))),
         Box::pin(Arc::clone(&broker.transactions).end_hanging()),
+        Box::pin(Arc::clone(&broker.transactions).keep_noting_settled()),
         Box::pin(super::producer_limit::keep(Arc::clone(broker))),
         Box::pin(strays(Arc::clone(broker))),
         Box::pin(retention(Arc::clone(broker))),

@@ -68,6 +68,9 @@ pub struct LoadChunk {
     pub memory: Option<Arc<Reservation>>,
     /// Set if records below this offset may be lost, by damage or by its repair.
     pub lost_below: Option<i64>,
+    /// In the last chunk of `__transaction_state`: each decision below this offset has all its markers. `None` if
+    /// records may be lost without a gap in the offsets.
+    pub settled_below: Option<i64>,
 }
 
 /// What a coordinator appends.

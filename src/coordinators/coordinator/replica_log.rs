@@ -138,8 +138,11 @@ impl CoordinatorLog for ReplicaLog {
             let found = found.map_err(|_| LoadError::NotLeader { partition, leader_epoch })?;
             let mut chunk = load_chunk(&found, leader_epoch, from_offset, &log.load_memory).await?;
             if log.topic == TRANSACTION_STATE_TOPIC && chunk.next_offset.is_none() {
-                let repaired = repaired_below(&found).map_err(|error| LoadError::Storage(error.to_string()))?;
-                chunk.lost_below = chunk.lost_below.max(repaired);
+                let is_only_store =
+                    log.replicas.stores().len() == 1 && log.quorum_leader.cluster.image().brokers().count() <= 1;
+                let failed = |error: StoreError| LoadError::Storage(error.to_string());
+                chunk.settled_below = settled_below(&found, is_only_store).map_err(failed)?;
+                chunk.lost_below = chunk.lost_below.max(repaired_below(&found, chunk.settled_below).map_err(failed)?);
             }
             Ok(chunk)
         })
@@ -157,8 +160,19 @@ pub fn shares_fate(
     state.is_some_and(|state| state.shares_fate_with(partition))
 }
 
+/// See [`LoadChunk::settled_below`]. If the cluster's only store loses its end, all logs go back to the same moment.
+fn settled_below(partition: &Partition, is_only_store: bool) -> Result<Option<i64>, StoreError> {
+    let place = partition.log().place();
+    let noted = rows::read(&*place.store, place.local_id)?;
+
+    let has_lost_end = noted.number(rows::LOST_END).is_some() && !is_only_store;
+    let is_unknown =
+        has_lost_end || noted.number(rows::LOST_DECISIONS).is_some() || partition.leadership().replicas > 1;
+    Ok((!is_unknown).then(|| noted.number(rows::SETTLED_BELOW).unwrap_or(0)))
+}
+
 /// Where the log ended when `ottla store repair` last removed records that no other replica had.
-fn repaired_below(partition: &Partition) -> Result<Option<i64>, StoreError> {
+fn repaired_below(partition: &Partition, settled_below: Option<i64>) -> Result<Option<i64>, StoreError> {
     let place = partition.log().place();
     let noted = rows::read(&*place.store, place.local_id)?;
     if partition.leadership().replicas > 1 || noted.number(rows::GAP).is_none() {
@@ -168,8 +182,12 @@ fn repaired_below(partition: &Partition) -> Result<Option<i64>, StoreError> {
 
     // This is the first load after the repair. Later ones must not doubt what is written from now on.
     let end_offset = Some(partition.log().end_offset());
-    let state =
-        vec![rows::row(rows::LOST_BELOW, end_offset), rows::row(rows::GAP, None), rows::row(rows::LOST_END, None)];
+    let state = vec![
+        rows::row(rows::LOST_BELOW, end_offset),
+        rows::row(rows::GAP, None),
+        rows::row(rows::LOST_END, None),
+        rows::row(rows::LOST_DECISIONS, end_offset.filter(|_| settled_below.is_none())),
+    ];
     let write = Write::State { local_id: place.local_id, state };
     if let Err(error) = place.store.submit(write, Durability::Written, Box::new(|_| {})) {
         tracing::debug!(%error, "cannot note where a repaired log ended; the next load does it");
@@ -263,7 +281,7 @@ async fn load_chunk(
         None => end_offset,
     };
     let next_offset = (next_offset < end_offset).then_some(next_offset);
-    Ok(LoadChunk { batches: records.pieces, next_offset, memory: Some(Arc::new(memory)), lost_below: None })
+    Ok(LoadChunk { batches: records.pieces, next_offset, memory: Some(Arc::new(memory)), ..LoadChunk::default() })
 }
 
 #[cfg(test)]

@@ -63,6 +63,8 @@ pub trait Shard: Send + Sized + 'static {
     fn adopted(&mut self, _at_ms: i64) {}
     /// Records below this offset may be lost. So a key whose last record is below it may have had a newer one.
     fn lost_records(&mut self, _below_offset: i64) {}
+    /// The records below this offset have had all their effects outside of this log.
+    fn settled_records(&mut self, _below_offset: i64) {}
     /// All records were replayed.
     fn loaded(&mut self, effects: &mut Effects<Self>);
     fn timer(&mut self, timer: Self::Timer, effects: &mut Effects<Self>);
@@ -515,6 +517,9 @@ impl<S: Shard> Worker<S> {
             reading = chunk.next_offset.map(read);
             if let Some(offset) = chunk.lost_below {
                 self.shard.lost_records(offset);
+            }
+            if let Some(offset) = chunk.settled_below {
+                self.shard.settled_records(offset);
             }
             for batches in &chunk.batches {
                 decode_batches(batches, &mut |replayed| self.shard.replay(replayed))?;

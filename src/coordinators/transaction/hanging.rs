@@ -3,7 +3,8 @@
 //! next commit would include them.
 //!
 //! The partition's leader asks all coordinators. It ends nothing unless every partition of `__transaction_state` has
-//! answered.
+//! answered, and one knows the outcome. Otherwise the transaction stays open until a person decides: other partitions
+//! may have committed it.
 
 use kafka_protocol::ResponseError;
 use serde::{Deserialize, Serialize};
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
-use tracing::{debug, warn};
+use tracing::{debug, error, warn};
 
 use super::TransactionCoordinator;
 use super::markers::MarkerError;
@@ -23,12 +24,9 @@ use crate::coordinator::log::TransactionEnd;
 use crate::coordinator::runtime::Effects;
 use crate::log::producers::ProducerEntry;
 use crate::protocol::end_marker::EndMarker;
-use crate::replica::Partition;
+use crate::replica::{Partition, rows};
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{BrokerId, LeaderEpoch};
-
-/// From this format version on, all brokers answer.
-const ANSWERED_SINCE: u8 = 7;
 
 /// The coordinators are asked about a transaction that stays open from one check to the next.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -48,6 +46,9 @@ struct Open {
     producer_id: i64,
     producer_epoch: i16,
     coordinator_epoch: i32,
+    /// Whether a repair has cut off the end of the log since the transaction began.
+    #[serde(default)]
+    may_lack_marker: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -70,13 +71,44 @@ impl Call for Question {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Verdict {
     Unknown,
+    /// This coordinator has lost records, but no decision that a partition was waiting for.
+    Undecided,
+    /// It may have been committed.
+    InDoubt,
+    /// It was aborted, or its producer was fenced before any decision.
+    Aborted,
     /// It was committed, and the partition has lost its marker.
     Committed,
     /// The coordinator will end it, or cannot tell yet.
     Pending,
 }
 
+impl Verdict {
+    /// `None` if nobody knows.
+    fn commits(self) -> Option<bool> {
+        match self {
+            Self::Committed => Some(true),
+            Self::Aborted | Self::Undecided => Some(false),
+            Self::Unknown | Self::InDoubt | Self::Pending => None,
+        }
+    }
+}
+
+/// Where `ottla store repair` has cut the log off. What cannot be read may be anywhere.
+fn lost_end(partition: &Partition) -> Option<i64> {
+    let place = partition.log().place();
+    rows::read(&*place.store, place.local_id).map_or(Some(i64::MAX), |noted| noted.number(rows::LOST_END))
+}
+
 impl Open {
+    fn ask_for_decision(&self) {
+        let Self { topic, partition, first_offset, producer_id, .. } = self;
+        error!(
+            producer_id,
+            "nobody knows whether a hanging transaction was committed, so it stays open and read_committed consumers wait. Look at its other partitions, and run `ottla transactions --bootstrap-server HOST:PORT abort --topic {topic} --partition {partition} --start-offset {first_offset}`, or the same with `commit`"
+        );
+    }
+
     fn of(partition: &Partition, producer_id: i64, entry: &ProducerEntry) -> Option<Self> {
         Some(Self {
             first_offset: entry.current_txn_first_offset?,
@@ -86,6 +118,7 @@ impl Open {
             producer_id,
             producer_epoch: entry.producer_epoch,
             coordinator_epoch: entry.coordinator_epoch,
+            may_lack_marker: lost_end(partition) > entry.current_txn_first_offset,
         })
     }
 
@@ -110,13 +143,23 @@ impl Question {
             found.map(|(id, known)| (known.producer.id, (Arc::clone(id), Arc::clone(known)))).collect();
 
         let judge = |open: &Open| {
-            let Some((id, known)) = found.get(&open.producer_id) else { return Verdict::Unknown };
-            if shard.has_committed(id, Producer { id: open.producer_id, epoch: open.producer_epoch }) {
-                return Verdict::Committed;
-            }
-            let verdict = open.verdict(known);
-            if self.fences && verdict == Verdict::Unknown && known.producer.epoch <= open.producer_epoch {
-                shard.fence(id, effects);
+            let undecided = if open.may_lack_marker { Verdict::InDoubt } else { Verdict::Undecided };
+            let Some((id, known)) = found.get(&open.producer_id) else {
+                if shard.losses.may_hide_decision() {
+                    return Verdict::InDoubt;
+                }
+                return if shard.losses.are_new() { undecided } else { Verdict::Unknown };
+            };
+
+            let verdict = match shard.is_committed(id, Producer { id: open.producer_id, epoch: open.producer_epoch }) {
+                Some(true) => Verdict::Committed,
+                Some(false) => Verdict::Aborted,
+                None if open.verdict(known) == Verdict::Pending => Verdict::Pending,
+                None if shard.is_undecided(id, open.producer_epoch) && !open.may_lack_marker => Verdict::Aborted,
+                None => Verdict::InDoubt,
+            };
+            if self.fences && verdict == Verdict::InDoubt {
+                shard.retire(id, effects);
             }
             verdict
         };
@@ -134,6 +177,7 @@ impl TransactionCoordinator {
     /// Ends hanging transactions in the partitions that this broker leads. Runs until it is dropped.
     pub async fn end_hanging(self: Arc<Self>) {
         let mut before = BTreeSet::new();
+        let mut reported = BTreeSet::new();
         let mut urgent_checks = 0;
         loop {
             let pause = if urgent_checks > 0 { URGENT_INTERVAL } else { CHECK_INTERVAL };
@@ -148,7 +192,8 @@ impl TransactionCoordinator {
             let coordinator = Arc::clone(&self);
             let listed = crate::types::task::spawn_blocking(move || coordinator.list_open(urgent_checks > 0));
             let now = listed.await.unwrap_or_default();
-            self.end_forgotten(now.intersection(&before).cloned().collect()).await;
+            reported.retain(|open| now.contains(open));
+            self.end_forgotten(now.intersection(&before).cloned().collect(), &mut reported).await;
             before = now;
         }
     }
@@ -177,7 +222,8 @@ impl TransactionCoordinator {
         self.find_open(&open.topic, open.partition, open.producer_id).as_ref() == Some(open)
     }
 
-    async fn end_forgotten(&self, suspects: Vec<Open>) {
+    /// `reported`: those for which the log has asked for a decision.
+    async fn end_forgotten(&self, suspects: Vec<Open>, reported: &mut BTreeSet<Open>) {
         // Nor does a coordinator know a transaction that has just ended. So the first question fences nobody.
         let mut forgotten = self.not_pending(suspects, false).await.unwrap_or_default();
         forgotten.retain(|(open, _)| self.is_still_open(open));
@@ -188,9 +234,17 @@ impl TransactionCoordinator {
 
         let forgotten = forgotten.into_iter().map(|(open, _)| open).collect();
         for (open, verdict) in self.not_pending(forgotten, true).await.unwrap_or_default() {
-            if self.is_still_open(&open)
-                && let Err(error) = self.end_open(&open, verdict == Verdict::Committed).await
-            {
+            if !self.is_still_open(&open) {
+                continue;
+            }
+            let Some(commits) = verdict.commits() else {
+                if reported.insert(open.clone()) {
+                    open.ask_for_decision();
+                }
+                continue;
+            };
+
+            if let Err(error) = self.end_open(&open, commits).await {
                 debug!(topic = %open.topic, partition = open.partition, %error, "cannot end a hanging transaction yet");
             }
         }
@@ -252,7 +306,7 @@ impl TransactionCoordinator {
     /// epochs. Ends what those have left open. Otherwise it would become a part of the new transaction.
     ///
     /// # Errors
-    /// `CoordinatorNotAvailable` if a marker cannot be written now.
+    /// `CoordinatorNotAvailable` if a marker cannot be written now. If nobody knows which one, the producer is fenced.
     pub async fn end_older(&self, id: &str, producer: Producer, partitions: &Partitions) -> Result<(), ResponseError> {
         for (topic, indexes) in partitions {
             for index in indexes {
@@ -267,17 +321,16 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    /// `None` if the coordinator of this transactional id must be asked again.
+    /// `None` if the coordinator of this transactional id does not answer, or does not know.
     async fn was_committed(&self, id: &str, open: &Open) -> Option<bool> {
         let image = self.markers.brokers.cluster.image();
         let index = self.partition_for(id);
         let state = image.topic(TRANSACTION_STATE_TOPIC)?.partition(index)?;
 
-        let question = Question { shards: vec![(index, state.leader_epoch)], open: vec![open.clone()], fences: false };
-        match self.ask(state.leader, question).await {
-            Some(verdicts) => Some(verdicts == [Verdict::Committed]),
-            None => (image.format_version() < ANSWERED_SINCE).then_some(false),
-        }
+        // A deposed leader may only have missed the marker.
+        let fences = !self.markers.brokers.cluster.lease().is_over();
+        let question = Question { shards: vec![(index, state.leader_epoch)], open: vec![open.clone()], fences };
+        self.ask(state.leader, question).await?.first()?.commits()
     }
 
     async fn end_open(&self, open: &Open, committed: bool) -> Result<(), MarkerError> {
@@ -310,6 +363,7 @@ mod tests {
             producer_id: 7,
             producer_epoch: 5,
             coordinator_epoch: 0,
+            may_lack_marker: false,
         };
 
         for (phase, epoch, partition, version, expected) in [

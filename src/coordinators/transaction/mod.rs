@@ -5,6 +5,7 @@
 
 mod commits;
 pub mod hanging;
+mod losses;
 pub mod markers;
 pub mod records;
 pub mod shard;

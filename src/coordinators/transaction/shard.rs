@@ -4,15 +4,17 @@
 
 use ahash::HashMap;
 use kafka_protocol::ResponseError;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
 use super::commits::Commits;
+use super::losses::Losses;
 use super::markers::longer;
 use super::records;
-use super::state::{Begun, End, Ended, Partitions, Phase, Producer, Refusal, Transaction};
+use super::state::{Begun, EPOCH_PER_TRANSACTION, End, Ended, Partitions, Phase, Producer, Refusal, Transaction};
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
@@ -83,6 +85,8 @@ struct Known {
     /// The offset of its last record when the log was loaded. `None` once an end was decided since.
     loaded_offset: Option<i64>,
     commits: Commits,
+    /// Epochs whose records may be lost, but no decision with them that still had markers to write.
+    undecided_epochs: Range<i16>,
 }
 
 pub struct TransactionShard {
@@ -92,8 +96,7 @@ pub struct TransactionShard {
     around: Arc<Surroundings>,
     known: HashMap<Arc<str>, Known>,
     is_ours: Arc<AtomicBool>,
-    /// See [`Shard::lost_records`].
-    lost_below: Option<i64>,
+    pub(super) losses: Losses,
 }
 
 /// Why a request is not answered now.
@@ -124,7 +127,7 @@ impl TransactionShard {
             around,
             known: HashMap::default(),
             is_ours,
-            lost_below: None,
+            losses: Losses::default(),
         }
     }
 
@@ -141,9 +144,19 @@ impl TransactionShard {
         self.known.get(id).map(|known| Arc::clone(&known.transaction))
     }
 
-    /// Whether the transaction that was written with this producer id and epoch is known to be committed.
-    pub(super) fn has_committed(&self, id: &str, producer: Producer) -> bool {
-        self.known.get(id).is_some_and(|known| known.commits.contains(producer))
+    /// Whether the transaction that was written with this producer id and epoch is committed, if that is known.
+    pub(super) fn is_committed(&self, id: &str, producer: Producer) -> Option<bool> {
+        self.known.get(id)?.commits.is_committed(producer)
+    }
+
+    /// Whether this shard has lost what was open in this epoch before anybody decided on it.
+    pub(super) fn is_undecided(&self, id: &str, epoch: i16) -> bool {
+        self.known.get(id).is_some_and(|known| known.undecided_epochs.contains(&epoch))
+    }
+
+    /// Whether each decision that was ever in the log has all its markers.
+    pub(super) fn is_settled(&self) -> bool {
+        !self.losses.may_hide_decision() && self.all().all(|(_, known)| !matches!(known.phase, Phase::Prepared(_)))
     }
 
     fn delayed(&mut self, id: &str, refusal: Refusal) -> Delay {
@@ -205,6 +218,7 @@ impl TransactionShard {
                     waiting: Vec::new(),
                     loaded_offset: None,
                     commits,
+                    undecided_epochs: 0..0,
                 };
                 self.known.insert(Arc::clone(id), known);
                 None
@@ -224,6 +238,7 @@ impl TransactionShard {
         new_producer_id: Option<i64>,
         effects: &mut TransactionEffects,
     ) -> Result<Producer, Delay> {
+        self.fence_if_doubtful(id, effects);
         let begun = Transaction::begin(self.get(id), expected, timeout_ms, new_producer_id, effects.now_ms);
         match begun.map_err(|refusal| self.delayed(id, refusal))? {
             Begun::Ready(next) => {
@@ -250,6 +265,7 @@ impl TransactionShard {
         version: i16,
         effects: &mut TransactionEffects,
     ) -> Result<(), Delay> {
+        self.fence_if_doubtful(id, effects);
         let known = self.get(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         let added = known.add(producer, partitions, version, effects.now_ms);
         if let Some(next) = added.map_err(|refusal| self.delayed(id, refusal))? {
@@ -279,6 +295,7 @@ impl TransactionShard {
         new_producer_id: Option<i64>,
         effects: &mut TransactionEffects,
     ) -> Result<Producer, Delay> {
+        self.fence_if_doubtful(id, effects);
         let known = self.get(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         let ended = known.end(end, new_producer_id, effects.now_ms);
         match ended.map_err(|refusal| self.delayed(id, refusal))? {
@@ -312,9 +329,7 @@ impl TransactionShard {
             tracing::error!(%id, %error, "cannot complete a transaction");
         }
         // It could not be fenced at the load, because its transaction was ending.
-        if self.is_doubtful(id) {
-            self.fence(id, effects);
-        }
+        self.fence_if_doubtful(id, effects);
         for waiting in waiting {
             let _ = waiting.send(());
         }
@@ -346,7 +361,8 @@ impl TransactionShard {
     fn abort_late(&mut self, effects: &mut TransactionEffects) {
         let now_ms = effects.now_ms;
         for id in self.some(|transaction| transaction.is_late(now_ms)) {
-            let Some(late) = self.get(&id) else { continue };
+            self.fence_if_doubtful(&id, effects);
+            let Some(late) = self.get(&id).filter(|known| known.is_late(now_ms)) else { continue };
             let next = late.fenced(now_ms);
             tracing::info!(%id, producer_id = next.producer.id, timeout_ms = next.timeout_ms, "a transaction is aborted, because it took longer than its producer allowed (transaction.timeout.ms)");
             effects.cut();
@@ -358,10 +374,10 @@ impl TransactionShard {
     }
 
     /// Raises the epoch of an id, and aborts what it has open. Does nothing while a transaction ends.
-    pub(super) fn fence(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
+    fn fence(&mut self, id: &Arc<str>, epochs: i16, effects: &mut TransactionEffects) {
         let Some(known) = self.get(id).filter(|known| !matches!(known.phase, Phase::Prepared(_))) else { return };
         let mut next = known.fenced(effects.now_ms);
-        next.producer.epoch = next.producer.epoch.saturating_add(LOST_EPOCHS);
+        next.producer.epoch = next.producer.epoch.saturating_add(epochs);
         tracing::warn!(%id, producer_id = next.producer.id, "a producer is fenced, because records about its transaction may be lost; restart it if it still runs");
 
         effects.cut();
@@ -370,21 +386,74 @@ impl TransactionShard {
         }
     }
 
+    /// Fences the producer, and leaves open what it has open. Its epochs are used up, so its successor gets another
+    /// producer id, whose markers end none of that. Does nothing while a transaction ends.
+    pub(super) fn retire(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
+        let Some(known) = self.get(id).filter(|known| !matches!(known.phase, Phase::Prepared(_))) else { return };
+        if known.producer.epoch == i16::MAX {
+            // Its next state has another producer id, about which nothing is lost.
+            if let Some(known) = self.known.get_mut(id) {
+                known.loaded_offset = None;
+            }
+            return;
+        }
+
+        // If the record fails, this state comes back. It cannot be committed.
+        let forgotten = Transaction {
+            producer: Producer { epoch: i16::MAX - 1, ..known.producer },
+            phase: Phase::Empty,
+            partitions: Partitions::new(),
+            ..known.clone()
+        };
+        self.put(id, Arc::new(forgotten));
+        self.fence(id, 0, effects);
+    }
+
+    /// Also runs before each change of the id, because the log may have refused the record at the load.
+    fn fence_if_doubtful(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
+        if self.losses.below.is_none() || !self.is_doubtful(id) {
+            return;
+        }
+        if self.is_outdated(id) && self.losses.may_hide_decision() {
+            return self.retire(id, effects);
+        }
+
+        if let Some(known) = self.known.get_mut(id).filter(|known| known.undecided_epochs.is_empty()) {
+            let epoch = known.transaction.producer.epoch;
+            known.undecided_epochs = epoch..epoch.saturating_add(LOST_EPOCHS);
+        }
+        self.fence(id, LOST_EPOCHS, effects);
+    }
+
+    /// Whether the id may have had a newer record than the one that was loaded.
+    fn is_outdated(&self, id: &str) -> bool {
+        self.known.get(id).and_then(|known| known.loaded_offset).is_some_and(|offset| self.losses.may_follow(offset))
+    }
+
+    /// Writes the markers of a loaded decision again, unless they could end a later transaction with the same epoch.
+    fn resume(&mut self, id: &Arc<str>, now_ms: i64) {
+        let is_ambiguous = |known: &&Transaction| known.version < EPOCH_PER_TRANSACTION && self.is_outdated(id);
+        match self.get(id).filter(is_ambiguous).and_then(|known| known.complete(now_ms)) {
+            Some(complete) => drop(self.put(id, Arc::new(complete))),
+            None => self.write_markers(id),
+        }
+    }
+
     /// A producer whose newest record may be lost must not commit: its transaction may have partitions that this
     /// coordinator does not know.
     fn fence_doubtful(&mut self, effects: &mut TransactionEffects) {
-        if self.lost_below.is_none() {
+        if self.losses.below.is_none() {
             return;
         }
         let mut ids: Vec<Arc<str>> = self.known.keys().filter(|id| self.is_doubtful(id)).cloned().collect();
         ids.sort();
 
-        ids.iter().for_each(|id| self.fence(id, effects));
+        ids.iter().for_each(|id| self.fence_if_doubtful(id, effects));
         self.around.lost_records.notify_one();
     }
 
     fn is_doubtful(&self, id: &str) -> bool {
-        self.known.get(id).is_some_and(|known| known.loaded_offset.is_some() && known.loaded_offset < self.lost_below)
+        self.known.get(id).is_some_and(|known| known.loaded_offset.is_some() && known.loaded_offset < self.losses.below)
     }
 
     /// The leader epoch in which this shard was loaded.
@@ -425,6 +494,7 @@ impl Shard for TransactionShard {
 
     fn replay(&mut self, replayed: Replayed<'_>) {
         let Replayed::Record { key, value, offset, .. } = replayed else { return };
+        self.losses.replayed(offset);
         match records::read(key, value) {
             Ok(Some((id, Some(transaction)))) => {
                 self.put(&id, Arc::new(transaction));
@@ -441,7 +511,11 @@ impl Shard for TransactionShard {
     }
 
     fn lost_records(&mut self, below_offset: i64) {
-        self.lost_below = self.lost_below.max(Some(below_offset));
+        self.losses.below = self.losses.below.max(Some(below_offset));
+    }
+
+    fn settled_records(&mut self, below_offset: i64) {
+        self.losses.settled_below = Some(below_offset);
     }
 
     fn loaded(&mut self, effects: &mut Effects<Self>) {
@@ -452,7 +526,7 @@ impl Shard for TransactionShard {
             to_complete = prepared.len(),
             "transactions loaded"
         );
-        prepared.iter().for_each(|id| self.write_markers(id));
+        prepared.iter().for_each(|id| self.resume(id, effects.now_ms));
         self.fence_doubtful(effects);
         effects.set_timer(Due::TimedOut, self.around.sweep_interval);
         effects.set_timer(Due::Expired, self.around.expiry_interval);

@@ -145,7 +145,8 @@ async fn the_next_coordinator_knows_which_earlier_epochs_were_committed() {
     world.load_again().await;
 
     let committed = world.runtime.decide(0, |shard, _| {
-        let epochs = (-1..7).filter(|epoch| shard.has_committed("shop", Producer { id: 7, epoch: *epoch }));
+        let epochs =
+            (-1..7).filter(|epoch| shard.is_committed("shop", Producer { id: 7, epoch: *epoch }) == Some(true));
         Ok::<Vec<i16>, ResponseError>(epochs.collect())
     });
     assert_eq!(committed.await, Ok(vec![0, 2, 4]));

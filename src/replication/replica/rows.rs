@@ -20,6 +20,10 @@ pub const GAP: &[u8] = crate::store::check::GAP;
 pub const LOST_END: &[u8] = crate::store::check::LOST_END;
 /// Replaces [`GAP`] in `__transaction_state` if no other replica could fill it: records below this offset may be lost for good.
 pub const LOST_BELOW: &[u8] = b"lost-below";
+/// In the only replica of `__transaction_state`: each decision below this offset has all its markers.
+pub const SETTLED_BELOW: &[u8] = b"settled-below";
+/// Set there for good once the log has lost its end while other logs have kept theirs.
+pub const LOST_DECISIONS: &[u8] = b"lost-decisions";
 /// From here on, a compacted log has taken old values from its archive, and may not have all their tombstones yet.
 pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
 

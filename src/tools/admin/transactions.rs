@@ -85,6 +85,11 @@ pub(crate) static TOOL: Tool = Tool {
                 &[TOPIC.required(), PARTITION.required(), START, PRODUCER_ID, PRODUCER_EPOCH, COORDINATOR_EPOCH],
             ),
             command(
+                "commit",
+                "Commit a hanging transaction in one partition, if its other partitions have. Only Ottla has this command.",
+                &[TOPIC.required(), PARTITION.required(), START.required()],
+            ),
+            command(
                 "find-hanging",
                 "Find open transactions that no coordinator is going to end. It needs --topic or --broker-id.",
                 &[SEARCHED, MAX_TIMEOUT, TOPIC, PARTITION],
@@ -115,6 +120,7 @@ fn run(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
             "describe" => describe(&client, parsed, terminal).await?,
             "describe-producers" => describe_producers(&client, parsed, terminal).await?,
             "abort" => abort(&client, parsed).await?,
+            "commit" => commit(&client, parsed).await?,
             "find-hanging" => find_hanging(&client, parsed, terminal).await?,
             _ => {
                 let id = parsed.value(TERMINATED)?.unwrap_or_default();
@@ -248,7 +254,22 @@ async fn abort(client: &Client, parsed: &Parsed) -> Result<(), Fault> {
         }
     };
     let what = format!("Failed to abort transaction {open}");
-    transactions::abort(client, &open).await.map_err(failed("abortTransaction", what))
+    transactions::end(client, &open, false).await.map_err(failed("abortTransaction", what))
+}
+
+async fn commit(client: &Client, parsed: &Parsed) -> Result<(), Fault> {
+    let start: i64 = parsed.number(START)?.unwrap_or_default();
+    let open = open_at(client, asked_partition(parsed)?, start).await?;
+    let what = format!("Failed to commit the transaction at offset {start}");
+
+    let producers = producers_of(client, &open.partition, None).await.map_err(failed("describeProducers", &what))?;
+    let own = producers.into_iter().filter(|producer| producer.open_since_offset == Some(start));
+    let candidates = own.map(|producer| (open.partition.clone(), producer)).collect();
+    if without_coordinator(client, candidates).await?.is_empty() {
+        return Err(Fault::thrown(format!("{what}: it does not hang. Its producer or its coordinator will end it")));
+    }
+
+    transactions::end(client, &open, true).await.map_err(failed("commitTransaction", what))
 }
 
 /// The open transaction that begins at this offset.

@@ -77,7 +77,8 @@ fn find_command(tool: &'static Tool, commands: &'static [Command], word: &str) -
     match candidates.as_slice() {
         [one] => Ok(one),
         [] => {
-            let names: Vec<String> = commands.iter().map(|command| format!("'{}'", command.name)).collect();
+            let kafkas = commands.iter().filter(|command| command.is_kafkas());
+            let names: Vec<String> = kafkas.map(|command| format!("'{}'", command.name)).collect();
             Err(wrong(tool, None, format!("invalid choice: '{word}' (choose from {})", names.join(", "))))
         }
         many => {

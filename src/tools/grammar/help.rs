@@ -135,7 +135,8 @@ pub(crate) fn usage(tool: &'static Tool, command: Option<&'static Command>) -> S
     }));
     parts.extend(exclusive.iter().map(short_group));
     if let (None, commands @ [_, ..]) = (command, tool.grammar.commands()) {
-        let names: Vec<&str> = commands.iter().map(|command| command.name).collect();
+        let kafkas = commands.iter().filter(|command| command.is_kafkas());
+        let names: Vec<&str> = kafkas.map(|command| command.name).collect();
         parts.push(format!("{{{}}}", names.join(",")));
         parts.push("...".to_owned());
     }

@@ -181,7 +181,15 @@ impl Grammar {
     }
 }
 
+/// Commands that Kafka's tools do not have.
+const OWN_COMMANDS: [&str; 1] = ["commit"];
+
 impl Command {
+    /// Error messages list only these, so that they stay the same as Kafka's. The help lists all.
+    pub fn is_kafkas(&self) -> bool {
+        !OWN_COMMANDS.contains(&self.name)
+    }
+
     /// The command's options, including help.
     pub fn all_options(&self) -> Vec<Opt> {
         let grouped = self.exclusive.iter().flat_map(|group| group.options.iter().copied());

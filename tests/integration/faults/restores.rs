@@ -183,8 +183,8 @@ fn backups_without_an_id_are_told_apart_by_the_times_of_their_files() {
     site.assert_serves(&[PARTIAL]);
 }
 
-#[test]
-fn a_commit_holds_in_a_partition_that_has_lost_its_marker() {
+/// A broker whose topic `orders` has lost the marker of a committed transaction at offset 1.
+fn without_marker(raises_epoch: bool) -> (Site, Process) {
     let site = Site(tempfile::tempdir().unwrap());
     let one = site.path("one").display().to_string();
     let two = site.path("two").display().to_string();
@@ -197,8 +197,11 @@ fn a_commit_holds_in_a_partition_that_has_lost_its_marker() {
     let keys = [("cordoned.log.dirs", two.as_str()), ("transaction.state.log.num.partitions", "1")];
     let broker = site.start(&keys).unwrap();
     let mut client = broker.client();
-    let mut producer = Producer::start(&mut client, true);
+    let mut producer = Producer::start(&mut client, raises_epoch);
 
+    if !raises_epoch {
+        assert_eq!(producer.add(&mut client, "orders"), 0);
+    }
     assert_eq!(producer.send(&mut client, "orders", "committed"), 0);
     assert!(site.store("backup monday one two"));
     producer.end(&mut client, true);
@@ -209,6 +212,35 @@ fn a_commit_holds_in_a_partition_that_has_lost_its_marker() {
     site.copy("monday/two", "two");
     site.assert_refuses("same backup");
     let broker = site.start(&[PARTIAL]).unwrap();
+    (site, broker)
+}
+
+#[test]
+fn an_older_clients_lost_marker_is_not_guessed() {
+    let (_site, broker) = without_marker(false);
+    let mut client = broker.client();
+    // The first successor is fenced, unless the broker has found the transaction before.
+    let mut producer = crate::eventually("another producer id", || {
+        let mut producer = Producer::start(&mut client, false);
+        let has_sent = producer.add(&mut client, "orders") == 0 && producer.send(&mut client, "orders", "aborted") == 0;
+        has_sent.then_some(producer)
+    });
+
+    let commit = |offset: &str| {
+        let mut tool = command(&["transactions", "--bootstrap-server", broker.address(), "commit"]);
+        tool.args(["--topic", "orders", "--partition", "0", "--start-offset", offset]).output().unwrap()
+    };
+    assert!(!commit("2").status.success(), "its coordinator has it open");
+    producer.end(&mut client, false);
+
+    let output = commit("1");
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(committed(&mut client, "orders"), ["plain", "committed"]);
+}
+
+#[test]
+fn a_commit_holds_in_a_partition_that_has_lost_its_marker() {
+    let (_site, broker) = without_marker(true);
     let mut client = broker.client();
     let mut producer = Producer::start(&mut client, true);
     assert_eq!(producer.send(&mut client, "orders", "aborted"), 0);

@@ -48,7 +48,7 @@ pub async fn holding(broker: &Broker, reader: &Connection, partition: &Arc<Parti
             high_watermark - first_offset
         ),
         format!(
-            "the broker aborts it when it is open for longer than the producer's transaction.timeout.ms; to abort it now, run `kafka-transactions --bootstrap-server {address} abort --topic {topic} --partition {index} --start-offset {first_offset}`"
+            "the broker aborts it when it is open for longer than the producer's transaction.timeout.ms; to abort it now, run `kafka-transactions --bootstrap-server {address} abort --topic {topic} --partition {index} --start-offset {first_offset}`. If the log says that nobody knows its outcome, it stays open until you abort or commit it"
         ),
     ))
 }
