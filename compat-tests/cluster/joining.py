@@ -1,6 +1,7 @@
 """Clusters that are made with `--cluster` and `--join`: no ids, no list of controllers."""
 
 import contextlib
+import json
 import os
 import pathlib
 import re
@@ -164,3 +165,31 @@ def test_the_budget_of_a_joining_node_deletes_nothing_unasked() -> None:
         second.settings["ottla.disk.budget.bytes"] = 1 << 30
         ready(first.start("--cluster"), second.start("--join", first.bootstrap))
         assert "ottla.disk.full.policy=refuse" in second.tool("configs", "--describe", "--all", "--broker", second.id)
+
+
+@Schedule(seconds=20)
+def test_the_backup_of_the_last_node_does_not_wait_for_removed_ones() -> None:
+    with machines(2) as (first, last):
+        ready(first.start("--cluster"), last.start("--join", first.bootstrap))
+        data, backup = last.folder / "data", last.folder / "backup"
+        note = data / ".cluster.json"
+        (removed,) = json.loads(note.read_text())["controllers"]
+        last.tool("nodes", "remove", first.id, "--fewer-replicas", "--wait")
+        until("it has forgotten the address", lambda: removed not in note.read_text())
+        until("it votes alone", lambda: last.voters() == [last.id])
+        first.kill()
+        last.tool("console-producer", "--topic", "letters", given="Dearest\n")
+        last.kill()
+
+        # As in the moment after the removal of two nodes.
+        note.write_text(json.dumps({"has_joined": True, "controllers": [removed, first.bootstrap]}))
+        subprocess.run([OTTLA, "store", "backup", backup, data], check=True, capture_output=True)
+        shutil.rmtree(data)
+        backup.rename(data)
+
+        last.start()
+        until("it asks whether others have joined since", lambda: "ottla.restore.alone=true" in last.new_log)
+        last.kill()
+        last.settings["ottla.restore.alone"] = "true"
+        ready(last.start())
+        assert last.first_letter() == "Dearest"
