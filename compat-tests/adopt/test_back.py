@@ -8,15 +8,20 @@ import os
 import pathlib
 import shutil
 import subprocess
+import sys
 import tempfile
 
 import content
+import harness
 import jars
 import pytest
 from confluent_kafka import Consumer, TopicPartition, admin
 from harness import CLUSTER_ID, HOME, LIMIT_S, Kind, Node, Site, ottla, until
 from jars import brokers
 from test_volumes import tool
+
+sys.path.append(str(harness.HERE.parent / "cluster"))
+import releases
 
 IS_LONG = bool(os.environ.get("OTTLA_TEST_LONG"))
 RETENTION = "retention.ms=4000000000000"
@@ -112,6 +117,12 @@ def test_kafka_gets_every_change(name: str, tmp_path: pathlib.Path) -> None:
                 replace_disk(site, processes, new, site.expected["cluster_id"])
                 until("its vote", lambda: sorted(roles(site)) == ["Follower", "Follower", "Leader"], 0.5)
                 assert "The way back is free" in new.adopt("--back", "--check")
+
+            if name == "1.1":
+                acl = ["--deny-principal", "User:carol", "--operation", "Read", "--topic", "you", "--resource-pattern-type", "prefixed"]
+                tool(site, "acls", "--add", *acl)
+                assert "ignores prefixed ACLs" in old.adopt("--back", "--check", code=1)
+                tool(site, "acls", "--remove", "--force", *acl)
 
             files = site.files()
             said = old.adopt("--back", "--check")
@@ -217,6 +228,53 @@ def test_reassigned_replicas_stay_where_they_are(tmp_path: pathlib.Path) -> None
         with site.ottla():
             assert "Replicas: 1,2\t" in tool(site, "topics", "--describe", "--topic", "again")
             assert content.values(site.bootstrap, "again") == ["second life", "by Ottla"]
+
+
+def test_retention_from_the_properties_must_be_stored(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        node = site.node
+        node.changes["log.retention.bytes"] = "1000000000"
+        with site.ottla():
+            assert "log.retention.ms=-1" in node.adopt("--back", "--check", "--override", "log.retention.ms=1000", code=1)
+
+        node.changes = {}
+        with site.ottla():
+            said = node.adopt("--back", "--check", code=1)
+            ottla(*said.split("`ottla ")[1].split("`")[0].replace("BROKER", site.bootstrap).split())
+        assert "the change of log.retention.bytes of all brokers" in node.adopt("--back")
+
+
+def test_the_check_of_a_stopped_node_is_a_rehearsal(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with site.ottla():
+            content.write(site.bootstrap, "again", ["by Ottla"])
+        home, files = site.node.folders[0] / HOME, site.files()
+        assert "The way back is free" in site.node.adopt("--back", "--check")
+        assert site.files() == files and not list(home.glob("back*/plan"))
+
+        # Only the writing of segments needs this file.
+        (home / "adopted-logs").unlink()
+        assert "adopted-logs" in site.node.adopt("--back", "--check", code=1)
+
+        assert len(list(tmp_path.rglob("in_use_by_ottla*"))) == 2
+        site.node.adopt("--keep", "kafka")
+        assert not list(tmp_path.rglob("in_use_by_ottla*"))
+
+
+def test_a_new_disk_goes_back_after_an_adoption_by_0_2(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        with monkeypatch.context() as patch:
+            patch.setattr(harness, "OTTLA", releases.released(releases.VERSION_0_2))
+            with site.ottla():
+                until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
+
+        new = site.nodes[2]
+        with site.ottla() as processes:
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
+            replace_disk(site, processes, new, site.expected["cluster_id"])
+            until("it knows of Kafka", (new.folders[0] / "adoption/view.json").exists)
+        new.adopt("--back")
+        assert b"second life" in b"".join(path.read_bytes() for path in new.folders[0].glob("again-0/*.log"))
 
 
 def test_unreadable_metadata_are_refused(tmp_path: pathlib.Path) -> None:

@@ -163,9 +163,8 @@ def check_three(project: Any, documented: Callable[[str], str]) -> None:
     assert producer.flush(LIMIT_S) == 0, "the record is not acknowledged"
     project.run("stop", "--timeout", "90", *THREE)
 
-    back = documented("docker run --rm --network").replace("NETWORK", f"{project.name}_default").replace("FOLDER", "/kafka/data")
-    for service in THREE:
-        output(*back.replace("CONTAINER", project.container(service)).split())
+    back = documented("back() ").replace("NETWORK", f"{project.name}_default").replace("FOLDER", "/kafka/data")
+    output("sh", "-c", back.replace("CONTAINERS", " ".join(map(project.container, THREE))))
 
     project.changed.write_text(original)
     start_three(project, client)
