@@ -166,9 +166,9 @@ class Node:
             self.site.tool("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", self.properties())
         return self.site.spawn(f"kafka{self.number}", self.site.java("kafka.Kafka", self.properties()))
 
-    def check_kafka_is_barred(self) -> None:
+    def check_kafka_is_barred(self, by: str = "in_use_by_ottla") -> None:
         kafka = self.spawn_kafka()
-        assert kafka.process.wait(LIMIT_S) != 0 and "in_use_by_ottla" in kafka.log(), kafka.log()
+        assert kafka.process.wait(LIMIT_S) != 0 and by in kafka.log(), kafka.log()
 
     def adopt(self, *arguments: str, code: int = 0) -> str:
         return ottla("adopt", *arguments, "--config", self.properties(), code=code)

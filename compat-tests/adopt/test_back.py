@@ -273,7 +273,12 @@ def test_a_new_disk_goes_back_after_an_adoption_by_0_2(tmp_path: pathlib.Path, m
             until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
             replace_disk(site, processes, new, site.expected["cluster_id"])
             until("it knows of Kafka", (new.folders[0] / "adoption/view.json").exists)
+        assert (new.folders[0] / "bootstrap.checkpoint").read_text().startswith("in_use_by_ottla")
+        if IS_LONG:
+            new.check_kafka_is_barred(by="bootstrap.checkpoint")
+
         new.adopt("--back")
+        assert not (new.folders[0] / "bootstrap.checkpoint").exists()
         assert b"second life" in b"".join(path.read_bytes() for path in new.folders[0].glob("again-0/*.log"))
 
 

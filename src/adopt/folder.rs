@@ -154,6 +154,17 @@ impl Folder {
         sync(&log)
     }
 
+    /// For a folder that Kafka never had. Its controller would vote there with an empty log, unless it fails at this file.
+    /// Ottla never reads the file, and the way back moves it into the home.
+    pub(super) fn raise_barrier_on_new_disk(&self) -> Result<(), AdoptError> {
+        const TEXT: &str = "in_use_by_ottla: run `ottla adopt --back` before you start Kafka here.\n";
+        assert!(!self.is_kafkas(), "Kafka's own files must stay as they are");
+
+        let path = self.path.join("bootstrap.checkpoint");
+        spare::lend(&self.home, NOTE_BYTES, || fs::write(&path, TEXT)).map_err(at(&path))?;
+        sync(&self.path)
+    }
+
     pub(super) fn has_barrier(&self) -> bool {
         self.path.join(BARRIER).exists()
     }

@@ -225,6 +225,7 @@ impl Witness {
         }
         if !self.folder.is_kafkas() {
             self.locks.lock().extend(self.folder.try_lock()?);
+            self.folder.raise_barrier_on_new_disk()?;
         }
         retention::note(&self.config)
     }
