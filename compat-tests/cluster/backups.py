@@ -250,10 +250,9 @@ def test_a_cluster_is_restored_as_the_page_says() -> None:
         third.command = lambda _: [OTTLA, "serve", str(left)]
         third.forget("before")
         third.type(RESTORE)
-        if subprocess.check_output(["stat", "--format=%W", third.data]).strip() != b"0":
-            third.start()
-            until("it has decided", lambda: "waits for node 1" in third.new_log or third.is_ready(), 60)
-            assert not third.is_ready() and "may be left from an earlier restore" in third.new_log
+        third.start()
+        until("it has decided", lambda: "waits for node 1" in third.new_log or third.is_ready(), 60)
+        assert not third.is_ready() and "may be left from an earlier restore" in third.new_log
 
 
 def test_a_backup_of_two_disks_has_no_half_transaction() -> None:

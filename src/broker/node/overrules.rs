@@ -4,13 +4,13 @@
 //! mark. No backup has it, and a start that succeeds removes it.
 
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 use tracing::warn;
 
 use super::last_run;
 use crate::config::directory_history::Mark;
-use crate::config::{BrokerConfig, Origin, meta_properties};
+use crate::config::{BrokerConfig, Origin};
 
 #[derive(Clone, Copy)]
 pub(super) enum Overrule {
@@ -85,19 +85,24 @@ impl Overrule {
     }
 }
 
-/// 0.2.0 takes `ottla.restore.without.nodes` at the first start of a backup. That still works, unless the key is known
-/// to be older than this restore.
+/// 0.2.0 takes `ottla.restore.without.nodes` at the first start of a backup. That still works, unless an earlier start
+/// is known to have had the key.
 pub(super) fn are_nodes_named_for_backup(config: &BrokerConfig) -> bool {
-    let overrule = Overrule::WithoutNodes;
-    let directory = config.metadata_log_dir();
-    let is_older = |file: &str| -> io::Result<bool> {
-        let copied_at = fs::metadata(directory.join(meta_properties::QUORUM))?.created()?;
-        Ok(fs::metadata(file)?.modified()? < copied_at)
-    };
+    let is_file_used =
+        receipt(config).is_some_and(|(path, text)| fs::read_to_string(path).is_ok_and(|old| old == text));
+    let is_used = is_file_used || Mark::UsedWithoutNodes.is_in(&config.metadata_log_dir());
+    Overrule::WithoutNodes.is_set(config) && !is_used
+}
 
-    let is_in_older_file =
-        matches!(config.origin(overrule.key()), Some(Origin::File(file)) if is_older(&file).unwrap_or(false));
-    overrule.is_set(config) && !is_in_older_file && !Mark::UsedWithoutNodes.is_in(&directory)
+/// The path and text of a file which says that this version of the properties file has been used. It is beside that
+/// one, where no restore takes it back.
+fn receipt(config: &BrokerConfig) -> Option<(PathBuf, String)> {
+    let key = Overrule::WithoutNodes.key();
+    let Origin::File(file) = config.origin(key)? else { return None };
+    let saved_ns = fs::metadata(&file).ok()?.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos();
+
+    let path = Path::new(&file).with_file_name(format!(".ottla-restored-{}", config.node_id));
+    Some((path, format!("{key} is used up in the file that was saved at {saved_ns}\n")))
 }
 
 /// The node has joined its quorum.
@@ -105,7 +110,12 @@ pub(super) fn use_up(config: &BrokerConfig) {
     for overrule in Overrule::ALL {
         overrule.directories(config).iter().for_each(|path| put(overrule.mark(), path, false));
     }
-    put(Mark::UsedWithoutNodes, &config.metadata_log_dir(), Overrule::WithoutNodes.is_set(config));
+
+    let names_nodes = Overrule::WithoutNodes.is_set(config);
+    put(Mark::UsedWithoutNodes, &config.metadata_log_dir(), names_nodes);
+    if names_nodes && receipt(config).is_none_or(|(path, text)| fs::write(path, text).is_err()) {
+        warn!("remove ottla.restore.without.nodes now: it would count again if you restore an older backup");
+    }
 }
 
 pub(super) fn put(mark: Mark, directory: &Path, is_there: bool) {
