@@ -144,6 +144,31 @@ test("by keys: dead letters go back in their order", async () => {
   );
 });
 
+test("letters that may have arrived wait for a choice", async () => {
+  await admin.createTopics({ topics: [{ topic: "tasks" }, { topic: "tasks-dlt" }] });
+  const headers = { "kafka_dlt-original-topic": "tasks" };
+  await producer.send({ topic: "tasks-dlt", messages: ["unsure", "later"].map((value) => ({ value, headers })) });
+
+  // What a broker leaves that dies while it sends the first letter.
+  const letters = { offsets: { start: 0, end: 1 } };
+  const pending = { letters, partition_count: 1, producer_id: 999_999, epoch: 0, was_compacted: true };
+  const metadata = JSON.stringify({ sent: [], pending });
+  const consumer = await broker.consumer("ottla-send-back-tasks-dlt", ["tasks"]);
+  await consumer.run({ autoCommit: false, eachMessage: async () => {} });
+  await eventually(() => consumer.commitOffsets([{ topic: "tasks-dlt", partition: 0, offset: "0", metadata }]));
+  await consumer.disconnect();
+
+  await visitor.open("topics/tasks-dlt");
+  await visitor.click("Send all back");
+  await page.locator("dialog .buttons button.danger").click();
+  await visitor.sees("no longer shows", "dialog");
+  await visitor.fill({ "Unconfirmed letters": "skip" });
+  await visitor.inspect("unconfirmed");
+  await visitor.submit(/"skip"/);
+  assert.equal(`${(await broker.read("tasks", 1))[0].value}`, "later");
+  visitor.assertNoFaults(/status of 409/);
+});
+
 test("by keys: a reset waits for the members, and does what its preview showed; skip; delete", async () => {
   await write("news", 10);
   const consumer = await broker.consumer("readers", ["news"]);
