@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::Visit;
 use crate::api::subject_rights::SubjectRights;
-use crate::registry::SchemaId;
+use crate::registry::{Found, SchemaId, subject};
 use crate::schema::{self, Format, Notation, Schema};
 
 /// Any bytes that begin with a zero look like an id.
@@ -61,6 +61,19 @@ pub struct Gaps {
     pub unknown_ids: BTreeSet<i32>,
     /// Why a record stayed undecoded that another user or an earlier search may have decoded.
     pub obstacle: Option<String>,
+    /// How often imports had replaced an id's schema when the search began.
+    pub replacements: u32,
+    /// An id that it has met, and that has got another schema since then.
+    pub replaced_id: Option<i32>,
+}
+
+impl Gaps {
+    fn note_replacement(&mut self, visit: &Visit, found: &Found) {
+        let context = subject::context(&found.version.subject);
+        if visit.broker().schemas.used_ids().is_replaced_since(context, found.id, self.replacements) {
+            self.replaced_id = Some(found.id);
+        }
+    }
 }
 
 impl Schemas {
@@ -185,6 +198,9 @@ impl Schemas {
             SchemaId::Number(id) => format!("the registry has no schema {id} that you may read"),
             SchemaId::Guid(guid) => format!("the registry has no schema {guid} that you may read"),
         })?;
+        if let Some(gaps) = &mut self.gaps {
+            gaps.note_replacement(&self.visit, &found);
+        }
         Ok((found.id, registry.parse(&found).map_err(|why| why.to_string())?))
     }
 }

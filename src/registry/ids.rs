@@ -20,7 +20,7 @@ const MAX_CONTEXTS_AT_ONCE: usize = 100;
 const MAX_CHECKSUMS_AT_ONCE: usize = 2000;
 
 impl SchemaRegistry {
-    pub(super) fn used_ids(&self) -> SchemaIds {
+    pub fn used_ids(&self) -> SchemaIds {
         SchemaIds::of(&self.brokers.cluster.image())
     }
 

@@ -136,6 +136,13 @@ def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> No
     import_as("Late", late)
     assert [drain(api, dead, q=".state=open"), drain(api, dead), keys(api, name)] == [1, 0, [0, 1]]
 
+    api.commit(f"ottla-send-back-{dead}", dead, 0)
+    assert drain(api, dead, q=".state=open") == 2
+    for query in ("", "?permanent=true"):
+        api.send("DELETE", f"/subjects/{name}-Early{query}")
+    import_as("Other", early)
+    wait("it refuses", lambda: "to another schema" in str(api.ask("POST", f"topics/{dead}/send-back", {})))
+
 
 def test_other_proto_files_do_not_change_what_was_sent(tmp_path: pathlib.Path) -> None:
     def with_fields(fields: str) -> contextlib.AbstractContextManager[Api]:

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::client::admin::text;
 use crate::client::offsets::{self, NEWEST_BY_NAME, Position};
 use crate::fault::{check, only};
-use crate::search::letters::Selection;
+use crate::search::letters::{Decoding, Selection};
 use crate::search::written::Searched;
 use crate::{Fault, FaultKind, Visit};
 
@@ -97,10 +97,10 @@ impl Ledger {
         bytes <= MAX_SELECTIONS_BYTES || (new.filter.is_none() && new.offsets.start <= self.offset)
     }
 
-    /// The `.proto` files of the slice that `next` continues. One search must not change its meaning halfway.
-    pub fn files_before(&self, next: &Selection) -> Option<u32> {
+    /// That of the slice that `next` continues. One search must not change its meaning halfway.
+    pub fn decoding_before(&self, next: &Selection) -> Option<Decoding> {
         let last_offset = next.offsets.start - 1;
-        self.sent.iter().rfind(|old| old.filter == next.filter && old.offsets.contains(&last_offset))?.files
+        self.sent.iter().rfind(|old| old.filter == next.filter && old.offsets.contains(&last_offset))?.decoding
     }
 
     pub fn note_sent(&mut self, mut new: Selection) {
@@ -110,7 +110,8 @@ impl Ledger {
 
         self.sent.retain(|old| {
             // After an import, or with other files, the same search finds other letters.
-            let joins = can_join(old, &new) && old.files == new.files && old.unknown_ids.is_subset(&new.unknown_ids);
+            let joins =
+                can_join(old, &new) && old.decoding == new.decoding && old.unknown_ids.is_subset(&new.unknown_ids);
             if joins {
                 new.offsets = old.offsets.start.min(new.offsets.start)..old.offsets.end.max(new.offsets.end);
             }

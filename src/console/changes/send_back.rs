@@ -27,7 +27,7 @@ use crate::fault::check;
 use crate::nodes::Task;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::search::count::Spans;
-use crate::search::letters::{Filter, FindLetters, FirstPartitions, Found, Letter, Scope, Selection};
+use crate::search::letters::{Decoding, Filter, FindLetters, FirstPartitions, Found, Letter, Scope, Selection};
 use crate::search::written::{FindBatch, Presence};
 use crate::search::{self, Blob, cursor};
 use crate::security::acl::Operation;
@@ -228,7 +228,7 @@ impl Task for Drain {
             until: None,
             producer: None,
             unknown_ids: BTreeSet::new(),
-            files: None,
+            decoding: None,
             drained: Drained::default(),
         };
 
@@ -254,7 +254,7 @@ struct Sender<'a> {
     producer: Option<(i64, i16)>,
     /// Of the search in the present partition.
     unknown_ids: BTreeSet<i32>,
-    files: Option<u32>,
+    decoding: Option<Decoding>,
     drained: Drained,
 }
 
@@ -273,7 +273,7 @@ impl Sender<'_> {
             filter: self.task.filter.clone(),
             only: None,
             unknown_ids: self.unknown_ids.clone(),
-            files: self.files,
+            decoding: self.decoding,
         }
     }
 
@@ -290,7 +290,7 @@ impl Sender<'_> {
                 return Ok(span.start);
             }
         }
-        self.files = ledger.files_before(&self.selection(span.clone()));
+        self.decoding = ledger.decoding_before(&self.selection(span.clone()));
         if !ledger.has_room_for(&self.selection(span.clone())) {
             let group = group_of(&self.task.topic);
             return Err(FaultKind::Conflict.because(format!(
@@ -303,7 +303,7 @@ impl Sender<'_> {
         while offset < span.end && !self.is_late() {
             let found = self.find(partition, &ledger, self.selection(offset..span.end)).await?;
             self.unknown_ids = found.unknown_ids;
-            self.files = found.files;
+            self.decoding = found.decoding;
             let mut rest = found.letters.as_slice();
             while !self.is_late()
                 && let Some(round) = next_round(&mut rest)

@@ -65,9 +65,18 @@ pub struct Selection {
     /// See [`Gaps::unknown_ids`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unknown_ids: BTreeSet<i32>,
-    /// The checksum of the `.proto` files by which the filter has judged. `None` before its first read.
+    /// `None` without a filter, and before its first read.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub files: Option<u32>,
+    pub decoding: Option<Decoding>,
+}
+
+/// What can change the text of a record, and with it the hits of a filter.
+#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+pub struct Decoding {
+    /// The checksum of the topic's `.proto` files.
+    files: u32,
+    /// See [`Gaps::replacements`].
+    replacements: u32,
 }
 
 /// The letters for the partitions before the one that has refused its batch.
@@ -81,20 +90,22 @@ struct Matcher {
     offsets: Range<i64>,
     only: Option<FirstPartitions>,
     filter: Option<(Query, Decoder)>,
-    files: Option<u32>,
+    decoding: Option<Decoding>,
 }
 
 impl Matcher {
     fn new(visit: &Visit, topic: &str, selection: Selection) -> Result<Self, Fault> {
-        let Selection { offsets, filter, only, unknown_ids, files } = selection;
+        let Selection { offsets, filter, only, unknown_ids, decoding } = selection;
         let Some(Filter { q, now_ms, case, key, value, readable }) = filter else {
-            return Ok(Self { offsets, only, filter: None, files: None });
+            return Ok(Self { offsets, only, filter: None, decoding: None });
         };
         let query = Query::parse(&q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
         let mut decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
-        decoder.schemas.gaps = Some(Gaps { unknown_ids, obstacle: None });
-        let files = files.or(Some(decoder.files_checksum()));
-        Ok(Self { offsets, only, filter: Some((query, decoder)), files })
+
+        let replacements = visit.broker().schemas.used_ids().replacements();
+        let decoding = decoding.unwrap_or(Decoding { files: decoder.files_checksum(), replacements });
+        decoder.schemas.gaps = Some(Gaps { unknown_ids, replacements: decoding.replacements, ..Gaps::default() });
+        Ok(Self { offsets, only, filter: Some((query, decoder)), decoding: Some(decoding) })
     }
 
     fn has(&mut self, record: &Record<'_>, transaction: Option<Transaction>) -> bool {
@@ -120,7 +131,7 @@ impl Matcher {
             return Err(failed(why));
         }
 
-        if decoder.depends_on_files && self.files != Some(decoder.files_checksum()) {
+        if decoder.depends_on_files && self.decoding.is_some_and(|then| then.files != decoder.files_checksum()) {
             return Err(FaultKind::Conflict.because(format!(
                 "cannot tell which dead letters {search}: the topic's .proto files have changed, or differ between \
                  brokers. Restart with the earlier files and ottla.console.protobuf.topics, search only for later \
@@ -128,7 +139,14 @@ impl Matcher {
             )));
         }
 
-        let Gaps { unknown_ids, obstacle } = decoder.schemas.gaps.unwrap_or_default();
+        let Gaps { unknown_ids, obstacle, replaced_id, .. } = decoder.schemas.gaps.unwrap_or_default();
+        if let Some(id) = replaced_id {
+            return Err(FaultKind::Conflict.because(format!(
+                "cannot tell which dead letters {search}: an import has given the id {id} to another schema. \
+                 Search only for later offsets, or {reset}"
+            )));
+        }
+
         let Some(why) = obstacle else { return Ok(unknown_ids) };
         Err(FaultKind::Conflict.because(format!(
             "cannot tell which dead letters {search}: {why}. Get the right to read that schema, import it, or {way_out}"
@@ -175,8 +193,8 @@ pub struct Found {
     pub end_offset: i64,
     /// Of the wanted selection, with those that this read has met.
     pub unknown_ids: BTreeSet<i32>,
-    /// See [`Selection::files`].
-    pub files: Option<u32>,
+    /// See [`Selection::decoding`].
+    pub decoding: Option<Decoding>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -208,7 +226,7 @@ impl FindLetters {
         let partition = led(visit, &*visit.topic(Operation::Read, &self.topic)?, self.partition)?;
         let offsets = self.wanted.offsets.clone();
         if offsets.end <= partition.start_offset() {
-            return Ok(Found { end_offset: offsets.end, files: self.wanted.files, ..Found::default() });
+            return Ok(Found { end_offset: offsets.end, decoding: self.wanted.decoding, ..Found::default() });
         }
         let chunk = Chunk::read(&partition, offsets, SMALL_READ_BYTES, Patience::from_now())?;
         charge(visit, chunk.records.bytes);
@@ -218,7 +236,7 @@ impl FindLetters {
         let mut wanted = matcher(self.wanted)?;
         wanted.inherit(earlier.map(|one| one.unknown_ids.clone()).unwrap_or_default());
         let mut sent = self.sent.into_iter().map(matcher).collect::<Result<Vec<_>, _>>()?;
-        let mut found = Found { end_offset: chunk.offsets.end, files: wanted.files, ..Found::default() };
+        let mut found = Found { end_offset: chunk.offsets.end, decoding: wanted.decoding, ..Found::default() };
         let mut bytes = 0;
         let mut is_undecided = false;
 

@@ -28,6 +28,10 @@ const SKIPPED: &str = "skipped/";
 const CHECKSUMS: &str = "checksums/";
 /// The same, for the schemas that somebody has deleted permanently.
 const DELETED: &str = "deleted/";
+/// How often an import has given a used id to another schema.
+const REPLACEMENTS: &str = "replacements";
+/// As [`CHECKSUMS`], with the count of [`REPLACEMENTS`] after the id's last one.
+const REPLACED: &str = "replaced/";
 /// Each change of the metadata copies all keys, so the ids share them.
 const IDS_PER_PAGE: i32 = 64;
 
@@ -80,6 +84,16 @@ impl SchemaIds {
     /// Whether the last schema with this id was deleted on purpose.
     pub fn was_deleted(&self, context: &str, id: i32) -> bool {
         self.entry(DELETED, context, id).is_some_and(|deleted| Some(deleted) == self.checksum(context, id))
+    }
+
+    /// How often an import has given a used id to another schema.
+    pub fn replacements(&self) -> u32 {
+        self.number(REPLACEMENTS).unwrap_or(0)
+    }
+
+    /// Whether the id has got another schema since [`Self::replacements`] had this value.
+    pub fn is_replaced_since(&self, context: &str, id: i32, replacements: u32) -> bool {
+        self.entry(REPLACED, context, id).is_some_and(|last| last > replacements)
     }
 
     fn entry(&self, table: &str, context: &str, id: i32) -> Option<u32> {
@@ -142,8 +156,16 @@ impl SchemaIds {
             records.push(record(&format!("{SKIPPED}{context}"), offset));
         }
 
+        let count = self.replacements().saturating_add(1);
+        let changed =
+            used.checksums.iter().filter(|(id, new)| self.checksum(context, **id).is_some_and(|old| old != **new));
+        let replaced: BTreeMap<i32, u32> = changed.map(|(id, _)| (*id, count)).collect();
+        if !replaced.is_empty() {
+            records.push(record(REPLACEMENTS, count));
+        }
+
         let mut pages: BTreeMap<String, BTreeMap<i32, u32>> = BTreeMap::new();
-        for (table, entries) in [(CHECKSUMS, &used.checksums), (DELETED, &used.deleted)] {
+        for (table, entries) in [(CHECKSUMS, &used.checksums), (DELETED, &used.deleted), (REPLACED, &replaced)] {
             for (&id, &checksum) in entries {
                 if self.entry(table, context, id) != Some(checksum) {
                     let page =
