@@ -22,6 +22,8 @@ const MAX_SUGGESTIONS = 24;
 
 /** @type {[RegExp, string][]} Habits from other search tools, which are plain text here. */
 const HINTS = [
+  [/"\w+"\s*:/, "A piece of JSON must match with its spaces. Write a field as .status=FAILED."],
+  [/(^|\s)\/\S+\/(\s|$)/, "There are no regular expressions: a text matches any part."],
   [/\s(or|and|not|in)\s|\w\|\w/, "Write OR, AND and NOT in capitals, with spaces around them."],
   [/(?<!\[)\*|%\w+%|\slike\s/i, "There are no wildcards: a text, and .field:text, match any part."],
   [/(^|\s)'|[“”„]/, 'Put several words in plain double quotes: "not found".'],
