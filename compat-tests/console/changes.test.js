@@ -164,6 +164,7 @@ test("letters that may have arrived wait for a choice", async () => {
   await visitor.sees("no longer shows", "dialog");
   await visitor.fill({ "Unconfirmed letters": "skip" });
   await visitor.inspect("unconfirmed");
+  await page.locator("dialog select").focus();
   await visitor.submit(/"skip"/);
   assert.equal(`${(await broker.read("tasks", 1))[0].value}`, "later");
   visitor.assertNoFaults(/status of 409/);

@@ -101,6 +101,9 @@ pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run
     if is_dry_run {
         let drained = task.clone().at_coordinator(visit).await?;
         describe(&mut change, &name, &drained);
+        if matches!(unconfirmed, Some(Unconfirmed::Skip)) {
+            change.warnings.push("These numbers include the unconfirmed letters, which will be skipped.".to_owned());
+        }
         // With this cursor, the change ends where its preview did.
         change.progress = Some(drained.progress.before(&task.spans, &topic, began_ms));
     }
