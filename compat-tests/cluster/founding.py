@@ -281,3 +281,33 @@ def test_every_controller_answers_tools() -> None:
             assert re.search(r"kraft.version.*FinalizedVersionLevel: 1", ask(number, "features", "describe"))
         removed = tool("metadata-quorum", "remove-controller", "--controller-id", 3, node=made.nodes[1])
         assert "Removed KRaft controller 3" in removed and "did not answer" not in removed, removed
+
+
+def test_a_broker_does_not_register_with_a_second_quorum() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, broker = cluster.nodes[1], cluster.nodes[2]
+        tool("topics", "--create", "--topic", "letters", "--replica-assignment", 2, node=broker)
+        tool("console-producer", "--topic", "letters", node=broker, given="Dearest\n")
+        assert (broker.stop(), controller.stop()) == (0, 0)
+
+        disk = (controller.folder / "data").rename(controller.folder / "unmounted")
+        until("a second quorum runs", controller.start().is_ready)
+        broker.start()
+        until("the broker says why it waits", lambda: "two metadata quorums" in broker.log)
+        assert broker.bootstrap not in tool("nodes", "--json", node=controller)
+
+        controller.kill()
+        controller.empty()
+        disk.rename(controller.folder / "data")
+        controller.start()
+        cluster.until_ready()
+        assert "Dearest" in tool("console-consumer", "--topic", "letters", "--partition", 0, "--offset", 0, "--max-messages", 1, node=broker)
+
+        # The way out, if the first quorum is lost for good.
+        broker.kill()
+        controller.kill()
+        controller.empty()
+        (broker.folder / "data" / ".quorum.id").unlink()
+        controller.start()
+        broker.start()
+        cluster.until_ready()

@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 from collections.abc import Iterator
 
+from disk_policy import read_all_and_commit, start, write, write_until_refused
 from nodes import OTTLA, Node, eventually, free_ports, note_crash, tool, until
 from runner import Schedule
 
@@ -23,7 +24,7 @@ class Machine(Node):
     login: tuple[str, ...] = ()
     log_start = 0
 
-    def start(self, *switches: str) -> "Machine":
+    def start(self, *switches: str, **variables: str) -> "Machine":
         """Without switches, it has those of its last start."""
         if self.process:
             note_crash(f"machine {self.node_id}", "", self.process.poll())
@@ -33,7 +34,7 @@ class Machine(Node):
         command = [self.program, "serve", str(self.write_properties()), *self.switches]
         environment = {key: value for key, value in os.environ.items() if not key.startswith(("KAFKA_", "CLUSTER_ID"))}
         with open(self.folder / "log", "ab") as log:
-            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment)
+            self.process = subprocess.Popen(command, stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment | variables)
         return self
 
     @property
@@ -98,6 +99,16 @@ def ready(*started: Machine) -> None:
     until("the nodes are ready", lambda: all(machine.is_ready() for machine in started), 90)
 
 
+def common_token(*closed: Machine) -> pathlib.Path:
+    token = closed[0].folder.parent / "token"
+    login = closed[0].folder.parent / "client.properties"
+    token.write_bytes(subprocess.check_output([OTTLA, "token"]))
+    login.write_bytes(subprocess.check_output([OTTLA, "token", "--client-properties", token]))
+    for machine in closed:
+        machine.login = ("--command-config", str(login))
+    return token
+
+
 def until_three_have_all(asked: Machine) -> None:
     until("three nodes vote", lambda: asked.voters() == [1, 2, 3])
     eventually("three replicas are in sync", lambda: asked.replicas("letters", "Isr") == [{1, 2, 3}])
@@ -105,7 +116,7 @@ def until_three_have_all(asked: Machine) -> None:
 
 @Schedule(seconds=35)
 def test_the_first_node_with_a_new_disk_makes_no_second_cluster() -> None:
-    with machines(3) as (first, second, third):
+    with machines(4) as (first, second, third, reader):
         ready(second.start("--join", first.bootstrap), third.start("--join", first.bootstrap), first.start("--cluster"))
         first.tool("topics", "--create", "--topic", "letters", "--replication-factor", 3)
         first.tool("console-producer", "--topic", "letters", given="Dearest\n")
@@ -116,12 +127,15 @@ def test_the_first_node_with_a_new_disk_makes_no_second_cluster() -> None:
             machine.kill()
         first.empty()
         ready(first.start())
+        first.tool("console-producer", "--topic", "letters", given="Meanwhile\n")
         ready(second.start(), third.start())
         assert "has begun a second cluster" in first.refusal()
         assert "is in another cluster" in first.start("--join", second.bootstrap).refusal()
 
-        first.empty()
-        ready(first.start("--cluster"))
+        reader.folder.mkdir()
+        (first.folder / "data").rename(reader.folder / "data")
+        ready(first.start("--cluster"), reader.start())
+        assert reader.first_letter() == "Meanwhile"
         assert first.id == 1
         until_three_have_all(first)
         assert first.first_letter() == "Dearest"
@@ -131,12 +145,7 @@ def test_the_first_node_with_a_new_disk_makes_no_second_cluster() -> None:
 def test_a_closed_cluster_replaces_its_first_machine() -> None:
     with machines(4, "SASL_SSL") as all_four:
         first, second, third, new = all_four
-        token = first.folder.parent / "token"
-        login = first.folder.parent / "client.properties"
-        token.write_bytes(subprocess.check_output([OTTLA, "token"]))
-        login.write_bytes(subprocess.check_output([OTTLA, "token", "--client-properties", token]))
-        for machine in all_four:
-            machine.login = ("--command-config", str(login))
+        token = common_token(*all_four)
 
         ready(first.start("--cluster", "--token", str(token)))
         assert "add --token" in second.start("--secure", "--join", first.bootstrap).refusal()
@@ -160,11 +169,92 @@ def test_a_closed_cluster_replaces_its_first_machine() -> None:
         assert new.first_letter() == "Dearest"
 
 
+@Schedule(seconds=10)
+def test_a_second_cluster_with_the_same_token_stops_and_the_first_one_can_be_restored() -> None:
+    with machines(2, "SASL_SSL") as (first, second):
+        token = str(common_token(first, second))
+        ready(first.start("--cluster", "--token", token), second.start("--join", first.bootstrap, "--token", token))
+        assert "--join HOST:PORT --token FILE" in second.log
+        first.tool("topics", "--create", "--topic", "letters", "--replica-assignment", 2)
+        first.tool("console-producer", "--topic", "letters", given="Dearest\n")
+        assert (second.stop(), first.stop()) == (0, 0)
+
+        disk = (first.folder / "data").rename(first.folder / "unmounted")
+        ready(first.start())
+        second.start()
+        assert "has begun a second cluster" in first.refusal()
+
+        # Without the token it has another CA, and cannot trust whoever calls.
+        second.kill()
+        first.empty()
+        ready(first.start("--cluster", "--secure"))
+        second.start()
+        until("it warns", lambda: "--secure has begun a second cluster" in first.new_log)
+
+        first.kill()
+        first.empty()
+        disk.rename(first.folder / "data")
+        ready(first.start(), second)
+        assert second.first_letter() == "Dearest"
+
+
+@Schedule(seconds=10)
+def test_a_first_node_without_a_vote_returns_with_a_new_disk() -> None:
+    with machines(2) as (voter, node):
+        ready(voter.start("--cluster"), node.start("--join", voter.bootstrap))
+        assert (node.stop(), voter.stop()) == (0, 0)
+
+        # That leaves the hidden note, so it knows of its cluster although nobody runs.
+        subprocess.run("rm -r ./*", shell=True, cwd=node.folder / "data", check=True)
+        node.start("--cluster")
+        until("it waits", lambda: "returns to its cluster" in node.new_log)
+        ready(voter.start(), node)
+        assert node.id == 2
+
+        def has_returned() -> bool:
+            node.kill()
+            shutil.rmtree(node.folder / "data", ignore_errors=True)
+            node.start()
+            until("it has decided", lambda: "ready took_ms" in node.new_log or node.process.poll() is not None)
+            return "this is node 2 of cluster" in node.new_log
+
+        # It listens for only a second, which a stalled leader can miss.
+        until("the leader tells it where to ask", has_returned)
+
+
+@Schedule(seconds=10)
 def test_the_budget_of_a_joining_node_deletes_nothing_unasked() -> None:
     with machines(2) as (first, second):
-        second.settings["ottla.disk.budget.bytes"] = 1 << 30
+        first.settings["offsets.topic.num.partitions"] = 1
+        ready(first.start("--cluster"))
+        first.tool("topics", "--create", "--topic", "orders")
+        write(first, "orders", range(10))
+
+        # As a pod joins: with a cluster id and a list of controllers.
+        second.settings |= {
+            "node.id": 2,
+            "controller.quorum.bootstrap.servers": first.settings["listeners"].split("://")[-1],
+            "offsets.topic.num.partitions": 1,
+            "ottla.disk.budget.bytes": 32 << 20,
+        }
+        cluster_id = first.tool("cluster", "cluster-id").split()[-1]
+        ready(second.start("--cluster", CLUSTER_ID=cluster_id))
+        until("the topic has grown", lambda: second.replicas("orders", "Isr") == [{1, 2}], 120)
+        second.tool("nodes", "remove", 1, "--fewer-replicas")
+        until("the first node is removed", lambda: "is removed from the cluster" in first.log + second.log, 120)
+
+        count = write_until_refused(second, "orders", 10)
+        assert start(second, "orders") == 0
+        read_all_and_commit(second, "orders", count)
+
+
+def test_the_list_of_nodes_says_which_one_lacks_the_bucket() -> None:
+    with machines(2) as (first, second):
+        bucket = first.folder.parent / "bucket"
+        bucket.mkdir()
+        first.settings["ottla.bucket.url"] = bucket.as_uri()
         ready(first.start("--cluster"), second.start("--join", first.bootstrap))
-        assert "ottla.disk.full.policy=refuse" in second.tool("configs", "--describe", "--all", "--broker", second.id)
+        until("it says so", lambda: "Node 2 has no ottla.bucket.url" in first.tool("nodes"))
 
 
 @Schedule(seconds=20)

@@ -6,6 +6,7 @@ import json
 import socket
 import ssl
 import time
+from typing import Any
 
 import folders
 import releases
@@ -294,8 +295,14 @@ def test_a_node_that_joins_an_upgraded_cluster_gets_nothing_until_people_ask() -
         finalise(first)
         ready(new)
 
-        # With balancing, the first move comes earlier.
-        time.sleep(15)
+        def state_with_both_disks() -> dict[str, Any] | None:
+            state = json.loads(first.tool("nodes", "--json"))
+            return state if [bool(node["disk"]) for node in state["nodes"]] == [True, True] else None
+
+        # The balancer makes its moves from the same plan.
+        state, _ = until("the planner knows both nodes", state_with_both_disks)
+        assert (state["is_balancing"], state["plan"]["moves_left"]) == (False, 0)
+        assert [node["planned_replicas"] for node in state["nodes"]] == [8, 0]
         assert first.replicas("letters") == [{1}] * 8
         assert first.voters() == [1]
 

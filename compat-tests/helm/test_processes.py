@@ -8,6 +8,7 @@ import re
 import socket
 import ssl
 import subprocess
+import urllib.error
 import urllib.request
 from typing import Any
 
@@ -51,13 +52,24 @@ class Release:
         given = {one["name"]: self.localised(one.get("value", ""), ordinal) for one in container["env"]}
         return {**given, "POD_NAME": f"ottla-{ordinal}", "PATH": f"{self.folder}:{os.environ['PATH']}"}
 
-    def start(self, ordinal: int) -> None:
+    def launch(self, ordinal: int) -> None:
         properties = self.objects["ConfigMap/ottla"]["data"]["server.properties"]
         (self.folder / f"{ordinal}-server.properties").write_text(self.localised(properties, ordinal))
 
         container = container_of(self.objects["StatefulSet/ottla"])
         command = [self.localised(word, ordinal) for word in container["command"]]
         self.pods[ordinal] = subprocess.Popen(command, env=self.environment(container, ordinal))
+
+    def why_not_ready(self, ordinal: int) -> str:
+        try:
+            urllib.request.urlopen(f"http://127.0.0.1:{self.ports[ordinal, '9404']}/ready", timeout=10).close()
+        except urllib.error.HTTPError as error:
+            return error.read().decode()
+        raise AssertionError(f"pod {ordinal} is ready")
+
+    def start(self, ordinal: int) -> None:
+        self.launch(ordinal)
+        container = container_of(self.objects["StatefulSet/ottla"])
         url = f"http://127.0.0.1:{self.ports[ordinal, '9404']}{container['readinessProbe']['httpGet']['path']}"
         wait(f"pod {ordinal} is ready", lambda: urllib.request.urlopen(url, timeout=10).read())
 
@@ -140,3 +152,10 @@ def test_a_cluster_that_does_not_answer_can_be_repaired_but_not_shrunk(release):
     release.resolve()
     with pytest.raises(CommandError, match="DNS does not answer"):
         release.before_upgrade(replicas=3)
+
+
+@pytest.mark.parametrize("replicas", [2, 5])
+def test_the_first_pod_with_an_empty_volume_begins_no_cluster_alone(release, replicas):
+    release.configure(replicas=replicas)
+    release.launch(0)
+    wait("it waits for the other pods", lambda: "the other voters" in release.why_not_ready(0))

@@ -14,7 +14,7 @@ CLOSED = {
     "inter.broker.listener.name": "PLAINTEXT",
     "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-512",
     "sasl.mechanism.inter.broker.protocol": "PLAIN",
-    "listener.name.plaintext.plain.sasl.jaas.config": f'{LOGIN} user_admin="admin-secret" user_ann="ann-secret";',
+    "listener.name.plaintext.plain.sasl.jaas.config": f'{LOGIN} user_admin="admin-secret" user_ann="ann-secret" user_olga="olga-secret";',
     "listener.name.plaintext.scram-sha-512.sasl.jaas.config": "org.apache.kafka.common.security.scram.ScramLoginModule required;",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:admin;User:ANONYMOUS",
@@ -151,3 +151,18 @@ def test_no_dead_letter_goes_back_by_a_search_that_the_user_cannot_decode(admin:
     admin.produce("dead", [{"value": schema_id.to_bytes(5, "big") + b"\2", "headers": {"__connect.errors.topic": "mine"}}])
     admin.ok("POST", "acls", {"acls": [acl("ann", "read", "topic", "dead"), acl("ann", "read", "group", "ottla-send-back-dead")]})
     wait("it is refused", lambda: "that you may read" in str(ann.ask("POST", "topics/dead/send-back", {"q": ".n=1"})))
+
+
+def test_the_commands_for_nodes_name_only_topics_that_the_user_may_describe(admin: Api) -> None:
+    acls = {"acls": [acl("olga", "alter", "cluster", ""), acl("olga", "describe", "topic", "mine")]}
+    admin.ok("POST", "acls", acls)
+    properties = admin.node.folder / "olga.properties"
+    properties.write_text((admin.node.folder / "client.properties").read_text().replace("admin", "olga"))
+
+    def answer(command: str) -> str:
+        return str(tool("nodes", *command.split(), "--json", "--command-config", properties, node=admin.node, check=False))
+
+    commands = ("may-restart 2", "remove 2 --fewer-replicas --dry-run")
+    wait("her topic is named", lambda: all("mine" in answer(command) for command in commands))
+    assert not any("hidden" in answer(command) for command in commands)
+    admin.ok("POST", "acls/delete", acls)
