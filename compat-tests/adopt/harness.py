@@ -166,10 +166,6 @@ class Node:
             self.site.tool("kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", self.properties())
         return self.site.spawn(f"kafka{self.number}", self.site.java("kafka.Kafka", self.properties()))
 
-    def check_kafka_is_barred(self, by: str = "in_use_by_ottla") -> None:
-        kafka = self.spawn_kafka()
-        assert kafka.process.wait(LIMIT_S) != 0 and by in kafka.log(), kafka.log()
-
     def adopt(self, *arguments: str, code: int = 0) -> str:
         return ottla("adopt", *arguments, "--config", self.properties(), code=code)
 
@@ -261,5 +257,5 @@ class Site:
     def files(self, with_ottlas: bool = False) -> dict[str, str]:
         """A checksum of each of Kafka's files."""
         paths = [path for node in self.nodes for folder in node.folders for path in folder.rglob("*")]
-        paths = [path for path in paths if with_ottlas or not re.search(r"/__cluster_metadata-[1-9]|/\.lock$|/in_use_by_ottla", str(path))]
+        paths = [path for path in paths if with_ottlas or not re.search(r"/__cluster_metadata-[1-9]|/\.lock$", str(path))]
         return {str(path): hashlib.sha1(path.read_bytes()).hexdigest() if path.is_file() else "" for path in paths}

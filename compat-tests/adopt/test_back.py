@@ -136,9 +136,6 @@ def test_kafka_gets_every_change(name: str, tmp_path: pathlib.Path) -> None:
                 assert site.files() == files
             expected = content.observe(site.bootstrap)
 
-        if IS_LONG:
-            old.check_kafka_is_barred()
-
         # The node that knows least comes last.
         for node in sorted(site.nodes, key=lambda node: node is old):
             assert "Stop all clients before you start Kafka" in node.adopt("--back")
@@ -256,10 +253,6 @@ def test_the_check_of_a_stopped_node_is_a_rehearsal(tmp_path: pathlib.Path) -> N
         (home / "adopted-logs").unlink()
         assert "adopted-logs" in site.node.adopt("--back", "--check", code=1)
 
-        assert len(list(tmp_path.rglob("in_use_by_ottla*"))) == 2
-        site.node.adopt("--keep", "kafka")
-        assert not list(tmp_path.rglob("in_use_by_ottla*"))
-
 
 def test_a_new_disk_goes_back_after_an_adoption_by_0_2(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Site.stored("4.3-three", tmp_path) as site:
@@ -275,7 +268,8 @@ def test_a_new_disk_goes_back_after_an_adoption_by_0_2(tmp_path: pathlib.Path, m
             until("it knows of Kafka", (new.folders[0] / "adoption/view.json").exists)
         assert (new.folders[0] / "bootstrap.checkpoint").read_text().startswith("in_use_by_ottla")
         if IS_LONG:
-            new.check_kafka_is_barred(by="bootstrap.checkpoint")
+            kafka = new.spawn_kafka()
+            assert kafka.process.wait(LIMIT_S) != 0 and "bootstrap.checkpoint" in kafka.log()
 
         new.adopt("--back")
         assert not (new.folders[0] / "bootstrap.checkpoint").exists()

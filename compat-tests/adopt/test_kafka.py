@@ -47,7 +47,6 @@ def test_there_and_back(name: str, tmp_path: pathlib.Path) -> None:
             content.create(site, {"young": (1, {})})
             content.write(site.bootstrap, "young", ["by Ottla"])
             expected = content.observe(site.bootstrap)
-        site.node.check_kafka_is_barred()
         assert "the new topic young" in follow(site, "Go back")
 
         # This producer lives through the next swap.
@@ -66,9 +65,7 @@ def test_there_and_back(name: str, tmp_path: pathlib.Path) -> None:
             assert content.values(site.bootstrap, "again") == [*history, "given up"]
 
         if IS_LONG:
-            # Somebody removes the barriers by hand.
-            for barrier in list(tmp_path.rglob("in_use_by_ottla*")):
-                (barrier.rmdir if barrier.is_dir() else barrier.unlink)()
+            # Without --back, Kafka goes on from the swap.
             with site.kafka():
                 content.write(site.bootstrap, "again", ["chosen"])
             history.append("chosen")

@@ -57,7 +57,8 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
 
 /// Finishes the adoption if somebody has asked for that. Returns whether nothing is left to do.
 pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<bool, AdoptError> {
-    if !folders.iter().any(|folder| folder.has_barrier() && !folder.is_surely_serving())
+    // The barrier comes first, and it is cheaper to look for.
+    if !folders.iter().any(Folder::has_barrier)
         || !matches!(phase(&states(folders)?), Some(Phase::Finishing | Phase::Finished))
     {
         return Ok(false);

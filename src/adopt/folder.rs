@@ -5,14 +5,14 @@ use rustix::io::Errno;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::guards::Guards;
 use super::histories::Ends;
-use super::{AdoptError, at, failed, kraft, names, refuse, some_of};
+use super::{AdoptError, at, failed, names, refuse, some_of};
 use crate::cluster::Inheritance;
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, configured, folder_name};
@@ -34,8 +34,6 @@ const SECURE: &str = "secure";
 
 /// Kafka does not start beside this folder, and shows its name.
 pub(super) const BARRIER: &str = "in_use_by_ottla";
-/// A controller ignores that folder. It fails at this name in its metadata log, before it writes or votes.
-pub(super) const CONTROLLERS_BARRIER: &str = "in_use_by_ottla.snapshot";
 
 /// Space for a change of phase. `--finish` is a way out of a full disk, so it must work on one.
 pub(super) const NOTE_BYTES: u64 = 256 * 1024;
@@ -139,21 +137,6 @@ impl Folder {
         sync(&self.path)
     }
 
-    /// Kafka's files get outdated from now on. It would give the offsets of Ottla's records to others.
-    pub(super) fn raise_barriers_for_trial(&self) -> Result<(), AdoptError> {
-        if !self.has_barrier() {
-            self.raise_barrier()?;
-        }
-
-        let log = self.path.join(kraft::LOG);
-        let path = log.join(CONTROLLERS_BARRIER);
-        if !log.is_dir() || path.exists() {
-            return Ok(());
-        }
-        spare::lend(&self.home, NOTE_BYTES, || fs::write(&path, "")).map_err(at(&path))?;
-        sync(&log)
-    }
-
     /// For a folder that Kafka never had. Its controller would vote there with an empty log, unless it fails at this file.
     /// Ottla never reads the file, and the way back moves it into the home.
     pub(super) fn raise_barrier_on_new_disk(&self) -> Result<(), AdoptError> {
@@ -170,16 +153,7 @@ impl Folder {
     }
 
     pub(super) fn remove_barrier(&self) -> Result<(), AdoptError> {
-        remove(&self.path.join(kraft::LOG), CONTROLLERS_BARRIER)?;
         remove(&self.path, BARRIER)
-    }
-
-    /// Cheap enough to ask often. The whole state has an entry for each partition.
-    pub(super) fn is_surely_serving(&self) -> bool {
-        const HEAD: &[u8] = br#"{"phase":"Serving""#;
-        let mut head = [0_u8; HEAD.len()];
-        let read = File::open(self.home.join(ADOPTION).join(STATE)).and_then(|mut file| file.read_exact(&mut head));
-        read.is_ok() && head == HEAD
     }
 
     pub(super) fn state(&self) -> Result<Option<State>, AdoptError> {

@@ -32,11 +32,9 @@ impl Ends {
     }
 
     /// The partitions that Kafka has written to. Files that are only missing are damage, and no history.
-    /// Before it fails at the barrier, an old Kafka may cut off the torn end of a segment. That is no history either.
-    fn changed_since(self, before: &Self, has_barrier: bool) -> Vec<String> {
-        let is_changed = |(name, now): &(String, (i64, u64))| {
-            before.0.get(name).is_none_or(|then| if has_barrier { now > then } else { now.0 >= then.0 && now != then })
-        };
+    fn changed_since(self, before: &Self) -> Vec<String> {
+        let is_changed =
+            |(name, now): &(String, (i64, u64))| before.0.get(name).is_none_or(|then| now.0 >= then.0 && now != then);
         self.0.into_iter().filter(is_changed).map(|(name, _)| name).collect()
     }
 }
@@ -46,7 +44,7 @@ pub(super) fn changed(folders: &[Folder]) -> Result<Vec<String>, AdoptError> {
     let mut changed = Vec::new();
     for folder in folders {
         if let Some(state) = folder.state()? {
-            changed.extend(Ends::read(&folder.path)?.changed_since(&state.ends, folder.has_barrier()));
+            changed.extend(Ends::read(&folder.path)?.changed_since(&state.ends));
         }
     }
     Ok(changed)
@@ -81,7 +79,7 @@ pub fn keep_kafka(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>,
         Phase::Importing | Phase::Imported | Phase::Serving | Phase::Abandoned => abandon(&folders)?,
     }
     Ok(vec![
-        "Kafka's history counts, and Kafka can start. The next start of Ottla adopts it, and sets its own earlier files aside.".to_owned(),
+        "Kafka's history counts. The next start of Ottla adopts it, and sets its own earlier files aside.".to_owned(),
     ])
 }
 

@@ -14,7 +14,7 @@ use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, MetaProperties};
 
 pub(super) const WAY_BACK: &str = "Kafka's files stay as they are. To go back, stop the clients and Ottla, run `ottla adopt --back`, and start Kafka. \
-    Until then, Kafka fails at the name in_use_by_ottla. When you are sure, run `ottla adopt --finish`: until then, deleting adopted records frees no space";
+    Without that command, Kafka goes on from the swap. When you are sure, run `ottla adopt --finish`: until then, deleting adopted records frees no space";
 
 /// The adopted folders of a running node. Kafka cannot start in them while this exists.
 #[derive(Debug, Default)]
@@ -160,6 +160,8 @@ impl Adopted {
             Some(_) => {
                 self.note_serving()?;
                 self.folders.iter().try_for_each(Folder::forget_lacks)?;
+                // A command was killed before it had decided anything.
+                self.folders.iter().try_for_each(Folder::remove_barrier)?;
                 log(WAY_BACK);
             }
             None => {
@@ -199,11 +201,6 @@ impl Adopted {
     }
 
     fn note_serving(&self) -> Result<(), AdoptError> {
-        // A full or failed disk must not stop the start.
-        for error in self.folders.iter().filter_map(|folder| folder.raise_barriers_for_trial().err()) {
-            warn!(%error, "cannot keep Kafka out of this folder; do not start it before `ottla adopt --back`");
-        }
-
         self.folders.iter().try_for_each(|folder| folder.enter(Phase::Serving))?;
         self.folders.iter().try_for_each(Folder::retire_inheritance)
     }
@@ -216,7 +213,7 @@ pub(super) fn is_new(folders: &[Folder]) -> Result<bool, AdoptError> {
         None if folders.iter().any(|folder| folder.has_barrier() && !is_used(&folder.home)) => {
             let homes = super::some_of(folders.iter().map(|folder| folder.home.display()));
             return refuse(format!(
-                "Ottla's files are missing: {homes}. Put them back, restore a backup, or set log.dirs to an empty folder. If the adoption was never finished, you can remove the folder in_use_by_ottla to begin again from Kafka's files"
+                "Ottla's files are missing: {homes}. Put them back, restore a backup, or set log.dirs to an empty folder"
             ));
         }
         // Somebody may have put a backup in the place of the home.

@@ -30,7 +30,7 @@ use plan::{Plan, Route};
 use view::View;
 
 const NOT_ADOPTED: &str = "Ottla has not adopted these folders, and their cluster knows of no Kafka to go back to. Name the broker's log.dirs. If this node got new disks after Ottla 0.2 had adopted the cluster, run all nodes with this version, and restart this one: it learns of Kafka from an active controller that has Kafka's files. Do not empty its folders, because Kafka may elect it";
-const IN_A_CLUSTER: &str = "When all nodes have stopped, `ottla adopt --back --check` must pass on each. Then run `ottla adopt --back` on every node before you start any Kafka: also on controllers, and on nodes with new disks.";
+const IN_A_CLUSTER: &str = "When all nodes have stopped, `ottla adopt --back --check` must pass on each. Then run `ottla adopt --back` on every node before you start any Kafka: also on controllers, and on nodes with new disks. Kafka may elect a node that you leave out, and lose records.";
 const COMMANDS: &str = "These commands repeat the changes in Kafka. It applies its retention 30 seconds after its start, so give them at once:";
 
 /// The log directories of this node.

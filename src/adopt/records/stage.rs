@@ -10,7 +10,6 @@ use super::listing::names;
 use super::side_files::{Offsets, checkpoint_text};
 use super::{RecordsError, at, if_there, parent, sync_names, write_note};
 use crate::config::meta_properties;
-use crate::folder::CONTROLLERS_BARRIER;
 
 /// Kafka may run as another user, and must be able to write to its new files.
 #[derive(Clone, Copy)]
@@ -116,8 +115,7 @@ impl OtherFiles {
 
         let mut plan = Vec::new();
         if stage.target.exists() {
-            let is_kafkas = |name: &String| name != CONTROLLERS_BARRIER && stage.target.join(name).is_file();
-            let files = names(&stage.target)?.into_iter().filter(is_kafkas).collect();
+            let files = names(&stage.target)?.into_iter().filter(|name| stage.target.join(name).is_file()).collect();
             plan.push(Removal { folder: folder.to_owned(), files, cut: None });
         }
         write_note(&self.0.path.join(PLAN), &plan)
