@@ -582,6 +582,7 @@ impl Partition {
         }
         if origin == AppendOrigin::Client {
             self.pending_changes.stalled.check(&self.log)?;
+            self.lost_tail.note_append(acks);
         }
         let config = self.config.load();
         let needed = self.min_in_sync().min(leadership.replicas);

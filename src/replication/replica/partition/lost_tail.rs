@@ -1,13 +1,13 @@
 //! A broker that has just started may lack its newest records without knowing it: a recent snapshot of its disk looks
 //! like that disk after `kill -9`. Only a follower with a longer log can show it.
 //!
-//! Such a follower has all that the leader has committed, as long as the leader has committed nothing new. So it is not
-//! told to truncate. It joins the ISR, which stops the high watermark, and the leader leaves. If its additional records
+//! Such a follower has all that the leader has committed, as long as the leader has acknowledged nothing new. So it is
+//! not told to truncate. It joins the ISR, which stops the high watermark, and the leader leaves. If its additional records
 //! were never acknowledged, that does no harm: it could have won the election in the first place.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
-use super::Partition;
+use super::{Acks, Partition};
 use crate::replica::followers::FollowerFetch;
 use crate::types::LeaderEpoch;
 
@@ -16,11 +16,19 @@ pub(super) struct LostTail {
     is_possible: AtomicBool,
     /// Where the log ended when the broker started.
     end_offset: AtomicI64,
+    /// Whether it has taken writes since that do not wait for the high watermark, perhaps for hours.
+    has_acknowledged: AtomicBool,
 }
 
 impl LostTail {
     pub(super) fn rule_out(&self) {
         self.is_possible.store(false, Ordering::Release);
+    }
+
+    pub(super) fn note_append(&self, acks: Acks) {
+        if matches!(acks, Acks::None | Acks::Leader) {
+            self.has_acknowledged.store(true, Ordering::Release);
+        }
     }
 
     fn may_begin_at(&self, offset: i64) -> bool {
@@ -50,7 +58,10 @@ impl Partition {
         let is_absent = self.absent.read().contains(&fetch.replica);
         let mut gives_way = false;
         self.progress.with_followers(|followers| {
-            gives_way = followers.contains(fetch.replica) && self.high_watermark() <= end_offset;
+            // Once the handover has begun, it treats such writes as any failover does.
+            let keeps_writes =
+                self.lost_tail.has_acknowledged.load(Ordering::Acquire) && followers.successor().is_none();
+            gives_way = followers.contains(fetch.replica) && self.high_watermark() <= end_offset && !keeps_writes;
             if !gives_way {
                 return;
             }
@@ -69,7 +80,7 @@ impl Partition {
 #[cfg(test)]
 mod tests {
     use super::super::Location;
-    use super::super::tests::{ME, append, fixture, led_by, open};
+    use super::super::tests::{ME, append, append_with, fixture, led_by, open};
     use super::*;
     use crate::types::BrokerId;
 
@@ -99,6 +110,15 @@ mod tests {
         partition.set_leadership(&led_by(ME, 2, 3, 2));
         assert!(partition.locate(&fetch(2, 5)).is_err());
         assert_eq!(partition.pending_changes.give_way.take(), [partition.id()]);
+    }
+
+    #[tokio::test]
+    async fn a_leader_keeps_what_it_has_acknowledged_above_the_high_watermark() {
+        let partition = restarted().await;
+        partition.set_leadership(&led_by(ME, 2, 3, 2));
+        append_with(&partition, Acks::Leader).unwrap().done().await.unwrap();
+        assert!(partition.high_watermark() <= 1);
+        assert_eq!(partition.locate(&fetch(2, 5)), Ok(Location::Diverges { epoch: 0, end_offset: 1 }));
     }
 
     #[tokio::test]

@@ -54,9 +54,13 @@ pub(super) fn fixture() -> (Arc<MemoryStore>, Partition) {
 }
 
 pub(super) fn append(partition: &Partition) -> Result<OffsetWait, ReplicaError> {
+    append_with(partition, Acks::All)
+}
+
+pub(super) fn append_with(partition: &Partition, acks: Acks) -> Result<OffsetWait, ReplicaError> {
     let records = build(&plain(&[1]));
     let info = BatchInfo::new(0, &BatchView::parse(&records).unwrap().header, None);
-    partition.append(records, &[info], AppendOrigin::Client, Acks::All, -1, None).map(|(_, wait)| wait)
+    partition.append(records, &[info], AppendOrigin::Client, acks, -1, None).map(|(_, wait)| wait)
 }
 
 #[tokio::test]
