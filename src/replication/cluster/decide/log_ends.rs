@@ -198,6 +198,7 @@ mod tests {
     use super::super::brokers::{fence, unfence, unregister};
     use super::super::elections::{Election, balance, elect, elect_compared, elect_complete};
     use super::super::isr_tests::{FIRST, partition, world};
+    use super::super::losses::{self, Losses};
     use super::*;
     use crate::cluster::metadata::apply::apply;
     use crate::cluster::metadata::change::{ELR_VERSION, MIN_IN_SYNC};
@@ -356,6 +357,8 @@ mod tests {
         assert_eq!(leader(&is_back(&[1, 2], 6), &[]), 1, "older nodes must get the same result");
 
         let image = is_back(&[1, 2], 7);
+        let repaired = Losses { damaged: vec![FIRST], ..Losses::default() };
+        let image = after(&image, &losses::note(&image, 1, 10, &repaired).records);
         let mut ends = LogEnds::default();
         tell(&mut ends, &image, 1, Some((3, 80)), false);
         assert_eq!(compared(&image, &ends), NO_LEADER, "2 may have more");

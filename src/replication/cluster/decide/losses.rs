@@ -147,7 +147,9 @@ fn behind(image: &MetadataImage, needed: usize, before: &PartitionState, id: Bro
     let left = leave(image, needed, before, id);
     let left = left.filter(|state| state.has_leader() || !before.has_leader() || before.leader != id);
     let mut state = left.unwrap_or_else(|| before.clone());
+    // Without eligible leader replicas, only its place in this list leads to a comparison of the logs.
     if !state.has_leader()
+        && needed > 0
         && let Some(rare) = &mut state.rare
     {
         rare.last_known_elr.retain(|other| *other != id);
