@@ -144,8 +144,13 @@ impl Question {
 
         let judge = |open: &Open| {
             let undecided = if open.may_lack_marker { Verdict::InDoubt } else { Verdict::Undecided };
+            let retired = shard.retired.get(&open.producer_id);
+            if retired.and_then(Option::as_ref).is_some_and(|ongoing| open.verdict(ongoing) == Verdict::Pending) {
+                return Verdict::Aborted;
+            }
+
             let Some((id, known)) = found.get(&open.producer_id) else {
-                if shard.losses.may_hide_decision() {
+                if retired.is_some() || shard.losses.may_hide_decision() {
                     return Verdict::InDoubt;
                 }
                 return if shard.losses.are_new() { undecided } else { Verdict::Unknown };
@@ -234,7 +239,9 @@ impl TransactionCoordinator {
 
         let forgotten = forgotten.into_iter().map(|(open, _)| open).collect();
         for (open, verdict) in self.not_pending(forgotten, true).await.unwrap_or_default() {
-            if !self.is_still_open(&open) {
+            // A later repair says nothing about what was in doubt before it.
+            let stays_in_doubt = verdict == Verdict::Undecided && reported.contains(&open);
+            if stays_in_doubt || !self.is_still_open(&open) {
                 continue;
             }
             let Some(commits) = verdict.commits() else {
@@ -350,7 +357,48 @@ impl TransactionCoordinator {
 #[cfg(test)]
 mod tests {
     use super::super::state::Begun;
+    use super::super::tests::World;
     use super::*;
+
+    /// The verdicts on what producer 7 has open in the partitions 0 and 1.
+    async fn verdicts(world: &World) -> Vec<Verdict> {
+        let open = |partition| Open {
+            topic: "orders".into(),
+            partition,
+            leader_epoch: 0,
+            first_offset: 0,
+            producer_id: 7,
+            producer_epoch: 0,
+            coordinator_epoch: 0,
+            may_lack_marker: false,
+        };
+        let question = Question { shards: Vec::new(), open: vec![open(0), open(1)], fences: true };
+        let asked =
+            world.runtime.decide(0, move |shard, effects| Ok::<_, ResponseError>(question.put_to(shard, effects)));
+        asked.await.unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_the_ongoing_transaction_of_a_retired_producer_is_aborted() {
+        let mut world = World::new().await;
+        let begun = world.runtime.decide(0, |shard, effects| {
+            let producer = shard.begin(&"shop".into(), None, 60_000, Some(7), effects)?;
+            shard.add(&"shop".into(), producer, &[("orders".into(), [1].into())].into(), 0, effects)
+        });
+        begun.await.unwrap();
+        assert_eq!(verdicts(&world).await, [Verdict::InDoubt, Verdict::Aborted]);
+
+        let ending = world.endings.recv().await.unwrap();
+        let successor = world.runtime.decide(0, move |shard, effects| {
+            shard.completed(&ending.id, ending.number, effects);
+            shard.begin(&ending.id, None, 60_000, Some(8), effects)
+        });
+        assert_eq!(successor.await.unwrap().id, 8);
+        assert_eq!(verdicts(&world).await, [Verdict::InDoubt, Verdict::Aborted]);
+
+        world.load_again().await;
+        assert_eq!(verdicts(&world).await[0], Verdict::InDoubt, "another shard's repair must not abort it");
+    }
 
     #[test]
     fn only_a_transaction_that_its_coordinator_will_not_end_hangs() {

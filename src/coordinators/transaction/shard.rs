@@ -97,6 +97,8 @@ pub struct TransactionShard {
     known: HashMap<Arc<str>, Known>,
     is_ours: Arc<AtomicBool>,
     pub(super) losses: Losses,
+    /// Producer ids that [`Self::retire`] has ended, each with its ongoing transaction if that was surely undecided.
+    pub(super) retired: HashMap<i64, Option<Arc<Transaction>>>,
 }
 
 /// Why a request is not answered now.
@@ -128,6 +130,7 @@ impl TransactionShard {
             known: HashMap::default(),
             is_ours,
             losses: Losses::default(),
+            retired: HashMap::default(),
         }
     }
 
@@ -405,7 +408,11 @@ impl TransactionShard {
             partitions: Partitions::new(),
             ..known.clone()
         };
-        self.put(id, Arc::new(forgotten));
+        let producer_id = known.producer.id;
+        let is_undecided = known.phase == Phase::Ongoing && !self.is_outdated(id);
+        let before = self.put(id, Arc::new(forgotten));
+        // Its markers could also end an older transaction. So each partition asks, and aborts only this one.
+        self.retired.entry(producer_id).or_insert(before.filter(|_| is_undecided));
         self.fence(id, 0, effects);
     }
 
@@ -497,6 +504,9 @@ impl Shard for TransactionShard {
         self.losses.replayed(offset);
         match records::read(key, value) {
             Ok(Some((id, Some(transaction)))) => {
+                if transaction.producer.epoch == i16::MAX && transaction.partitions.is_empty() {
+                    self.retired.insert(transaction.producer.id, None);
+                }
                 self.put(&id, Arc::new(transaction));
                 if let Some(known) = self.known.get_mut(&id) {
                     known.loaded_offset = Some(offset);

@@ -14,15 +14,15 @@ use crate::types::SystemClock;
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A shard whose end markers the test writes.
-struct World {
+pub(super) struct World {
     log: Arc<MemoryLog>,
-    runtime: Runtime<TransactionShard>,
-    endings: UnboundedReceiver<Ending>,
+    pub(super) runtime: Runtime<TransactionShard>,
+    pub(super) endings: UnboundedReceiver<Ending>,
     id: Arc<str>,
 }
 
 impl World {
-    async fn new() -> Self {
+    pub(super) async fn new() -> Self {
         let log = MemoryLog::new(1, 2 << 20);
         let (sender, endings) = unbounded_channel();
         let around = Arc::new(Surroundings {
@@ -45,7 +45,7 @@ impl World {
         Self { log, runtime, endings, id: "shop".into() }
     }
 
-    async fn load_again(&self) {
+    pub(super) async fn load_again(&self) {
         self.runtime.resign(0, None);
         self.runtime.lead(0, 2);
         while self.runtime.submit(0, |_| {}).await.is_err() {
