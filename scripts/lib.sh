@@ -125,9 +125,9 @@ need_build_tools() {
 }
 
 # CPU time of a first build in minutes.
-FIRST_BUILD_CPU_MINUTES=60
+FIRST_BUILD_CPU_MINUTES=53
 # More cores do not help below this: few of them can work on Ottla's own code, which is compiled last.
-FIRST_BUILD_LEAST_MINUTES=7
+FIRST_BUILD_LEAST_MINUTES=10
 
 # Builds the program as users get it.
 build_ottla() {
@@ -139,7 +139,7 @@ compile() {
     local status=0
     with_progress "$@" || status=$?
     if [ "$status" -ne 0 ]; then
-        echo "$0: the build failed, and cargo says why above. 'SIGKILL' there means too little memory: it needs 4 GB" >&2
+        echo "$0: the build failed, and cargo says why above. 'SIGKILL' there means too little memory: it needs 5 GB on two cores" >&2
     fi
     return "$status"
 }
