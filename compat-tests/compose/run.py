@@ -84,6 +84,19 @@ def docker(*arguments, check=True):
     return done.stdout.strip()
 
 
+def change_state(command, container):
+    """The engine gives up a pause if it cannot freeze all threads soon, as when one of them waits for the disk."""
+    end = time.monotonic() + HEALTHY_SECONDS
+    while True:
+        try:
+            docker(command, container)
+            return
+        except Broken as error:
+            if "unable to freeze" not in str(error) or time.monotonic() > end:
+                raise
+        time.sleep(PAUSE_SECONDS)
+
+
 def compose_command():
     if subprocess.run(["docker", "compose", "version"], capture_output=True).returncode == 0:
         return ["docker", "compose"]
@@ -336,7 +349,7 @@ def check_restarts(command):
         broker = project.container(project.broker_service)
         restarts = int(docker("inspect", "--format", "{{.RestartCount}}", broker))
         for step in (["pause", broker], ["unpause", broker], ["stop", broker], ["start", broker], ["kill", broker], ["start", broker]):
-            docker(*step)
+            change_state(*step)
             if step[0] in ("unpause", "start"):
                 load.wait_for_more()
             else:
