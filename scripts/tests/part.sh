@@ -101,7 +101,9 @@ test_rust() {
     fi
     local skipped=()
     can_mount || mapfile -t skipped < <(mounting_tests)
-    count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast -- --skip=sim::cluster:: "${skipped[@]/#/--skip=}"
+    # Each has its own line below. An ignored test would count as a failure.
+    skipped+=(sim::cluster:: time_of_a_plan)
+    count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast -- "${skipped[@]/#/--skip=}"
     count simulation scripts/simulate.py
     missing plan-time "it only measures. docs/balancing.md has its command"
     if [ "$(id -u)" -ne 0 ]; then
