@@ -128,9 +128,10 @@ def test_an_older_format_is_finalised_when_all_nodes_know_the_new_one() -> None:
         first.stop()
         first.program = old
         cluster.restart(first)
-        # If the old node leads the quorum, it says so in its own words.
-        refusals = (f"Node {first.node_id} runs an older version", *(f"{kind} {first.node_id} does not support" for kind in ("Local controller", "Broker")))
-        until("nobody finalises a version that a node does not know", lambda: names_any(finalise(last), refusals))
+        # If the old node leads the quorum, it finalises its own format, which changes nothing.
+        answers = (f"Node {first.node_id} runs an older version", "metadata.version was upgraded")
+        until("the active controller answers", lambda: names_any(finalise(last), answers))
+        assert level(last) == OLD_LEVEL, "a format is finalised that a node does not know"
         until_in_sync(cluster)
         first.stop()
         first.program = None
