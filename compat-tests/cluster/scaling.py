@@ -138,8 +138,9 @@ def test_one_three_five_three_one_nodes_under_transactions() -> None:
         load.goes_on()
 
         # The fourth node comes without a kill, so that the figure shows only the moves.
+        load.goes_on(30)
         load.latencies_s.clear()
-        load.goes_on(15)
+        load.goes_on(50)
         steady_ms = load.p99_ms()
         join(nodes[:3], nodes[3:4])
         until_spread(nodes[:4])
