@@ -94,6 +94,8 @@ pub enum BalanceChange {
         topic_id: Uuid,
     },
     Member(MemberChange),
+    /// Stands in a snapshot for the moves that have ended.
+    HasMoved,
 }
 
 impl From<BalanceChange> for Record {
@@ -111,6 +113,7 @@ pub(crate) struct Balance {
     factors: OrdMap<Uuid, WantedFactor>,
     moves: OrdMap<TopicIdPartition, Move>,
     provisional: OrdSet<Uuid>,
+    has_moved: bool,
 }
 
 fn set<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: K, value: Option<V>) {
@@ -127,7 +130,11 @@ impl Balance {
             BalanceChange::Mark { id, mark } => set(&mut self.marks, *id, *mark),
             BalanceChange::Hold { id, hold } => set(&mut self.holds, *id, *hold),
             BalanceChange::Factor { topic_id, wanted } => set(&mut self.factors, *topic_id, *wanted),
-            BalanceChange::Move { id, running } => set(&mut self.moves, *id, *running),
+            BalanceChange::Move { id, running } => {
+                self.has_moved |= running.is_some();
+                set(&mut self.moves, *id, *running);
+            }
+            BalanceChange::HasMoved => self.has_moved = true,
             BalanceChange::ProvisionalMinInSync { topic_id } => {
                 self.provisional.insert(*topic_id);
             }
@@ -179,6 +186,7 @@ impl Balance {
             .chain(factors)
             .chain(moves)
             .chain(provisional)
+            .chain(self.has_moved.then_some(BalanceChange::HasMoved))
             .collect()
     }
 }
@@ -206,7 +214,8 @@ impl MetadataImage {
     /// Whether the balancer may have put replicas on a disk that nobody chose. They stay there when it is switched off.
     pub fn may_have_moved_replicas(&self) -> bool {
         let has_grown = self.brokers().count() > 1 || !self.balance.members.tickets.is_empty();
-        (self.balance_switch().is_some() && has_grown) || !self.balance.marks.is_empty()
+        let may_move = (self.balance_switch().is_some() && has_grown) || !self.balance.marks.is_empty();
+        may_move || self.balance.has_moved
     }
 
     pub fn node_mark(&self, id: BrokerId) -> Option<NodeMark> {

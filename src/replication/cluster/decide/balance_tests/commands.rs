@@ -42,6 +42,24 @@ fn without_the_switch_only_a_removal_moves_anything() {
 }
 
 #[test]
+fn the_metadata_remember_a_move_after_its_removal_is_cancelled() {
+    let mut model = Model::new(1, 3);
+    model.image.configs.clear();
+    model.assign_topic(6, &[1, 2], GB);
+    assert!(!model.image.may_have_moved_replicas());
+
+    model.remove(2, NOTHING);
+    assert!(!model.begin_next().is_empty());
+    model.command(NodesChange::CancelRemoval { id: 2 });
+    model.settle();
+    assert_eq!((model.image.node_marks().count(), model.image.balancer_moves().count()), (0, 0));
+    assert!(model.image.may_have_moved_replicas());
+
+    let snapshot = model.image.to_bytes().unwrap();
+    assert!(MetadataImage::from_bytes(&snapshot).unwrap().may_have_moved_replicas());
+}
+
+#[test]
 fn properties_switch_on_only_a_cluster_where_nothing_would_move() {
     let mut model = Model::new(1, 1);
     assert!(!nodes::may_switch_on_unasked(&model.image), "somebody has decided");
