@@ -6,7 +6,6 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::collections::HashSet;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
@@ -135,6 +134,10 @@ impl Verifier {
 
     /// Returns where to go on. The store compares the checksums.
     async fn read_some(&self, partition: &Partition, from_offset: i64, end_offset: i64) -> Result<i64, Obstacle> {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::RemovedUnverified.is_back() {
+            return Ok(end_offset);
+        }
         let _alone = self.reading.lock().await;
         let from_offset = from_offset.max(partition.log().start_offset());
         let patch = partition.log().begin_patch(from_offset..end_offset, PATCH_RUNS).await?;
@@ -148,14 +151,18 @@ impl Verifier {
     }
 }
 
-/// Downloads the objects whose records are only on the disks that the partition's reassignment removes. A damaged one
-/// is reported, so that the leader uploads it again.
+/// Downloads the objects whose records are on the disks that the partition's reassignment removes. A damaged one is
+/// reported, so that the leader uploads it again. The other disks prove nothing: they may have damage that nobody has read.
 pub(crate) async fn verify_objects(
     replicas: &ReplicaManager,
     leaders: &dyn Leaders,
     image: &MetadataImage,
     partition: &Partition,
 ) -> Result<(), Obstacle> {
+    #[cfg(any(test, feature = "testing"))]
+    if crate::sim::old_bugs::OldBug::RemovedUnverified.is_back() {
+        return Ok(());
+    }
     let id = partition.id();
     let stays =
         |state: &&PartitionState| !state.removing().is_empty() && !state.removing().contains(&replicas.broker_id());
@@ -167,14 +174,12 @@ pub(crate) async fn verify_objects(
     };
 
     let mut connections = Connections::new(leaders, image, replicas.broker_id(), id);
-    let mut at_risk = only_on_removed_disks(&mut connections, image, state, archive.start_offset).await?;
-    if state.is_shrinking() {
-        // Only this replica reads its log.
-        at_risk.end = partition.log().start_offset();
-    }
+    let start_offset = start_of_removed(&mut connections, image, state, partition, archive.start_offset).await?;
+    // Without a new replica, this one has read its own log.
+    let end_offset = if state.is_shrinking() { partition.log().start_offset() } else { i64::MAX };
 
-    let mut next = partition.hand_over_from(at_risk.start).max(archive.start_offset);
-    while next < at_risk.end.min(chain.end_offset()) {
+    let mut next = partition.handed_over_end().unwrap_or(start_offset).max(archive.start_offset);
+    while next < end_offset.min(chain.end_offset()) {
         let bucket = replicas.archiving().bucket()?.retrying();
         let found = unless_lost(bucket.find(id, &chain.newest, next, |_| true).await)?.flatten();
         let is_intact = match found.filter(|segment| segment.base_offset <= next) {
@@ -196,22 +201,31 @@ pub(crate) async fn verify_objects(
     Ok(())
 }
 
-/// From the lowest local start of the removed replicas to the lowest one of the ISR that stays.
-async fn only_on_removed_disks(
+/// The lowest local start of the removed replicas. If one is dead, the ISR stands in for it: the objects below the
+/// start of the ISR were downloaded before their eviction.
+async fn start_of_removed(
     connections: &mut Connections<'_>,
     image: &MetadataImage,
     state: &PartitionState,
+    partition: &Partition,
     log_start: i64,
-) -> Result<Range<i64>, Obstacle> {
-    let mut offsets = i64::MAX..i64::MAX;
+) -> Result<i64, Obstacle> {
+    let offline = || state.removing().iter().copied().filter(|broker| !image.is_active(*broker));
+    if let Some(broker) = offline().find(|broker| image.broker(*broker).is_some() && partition.awaits_start_of(*broker))
+    {
+        return Err(Obstacle::Silent(broker));
+    }
+    let asks_isr = offline().next().is_some() && !state.is_shrinking();
+
+    let mut start_offset = i64::MAX;
     for broker in state.replicas.iter().copied().filter(|broker| image.is_active(*broker)) {
-        if state.removing().contains(&broker) {
-            offsets.start = offsets.start.min(local_start(connections, broker, log_start).await?);
-        } else if state.isr.contains(&broker) && !state.is_shrinking() {
-            offsets.end = offsets.end.min(local_start(connections, broker, log_start).await?);
+        if state.removing().contains(&broker) || (asks_isr && state.isr.contains(&broker)) {
+            let told = local_start(connections, broker, log_start).await?;
+            partition.note_start_of(broker, told);
+            start_offset = start_offset.min(told);
         }
     }
-    Ok(offsets)
+    Ok(start_offset)
 }
 
 fn records_from(offset: i64) -> FetchPartition {

@@ -401,7 +401,7 @@ impl Partition {
         let is_removed = |id: &BrokerId| state.rare.as_ref().is_some_and(|rare| rare.removing_replicas.contains(id));
         let will_be_alone = state.replicas.iter().all(|id| *id == self.broker_id || is_removed(id));
         self.will_be_alone.store(will_be_alone, Ordering::Release);
-        self.note_removals(!state.removing().is_empty());
+        self.note_removals(state);
         if state.is_shrinking() {
             self.pending_changes.shrink.add(self.id());
         }

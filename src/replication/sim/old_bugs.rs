@@ -46,6 +46,8 @@ pub enum OldBug {
     MendedWithoutBucket,
     /// The garbage collector deleted objects that the metadata did not name, although no other object had their records.
     OrphansDeleted,
+    /// A reassignment removed replicas, although nobody had read the copies that stayed.
+    RemovedUnverified,
 }
 
 thread_local!(static PRESENT: Cell<Option<OldBug>> = const { Cell::new(None) });

@@ -426,6 +426,9 @@ impl Shared {
             if takes_ms > 0 {
                 tokio::time::sleep(Duration::from_millis(takes_ms)).await;
             }
+            while shared.queue.lock().held {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
             shared.complete_next();
         });
     }

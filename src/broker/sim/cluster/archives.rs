@@ -297,7 +297,7 @@ fn finding(seed: u64) -> Option<String> {
 }
 
 /// Runs a history in a runtime of its own. Returns what it has found.
-fn finding_in(seed: u64, history: impl Future<Output = ()>) -> Option<String> {
+pub(super) fn finding_in(seed: u64, history: impl Future<Output = ()>) -> Option<String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     let history = || runtime.expect("runtime").block_on(Box::pin(history));
     let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(history)).err()?;

@@ -142,18 +142,33 @@ impl World {
         assert!(self.machines.lock().values().flat_map(Machine::disks).all(|disk| disk.broken().is_empty()));
     }
 
-    /// Reassigns all partitions to one broker, and waits until that is complete.
-    pub(super) async fn reassign_to(&self, id: BrokerId) {
-        let wish =
-            |partition| Reassignment { topic: TOPIC.to_owned(), partition, replicas: Some([id].into_iter().collect()) };
+    pub(super) async fn reassign_to(&self, ids: &[BrokerId]) {
+        self.begin_reassignment(ids).await;
+        self.await_reassignment(ids).await;
+    }
+
+    /// For all partitions.
+    pub(super) async fn begin_reassignment(&self, ids: &[BrokerId]) {
+        let wish = |partition| Reassignment {
+            topic: TOPIC.to_owned(),
+            partition,
+            replicas: Some(ids.iter().copied().collect()),
+        };
         let wishes: Vec<_> = (0..PARTITIONS).map(wish).collect();
         let decide = move |image: &MetadataImage| {
             reassignments::alter(image, &wishes, &Permissions { replication_factor: true, unclean: &|_| false })
         };
         self.quorum.leader().await.propose(decide).await.expect("a quorum");
+    }
+
+    pub(super) async fn await_reassignment(&self, ids: &[BrokerId]) {
+        let is_done = |(host, _, replica): &(BrokerId, i32, Arc<Partition>)| {
+            let image = self.newest_image().expect("a broker");
+            ids.contains(host) && image.partition(&replica.id()).is_some_and(|state| state.replicas[..] == *ids)
+        };
 
         let deadline = Instant::now() + HEALS_WITHIN;
-        while self.hosted().iter().any(|(host, ..)| *host != id) {
+        while !self.hosted().iter().all(is_done) {
             assert!(Instant::now() < deadline, "the reassignment does not end: {:#?}", self.seen.lock().events);
             sleep(Duration::from_millis(10)).await;
         }
@@ -226,22 +241,61 @@ async fn a_missing_file_is_copied_before_anybody_reads_it() {
     world.end().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_replica_that_stays_is_mended_and_synced_before_the_others_go() {
-    for id in BROKERS {
-        let mut world = filled().await;
-        world.spoil(id, Fault::Byte(30), 2);
-        assert!(!world.machines.lock()[&id].is_whole());
-        world.reassign_to(id).await;
+/// What happens to the disk that stays while a reassignment removes the others.
+#[derive(Clone, Copy, Debug)]
+enum Trouble {
+    None,
+    Full,
+    Stalled,
+}
 
-        world.kill(id).await;
-        world.machines.lock().get_mut(&id).expect("a machine").lose_power();
-        world.start(id).await;
-        sleep(HEALS_WITHIN).await;
-        assert_eq!(world.hosted().iter().filter(|(host, ..)| *host == id).count(), PARTITIONS as usize);
-        world.check_acknowledged();
-        world.end().await;
+impl World {
+    fn set_trouble(&self, id: BrokerId, trouble: Trouble, is_on: bool) {
+        for disk in self.machines.lock()[&id].disks() {
+            match trouble {
+                Trouble::None => {}
+                Trouble::Full => disk.set_low_space(is_on),
+                Trouble::Stalled if is_on => disk.hold(),
+                Trouble::Stalled => disk.release(),
+            }
+        }
     }
+}
+
+async fn shrink_to_damaged_replica(id: BrokerId, trouble: Trouble) {
+    let mut world = filled().await;
+    world.spoil(id, Fault::Byte(30), 2);
+    assert!(!world.machines.lock()[&id].is_whole());
+
+    world.set_trouble(id, trouble, true);
+    world.begin_reassignment(&[id]).await;
+    if !matches!(trouble, Trouble::None) {
+        sleep(Duration::from_secs(10)).await;
+    }
+    world.set_trouble(id, trouble, false);
+    world.await_reassignment(&[id]).await;
+
+    world.kill(id).await;
+    world.machines.lock().get_mut(&id).expect("a machine").lose_power();
+    world.start(id).await;
+    sleep(HEALS_WITHIN).await;
+    assert_eq!(world.hosted().iter().filter(|(host, ..)| *host == id).count(), PARTITIONS as usize);
+    assert!(world.machines.lock()[&id].disks().iter().all(|disk| disk.broken().is_empty()), "the last copy is damaged");
+    world.check_acknowledged();
+    world.end().await;
+}
+
+#[test]
+fn the_replica_that_stays_is_mended_and_synced_before_the_others_go() {
+    let finding = |id, trouble| archives::finding_in(1, shrink_to_damaged_replica(id, trouble));
+    for id in BROKERS {
+        for trouble in [Trouble::None, Trouble::Full, Trouble::Stalled] {
+            assert_eq!(finding(id, trouble), None, "broker {id}, {trouble:?}");
+        }
+    }
+
+    let found = OldBug::RemovedUnverified.put_back(|| finding(1, Trouble::None));
+    assert_eq!(found.as_deref(), Some("1: the last copy is damaged"));
 }
 
 #[tokio::test(start_paused = true)]

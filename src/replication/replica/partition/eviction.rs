@@ -17,10 +17,12 @@ use super::Partition;
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::Segment;
 use crate::bucket::{Bucket, BucketError};
+use crate::cluster::PartitionState;
 use crate::cluster::metadata::archive::Chain;
 use crate::log::LogError;
 use crate::log::removal::Reason;
 use crate::store::Retention;
+use crate::types::BrokerId;
 
 const SEGMENTS_AT_ONCE: usize = 16;
 const DOWNLOADS_AT_ONCE: usize = 4;
@@ -31,6 +33,8 @@ const SEEN_FOR: Duration = Duration::from_millis(200);
 const MOST_SUSPECTS: usize = 4096;
 /// Enough for a follower to start over after the archive, and to fetch again.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
+/// A removed broker that is away for longer counts as dead.
+const RESTART_TIME: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct Evidence(Mutex<Findings>);
@@ -44,14 +48,22 @@ struct Findings {
     end_at_start: i64,
     /// The objects below this offset need no download any more.
     verified_end: i64,
-    /// Set while a reassignment removes replicas: the offsets whose objects were downloaded for that.
-    handed_over: Option<Range<i64>>,
+    /// Set while a reassignment removes replicas.
+    handover: Option<Box<Handover>>,
     /// The log belongs on the disk, but does not fit.
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
     seen: Option<(Range<i64>, Instant)>,
     /// When this leader began to wait for a follower that had asked for evicted records.
     awaits_follower_since: Option<Instant>,
+}
+
+struct Handover {
+    /// The offsets whose objects were downloaded. They begin at the lowest local start that a broker has told.
+    checked: Range<i64>,
+    /// The removed replicas that were in sync when the reassignment began, and have not told their local start yet.
+    awaited: Vec<BrokerId>,
+    began: Instant,
 }
 
 impl Evidence {
@@ -118,25 +130,39 @@ impl Partition {
         since.is_some_and(|since| since.elapsed() < CATCH_UP_TIME)
     }
 
-    pub(super) fn note_removals(&self, removes_replicas: bool) {
-        let handed_over = &mut self.archive.evidence.0.lock().handed_over;
-        *handed_over = removes_replicas.then(|| handed_over.take().unwrap_or(i64::MAX..i64::MAX));
+    pub(super) fn note_removals(&self, state: &PartitionState) {
+        let handover = &mut self.archive.evidence.0.lock().handover;
+        if state.removing().is_empty() {
+            *handover = None;
+        } else if handover.is_none() {
+            let awaited = state.removing().iter().copied().filter(|broker| state.isr.contains(broker)).collect();
+            *handover = Some(Box::new(Handover { checked: i64::MAX..i64::MAX, awaited, began: Instant::now() }));
+        }
     }
 
-    /// A removed replica has records from `start_offset` on. Returns the first offset whose object is not checked yet.
-    /// The lowest start of this reassignment counts, because its broker may be restarting now.
-    pub(in crate::replica) fn hand_over_from(&self, start_offset: i64) -> i64 {
-        let mut findings = self.archive.evidence.0.lock();
-        let Some(checked) = &mut findings.handed_over else { return start_offset };
-        if start_offset < checked.start {
-            *checked = start_offset..start_offset;
+    /// Whether the reassignment waits until this broker has told its local start.
+    pub(in crate::replica) fn awaits_start_of(&self, broker: BrokerId) -> bool {
+        let handover = &self.archive.evidence.0.lock().handover;
+        handover.as_ref().is_some_and(|one| one.awaited.contains(&broker) && one.began.elapsed() < RESTART_TIME)
+    }
+
+    pub(in crate::replica) fn note_start_of(&self, broker: BrokerId, start_offset: i64) {
+        if let Some(handover) = &mut self.archive.evidence.0.lock().handover {
+            handover.awaited.retain(|awaited| *awaited != broker);
+            if start_offset < handover.checked.start {
+                handover.checked = start_offset..start_offset;
+            }
         }
-        checked.end
+    }
+
+    /// The first offset whose object is not checked yet. `None` if this replica knows of no reassignment.
+    pub(in crate::replica) fn handed_over_end(&self) -> Option<i64> {
+        self.archive.evidence.0.lock().handover.as_ref().map(|handover| handover.checked.end)
     }
 
     pub(in crate::replica) fn note_handed_over(&self, end_offset: i64) {
-        if let Some(checked) = &mut self.archive.evidence.0.lock().handed_over {
-            checked.end = end_offset.max(checked.start);
+        if let Some(handover) = &mut self.archive.evidence.0.lock().handover {
+            handover.checked.end = end_offset.max(handover.checked.start);
         }
     }
 
@@ -144,7 +170,7 @@ impl Partition {
         let leadership = self.leadership();
         let findings = self.archive.evidence.0.lock();
         let leader_verifies = leadership.leader != self.broker_id
-            && findings.handed_over.is_none()
+            && findings.handover.is_none()
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start;
 

@@ -279,34 +279,72 @@ fn a_damaged_compacted_log_takes_its_records_from_the_bucket() {
     assert!(found.is_some(), "no history needs the bucket");
 }
 
-/// Sizes and footers are right, so only a download shows the damage.
-#[tokio::test(start_paused = true)]
-async fn damaged_objects_are_replaced_before_a_reassignment_removes_their_last_copy() {
-    for adds_replica in [false, true] {
-        let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(1) };
-        let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
-        history.produce(120).await;
-        history.calm_down().await;
-        if adds_replica {
-            history.world.reassign_to(LARGEST).await;
-        }
+/// What the broker does that a reassignment removes.
+#[derive(Clone, Copy, Debug)]
+enum Removed {
+    Runs,
+    Restarts,
+    IsOffline,
+}
 
-        for (_, number, replica) in history.world.hosted().into_iter().filter(|(id, ..)| *id == LARGEST) {
-            let (key, offsets) = history.objects_of(number).remove(1);
-            // Otherwise a new replica would copy the whole log.
-            replica.evict_below(offsets.start).await.expect("an eviction");
-            history.remote.objects.damage_range(&key, 40..41);
-        }
-        history.world.reassign_to(3).await;
+/// The reassignment removes the first replica of `before`. The oldest object whose records that one has is damaged.
+/// Sizes and footers are right, so only a download shows it.
+async fn reassign_with_damaged_objects(before: &[BrokerId], after: &[BrokerId], removed: Removed) {
+    let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(1) };
+    let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
+    history.produce(120).await;
+    history.calm_down().await;
+    history.world.reassign_to(before).await;
 
-        for number in 0..PARTITIONS {
-            // It downloads each segment, without a broker's cache.
-            history.audit_archive(number).await;
-        }
-        history.check_replicas().await;
-        for id in BROKERS {
-            history.world.kill(id).await;
-        }
+    for (_, number, replica) in history.world.hosted().into_iter().filter(|(id, ..)| *id == LARGEST) {
+        let objects = history.objects_of(number);
+        // Otherwise a new replica would copy the whole log.
+        replica.evict_below(objects[1].1.start).await.expect("an eviction");
+
+        let local_start = history.offsets_on(before[0], number).start;
+        let (key, _) = objects.iter().find(|(_, offsets)| offsets.end > local_start).expect("a local object");
+        history.remote.objects.damage_range(key, 40..41);
+    }
+
+    if matches!(removed, Removed::IsOffline) {
+        history.world.stop(before[0]).await;
+    }
+    history.world.begin_reassignment(after).await;
+    if matches!(removed, Removed::Restarts) {
+        history.world.kill(before[0]).await;
+        sleep(Duration::from_secs(5)).await;
+        history.world.start(before[0]).await;
+    }
+    history.world.await_reassignment(after).await;
+
+    for number in 0..PARTITIONS {
+        // It downloads each segment, without a broker's cache.
+        history.audit_archive(number).await;
+    }
+    history.check_replicas().await;
+    for id in BROKERS {
+        history.world.kill(id).await;
+    }
+}
+
+#[test]
+fn damaged_objects_are_replaced_before_a_reassignment_removes_their_copy() {
+    let cases: [(&[BrokerId], &[BrokerId], Removed); 6] = [
+        (&[LARGEST, 1, 3], &[3], Removed::Runs),
+        (&[LARGEST, 1, 3], &[3], Removed::Restarts),
+        (&[LARGEST], &[3], Removed::Runs),
+        (&[LARGEST, 1], &[1, 3], Removed::Restarts),
+        (&[1, LARGEST], &[LARGEST, 3], Removed::Runs),
+        (&[1, LARGEST], &[LARGEST, 3], Removed::IsOffline),
+    ];
+    for (before, after, removed) in cases {
+        let finding = || finding_in(1, reassign_with_damaged_objects(before, after, removed));
+        assert_eq!(finding(), None, "from {before:?} to {after:?}, {removed:?}");
+    }
+
+    for (before, after, removed) in [cases[0], cases[4]] {
+        let finding = || finding_in(1, reassign_with_damaged_objects(before, after, removed));
+        assert!(OldBug::RemovedUnverified.put_back(finding).is_some(), "from {before:?} to {after:?}");
     }
 }
 
