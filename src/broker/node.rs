@@ -10,6 +10,7 @@ mod backups;
 mod bootstrap;
 mod bucket;
 mod channel_security;
+mod continuity;
 mod controllers_note;
 mod coordinators;
 pub(crate) mod disk_budget;

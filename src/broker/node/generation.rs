@@ -1,12 +1,12 @@
 //! A number in each log directory of a cluster's broker, which rises while records are written.
 //!
-//! The voters remember it (`cluster/quorum/witness.rs`). Without it, the snapshot of a running broker's disk would look
-//! like that disk after `kill -9`, which loses nothing. It needs no fsync, because a broker counts as one that may lack
-//! records after a power failure anyway ([`super::last_run`]).
+//! The voters remember it (`cluster/quorum/witness.rs`). It shows a restore of only those files that have changed, which
+//! [`super::continuity`] cannot see. It needs no fsync, because a broker counts as one that may lack records after a
+//! power failure anyway ([`super::last_run`]).
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +56,13 @@ impl Note {
 /// The lowest generation of the directories whose broker was killed. The others show by their registration if they are old.
 pub(super) fn at_start(log_dirs: &[PathBuf]) -> Option<u64> {
     log_dirs.iter().filter(|path| last_run::was_killed(path)).map(|path| Note::read(path).generation).min()
+}
+
+/// Whether a tool has restored the file with its old mtime. `rsync -a` does so, and skips the files of
+/// [`super::continuity`] if its copy is from the same run.
+pub(super) fn was_put_back(directory: &Path) -> bool {
+    let file = fs::metadata(directory.join(directory_history::FOLDER).join(FILE));
+    file.is_ok_and(|file| (file.mtime(), file.mtime_nsec()) != (file.ctime(), file.ctime_nsec()))
 }
 
 /// Whether other brokers had all committed records of this directory when its broker last ran.

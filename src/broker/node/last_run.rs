@@ -5,6 +5,9 @@
 //!
 //! - `last.run` says in which boot of the machine the broker runs, or that it has stopped properly;
 //! - `last.registration` names the registration by its incarnation. The quorum knows a newer one if the directory was put back.
+//!
+//! A snapshot of a running broker has the same two files as its disk after `kill -9`. So a kill counts as a power failure, as in Kafka, unless
+//! [`continuity`] proves that the disk has not gone back.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -14,6 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
+use super::continuity::{self, boot_id};
+use super::generation;
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, LAST_REGISTRATION, LAST_RUN, MetaError, REPAIRED};
@@ -23,18 +28,11 @@ use crate::store::Health;
 /// What `last.run` says after a proper stop.
 const STOPPED: &str = "stopped";
 
-/// Linux makes a new id at each boot. Elsewhere, no machine ever seems to stop without warning.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-
 /// How often the log directories are looked at.
 const LOOK: Duration = Duration::from_millis(250);
 
 /// Starts that never got as far as a registration add one each. Older ones than these are forgotten.
 const MOST_REGISTRATIONS: usize = 16;
-
-fn boot_id() -> Option<String> {
-    fs::read_to_string(BOOT_ID).ok().map(|id| id.trim().to_owned())
-}
 
 /// The registrations from which the directory still has everything. [`ANY_REGISTRATION`] if an older version ran last.
 fn whole_since(directory: &Path) -> Vec<Uuid> {
@@ -77,6 +75,11 @@ pub(super) fn was_killed(directory: &Path) -> bool {
     !has_stopped && !whole_since(directory).is_empty()
 }
 
+/// Whether a directory that seems to be a killed broker's may be an earlier state of it.
+fn is_kill_unproven(directory: &Path) -> bool {
+    was_killed(directory) && (!continuity::is_proven(directory) || generation::was_put_back(directory))
+}
+
 /// Whether the metadata may be from a snapshot of a running node. Only a broker notes that it runs.
 pub(super) fn may_be_snapshot(config: &BrokerConfig) -> bool {
     let last = fs::read_to_string(config.metadata_log_dir().join(LAST_RUN));
@@ -88,7 +91,8 @@ pub fn was_repaired(directory: &Path) -> bool {
     directory.join(REPAIRED).exists()
 }
 
-/// Notes in all `directories` that the broker is about to register, and returns what it still has in those for records.
+/// Notes in all `directories` that the broker is about to register, and returns what it still has in those for records. `needs_proof`: whether it is trusted
+/// after a kill only with [`continuity`].
 ///
 /// # Errors
 /// When a directory's `meta.properties` cannot be read.
@@ -96,6 +100,7 @@ pub fn begin_all(
     log_dirs: &[PathBuf],
     directories: &[PathBuf],
     incarnation: Uuid,
+    needs_proof: bool,
 ) -> Result<Vec<FoundDirectory>, MetaError> {
     // Older versions kept the files in one directory for all.
     let is_older = directories.iter().any(|directory| whole_since(directory) == [ANY_REGISTRATION]);
@@ -104,6 +109,10 @@ pub fn begin_all(
         let has_files = || directory.join(LAST_RUN).exists() || directory.join(LAST_REGISTRATION).exists();
         let whole_since = match is_older && !has_files() {
             true => vec![ANY_REGISTRATION],
+            false if needs_proof && is_kill_unproven(directory) => {
+                tracing::info!(directory = %directory.display(), "nothing proves that this directory has not gone back to a snapshot, so the unclean shutdown counts as a power failure");
+                Vec::new()
+            }
             false => whole_since(directory),
         };
         begin(directory, incarnation, &whole_since);
@@ -121,7 +130,9 @@ pub fn begin_all(
 fn begin(directory: &Path, incarnation: Uuid, whole_since: &[Uuid]) {
     let earlier = whole_since.iter().filter(|id| **id != ANY_REGISTRATION).take(MOST_REGISTRATIONS - 1);
     let all: Vec<Uuid> = std::iter::once(incarnation).chain(earlier.copied()).collect();
-    note(directory, LAST_REGISTRATION, &all, false);
+    if note(directory, LAST_REGISTRATION, &all, false) {
+        continuity::renew(directory);
+    }
     if let Some(id) = boot_id() {
         replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), false);
     }
@@ -148,6 +159,7 @@ pub fn registered(directory: &Path, incarnation: Uuid, has_gaps: bool) {
 /// Everything is on disk.
 pub fn end(directory: &Path) {
     replace(directory, LAST_RUN, |file| writeln!(file, "{STOPPED}"), true);
+    continuity::renew(directory);
 }
 
 /// Looks whether a log directory has failed. Then nobody knows which of its newest records the disk has, and neither the quorum nor the next process may count on them.

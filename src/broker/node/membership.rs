@@ -361,7 +361,8 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let directories = last_run::directories(&config);
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
-    let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id())?;
+    let needs_proof = broker.cluster.image().elects_only_with_proof();
+    let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id(), needs_proof)?;
     let mut features = features::supported();
     if config.starts_cordoned() {
         features.insert(CORDONED.into(), (1, 1));

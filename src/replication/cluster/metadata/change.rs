@@ -74,6 +74,11 @@ impl MetadataImage {
         self.format_version() >= 5
     }
 
+    /// Whether a partition stays without a leader while a replica that is away may have more acknowledged records.
+    pub fn elects_only_with_proof(&self) -> bool {
+        self.format_version() >= 7
+    }
+
     /// Whether all brokers verify their copy before the other replicas go (`decide/shrinking.rs`).
     pub fn verifies_drops(&self) -> bool {
         self.format_version() >= VERIFIED_DROPS_SINCE
