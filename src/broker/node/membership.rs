@@ -195,7 +195,7 @@ fn elections(config: &BrokerConfig) -> ElectionConfig {
         allows_unclean: config.topic_defaults.unclean_leader_election_enable,
         balance_interval: config.auto_leader_rebalance_enable.then_some(interval),
         min_in_sync: config.topic_defaults.min_insync_replicas,
-        recovery_wait: Duration::from_millis(u64::try_from(config.recovery_wait_ms).unwrap_or(0)),
+        recovery_wait: u64::try_from(config.recovery_wait_ms).ok().map(Duration::from_millis),
     }
 }
 

@@ -57,8 +57,14 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<ReplicaEnd> {
         let own = states.filter(|(_, state)| !state.has_leader() && state.replicas.contains(&replicas.broker_id()));
         own.map(|(partition, state)| (TopicIdPartition { topic_id: topic.id, partition }, state.leader_epoch))
     });
+    let has_offline_directory = replicas.stores().iter().any(|store| store.offline().is_some());
     let end = |(id, leader_epoch): (TopicIdPartition, LeaderEpoch)| {
         let partition = replicas.partition(id.topic_id, id.partition);
+        if partition.is_none() && has_offline_directory && image.elects_only_with_proof() {
+            // That directory may come back with the longest log.
+            return None;
+        }
+
         let is_synced = partition.as_ref().is_some_and(|partition| partition.config().flush_messages == 1);
         let gap = partition.as_ref().and_then(|partition| partition.gap());
         let committed = partition.as_ref().map_or(0, |partition| partition.high_watermark());

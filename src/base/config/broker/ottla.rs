@@ -68,8 +68,8 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "How many producer ids all partitions of a broker keep together, at about 300 bytes each. Above it, the oldest expire early, unless they have an open transaction or have written in the last five minutes.";
     "ottla.record.validation", String, Is("full"), OneOf(&["headers", "full"]), Medium, ReadOnly, Works:
         "How closely produced batches are checked. full: every record, as in Kafka. headers: a compressed batch is not opened if the timestamp in its header is within a minute of the broker's clock, which takes less time.";
-    "ottla.recovery.wait.ms", Long, Is("120000"), AtLeast(0.0), Low, ReadOnly, Works:
-        "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run. Controllers read this.";
+    "ottla.recovery.wait.ms", Long, Is("-1"), AtLeast(-1.0), Low, ReadOnly, Works:
+        "After a power failure of all in-sync replicas: how long a partition waits for its other replicas, which may have more on their disks. Then the one that has most leads, of those that run, and acknowledged records can be lost. -1: no limit, or two minutes until an upgrade from 0.2.0 is finalised. Controllers read this.";
     "ottla.registry.address", String, Is(""), Valid::HttpAddress, Low, ReadOnly, Works:
         "An address of its own for the schema registry, as host:port or :port. The container image sets port 8081, at the address of a listener. If another process has the port, the broker starts without it.";
     "ottla.registry.enable", Boolean, Is("true"), Any, Medium, ReadOnly, Works:

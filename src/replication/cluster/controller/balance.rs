@@ -1,6 +1,6 @@
 //! Better leaders, while this node leads the quorum: preferred replicas lead again (`auto.leader.rebalance.enable`), and partitions that have lost all in-sync
 //! replicas get a leader that may lack records, if their topic allows it (`unclean.leader.election.enable`), or if the other replicas make up for what one has lost.
-//! Where the last leader is back but may lack records, the replica with most leads. The others have some time to return for that.
+//! Where the last leader is back but may lack records, the replica with most leads. The partition waits for the others to return.
 //! Internal topics get the replicas that they lack (`decide/growth.rs`).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -29,6 +29,9 @@ const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// Brokers that run tell sooner what they have. A longer wait is worth a line in the log.
 const WARN_AFTER: Duration = Duration::from_secs(1);
 
+/// The default of `ottla.recovery.wait.ms` in 0.2.0.
+const WAIT_BEFORE_FINALISING: Duration = Duration::from_secs(120);
+
 /// What this node's own configuration says about leaders.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ElectionConfig {
@@ -38,8 +41,8 @@ pub struct ElectionConfig {
     pub balance_interval: Option<Duration>,
     /// `min.insync.replicas`, which a new cluster stores for all brokers.
     pub min_in_sync: i32,
-    /// `ottla.recovery.wait.ms`.
-    pub recovery_wait: Duration,
+    /// `ottla.recovery.wait.ms`, if it sets a limit.
+    pub recovery_wait: Option<Duration>,
 }
 
 /// A partition waits for replicas that may have more than its last leader. The next leader of the quorum begins anew.
@@ -133,15 +136,25 @@ impl Balancer {
         image: &MetadataImage,
         before: &HashMap<Undecided, Wait>,
     ) -> HashMap<Undecided, Wait> {
-        let (ends, longest) = (self.orphans.now(), self.config.recovery_wait);
+        let ends = self.orphans.now();
+        let default_wait = (!image.elects_only_with_proof()).then_some(WAIT_BEFORE_FINALISING);
+        let longest = self.config.recovery_wait.or(default_wait);
+
         let (mut waits, mut overdue) = (HashMap::new(), HashSet::new());
         let (mut awaited, mut given_up) = (BTreeSet::new(), BTreeSet::new());
         for partition in ends.undecided(image) {
             let mut wait = before.get(&partition).copied().unwrap_or(Wait { since: Instant::now(), is_logged: false });
             if wait.since.elapsed() >= WARN_AFTER && !std::mem::replace(&mut wait.is_logged, true) {
-                awaited.extend(ends.silent(image, &partition.id));
+                let silent = ends.silent(image, &partition.id);
+                if silent.is_empty() && ends.may_drop_records(image, &partition.id) {
+                    tracing::warn!(
+                        partition = %partition.id,
+                        "a partition has no leader, because each replica may lack acknowledged records that another one has. If that lasts, `ottla leader-election --election-type unclean --all-topic-partitions` elects the best one"
+                    );
+                }
+                awaited.extend(silent);
             }
-            if wait.since.elapsed() >= longest {
+            if longest.is_some_and(|longest| wait.since.elapsed() >= longest) {
                 given_up.extend(ends.silent(image, &partition.id));
                 overdue.insert(partition);
             }
@@ -151,8 +164,8 @@ impl Balancer {
             tracing::warn!(
                 brokers = ?awaited,
                 partitions = waits.len(),
-                longest_ms = longest.as_millis(),
-                "partitions wait for brokers that may have records which their last leader has lost. Start these brokers. After ottla.recovery.wait.ms, or after `ottla leader-election --election-type unclean --all-topic-partitions`, the partitions go on without them"
+                longest_ms = longest.map(|longest| longest.as_millis()),
+                "partitions wait for brokers that may have records which their last leader has lost. Start these brokers, with all their log directories. To go on without them, run `ottla leader-election --election-type unclean --all-topic-partitions`, or set ottla.recovery.wait.ms"
             );
         }
         if !given_up.is_empty() {

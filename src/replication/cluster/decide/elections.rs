@@ -170,7 +170,8 @@ pub fn elect_compared(
     overdue: &HashSet<Undecided>,
     most: usize,
 ) -> Decision<usize> {
-    let is_due = |one: &Undecided| overdue.contains(one) || ends.silent(image, &one.id).is_empty();
+    let is_safe = |id: &TopicIdPartition| ends.silent(image, id).is_empty() && !ends.may_drop_records(image, id);
+    let is_due = |one: &Undecided| overdue.contains(one) || is_safe(&one.id);
     let record = |Undecided { id: TopicIdPartition { topic_id, partition }, .. }| {
         let topic = image.topic_by_id(&topic_id)?;
         let state =

@@ -34,10 +34,10 @@ impl ReplicaEnd {
     }
 
     /// Whether its newest records were never committed, although their epoch is newer than all that the last leader has. That one synced each record, so it
-    /// led without them, and may have committed older ones in their place. Unless it is from a backup: then it lacks what this one knows to be committed.
+    /// led without them, and may have committed older ones in their place. Unless it is from a backup or a snapshot, which only a high watermark can show.
     fn is_abandoned(&self, last_leader: &Self) -> bool {
         let (Some((own_epoch, _)), Some((epoch, end_offset))) = (self.last, last_leader.last) else { return false };
-        last_leader.is_synced && last_leader.gap.is_none() && epoch < own_epoch && self.committed <= end_offset
+        last_leader.is_synced && last_leader.gap.is_none() && epoch < own_epoch && self.committed < end_offset
     }
 }
 
@@ -153,6 +153,19 @@ impl LogEnds {
         active.rev().max_by_key(|broker| (rank(broker), led_last(*broker)))
     }
 
+    /// Whether an election now could make a replica truncate acknowledged records. Then somebody must ask for it.
+    ///
+    /// A silent replica may have them, even if it was out of sync and the others synced each record: it went on fetching, and their disks may be snapshots. So
+    /// may a log that goes further than the best one. If that log is damaged, the others mend it meanwhile.
+    pub fn may_drop_records(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+        let Some(state) = image.partition(id).filter(|_| image.elects_only_with_proof()) else { return false };
+
+        let best = self.best(image, id, state).and_then(|broker| self.of(image, id, state, broker));
+        let best_last = best.and_then(|end| end.last);
+        let is_surpassed = self.told(image, id, state).iter().any(|end| end.last > best_last);
+        is_surpassed || !self.silent(image, id).is_empty()
+    }
+
     /// Whether the best replica has everything that was acknowledged, as far as any disk still has it, although the metadata do not say who was in sync.
     ///
     /// Each acknowledged record was on as many replicas as `min.insync.replicas` says. If fewer than that have lost theirs, one of the others has it. Those that do
@@ -165,7 +178,7 @@ impl LogEnds {
         state: &PartitionState,
     ) -> bool {
         let is_eligible = state.rare.as_ref().is_some_and(|rare| !rare.eligible_leader_replicas.is_empty());
-        if state.has_leader() || !state.isr.is_empty() || is_eligible {
+        if state.has_leader() || !state.isr.is_empty() || is_eligible || self.may_drop_records(image, id) {
             return false;
         }
         if last_leader(state).is_some_and(|led| image.is_active(led) && self.of(image, id, state, led).is_none()) {
@@ -394,6 +407,42 @@ mod tests {
         assert_eq!(compared(&image, &ends), 2);
         ends.note(1, 10, &[ReplicaEnd { committed: 81, ..led_before }]);
         assert_eq!(compared(&image, &ends), 1, "2 is from a backup");
+    }
+
+    fn finalised(image: &MetadataImage) -> MetadataImage {
+        after(image, &[Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 }])
+    }
+
+    #[test]
+    fn synced_logs_may_be_snapshots_and_wait_for_a_silent_replica() {
+        let image = finalised(&orphan("2"));
+        let image = after(&image, &fence(&image, 1, 10).records);
+        let mut ends = LogEnds::default();
+        tell(&mut ends, &image, 2, Some((3, 90)), true);
+        tell(&mut ends, &image, 3, Some((3, 91)), true);
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0);
+
+        let image = after(&image, &unregister(&image, 1).records);
+        assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), 3);
+    }
+
+    #[test]
+    fn no_log_is_elected_unasked_while_another_goes_further() {
+        let image = last_leader_is_back(&[1, 2, 3], 7);
+        let mut ends = LogEnds::default();
+        tell(&mut ends, &image, 2, Some((2, 80)), true);
+        tell(&mut ends, &image, 3, Some((2, 80)), true);
+
+        let longer =
+            ReplicaEnd { id: FIRST, leader_epoch: 5, last: Some((3, 95)), is_synced: true, gap: None, committed: 80 };
+        for doubtful in [ReplicaEnd { gap: Some(10), ..longer }, ReplicaEnd { committed: 70, ..longer }] {
+            ends.note(1, 10, &[doubtful]);
+            assert_eq!((compared(&image, &ends), elect_complete(&image, &ends, 9).reply), (NO_LEADER, 0));
+            assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), 2);
+        }
+
+        ends.note(1, 10, &[longer]);
+        assert_eq!(compared(&image, &ends), 1, "it has all that 2 has");
     }
 
     #[test]

@@ -334,7 +334,7 @@ impl Quorum {
                 allows_unclean: false,
                 balance_interval: Some(Duration::from_secs(60)),
                 min_in_sync: self.min_in_sync,
-                recovery_wait: Duration::from_secs(15),
+                recovery_wait: Some(Duration::from_secs(15)),
             },
             timing: QuorumTiming { snapshot_entries: 20, session_ms: self.session_ms, ..QuorumTiming::default() },
             store: store.map(|store| store as Arc<dyn QuorumStorage>),
