@@ -25,6 +25,10 @@ const FILE: &str = "generations.json";
 /// The year 2020. Some archivers give all files one fixed time before that.
 const EARLIEST_BACKUP: Duration = Duration::from_secs(1_577_836_800);
 
+/// How much later than the records a directory with only metadata may be saved. Newer metadata lose nothing, and every
+/// backup has them. Older ones lack topics, and never fit.
+const METADATA_DELAY: Duration = Duration::from_secs(60);
+
 #[derive(Clone, Serialize, Deserialize)]
 struct History {
     id: String,
@@ -98,11 +102,9 @@ pub fn is_backup(directory: &Path) -> Option<bool> {
 /// Compares two backups of 0.2.0, which gave them no id. But it saved the records of all directories before it finished
 /// any, which the times of their files show. Without that proof, they do not fit.
 fn misfit_by_times(one: &Path, other: &Path) -> Option<&'static str> {
-    let has_saved_records = |directory: &Path| {
-        directory.join(OWN).exists()
-            && fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|text| text.trim() == BACKUP)
-    };
-    if !has_saved_records(one) || !has_saved_records(other) {
+    let is_saved =
+        |directory: &Path| fs::read_to_string(directory.join(LAST_RUN)).is_ok_and(|text| text.trim() == BACKUP);
+    if !is_saved(one) || !is_saved(other) {
         return None;
     }
 
@@ -121,8 +123,18 @@ fn misfit_by_times(one: &Path, other: &Path) -> Option<&'static str> {
 fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
     let time = |name: &str| fs::metadata(directory.join(name)).ok()?.modified().ok();
 
-    let times = [time("records")?, time(meta_properties::FILE)?, time(OWN)?, time(LAST_RUN)?];
-    let [start, .., end] = times;
+    let copied = time(meta_properties::FILE)?;
+    let end = time(LAST_RUN)?;
+
+    let (start, own_copied) = if directory.join(OWN).exists() {
+        (time("records")?, time(OWN)?)
+    } else if has_kept_times(directory) {
+        (copied.checked_sub(METADATA_DELAY)?, copied)
+    } else {
+        // It has only metadata. A backup creates all its folders first.
+        (fs::metadata(directory).ok()?.created().ok()?, copied)
+    };
+    let times = [start, copied, own_copied, end];
     (times.is_sorted() && start > UNIX_EPOCH + EARLIEST_BACKUP).then_some(start..end)
 }
 

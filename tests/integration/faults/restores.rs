@@ -183,6 +183,41 @@ fn backups_without_an_id_are_told_apart_by_the_times_of_their_files() {
     site.assert_serves(&[PARTIAL]);
 }
 
+#[test]
+fn older_metadata_do_not_fit_the_records_of_a_backup_without_an_id() {
+    let site = Site(tempfile::tempdir().unwrap());
+    if fs::metadata(site.0.path()).unwrap().created().is_err() {
+        eprintln!("skipped: this file system does not say when a file was created");
+        return;
+    }
+    let metadata = site.path("metadata").display().to_string();
+    let keys = [("metadata.log.dir", metadata.as_str())];
+    let names = ["one", "two", "metadata"];
+
+    let broker = site.start(&keys).unwrap();
+    for day in ["monday", "tuesday"] {
+        assert!(site.store(&format!("backup {day} one two metadata")));
+        for name in names {
+            fs::remove_dir_all(site.path(&format!("{day}/{name}/history"))).unwrap();
+        }
+        // The times of files are coarse.
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    broker.kill();
+
+    for name in names {
+        site.copy(&format!("tuesday/{name}"), name);
+    }
+    for option in ["-a", "-r"] {
+        site.copy_with(option, "monday/metadata", "metadata");
+        let said = site.start(&keys).err().expect("it has started");
+        assert!(said.contains("from the same backup"), "{said}");
+    }
+
+    site.copy("tuesday/metadata", "metadata");
+    site.start(&keys).unwrap().kill();
+}
+
 /// A broker whose topic `orders` has lost the marker of a committed transaction at offset 1.
 fn without_marker(raises_epoch: bool) -> (Site, Process) {
     let site = Site(tempfile::tempdir().unwrap());
