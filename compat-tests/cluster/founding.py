@@ -309,5 +309,10 @@ def test_a_broker_does_not_register_with_a_second_quorum() -> None:
         controller.empty()
         (broker.folder / "data" / ".quorum.id").unlink()
         controller.start()
+
+        obstacle = broker.folder / "data" / ".quorum.id.new"
+        obstacle.mkdir()
+        assert broker.start().process.wait(120) != 0 and "storing the id of the metadata quorum" in broker.log
+        obstacle.rmdir()
         broker.start()
         cluster.until_ready()

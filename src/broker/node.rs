@@ -425,7 +425,7 @@ impl Node {
         let health_checks = health_checks::answer_early(&broker, &dispatcher, &server);
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
-        quorum_note::write(&config, &broker.cluster.image());
+        quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());
         meta_properties::has_metadata_again(&config.metadata_log_dir());

@@ -3,7 +3,6 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
-use tracing::warn;
 use uuid::Uuid;
 
 use super::NodeError;
@@ -43,14 +42,17 @@ fn read_in(directory: &Path) -> io::Result<Option<Uuid>> {
     Ok((owner == directory_id).then_some(quorum))
 }
 
-/// Before the broker gets replicas. A broker with a full disk must start, so a failure is only logged.
-pub(super) fn write(config: &BrokerConfig, image: &MetadataImage) {
-    let Some(quorum) = quorum_id::of(image).filter(|_| !config.is_controller()) else { return };
+/// Before the broker gets replicas. Without the note, its next start would follow any quorum. On a full disk, the
+/// start has freed a part of the reserve.
+pub(super) fn write(config: &BrokerConfig, image: &MetadataImage) -> Result<(), NodeError> {
+    let Some(quorum) = quorum_id::of(image).filter(|_| !config.is_controller()) else { return Ok(()) };
 
     let directory = config.metadata_log_dir();
-    if let Err(error) = write_in(&directory, quorum) {
-        warn!(path = %directory.display(), %error, "cannot note the id of the metadata quorum; the next start tries again");
-    }
+    write_in(&directory, quorum).map_err(|error| {
+        let path = directory.join(FILE);
+        let advice = format!("{}: {error}. Make this directory writable, or free some space in it", path.display());
+        NodeError::Io { what: "storing the id of the metadata quorum", source: io::Error::new(error.kind(), advice) }
+    })
 }
 
 fn write_in(directory: &Path, quorum: Uuid) -> io::Result<()> {
