@@ -18,7 +18,7 @@ use super::quorum::form::Formation;
 use super::quorum::raft::message::{self, Introduction, Message, Refusal, Request, Response, Standing};
 use super::quorum::raft::network::Network;
 use super::quorum::raft::{LogId, MemberId};
-use super::quorum::restored::{self, Backup, Outcome};
+use super::quorum::restored::{self, Backup, Outcome, TERM_JUMP};
 use super::voter::{Start, Voter};
 use super::{ClusterError, Part};
 use crate::types::BrokerId;
@@ -33,9 +33,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// When the log first says what is waited for, and how often after that.
 const TELL_AFTER: Duration = Duration::from_secs(3);
 const TELL_EVERY: Duration = Duration::from_secs(30);
-
-/// Nobody knows the terms between a backup and the failure. The new term must be higher, or a node that was left out could win an election with its old log.
-const TERM_JUMP: u64 = 1000;
 
 /// Behind the end of all logs there is no news, only who leads and who the voters are.
 const NO_NEWS: i64 = i64::MAX - 1;

@@ -551,6 +551,10 @@ impl Voter {
                 self.formation.send_replace(Formation::Refused(LEFT_BEHIND.to_owned()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
+            Request::InstallSnapshot(request) if restored::hides_restore(&self.raft, &request.meta) => {
+                self.formation.send_replace(Formation::Refused(restored::MISSED_RESTORE.to_owned()));
+                Response::Refused(Refusal::OtherMember { member: *member })
+            }
             Request::Vote(request) if request.last_log_id < watch.floor() => {
                 let vote = self.raft.server_metrics().borrow().vote;
                 Response::Vote(Ok(VoteResponse::new(vote, watch.floor(), false)))

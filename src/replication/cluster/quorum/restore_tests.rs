@@ -222,6 +222,16 @@ async fn a_backup_goes_on_alone_if_people_say_so() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_that_was_left_out_does_not_mix_two_histories() {
+    assert!(return_after_restore(0).await.contains("start this node with empty folders"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_was_left_out_does_not_lose_its_topics_to_a_snapshot() {
+    assert!(return_after_restore(80).await.contains("restored from backups without this node"));
+}
+
+/// Returns why the voter refuses that comes back after so many further changes.
+async fn return_after_restore(changes: usize) -> String {
     let mut quorum = with_topic(Quorum::new(3, 1)).await;
     let backups = [1, 2].map(|node| (node, quorum.back_up(node)));
     quorum.make("lost").await;
@@ -234,13 +244,19 @@ async fn a_voter_that_was_left_out_does_not_mix_two_histories() {
         quorum.up(node).await;
     }
     quorum.make("new").await;
+    for number in 0..changes {
+        quorum.make(&format!("new-{number}")).await;
+    }
+    let expected = quorum.topics().await;
+
     quorum.up(3).await;
     let why = timeout(PATIENCE, quorum.node(3).refused()).await.expect("it goes on");
-    assert!(why.contains("start this node with empty folders"), "{why}");
     quorum.down(3).await;
     quorum.empty(3);
     quorum.up(3).await;
-    assert_eq!(quorum.topics().await, set(&["old", "new"]));
+    assert_eq!(quorum.topics().await, expected);
+    assert!(expected.contains("old") && !expected.contains("lost"));
+    why
 }
 
 /// Its backup and its configuration know no other node, and the quorum's log begins with it as the only voter.

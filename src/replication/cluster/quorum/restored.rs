@@ -26,6 +26,9 @@ use crate::types::BrokerId;
 /// How much of the log is in memory at once.
 const READ_BYTES: usize = 4 * 1024 * 1024;
 
+/// Nobody knows the terms between a backup and the failure. The new term must be higher, or a node that was left out could win an election with its old log.
+pub(crate) const TERM_JUMP: u64 = 1000;
+
 fn failed(error: impl Display) -> ClusterError {
     ClusterError::Start(error.to_string())
 }
@@ -170,3 +173,17 @@ pub(crate) fn replaces_applied(raft: &Raft, request: &AppendEntriesRequest<Quoru
     let mut sent = request.prev_log_id.into_iter().chain(request.entries.iter().map(|entry| entry.log_id));
     is_current && sent.any(|log_id| log_id.index <= applied.index && log_id.leader_id > applied.leader_id)
 }
+
+/// Whether the quorum went on from backups between this node's last applied entry and the snapshot, as the jump of the
+/// term shows. A snapshot cannot be compared with the log, and the topics that it lacks would count as deleted.
+pub(crate) fn hides_restore(raft: &Raft, snapshot: &SnapshotMeta) -> bool {
+    let applied = raft.data_metrics().borrow().last_applied;
+    let Some((applied, last)) = applied.zip(snapshot.last_log_id) else { return false };
+
+    // The jump begins at the term of the backup, and this node has seen later ones.
+    last.leader_id.term.saturating_sub(applied.leader_id.term) >= TERM_JUMP / 2
+}
+
+pub(crate) const MISSED_RESTORE: &str = "the other controllers seem to have been restored from backups without this \
+    node. What was written since those backups may be only in this node's folders. Keep a copy of them if you need \
+    that. Then start this node without the folder quorum/ in its metadata log directory";
