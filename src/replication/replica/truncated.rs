@@ -2,6 +2,7 @@
 //! copy of acknowledged records. The follower cannot tell: its high watermark is behind that of its last leader.
 //!
 //! The files are `truncated/TOPIC-PARTITION/OFFSET.EPOCH.log` in the log directory, in the format of Kafka's segments.
+//! Only people delete those that end in [`KEPT`].
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -19,9 +20,12 @@ use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 const FOLDER: &str = "truncated";
-/// The largest file. Other partitions of the same leader are not copied while it is written.
+/// For records that are known to be committed, unless their topic allows unclean elections. Either a person has elected
+/// another replica, or the controllers have forgotten this one in a restore. The follower cannot tell which.
+const KEPT: &str = ".committed.log";
+/// The largest of the other files. Other partitions of the same leader are not copied while it is written.
 const MOST_BYTES: u64 = 1024 * 1024 * 1024;
-/// A file takes at most one of so many parts of the free space.
+/// Such a file takes at most one of so many parts of the free space.
 const FREE_SPACE_PARTS: u64 = 10;
 
 /// Saves the records that following this leader removes. If that fails, replication must still go on.
@@ -42,8 +46,15 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
     let topic = partition.topic();
     let index = partition.id().partition;
     let epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
-    let path = log_dir.join(format!("{FOLDER}/{topic}-{index}/{:020}.{epoch}.log", offsets.start));
     let was_committed = offsets.start < partition.high_watermark();
+
+    // It has missed tombstones, and the leader has all that is left of these records.
+    let is_copied_anew = partition.config().cleanup_compact
+        && leader.location == Location::Diverges { epoch, end_offset: log.start_offset() }
+        && offsets.end < leader.high_watermark;
+    let must_stay = was_committed && !is_copied_anew && !partition.config().unclean_leader_election_enable;
+    let ending = if must_stay { KEPT } else { ".log" };
+    let path = log_dir.join(format!("{FOLDER}/{topic}-{index}/{:020}.{epoch}{ending}", offsets.start));
 
     let written = write(partition, offsets.clone(), &path, was_committed).await;
     let file = path.display();
@@ -99,7 +110,12 @@ fn create(path: &Path) -> io::Result<(File, u64)> {
     let file = File::create(path)?;
     let volume = rustix::fs::fstatvfs(&file)?;
     let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
-    Ok((file, MOST_BYTES.min(free_bytes / FREE_SPACE_PARTS)))
+    let room_bytes = if is_kept(path) { free_bytes / 2 } else { MOST_BYTES.min(free_bytes / FREE_SPACE_PARTS) };
+    Ok((file, room_bytes))
+}
+
+fn is_kept(path: &Path) -> bool {
+    path.to_string_lossy().ends_with(KEPT)
 }
 
 /// Deletes the saved files of a log directory that are older than `delay`. Blocks.
@@ -116,7 +132,7 @@ pub fn remove_old(log_dir: &Path, delay: Duration) -> io::Result<()> {
         let folder = folder?.path();
         for file in fs::read_dir(&folder)? {
             let file = file?;
-            if file.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= delay) {
+            if !is_kept(&file.path()) && file.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= delay) {
                 fs::remove_file(file.path())?;
                 info!(file = %file.path().display(), "deleted truncated records after ottla.stray.delete.delay.ms");
                 // This fails unless it was the last file.
@@ -139,8 +155,10 @@ mod tests {
         let [old, new] = ["old-0", "new-0"].map(|name| log_dir.path().join(FOLDER).join(name));
         create(&old.join("0.0.log")).unwrap().0.set_modified(SystemTime::now() - 2 * delay).unwrap();
         create(&new.join("0.0.log")).unwrap();
+        let kept = new.join(format!("0.0{KEPT}"));
+        create(&kept).unwrap().0.set_modified(SystemTime::now() - 2 * delay).unwrap();
 
         remove_old(log_dir.path(), delay).unwrap();
-        assert!(!old.exists() && new.join("0.0.log").exists());
+        assert!(!old.exists() && new.join("0.0.log").exists() && kept.exists());
     }
 }
