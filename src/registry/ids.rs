@@ -36,17 +36,23 @@ impl SchemaRegistry {
         if self.used_ids().records_for(&used).is_empty() {
             return Ok(());
         }
-        if used.after_restore_offset.is_some() {
-            let wait = self.used_ids().clock().wait_for(used.id, self.clock.wall_ms());
+        if used.is_new {
+            let wait = self.used_ids().clock(&used.context).wait_for(used.id, self.clock.wall_ms());
             sleep(wait).await;
         }
 
-        self.brokers.cluster.use_schema_ids(vec![used]).await.map_err(|error| {
+        self.brokers.cluster.use_schema_ids(vec![used.clone()]).await.map_err(|error| {
             RegistryError::new(
                 code::STORE,
                 format!("The metadata quorum cannot store the schema's id: {error}. Try again"),
             )
-        })
+        })?;
+
+        // The change is then decided again.
+        if self.used_ids().is_outdated(&used) {
+            return Err(RegistryError::no_leader("it has only now learned that the ids must jump"));
+        }
+        Ok(())
     }
 
     /// Stores the ids that other registries and older versions have given. Runs until it is dropped.

@@ -9,7 +9,9 @@ use super::content::{Content, Stored};
 use super::error::Result;
 use super::parser::Parser;
 use super::rules::{Change, Offer, Rules};
+use super::settings::Mode;
 use super::state::{Filter, State};
+use crate::cluster::decide::schemas::use_ids;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::record::Record;
 use crate::cluster::metadata::schema_clock::SchemaClock;
@@ -22,6 +24,7 @@ struct Registry {
     topic: Vec<CoordinatorRecord>,
     image: MetadataImage,
     state: State,
+    now_ms: i64,
 }
 
 impl Registry {
@@ -30,7 +33,7 @@ impl Registry {
         let decision = Rules { state: &self.state, parser: &Parser::default(), used_ids: &used_ids }.decide(change)?;
 
         for used in crate::ids::changed_by(&decision, &self.state) {
-            self.commit(&SchemaIds::of(&self.image).records_for(&used));
+            self.commit(&use_ids(&self.image, &[used], self.now_ms).records);
         }
         self.append(decision.records);
         Ok(decision.answer)
@@ -63,8 +66,14 @@ impl Registry {
         self.append(topic);
     }
 
-    fn mark_restored(&mut self, now_ms: i64) {
-        self.commit(&SchemaIds::of(&self.image).records_for_restore(self.image.offset(), now_ms));
+    fn mark_restored(&mut self, now_ms: i64, random: u32) {
+        self.now_ms = now_ms;
+        self.commit(&SchemaIds::of(&self.image).records_for_restore(self.image.offset(), now_ms, random));
+    }
+
+    fn import(&mut self, id: i32) {
+        self.change(&Change::SetMode { scope: "imported".into(), mode: Some(Mode::Import), force: true }).unwrap();
+        self.register("imported", json!({ "schema": r#""null""#, "id": id })).unwrap();
     }
 }
 
@@ -75,7 +84,7 @@ fn a_thousand_restores_leave_ids() {
 
     for round in 0..1000 {
         registry.restart_with(Vec::new());
-        registry.mark_restored(round * 86_400_000);
+        registry.mark_restored(round * 86_400_000, 5_000_000);
         let (id, _) = registry.register("a", json!({ "schema": r#""int""# })).unwrap();
         assert!(id > last_id + 10_000, "{id} after {last_id}");
         last_id = id;
@@ -84,27 +93,55 @@ fn a_thousand_restores_leave_ids() {
 
 #[test]
 fn each_restore_of_one_backup_goes_on_above_all_earlier_ids() {
-    for has_clock in [false, true] {
+    for imported in [None, Some(1), Some(1_000_001), Some(900_000_000)] {
         let mut now_ms = SchemaClock::EARLIEST.start_ms + 1_000_000_000;
-        let mut backup = Registry::default();
-        if has_clock {
-            backup.commit(SchemaIds::default().record_for_clock(now_ms).as_slice());
+        let mut backup = Registry { now_ms, ..Registry::default() };
+        if let Some(id) = imported {
+            backup.import(id);
         }
 
-        let mut last_id = 0;
+        let mut last_id = imported.unwrap_or(0);
         for pause_ms in [1, 0, 10_000_000, 0, 9_000_000, 100_000_000_000, 0, 1] {
             now_ms += pause_ms;
             let mut registry = backup.clone();
-            registry.mark_restored(now_ms);
+            registry.mark_restored(now_ms, 0);
 
             for name in ["int", "long", "bytes"] {
                 let (id, _) = registry.register(name, json!({ "schema": json!(name).to_string() })).unwrap();
                 assert!(id > last_id, "{id} after {last_id}");
                 last_id = id;
-                now_ms += SchemaIds::of(&registry.image).clock().wait_for(id, now_ms).as_millis() as i64;
+                now_ms += SchemaIds::of(&registry.image).clock("").wait_for(id, now_ms).as_millis() as i64;
             }
         }
     }
+}
+
+#[test]
+fn restores_with_the_same_wrong_time_give_other_ids() {
+    let start_ms = SchemaClock::EARLIEST.start_ms;
+    let mut backup = Registry { now_ms: start_ms, ..Registry::default() };
+    backup.import(1);
+    backup.now_ms += 5000;
+    backup.import(2);
+
+    for wrong_ms in [0, start_ms + 4999] {
+        let [first, second] = [7000, 9000].map(|random| {
+            let mut registry = backup.clone();
+            registry.mark_restored(wrong_ms, random);
+            registry.register("a", json!({ "schema": r#""int""# })).unwrap().0
+        });
+        assert!(first > 1_000_000 && second > first + 1000, "{first} and {second}");
+    }
+}
+
+#[test]
+fn the_quorum_stores_no_id_that_was_chosen_before_a_restore_was_known() {
+    let mut registry = Registry::default();
+    let chosen = SchemaIds::of(&registry.image).next("", 0).unwrap();
+    registry.mark_restored(0, 0);
+
+    assert!(SchemaIds::of(&registry.image).is_outdated(&chosen));
+    assert!(use_ids(&registry.image, &[chosen], 0).records.is_empty());
 }
 
 #[test]

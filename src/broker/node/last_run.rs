@@ -80,10 +80,22 @@ fn is_kill_unproven(directory: &Path) -> bool {
     was_killed(directory) && (!continuity::is_proven(directory) || generation::was_put_back(directory))
 }
 
-/// Whether the metadata may be from a snapshot of a running node. Only a broker notes that it runs.
-pub(super) fn may_be_snapshot(config: &BrokerConfig) -> bool {
-    let last = fs::read_to_string(config.metadata_log_dir().join(LAST_RUN));
-    !config.is_broker() || last.is_ok_and(|text| text.trim() != STOPPED)
+/// Whether the metadata may be from a snapshot. Call it before their store is opened.
+pub(super) fn may_be_snapshot(metadata_dir: &Path, store: &Path) -> bool {
+    !continuity::is_proven(metadata_dir) || was_log_put_back(store).unwrap_or(true)
+}
+
+/// `rsync -a` skips the files of [`continuity`] if its copy is from the same run. But it gives RocksDB's log an old mtime.
+fn was_log_put_back(store: &Path) -> io::Result<bool> {
+    for entry in fs::read_dir(store)? {
+        let path = entry?.path();
+        let file = fs::metadata(&path)?;
+        let is_log = path.extension().is_some_and(|extension| extension == "log") && file.len() > 0;
+        if is_log && (file.mtime(), file.mtime_nsec()) != (file.ctime(), file.ctime_nsec()) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Whether `ottla store repair` may have cut records out since the last registration.

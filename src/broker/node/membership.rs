@@ -207,6 +207,9 @@ pub(super) async fn open_cluster(
     metrics: ClusterMetrics,
     links: Arc<Links>,
 ) -> Result<Arc<Cluster>, NodeError> {
+    let metadata_dir = config.metadata_log_dir();
+    let may_be_snapshot = last_run::may_be_snapshot(&metadata_dir, &metadata_dir.join(QUORUM_FOLDER));
+
     let store: Option<Arc<dyn QuorumStorage>> = match config.is_controller() {
         true => {
             let store = open_log(&config.metadata_log_dir(), identity.directory_id)?;
@@ -236,7 +239,7 @@ pub(super) async fn open_cluster(
         features::SUPPORTED.iter().map(|(name, _, highest)| (Arc::from(*name), level(name, *highest))).collect();
     let note = ClusterNote::find(&config.log_dirs())?;
     let options = ClusterOptions {
-        may_be_snapshot: last_run::may_be_snapshot(config),
+        may_be_snapshot,
         node_id: config.node_id,
         // Kafka's tools know voters by the id in meta.properties, if the configuration does not name them.
         directory_id: Some(identity.directory_id)

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, HashSet};
 use super::*;
 use crate::cluster::decide::{Randomness, SeededRandomness};
 use crate::error::code;
-use crate::settings::Mode;
 use crate::subject::context;
 
 const SUBJECTS: [&str; 5] = ["a", "b", "c", ":.test:a", ":.test:b"];
@@ -176,7 +175,7 @@ impl Run {
             95..97 => self.backup = (self.registry.clone(), self.model.clone()),
             97 => {
                 (self.registry, self.model) = self.backup.clone();
-                self.registry.mark_restored(self.now_ms);
+                self.registry.mark_restored(self.now_ms, 0);
             }
             // Only the topic goes back, as after an unclean election.
             98 => {

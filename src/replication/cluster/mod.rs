@@ -108,7 +108,7 @@ pub struct ClusterOptions {
     /// Where a voter keeps its log. `None` for a broker outside the quorum, which follows what the voters commit.
     pub store: Option<Arc<dyn QuorumStorage>>,
     pub clock: SharedClock,
-    /// The last process is not known to have stopped properly. A snapshot of a running node looks the same.
+    /// Nothing proves that the store has not gone back since the last process.
     pub may_be_snapshot: bool,
     pub timing: QuorumTiming,
     pub elections: ElectionConfig,

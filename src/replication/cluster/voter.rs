@@ -42,6 +42,7 @@ use super::quorum::raft::{MemberId, QuorumTypes, Raft};
 use super::quorum::restored;
 use super::quorum::rollback::{self, Rollback};
 use super::quorum::status::QuorumStatus;
+use super::quorum::unproven;
 use super::quorum::versions;
 use super::quorum::witness::Promise;
 use super::{ClusterError, ClusterMetrics, Founding, Inheritance, QuorumTiming};
@@ -155,6 +156,7 @@ impl Voter {
         }
         let (member, floor, resumed_at) = (network.member, restored::floor(&*store)?, restored::resumed_at(&*store)?);
         let forgotten_after = restored::forgotten_after(&*store)?;
+        network.contacts.unproven.begin(&*store, start.may_be_snapshot)?;
         rollback::give_up_leadership(&*store, member)?;
         let (feed, snapshots) = (Arc::new(Feed::default()), Snapshots::new(store.clone()));
         let machine = StateMachine::open(snapshots.clone(), publisher.clone(), feed.clone());
@@ -182,7 +184,7 @@ impl Voter {
             inheritance: inheritance.clone(),
             resumed_at,
             forgotten_after,
-            may_be_snapshot: start.may_be_snapshot,
+            unproven_in: None,
             clock: clock.clone(),
             caught_up_in: None,
         };
@@ -194,6 +196,9 @@ impl Voter {
             Arc::new(Members::new(network.clone(), raft.clone(), publisher.clone(), voters.clone(), told.clone()));
         tasks.spawn(members.clone().run());
         let proposals = Proposals::new(sender, watch.clone(), metrics);
+        let own = proposals.clone();
+        let decide_here = move || own.clone().committed_offset();
+        tasks.spawn(unproven::catch_up(network.clone(), raft.clone(), publisher.clone(), log.clone(), decide_here));
         if !founding.is_quorum_named {
             tasks.spawn(VoteKeeper::new(members.clone(), proposals.clone()).run());
         }
@@ -563,7 +568,13 @@ impl Voter {
                 contacts.heard_leader(from);
                 self.append(request).await
             }
-            Request::Vote(request) => Response::Vote(self.raft.vote(request).await),
+            Request::Vote(request) => {
+                let is_unproven = contacts.unproven.is_own_disk() && reads >= unproven::SINCE;
+                match self.raft.vote(request).await {
+                    Ok(vote) if vote.vote_granted && is_unproven => Response::UnprovenVote(vote),
+                    answer => Response::Vote(answer),
+                }
+            }
             Request::InstallSnapshot(request) => {
                 contacts.heard_leader(from);
                 Response::InstallSnapshot(self.raft.install_snapshot(request).await)

@@ -57,8 +57,8 @@ pub(crate) struct Proposer {
     pub resumed_at: Option<i64>,
     /// The offset of the last backup from which this voter has let the cluster go on.
     pub forgotten_after: Option<i64>,
-    /// Until this voter first leads: the metadata may be from a snapshot of its disk.
-    pub may_be_snapshot: bool,
+    /// The last term in which this leader has raised that offset, because an unproven voter had elected it.
+    pub unproven_in: Option<u64>,
     pub clock: SharedClock,
     pub commit_latency_ms: Arc<Sampled>,
     /// The term in which this leader has seen all that came before.
@@ -82,6 +82,11 @@ impl Proposals {
     /// The proposer ends once it has answered all that is queued.
     pub fn close(&self) {
         self.queue.lock().take();
+    }
+
+    /// The metadata offset, with all that a new leader writes first. `None` if this node cannot decide.
+    pub async fn committed_offset(self) -> Option<i64> {
+        self.propose(|_| Decision::unchanged(())).await.ok().map(|((), offset)| offset)
     }
 
     pub async fn propose<T: Send + 'static>(
@@ -190,7 +195,8 @@ impl Proposer {
         let image = MetadataImage::clone(&self.publisher.image());
         let mut batch =
             Batch { base_offset: image.offset(), image, records: Vec::new(), weight: 0, completes: Vec::new() };
-        if batch.image.cluster_id().is_empty() {
+        let is_new_cluster = batch.image.cluster_id().is_empty();
+        if is_new_cluster {
             let contacts = &self.majority.network.contacts;
             let mut records = versions::for_all_members(self.bootstrap.clone(), &self.raft, contacts);
             records.extend(self.inheritance.iter().flat_map(|inheritance| &inheritance.records).cloned());
@@ -200,11 +206,18 @@ impl Proposer {
             let records = vec![Record::OwnerChanged(OwnerChange::Restored)];
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
         }
-        if std::mem::take(&mut self.may_be_snapshot) && !SchemaIds::of(&batch.image).is_empty() {
-            self.forgotten_after = Some(batch.base_offset);
+
+        let network = &self.majority.network;
+        let is_unproven = self.caught_up_in.is_some_and(|term| network.contacts.unproven.has_elected(term));
+        if is_unproven && self.unproven_in != self.caught_up_in {
+            self.unproven_in = self.caught_up_in;
+            if !is_new_cluster {
+                self.forgotten_after = Some(batch.base_offset);
+            }
         }
         if let Some(offset) = self.forgotten_after {
-            let records = SchemaIds::of(&batch.image).records_for_restore(offset, self.clock.wall_ms());
+            let (random, ..) = network.incarnation.as_fields();
+            let records = SchemaIds::of(&batch.image).records_for_restore(offset, self.clock.wall_ms(), random);
             if !records.is_empty() {
                 batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
             }

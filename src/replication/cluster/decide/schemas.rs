@@ -11,8 +11,12 @@ use crate::types::topic_name::SCHEMAS_TOPIC;
 /// The ids must be of different contexts.
 pub fn use_ids(image: &MetadataImage, ids: &[UsedId], now_ms: i64) -> Decision<()> {
     let known = SchemaIds::of(image);
-    let records = ids.iter().flat_map(|used| known.records_for(used)).chain(known.record_for_clock(now_ms));
-    Decision { records: records.collect(), reply: () }
+    let current = ids.iter().filter(|used| !known.is_outdated(used));
+    let mut records: Vec<_> = current.flat_map(|used| known.records_for(used)).collect();
+    if !records.is_empty() {
+        records.extend(known.records_for_clock(ids, now_ms));
+    }
+    Decision { records, reply: () }
 }
 
 /// Commands for all topics also meet `_schemas`, which Kafka's tools do not count as internal.

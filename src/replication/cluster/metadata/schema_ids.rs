@@ -14,10 +14,16 @@ use super::schema_clock::SchemaClock;
 
 const RESOURCE_NAME: &str = "schema ids";
 
-/// The metadata offset of the last backup from which the cluster has gone on.
+/// The metadata offset at which the cluster last went on from a backup, or from disks that may be snapshots.
 const RESTORE_OFFSET: &str = "restore.offset";
-/// The time of that restore.
+/// The time of that restore. Empty if it was before [`LATEST_MS`].
 const RESTORE_MS: &str = "restore.ms";
+/// A random number of that restore.
+const RESTORE_RANDOM: &str = "restore.random";
+/// The latest time at which an id or a restore was stored.
+const LATEST_MS: &str = "latest.ms";
+/// Before a context's prefix: the last imported id that was above its clock.
+const CLOCK_BASE: &str = "clock.base/";
 /// When the first id was stored.
 const CLOCK_START_MS: &str = "clock.start.ms";
 /// Before a context's prefix: its highest id.
@@ -38,15 +44,18 @@ const IDS_PER_PAGE: i32 = 64;
 /// More ids than a registry gives between a backup and its restore.
 const MIN_GAP: i64 = 1_000_000;
 
-/// Where the [`SchemaClock`] is of no use, two restores of one backup should still differ. So the gap grows by one id in
-/// each millisecond, and begins again after so many.
+/// Where the [`SchemaClock`] is of no use, two restores of one backup should still differ. So the gap has a random part.
 const GAP_SPREAD: i64 = 10_000_000;
+/// The gap shrinks with the ids that are left, but only down to this number of them. A smaller one would be no protection.
+const MIN_IDS_LEFT: i64 = 100_000_000;
 
 /// No new schema of the context may get this id, or a lower one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsedId {
     pub context: String,
     pub id: i32,
+    /// Whether [`SchemaIds::next`] has chosen it.
+    pub is_new: bool,
     /// The restore whose gap lies below this id.
     pub after_restore_offset: Option<i64>,
     /// Of the schemas that this id or lower ones stand for.
@@ -111,35 +120,60 @@ impl SchemaIds {
         let highest = i64::from(self.highest(context).max(highest_in_topic));
         let after_restore_offset = self.number(RESTORE_OFFSET);
         let must_skip = self.skipped(context) < after_restore_offset;
-        let last = if must_skip { self.highest_forgotten(highest) } else { highest };
+        let last = if must_skip { self.highest_forgotten(context, highest) } else { highest };
 
         let id = i32::try_from(last + 1).ok()?;
-        Some(UsedId { context: context.to_owned(), id, after_restore_offset, ..UsedId::default() })
+        Some(UsedId { context: context.to_owned(), id, is_new: true, after_restore_offset, ..UsedId::default() })
+    }
+
+    /// Whether the id was chosen by a node that did not know of the last restore yet.
+    pub fn is_outdated(&self, used: &UsedId) -> bool {
+        used.is_new && used.after_restore_offset < self.number::<i64>(RESTORE_OFFSET)
     }
 
     /// The highest id that can have been given before the last restore.
-    fn highest_forgotten(&self, highest: i64) -> i64 {
-        let restore_ms: i64 = self.number(RESTORE_MS).unwrap_or(0);
-        if let Some(id) = self.clock().id_at(restore_ms).filter(|id| *id >= highest) {
+    fn highest_forgotten(&self, context: &str, highest: i64) -> i64 {
+        let by_clock = self.number::<i64>(RESTORE_MS).and_then(|restore_ms| self.clock(context).id_at(restore_ms));
+        if let Some(id) = by_clock.filter(|id| *id >= highest) {
             return id;
         }
 
-        // The gap shrinks with the ids that are left, so that thousands of restores do not use them up.
+        // The gap shrinks with the ids that are left, so that a thousand restores do not use them up.
         let all = i64::from(i32::MAX);
-        highest + (MIN_GAP + restore_ms.rem_euclid(GAP_SPREAD)) * (all - highest) / all
+        let random: i64 = self.number(RESTORE_RANDOM).unwrap_or(0);
+        highest + (MIN_GAP + random.rem_euclid(GAP_SPREAD)) * (all - highest).max(MIN_IDS_LEFT) / all
     }
 
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.0.as_ref().is_none_or(|configs| configs.is_empty())
     }
 
-    pub fn clock(&self) -> SchemaClock {
-        self.number(CLOCK_START_MS).map_or(SchemaClock::EARLIEST, |start_ms| SchemaClock { start_ms })
+    pub fn clock(&self, context: &str) -> SchemaClock {
+        SchemaClock {
+            start_ms: self.number(CLOCK_START_MS).unwrap_or(SchemaClock::EARLIEST.start_ms),
+            base_id: self.number(&format!("{CLOCK_BASE}{context}")).unwrap_or(0),
+        }
     }
 
-    /// Goes with the first id.
-    pub fn record_for_clock(&self, now_ms: i64) -> Option<Record> {
-        self.is_empty().then(|| record(CLOCK_START_MS, now_ms.max(SchemaClock::EARLIEST.start_ms)))
+    /// Starts the clock with the first id, and keeps it above imported ids.
+    pub fn records_for_clock(&self, ids: &[UsedId], now_ms: i64) -> Vec<Record> {
+        let new_start_ms = self.is_empty().then(|| now_ms.max(SchemaClock::EARLIEST.start_ms));
+        let mut records = Vec::from_iter(new_start_ms.map(|start_ms| record(CLOCK_START_MS, start_ms)));
+        records.extend(self.record_for_time(now_ms));
+
+        for imported in ids.iter().filter(|used| !used.is_new && used.id > self.highest(&used.context)) {
+            let mut clock = self.clock(&imported.context);
+            clock.start_ms = new_start_ms.unwrap_or(clock.start_ms);
+            if clock.id_at(now_ms.max(clock.start_ms)).is_some_and(|id| id < i64::from(imported.id)) {
+                records.push(record(&format!("{CLOCK_BASE}{}", imported.context), imported.id));
+            }
+        }
+        records
+    }
+
+    /// `None` if the time has gone back.
+    fn record_for_time(&self, now_ms: i64) -> Option<Record> {
+        (self.number::<i64>(LATEST_MS) <= Some(now_ms)).then(|| record(LATEST_MS, now_ms))
     }
 
     /// The records that store what is new about `used`. No number ever falls.
@@ -182,11 +216,17 @@ impl SchemaIds {
     }
 
     /// The records which say that the cluster goes on from a backup. Empty if the metadata know it.
-    pub fn records_for_restore(&self, backup_offset: i64, now_ms: i64) -> Vec<Record> {
+    pub fn records_for_restore(&self, backup_offset: i64, now_ms: i64, random: u32) -> Vec<Record> {
         if self.number::<i64>(RESTORE_OFFSET) >= Some(backup_offset) {
             return Vec::new();
         }
-        vec![record(RESTORE_OFFSET, backup_offset), record(RESTORE_MS, now_ms)]
+
+        let mut records = vec![record(RESTORE_OFFSET, backup_offset), record(RESTORE_RANDOM, random)];
+        match self.record_for_time(now_ms) {
+            Some(latest) => records.extend([latest, record(RESTORE_MS, now_ms)]),
+            None => records.push(record(RESTORE_MS, "")),
+        }
+        records
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::raft::MemberId;
+use super::unproven::Unproven;
 use super::witness::Witness;
 use crate::types::BrokerId;
 use crate::types::time::SharedClock;
@@ -42,6 +43,7 @@ pub struct Contacts {
     news: watch::Sender<()>,
     refused_votes: Notify,
     pub(crate) witness: Witness,
+    pub(crate) unproven: Unproven,
 }
 
 #[derive(Default)]
@@ -120,6 +122,7 @@ impl Contacts {
             news: watch::Sender::new(()),
             refused_votes: Notify::new(),
             witness: Witness::default(),
+            unproven: Unproven::default(),
         }
     }
 

@@ -34,6 +34,7 @@ pub(super) mod restored;
 pub(super) mod rollback;
 pub(super) mod status;
 pub mod storage;
+pub(super) mod unproven;
 pub mod versions;
 #[cfg(test)]
 mod voters_tests;

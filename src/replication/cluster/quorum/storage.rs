@@ -69,6 +69,8 @@ pub enum QuorumSlot {
     ForgottenAfter = 9,
     /// How far the other nodes have come, as this one has seen it.
     Witnessed = 10,
+    /// Not empty from a start whose disk may have gone back, until the member has caught up with a leader.
+    Unproven = 11,
 }
 
 /// One change. The changes of a [`QuorumStorage::write`] take effect together, in order.

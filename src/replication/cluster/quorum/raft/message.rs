@@ -19,6 +19,7 @@ use crate::cluster::metadata::image::version_of_snapshot;
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest};
 use crate::cluster::quorum::feed::{News, Pulled};
 use crate::cluster::quorum::inheritance::Inheritance;
+use crate::cluster::quorum::unproven;
 use crate::types::BrokerId;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -140,6 +141,8 @@ pub enum Response {
         wall_ms: i64,
     },
     Inheritance(Option<Arc<Inheritance>>),
+    /// A granted vote, from a voter whose disk may have gone back.
+    UnprovenVote(VoteResponse<MemberId>),
 }
 
 /// How a voter stands before an election.
@@ -199,6 +202,7 @@ impl Response {
                 commands.iter().map(|command| command.version).max().unwrap_or(FIRST_VERSION)
             }
             Self::Pull(Pulled { news: News::Image(bytes), .. }) => version_of_snapshot(bytes),
+            Self::UnprovenVote(_) => unproven::SINCE,
             _ => FIRST_VERSION,
         }
     }
@@ -216,6 +220,7 @@ impl Response {
             Self::Refused(_) => "Refused",
             Self::Clock { .. } => "Clock",
             Self::Inheritance(_) => "Inheritance",
+            Self::UnprovenVote(_) => "UnprovenVote",
         }
     }
 }

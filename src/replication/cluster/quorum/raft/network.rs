@@ -294,6 +294,10 @@ impl RaftNetwork<QuorumTypes> for Peer {
         _: RPCOption,
     ) -> Result<VoteResponse<MemberId>, CallError<RaftError<MemberId>>> {
         match self.call(Request::Vote(rpc)).await? {
+            Response::UnprovenVote(granted) => {
+                self.network.contacts.unproven.note_vote(granted.vote.leader_id.term);
+                Ok(granted)
+            }
             Response::Vote(result) => {
                 if !result.as_ref().is_ok_and(|vote| vote.vote_granted) {
                     self.network.contacts.refused_vote();

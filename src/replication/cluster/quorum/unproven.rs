@@ -1,0 +1,102 @@
+//! Tells a leader that the quorum may have forgotten committed entries, so that the schema ids must jump.
+//!
+//! A leader has all committed entries only if none of the voters that elected it has lost any. So a voter whose disk may
+//! have gone back says so with each vote, and the leader notes it in its first entry. The voter is proven again when it
+//! has caught up with a leader. A rolling restart thus causes no jump.
+
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use super::broker_messages::{BrokerAnswer, BrokerRequest};
+use super::raft::Raft;
+use super::raft::log_store::LogStore;
+use super::raft::message::{Request, Response};
+use super::raft::network::Network;
+use super::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
+use crate::cluster::ClusterError;
+use crate::cluster::metadata::publish::Publisher;
+use crate::store::Durability;
+
+/// The format version of [`Response::UnprovenVote`].
+pub const SINCE: u8 = 7;
+
+const PAUSE: Duration = Duration::from_millis(100);
+
+#[derive(Default)]
+pub struct Unproven {
+    is_own_disk: AtomicBool,
+    /// The last term in which an unproven voter has voted for this one.
+    vote_term: Mutex<Option<u64>>,
+}
+
+impl Unproven {
+    /// Comes before Raft starts. The store remembers it, because the next start only proves what happened since this one.
+    pub fn begin(&self, store: &dyn QuorumStorage, may_be_snapshot: bool) -> Result<(), ClusterError> {
+        let failed = |error: &dyn std::fmt::Display| ClusterError::Start(error.to_string());
+        let slot = |slot| store.slot(slot).map_err(|error| failed(&error));
+        let was_unproven = slot(QuorumSlot::Unproven)?.is_some_and(|bytes| !bytes.is_empty());
+        let is_unproven = may_be_snapshot && slot(QuorumSlot::Vote)?.is_some();
+
+        if is_unproven && !was_unproven {
+            // No proof outlives a power failure, so this needs no fsync.
+            let note = vec![QuorumWrite::Slot(QuorumSlot::Unproven, vec![1])];
+            store.write(note, Durability::Written).map_err(|error| failed(&error))?;
+        }
+        self.is_own_disk.store(is_unproven || was_unproven, Ordering::SeqCst);
+        Ok(())
+    }
+
+    pub fn is_own_disk(&self) -> bool {
+        self.is_own_disk.load(Ordering::SeqCst)
+    }
+
+    /// Comes before Raft counts the vote.
+    pub fn note_vote(&self, term: u64) {
+        let mut last = self.vote_term.lock();
+        *last = (*last).max(Some(term));
+    }
+
+    /// Whether this node, as the leader of this term, may lack committed entries.
+    pub fn has_elected(&self, term: u64) -> bool {
+        self.is_own_disk() || *self.vote_term.lock() == Some(term)
+    }
+}
+
+/// Ends when this voter is proven. `decide_here` proposes nothing, and returns the metadata offset if this node leads.
+pub async fn catch_up<F: Future<Output = Option<i64>>>(
+    network: Network,
+    raft: Raft,
+    publisher: Arc<Publisher>,
+    log: LogStore,
+    decide_here: impl Fn() -> F,
+) {
+    let unproven = &network.contacts.unproven;
+    while unproven.is_own_disk() {
+        let leads = raft.server_metrics().borrow().current_leader == Some(network.member);
+        let offset = if leads { decide_here().await } else { offset_of_leader(&network, &raft).await };
+        let Some(offset) = offset else {
+            tokio::time::sleep(PAUSE).await;
+            continue;
+        };
+
+        publisher.wait_applied(offset).await;
+        log.note(QuorumSlot::Unproven, Vec::new());
+        unproven.is_own_disk.store(false, Ordering::SeqCst);
+        tracing::debug!(offset, "this voter has caught up, so its votes cause no jump of the schema ids");
+    }
+}
+
+/// An offset after the leader's first entry. An older leader notes nothing, and is not asked.
+async fn offset_of_leader(network: &Network, raft: &Raft) -> Option<i64> {
+    let now = raft.server_metrics().borrow().clone();
+    let leader = now.current_leader.filter(|leader| network.contacts.format_of(leader.node_id) >= Some(SINCE))?;
+    let address = &now.membership_config.membership().get_node(&leader)?.addr;
+
+    let request = Request::Broker(BrokerRequest::UseSchemaIds(Vec::new()));
+    match network.ask(leader.node_id, address, Some(leader), request).await {
+        Ok(Response::Broker(BrokerAnswer::SchemaIdsUsed(offset))) => Some(offset),
+        _ => None,
+    }
+}
