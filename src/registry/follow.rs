@@ -149,6 +149,11 @@ impl SchemaRegistry {
             }
             state.position = chunk.next;
             if chunk.is_last {
+                if let Some(rewound) = state.for_second_reading() {
+                    (state, after_last_record) = (rewound, 0);
+                    continue;
+                }
+
                 // `ottla store repair` leaves a gap where it has removed records.
                 if let Ok(missing @ 1..) = i32::try_from(chunk.next.offset - after_last_record) {
                     state.skip_ids(missing);
@@ -185,7 +190,8 @@ fn apply(mut state: State, batches: &[u8]) -> Result<State, BatchError> {
         while let Some(record) = reader.next() {
             let record = record?;
             if record.offset >= from_offset
-                && let Err(why) = state.apply(record.key.unwrap_or_default(), record.value, record.timestamp_ms)
+                && let Err(why) =
+                    state.apply(record.key.unwrap_or_default(), record.value, record.offset, record.timestamp_ms)
             {
                 skipped += 1;
                 first_skipped.get_or_insert((record.offset, why));

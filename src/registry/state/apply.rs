@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::races::Outcome;
 use super::{Context, Filter, Place, State, Version};
 use crate::content::{Content, SchemaJson, Stored};
+use crate::message::Position;
 use crate::record::{self, DeleteSubjectValue, HighestIds, Key, ModeValue};
 use crate::schema::{Origin, Schema};
 use crate::subject;
@@ -16,10 +17,20 @@ use crate::subject;
 type Applied = Result<(), Box<dyn Error>>;
 
 impl State {
-    pub fn apply(&mut self, key_bytes: &[u8], value: Option<&[u8]>, timestamp_ms: i64) -> Applied {
+    /// The state with which the topic must be read again, if later records have shown that earlier ones may not count.
+    pub fn for_second_reading(&self) -> Option<Self> {
+        self.races.is_outdated().then(|| {
+            let position = Position { offset: 0, ..self.position };
+            let mut state = Self { position, races: self.races.rewound(), ..Self::default() };
+            self.highest_ids().into_iter().for_each(|(context, id)| state.note_id(context, id));
+            state
+        })
+    }
+
+    pub fn apply(&mut self, key_bytes: &[u8], value: Option<&[u8]>, offset: i64, timestamp_ms: i64) -> Applied {
         let value = value.filter(|value| !value.is_empty());
         // A record of an unknown type has taken an offset too.
-        let outcome = record::redpanda_seq(key_bytes).map(|seq| self.races.admit(key_bytes, seq, value));
+        let outcome = record::redpanda_seq(key_bytes).map(|seq| self.races.admit(key_bytes, seq, offset, value));
         let Some(key) = Key::decode(key_bytes)? else { return Ok(()) };
         self.note_spelling(&key, key_bytes, value.is_some());
 
@@ -60,6 +71,7 @@ impl State {
             }
             (Key::Context(prefix), value) => self.context_mut(&prefix).has_record = value.is_some(),
             (Key::Noop, Some(value)) => {
+                self.races.note_own_deletion();
                 from_slice::<HighestIds>(value)?
                     .highest_ids
                     .iter()
@@ -119,6 +131,9 @@ impl State {
         let content = value.into_content()?;
         if self.races.has_won(key) {
             self.redefine(subject::context(&subject), id, &content, is_deleted);
+            if !is_deleted {
+                self.remove_first_try(&subject, id, &content);
+            }
         }
         let schema = match self.uses(subject::context(&subject), id).next().map(|used| &used.schema) {
             Some(known) if is_same_text(&known.content.text, &content.text) => Arc::clone(known),
@@ -130,6 +145,22 @@ impl State {
         Ok(())
     }
 
+    fn redpanda_seq(&self, version: &Version) -> Option<i64> {
+        let spellings = self.spellings.get(&Key::Schema(Arc::clone(&version.subject), version.number))?;
+        record::redpanda_seq(spellings.iter().rfind(|key| self.races.has_won(key))?)
+    }
+
+    /// Redpanda gives no second id to a schema that the subject has. So the earlier record has lost, and this is its retry.
+    fn remove_first_try(&mut self, subject: &str, id: i32, content: &Content) {
+        let same = self.versions(subject, Filter::Live).filter(|old| old.id != id && old.schema.content == *content);
+        let losers = same.filter(|old| self.redpanda_seq(old).is_some_and(|seq| !self.races.is_confirmed(seq)));
+        let numbers: Vec<i32> = losers.map(|old| old.number).collect();
+
+        for number in numbers {
+            self.remove(subject, number);
+        }
+    }
+
     /// Redpanda has written an id again. If the text differs, a newer release may just print it differently, and the last
     /// text counts. Or the earlier record has lost a race, and looked valid because compaction has removed the winner.
     fn redefine(&mut self, context: &str, id: i32, new: &Content, is_deletion: bool) {
@@ -139,9 +170,7 @@ impl State {
 
         let mut kept = Vec::new();
         for old in others {
-            let spellings = self.spellings.get(&Key::Schema(Arc::clone(&old.subject), old.number));
-            let key = spellings.into_iter().flatten().rfind(|key| self.races.has_won(key));
-            let Some(seq) = key.and_then(|key| record::redpanda_seq(key)) else { continue };
+            let Some(seq) = self.redpanda_seq(&old) else { continue };
 
             self.remove(&old.subject, old.number);
             if is_deletion || self.races.is_confirmed(seq) || is_reprinted(&old.schema.content, new) {

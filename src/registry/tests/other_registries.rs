@@ -1,6 +1,7 @@
 //! Records as Redpanda and Karapace write them.
 
 use super::*;
+use crate::cluster::decide::{Randomness, SeededRandomness};
 
 type Written = (Value, Option<Value>);
 
@@ -12,10 +13,17 @@ fn of_redpanda(seq: i64, subject: &str, id: i32) -> Written {
 
 /// The live subjects with their ids.
 fn read(records: &[Written]) -> String {
-    let mut state = State::default();
-    for (key, value) in records {
-        let value = value.as_ref().map(Value::to_string);
-        let _ = state.apply(key.to_string().as_bytes(), value.as_deref().map(str::as_bytes), 0);
+    let apply_all = |mut state: State| {
+        for (offset, (key, value)) in (0..).zip(records) {
+            let value = value.as_ref().map(Value::to_string);
+            let _ = state.apply(key.to_string().as_bytes(), value.as_deref().map(str::as_bytes), offset, 0);
+        }
+        state
+    };
+
+    let mut state = apply_all(State::default());
+    while let Some(rewound) = state.for_second_reading() {
+        state = apply_all(rewound);
     }
 
     let live = state.versions_in("").filter(|version| !version.is_deleted);
@@ -47,6 +55,46 @@ fn a_copy_may_close_gaps_and_repeat_records() {
 
     // Compaction has removed the winner at offset 1.
     assert_eq!(read(&[of_redpanda(1, "a", 1), of_redpanda(3, "b", 1), of_redpanda(4, "a", 2)]), "a=2 b=1");
+}
+
+#[test]
+fn a_compacted_copy_with_its_tombstones_means_what_it_meant_in_redpanda() {
+    for seed in 1..=300 {
+        let mut random = SeededRandomness::new(seed);
+        let mut topic: Vec<Written> = Vec::new();
+        let mut winners: Vec<(Value, String)> = Vec::new();
+
+        for offset in 0..30 {
+            if !winners.is_empty() && random.below(4) == 0 {
+                let (key, _) = winners.remove(random.below(winners.len()));
+                topic.retain(|(other, _)| *other != key);
+                topic.push((key, None));
+                continue;
+            }
+
+            let seq = i32::max(0, offset - [0, 0, 1, 2][random.below(4)]);
+            let subject = format!("s{offset:02}");
+            let record = of_redpanda(i64::from(seq), &subject, seq + 1);
+            if seq == offset {
+                winners.push((record.0.clone(), format!("{subject}={}", seq + 1)));
+            }
+            topic.push(record);
+        }
+
+        let wanted: Vec<String> = winners.into_iter().map(|(_, shown)| shown).collect();
+        assert_eq!(read(&topic), wanted.join(" "), "seed {seed}");
+    }
+}
+
+#[test]
+fn without_a_tombstone_the_offsets_or_the_retry_show_the_loser() {
+    let filler = (json!({ "keytype": "NOOP", "magic": 0 }), None);
+    assert_eq!(read(&[filler.clone(), of_redpanda(0, "a", 1), of_redpanda(2, "b", 2)]), "b=2");
+    assert_eq!(read(&[filler, of_redpanda(0, "a", 1), of_redpanda(1, "b", 2)]), "a=1 b=2");
+
+    let mut retry = of_redpanda(2, "a", 2);
+    retry.0["version"] = json!(2);
+    assert_eq!(read(&[of_redpanda(0, "a", 1), retry]), "a=2");
 }
 
 #[test]
@@ -100,7 +148,7 @@ fn a_loser_does_not_inherit_the_id_of_a_deleted_winner() {
     let mut registry = Registry::default();
     let loser = of_redpanda(0, "b", 1);
     for (key, value) in [of_redpanda(0, "a", 1), loser.clone()] {
-        let _ = registry.state.apply(key.to_string().as_bytes(), Some(value.unwrap().to_string().as_bytes()), 0);
+        let _ = registry.state.apply(key.to_string().as_bytes(), Some(value.unwrap().to_string().as_bytes()), 0, 0);
     }
 
     for permanent in [false, true] {

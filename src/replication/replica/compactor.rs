@@ -225,6 +225,7 @@ impl Work {
             now_ms: self.parts.clock.wall_ms(),
             delete_retention_ms: partition.config().delete_retention_ms,
             purgeable_end: partition.purgeable_end(),
+            is_schemas_topic: **partition.topic() == *topic_name::SCHEMAS_TOPIC,
             key_bytes: usize::try_from(config.compaction_memory_bytes()).unwrap_or(usize::MAX),
             load_factor: config.log_cleaner_io_buffer_load_factor,
             truncations: due.truncations,

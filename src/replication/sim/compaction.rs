@@ -240,6 +240,7 @@ impl History {
             delete_retention_ms: DELETE_RETENTION_MS,
             // Half of the time there are more keys than room.
             purgeable_end: i64::MAX,
+            is_schemas_topic: false,
             key_bytes: KEY_BYTES * if self.random.once_in(2) { 4 } else { 1000 },
             load_factor: 0.9,
             truncations: 0,
@@ -416,6 +417,7 @@ fn a_truncated_part_must_be_compacted_again() {
         now_ms: 0,
         delete_retention_ms: 0,
         purgeable_end: i64::MAX,
+        is_schemas_topic: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: 0,
@@ -457,6 +459,7 @@ fn runs_that_were_joined_on_disk_but_not_in_memory_are_compacted() {
         now_ms: history.now_ms,
         delete_retention_ms: DELETE_RETENTION_MS,
         purgeable_end: i64::MAX,
+        is_schemas_topic: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: 0,

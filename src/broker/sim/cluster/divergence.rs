@@ -60,6 +60,7 @@ async fn compact_leader(world: &World) {
             now_ms,
             delete_retention_ms: 1,
             purgeable_end: leader.purgeable_end(),
+            is_schemas_topic: false,
             key_bytes: 1 << 16,
             load_factor: 0.9,
             truncations: log.truncations(),

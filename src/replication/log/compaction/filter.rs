@@ -37,6 +37,7 @@ pub struct Filter<'a> {
     pub delete_retention_ms: i64,
     /// See [`super::pass::Order::purgeable_end`].
     pub purgeable_end: i64,
+    pub is_schemas_topic: bool,
     /// The leader epochs of the log, in order.
     pub epochs: &'a [EpochEntry],
 }
@@ -170,7 +171,17 @@ impl Filter<'_> {
         }
         // Such records are older than the topic's `cleanup.policy=compact`. Nothing could ever replace them.
         let Some(key) = record.key else { return false };
+        if self.is_schemas_topic && is_key_of_redpanda(key) {
+            return true;
+        }
         let is_newest = self.newest.newest(key).is_none_or(|newest| record.offset >= newest);
         is_newest && (record.value.is_some() || !tombstones_are_over)
     }
+}
+
+/// Redpanda's records in `_schemas` count only at the offset `seq` of their key. Without one of them, the registry could
+/// take the loser of a race for its winner.
+fn is_key_of_redpanda(key: &[u8]) -> bool {
+    const FIELD: &[u8] = br#""seq":"#;
+    key.windows(FIELD.len()).any(|bytes| bytes == FIELD)
 }

@@ -45,6 +45,7 @@ pub struct Order {
     pub delete_retention_ms: i64,
     /// Tombstones and markers from this offset on stay even after that time, because another copy may lack them.
     pub purgeable_end: i64,
+    pub is_schemas_topic: bool,
     /// The memory for keys (`log.cleaner.dedupe.buffer.size`), and how much of it may be filled.
     pub key_bytes: usize,
     pub load_factor: f64,
@@ -145,6 +146,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
             now_ms: self.order.now_ms,
             delete_retention_ms: self.order.delete_retention_ms,
             purgeable_end: self.order.purgeable_end,
+            is_schemas_topic: self.order.is_schemas_topic,
             epochs: epochs.entries(),
         };
         self.filter_runs(&filter, &aborted).await?;

@@ -43,6 +43,7 @@ impl Log {
             now_ms: self.now_ms,
             delete_retention_ms: RETENTION_MS,
             purgeable_end: i64::MAX,
+            is_schemas_topic: false,
             epochs: &[],
         };
         let view = BatchView::parse(batch).unwrap();

@@ -17,6 +17,7 @@ fn order(log: &PartitionLog) -> Order {
         now_ms: 10_000,
         delete_retention_ms: RETENTION_MS,
         purgeable_end: i64::MAX,
+        is_schemas_topic: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: log.truncations(),

@@ -279,6 +279,7 @@ impl Client {
                 now_ms: 0,
                 delete_retention_ms: 1000,
                 purgeable_end: replica.purgeable_end(),
+                is_schemas_topic: false,
                 key_bytes: 1 << 16,
                 load_factor: 0.9,
                 truncations: log.truncations(),
