@@ -1,4 +1,7 @@
-//! Which values of a connector's configuration nobody sees. Kafka Connect itself returns them all.
+//! Which values of a connector's configuration a user does not see. Kafka Connect itself returns them all.
+//!
+//! Any text can contain a secret. So only those who may edit connectors see a plugin's texts and error messages: they
+//! could make a connector send them its secrets anyway. The patterns here only keep secrets off their screens.
 
 use futures_util::future::join_all;
 use percent_encoding::percent_decode_str;
@@ -10,6 +13,8 @@ use std::sync::LazyLock;
 
 use super::{CLASS, Config, rest};
 use crate::Visit;
+use crate::api::request::access::Resource;
+use crate::security::acl::Operation::{Alter, AlterConfigs};
 
 pub const HIDDEN: &str = "[hidden]";
 
@@ -46,6 +51,13 @@ const CONNECT_KEYS: &str = r"(?x)^(
     | (producer|consumer|admin)\.override\.(bootstrap\.servers | (group|client)\.id | auto\.offset\.reset
         | security\.protocol | sasl\.mechanism | compression\.type | acks | [a-z.]+\.(ms|bytes|size|records))
 )$";
+/// The worker refuses a value that does not fit its type.
+const TYPES_WITHOUT_TEXT: [&str; 6] = ["BOOLEAN", "SHORT", "INT", "LONG", "DOUBLE", "CLASS"];
+/// A name, a file's path, `host:port`, or a URL that has no more than a host and the name of a database.
+const SIMPLE_VALUE: &str = r"^([\w./*${}-]*(:\d+)?|[a-z0-9:+]+://[\w.-]+(:\d+)?/?|jdbc:\w+://[\w.-]+(:\d+)?/\w+)$";
+/// The start of a stack trace's line that comes from the code: the class of an exception, or a frame.
+const CODE_IN_TRACE: &str = r"^((Caused by: )?([a-z]\w*\.)+[\w$]*(Exception|Error)\b|\tat [\w.$/<>]+\(\w+\.\w+:\d+\)$)";
+const NO_MESSAGE: &str = "only users who may edit connectors see the message";
 /// Shorter texts occur everywhere in a stack trace.
 const MIN_SCRUBBED_BYTES: usize = 3;
 
@@ -68,6 +80,8 @@ static SHAPES: LazyLock<Vec<Regex>> =
     LazyLock::new(|| SECRET_SHAPES.iter().flat_map(|shape| Regex::new(&format!("(?i){shape}"))).collect());
 
 static OF_CONNECT: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(CONNECT_KEYS).ok());
+static SIMPLE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(SIMPLE_VALUE).ok());
+static CODE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(CODE_IN_TRACE).ok());
 
 #[derive(Deserialize)]
 struct Declared {
@@ -109,42 +123,61 @@ impl Plugin {
 }
 
 /// Plugins also read keys that they do not declare, so any of those can hold a secret.
-fn is_declared_plain(plugins: &[Option<Plugin>], key: &str, value: &str) -> bool {
+fn is_harmless(plugins: &[Option<Plugin>], key: &str, value: &str, may_edit: bool) -> bool {
     let declared: Vec<&Declared> = plugins.iter().flatten().filter_map(|plugin| plugin.declaration(key)).collect();
-    if declared.is_empty() {
-        return matches!(value, "true" | "false") || OF_CONNECT.as_ref().is_some_and(|keys| keys.is_match(key));
+    if declared.iter().any(|one| one.kind == "PASSWORD") {
+        return false;
     }
-    declared.iter().all(|one| one.kind != "PASSWORD")
+    if matches!(value, "true" | "false") || matches!(key, "name" | "topics.regex") {
+        return true;
+    }
+
+    let is_simple = SIMPLE.as_ref().is_some_and(|simple| value.split(',').all(|item| simple.is_match(item.trim())));
+    let is_of_connect = OF_CONNECT.as_ref().is_some_and(|keys| keys.is_match(key));
+    let has_no_text = declared.iter().all(|one| TYPES_WITHOUT_TEXT.contains(&one.kind.as_str()));
+    let is_allowed_by_plugin = !declared.is_empty() && (has_no_text || may_edit);
+    is_simple && (is_of_connect || is_allowed_by_plugin)
 }
 
-/// The hidden values by key.
-pub struct Secrets(BTreeMap<String, String>);
+/// What is hidden from one user.
+pub struct Secrets {
+    by_key: BTreeMap<String, String>,
+    may_edit: bool,
+}
 
 impl Secrets {
     pub async fn of(visit: &Visit, config: &Config) -> Self {
         let mut asked = vec![Plugin::named_by(visit, config, CLASS)];
         asked.extend(config.keys().filter(|key| *key != CLASS).map(|key| Plugin::named_by(visit, config, key)));
         let plugins = join_all(asked).await;
+
+        let has_right = |operation| visit.access().shows(operation, Resource::Cluster);
+        let may_edit = visit.console.is_writable() && has_right(Alter) && has_right(AlterConfigs);
         let is_secret = |key: &str, value: &str| {
-            !is_declared_plain(&plugins, key, value) || is_secret_name(key) || !inside(value).is_empty()
+            !is_harmless(&plugins, key, value, may_edit) || is_secret_name(key) || !inside(value).is_empty()
         };
 
         let all = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
-        Self(all.filter(|(key, value)| is_secret(key, value)).collect())
+        Self { by_key: all.filter(|(key, value)| is_secret(key, value)).collect(), may_edit }
     }
 
     pub fn has(&self, key: &str) -> bool {
-        self.0.contains_key(key)
+        self.by_key.contains_key(key)
     }
 
     /// Errors often quote a configuration.
     pub fn scrub(&self, text: &str) -> String {
-        let mut secrets: Vec<&str> = self.0.values().map(String::as_str).collect();
-        secrets.extend(self.0.values().flat_map(|value| inside(value)));
+        if !self.may_edit {
+            return without_messages(text);
+        }
+
+        let mut secrets: Vec<&str> = self.by_key.values().map(String::as_str).collect();
+        secrets.extend(self.by_key.values().flat_map(|value| inside(value)));
+        secrets.extend(self.by_key.values().flat_map(|value| literals(value)));
         // A config provider fills in secrets that the configuration does not have.
         secrets.extend(inside(text));
 
-        let logins = self.0.iter().filter(|(key, _)| key.ends_with("user.info"));
+        let logins = self.by_key.iter().filter(|(key, _)| key.ends_with("user.info"));
         secrets.extend(logins.filter_map(|(_, login)| Some(login.split_once(':')?.1)));
 
         let mut forms: Vec<String> = secrets.into_iter().flat_map(spellings).collect();
@@ -152,6 +185,21 @@ impl Secrets {
         forms.sort_unstable_by_key(|form| Reverse(form.len()));
         forms.iter().fold(text.to_owned(), |text, form| text.replace(form, HIDDEN))
     }
+}
+
+fn without_messages(trace: &str) -> String {
+    let of_code = trace.lines().filter_map(|line| Some(CODE.as_ref()?.find(line)?.as_str()));
+    let explained =
+        |line: &str| if line.starts_with('\t') { line.to_owned() } else { format!("{line} ({NO_MESSAGE})") };
+    let lines: Vec<String> = of_code.map(explained).collect();
+
+    if lines.is_empty() { format!("Kafka Connect reports an error ({NO_MESSAGE})") } else { lines.join("\n") }
+}
+
+/// The parts of a query or a URL that an error may quote alone: what is in quotes, and the values of parameters.
+fn literals(value: &str) -> impl Iterator<Item = &str> {
+    let quoted = ['\'', '"'].into_iter().flat_map(move |quote| value.split(quote).skip(1).step_by(2));
+    quoted.chain(value.split('=').skip(1).filter_map(first_value))
 }
 
 /// As it is, as a driver reads it from a URL, and as JSON quotes it.
@@ -222,7 +270,7 @@ mod tests {
             "https://hooks.example.com/services/T1/hush",
             "db://ann:%68ush@host refuses hush",
         ] {
-            let shown = Secrets(BTreeMap::new()).scrub(text);
+            let shown = Secrets { by_key: BTreeMap::new(), may_edit: true }.scrub(text);
             assert!(!shown.contains("hush"), "{shown}");
         }
     }
