@@ -59,7 +59,6 @@ def test_all_machines_lose_power() -> None:
         for node in cluster.nodes.values():
             node.start()
         cluster.until_ready()
-        # All are back, so nobody may wait for ottla.recovery.wait.ms, which is longer than this limit.
         _, took = until("all are in sync", lambda: in_sync(first, "records") == [3, 3, 3], 30)
         print(f"  all replicas were in sync {took:.1f} s after the last node was ready")
         write(first, "records", "after")
@@ -96,6 +95,33 @@ def test_after_a_power_failure_the_replica_with_most_leads() -> None:
         found = (read(quorum, "records", "first"), read(quorum, "records", "second"))
         assert found == (RECORDS, RECORDS), found
         until("the log says why", lambda: "partitions wait for brokers" in quorum.log and "did not return within" in quorum.log)
+
+
+def test_after_a_power_failure_an_unmounted_replica_does_not_count_as_empty() -> None:
+    cluster = Cluster(voters=1, outside=2, log_dirs=2)
+    quorum, leader, other = cluster.nodes.values()
+    first, second = log_dirs(other)
+    other.settings["cordoned.log.dirs"] = first
+    with cluster:
+        create(quorum, "records", "2:3", "--config", "min.insync.replicas=2")
+        write(quorum, "records", "before")
+        lose_power(other)
+        eventually("it is fenced", lambda: in_sync(quorum, "records") == [1])
+        lose_power(leader)
+        eventually("both are fenced", lambda: "Leader: none" in tool("topics", "--describe", "--topic", "records", node=quorum))
+
+        away = second.rename(second.with_name("unmounted"))
+        for node in (other, leader):
+            cluster.restart(node)
+        eventually("the log says why", lambda: "partitions wait for brokers" in quorum.log)
+        assert "Leader: none" in tool("topics", "--describe", "--topic", "records", node=quorum)
+
+        other.kill()
+        shutil.rmtree(second)
+        away.rename(second)
+        cluster.restart(other)
+        until_in_sync(cluster, 2, "records")
+        assert read(quorum, "records", "before") == RECORDS
 
 
 def test_a_replica_on_a_new_disk_does_not_lead() -> None:

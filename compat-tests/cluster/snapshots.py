@@ -6,6 +6,7 @@ import pathlib
 import socket
 import struct
 import subprocess
+import tempfile
 import time
 from collections.abc import Iterator
 
@@ -13,23 +14,50 @@ from backups import BACK_UP, RESTORE, PageNode, closed_nodes
 from disks import store
 from founding import makes_topic, topics
 from losses import RECORDS, create, log_dirs, lose_power, read, write
-from nodes import Cluster, Node, eventually, pause, resume, tool, until
-from outcomes import NotRun
+from nodes import Cluster, Node, eventually, pause, resume, run, tool, until
+from outcomes import NotRun, require, require_root
 from releases import VERSION_0_2, released
 from replication import in_sync, until_in_sync
+
+# What a broker says after each kill on a file system like ZFS.
+UNPROVEN = "counts as a power failure"
+
+
+def freeze(node: Node) -> None:
+    pause(node)
+    threads = pathlib.Path(f"/proc/{node.process.pid}/task")
+    until("it stands still", lambda: all(path.read_text().rsplit(")", 1)[1].split()[0] == "T" for path in threads.glob("*/stat")))
+
+
+@contextlib.contextmanager
+def block_device() -> Iterator[tuple[pathlib.Path, pathlib.Path]]:
+    """The image of an ext4 file system, and where it is mounted."""
+    require_root("mount a loop device")
+    require("mkfs.ext4")
+    with tempfile.TemporaryDirectory(prefix="ottla-device-") as folder:
+        image = pathlib.Path(folder) / "image"
+        mounted = pathlib.Path(folder) / "mounted"
+        mounted.mkdir()
+        run("truncate", "--size=1G", str(image))
+        run("mkfs.ext4", "-q", str(image))
+        if subprocess.run(["mount", "-o", "loop", image, mounted], capture_output=True).returncode != 0:
+            raise NotRun("it needs a loop device, which this machine refuses")
+
+        try:
+            yield image, mounted
+        finally:
+            subprocess.run(["umount", "--lazy", mounted])
 
 
 @contextlib.contextmanager
 def rolled_back(node: Node) -> Iterator[None]:
-    """Takes a snapshot of a running node. At the end, kills it and rolls back. Files keep their inodes, as on a block device."""
+    """Takes a snapshot of a running node. At the end, kills it and rolls back. Only files that have changed are touched, so the node cannot notice it."""
     (folder,) = log_dirs(node)
 
     def files() -> list[pathlib.Path]:
         return [path for path in folder.rglob("*") if path.is_file() and not any(word in path.name for word in ("ballast", "spare"))]
 
-    pause(node)
-    threads = pathlib.Path(f"/proc/{node.process.pid}/task")
-    until("it stands still", lambda: all(path.read_text().rsplit(")", 1)[1].split()[0] == "T" for path in threads.glob("*/stat")))
+    freeze(node)
     saved = {path: path.read_bytes() for path in files()}
     resume(node)
 
@@ -39,7 +67,8 @@ def rolled_back(node: Node) -> Iterator[None]:
     for path in set(files()) - set(saved):
         path.unlink()
     for path, content in saved.items():
-        path.write_bytes(content)
+        if not path.exists() or path.read_bytes() != content:
+            path.write_bytes(content)
 
 
 def generation(node: Node) -> bytes:
@@ -49,6 +78,48 @@ def generation(node: Node) -> bytes:
 
 def describe(node: Node) -> str:
     return tool("topics", "--describe", "--topic", "records", node=node)
+
+
+def test_a_killed_broker_leads_but_the_snapshot_of_its_block_device_waits() -> None:
+    with block_device() as (image, mounted):
+        cluster = Cluster(voters=1, outside=2)
+        quorum, restored, complete = cluster.nodes.values()
+        restored.settings["log.dirs"] = str(mounted / "data")
+        with cluster:
+            create(quorum, "records", "2:3", "--config", "min.insync.replicas=1")
+            write(quorum, "records", "first")
+            complete.kill()
+            eventually("it is fenced", lambda: in_sync(quorum, "records") == [1])
+            restored.kill()
+            cluster.restart(restored)
+            eventually("it leads alone", lambda: "Leader: 2" in describe(quorum))
+            cluster.restart(complete)
+            until_in_sync(cluster, 2, "records")
+
+            freeze(restored)
+            run("sync", "--file-system", str(mounted))
+            run("cp", "--sparse=always", str(image), f"{image}.snapshot")
+            resume(restored)
+            write(quorum, "records", "second")
+            # A slow copy gets it fenced.
+            until_in_sync(cluster, 2, "records")
+            complete.kill()
+            eventually("it is fenced", lambda: in_sync(quorum, "records") == [1])
+            restored.kill()
+
+            newest = generation(restored)
+            run("umount", "--lazy", str(mounted))
+            run("mount", "-o", "loop", f"{image}.snapshot", str(mounted))
+            # As if the snapshot were too recent for any other node to know a later generation.
+            (mounted / "data" / "history" / "generation").write_bytes(newest)
+            cluster.restart(restored)
+            assert "Leader: none" in describe(quorum)
+            eventually("the log says why", lambda: "partitions wait for brokers" in quorum.log)
+            assert "longest_ms" not in quorum.log, "the wait has no limit"
+
+            cluster.restart(complete)
+            until_in_sync(cluster, 2, "records")
+            assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
 
 
 def test_a_broker_from_a_disk_snapshot_makes_nobody_truncate() -> None:
@@ -71,7 +142,7 @@ def test_a_broker_from_a_disk_snapshot_makes_nobody_truncate() -> None:
         cluster.restart(complete)
         until_in_sync(cluster, 2, "records")
         assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
-        assert "went back in time" in quorum.log + restored.log
+        assert "went back in time" in quorum.log + restored.log or UNPROVEN in restored.log
 
 
 def test_a_leader_from_a_snapshot_that_nobody_has_noticed_gives_way_to_a_longer_log() -> None:
@@ -91,7 +162,7 @@ def test_a_leader_from_a_snapshot_that_nobody_has_noticed_gives_way_to_a_longer_
 
         quorum.start()
         cluster.restart(restored)
-        eventually("it has given way", lambda: "have more than this broker had" in restored.log)
+        eventually("it has given way", lambda: "have more than this broker had" in restored.log or UNPROVEN in restored.log)
         cluster.restart(complete)
         until_in_sync(cluster, 3, "records")
         assert (read(quorum, "records", "first"), read(quorum, "records", "second")) == (RECORDS, RECORDS)
