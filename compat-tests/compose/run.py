@@ -573,18 +573,20 @@ def check_stays_closed(_: list[str]) -> None:
     folder = "/opt/bitnami/kafka/config"
     keys = ["ZOOKEEPER_CONNECT=zookeeper", "LISTENERS=PLAINTEXT://:9092,SSL://:9094", "SSL_KEYSTORE_LOCATION=/keys/key-java.p12", "SSL_KEYSTORE_PASSWORD=store-secret"]
     options = [f"--volume={ROOT}/src/base/security/tls/fixtures:/keys:ro", *(f"--env=KAFKA_CFG_{key}" for key in keys)]
+    old = "--env=ALLOW_PLAINTEXT_LISTENER=yes"
     for truststore, wanted in [("trust-java.p12", "none"), ("trust-open.p12", "required")]:
         script = f"""cp /keys/{truststore} {folder}/certs/kafka.truststore.jks; echo listeners=PLAINTEXT://:9092 >{folder}/server.properties
             /opt/bitnami/scripts/kafka/setup.sh; cat /tmp/kafka-server.properties"""
-        written = docker("run", "--rm", *options, IMAGE, "bash", "-ec", script)
+        written = docker("run", "--rm", *options, old, IMAGE, "bash", "-ec", script)
         if f"ssl.client.auth={wanted}" not in written or "SSL://:9094" not in written:
             raise Broken(f"with {truststore}, the broker would start with:\n{written}")
 
     only_tls = ["--env=KAFKA_CFG_LISTENERS=SSL://:9094", "--env=KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SSL"]
     script = f"cp /keys/trust-java.p12 {folder}/certs/kafka.truststore.jks; ! /opt/bitnami/scripts/kafka/setup.sh 2>&1"
-    said = docker("run", "--rm", *options, *only_tls, IMAGE, "bash", "-ec", script)
-    if "KAFKA_TLS_CLIENT_AUTH=none" not in said:
-        raise Broken(f"a broker with only TLS and an unreadable truststore said: {said}")
+    for more in [[], [old, *only_tls], [old, "--env=KAFKA_CFG_LISTENERS=PLAINTEXT://127.0.0.1:9092,SSL://:9094"]]:
+        said = docker("run", "--rm", *options, *more, IMAGE, "bash", "-ec", script)
+        if "KAFKA_TLS_CLIENT_AUTH=none" not in said:
+            raise Broken(f"with {more}, a broker with an unreadable truststore said: {said}")
 
 
 def check_swap(command, name):

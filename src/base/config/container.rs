@@ -4,6 +4,7 @@
 //! settings. [`ContainerImage::decide`] finds out whose rules apply.
 
 mod backslashes;
+pub mod client_auth;
 pub mod compose;
 mod listeners;
 mod secrets;
@@ -222,6 +223,7 @@ impl Settings {
         security::correct_listener_keys(&mut reading, &earlier)?;
         let mut declared_users = Vec::new();
         if image == ContainerImage::Bitnami {
+            client_auth::derive(&mut reading, &earlier)?;
             security::derive_bitnami(&mut reading, &earlier)?;
             declared_users = security::declared_users(&reading, &earlier)?;
         }

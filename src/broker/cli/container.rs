@@ -3,6 +3,7 @@
 
 use super::mounts::Mounts;
 use super::{Switches, data_folder, image_guess, registry_proxy, zookeeper};
+use crate::config::container::client_auth::{self, is_stricter, old_image_asks_for_certificates};
 use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known, is_sample};
 use crate::config::listener::SecurityProtocol;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings, kafka_folder};
@@ -190,7 +191,9 @@ pub(super) fn configure(
         None if from_environment.is_empty() => defaults.map_or(Ok(()), |path| settings.load_file(path))?,
         None => {}
     }
-    let may_be_old_bitnami = !environment.iter().any(|(name, _)| name.starts_with("KAFKA_TLS_"));
+    let may_be_old_bitnami =
+        !environment.iter().any(|(name, _)| name.starts_with("KAFKA_TLS_") || name == client_auth::OLD_VARIABLE);
+    let allows_plaintext = environment.iter().any(|(name, _)| name == "ALLOW_PLAINTEXT_LISTENER");
     // Older images of Bitnami lay the variables over a file in their own folder. They may be what closes the broker.
     let is_only_a_base = |path: &Path| {
         path.starts_with("/opt/bitnami")
@@ -199,10 +202,11 @@ pub(super) fn configure(
     match (image, mounted) {
         (Some(ContainerImage::Bitnami), Some(path)) if path.starts_with("/opt/bitnami") && !is_only_a_base(path) => {
             eprintln!(
-                "ottla: {} exists, so environment variables are ignored, except for logs and ACLs",
+                "ottla: {} exists, so environment variables are ignored, except for logs, ACLs and client certificates",
                 path.display()
             );
             keep_logs_and_acls(&from_environment, &mut settings);
+            keep_client_auth(environment, &mut settings)?;
         }
         (Some(ContainerImage::Bitnami), Some(path)) if !is_only_a_base(path) => {
             eprintln!("ottla: {} exists, so environment variables are ignored", path.display());
@@ -210,7 +214,7 @@ pub(super) fn configure(
         _ => settings.load_environment(environment)?,
     }
     if may_be_old_bitnami && asks_for_certificates_in_vain(&settings) {
-        check_has_open_listener(&settings)?;
+        check_has_open_listener(&settings, allows_plaintext)?;
         eprintln!("ottla: the truststore has no password, so TLS clients need no certificate, as in bitnami/kafka 2");
         settings.set("ssl.client.auth", "none", Origin::Ottla);
     }
@@ -254,6 +258,24 @@ fn keep_logs_and_acls(variables: &Settings, file: &mut Settings) {
     }
 }
 
+/// Bitnami's images lay these variables over the file, too.
+fn keep_client_auth(environment: Vec<(String, String)>, file: &mut Settings) -> Result<(), ConfigError> {
+    let mut both = file.clone();
+    both.load_environment(environment)?;
+
+    let is_of_truststore = |key: &str| key.starts_with("ssl.truststore.");
+    let lacks_truststore = !file.iter().any(|(key, _)| is_of_truststore(key));
+    for (key, value, origin) in both.entries() {
+        let for_all = file.get(client_auth::KEY).filter(|_| is_stricter("required", value));
+        let of_file = file.get(key).or(for_all).unwrap_or_default();
+        let asks_more = key.ends_with(client_auth::KEY) && is_stricter(value, of_file);
+        if asks_more || (lacks_truststore && is_of_truststore(key)) {
+            file.set(key, value, origin);
+        }
+    }
+    Ok(())
+}
+
 /// Whether only the variables ask for authentication, TLS or ACLs.
 fn closes_more(variables: &Settings, file: &Settings) -> bool {
     let is_closed = |settings: &Settings| {
@@ -284,16 +306,17 @@ fn asks_for_certificates_in_vain(settings: &Settings) -> bool {
     is_for_old_image && tls().is_err_and(|error| error.to_string().contains("needs its password"))
 }
 
-/// With one of these anywhere in the map, Bitnami's old images set `ssl.client.auth` for all listeners.
-fn old_image_asks_for_certificates(protocol_map: &str) -> bool {
-    ["INTERNAL:SSL", "INTERNAL:SASL_SSL", "CLIENT:SSL", "EXTERNAL:SSL"].iter().any(|entry| protocol_map.contains(entry))
-}
-
 /// A guess about the image's age must not open a broker that has no other way in without authentication.
-fn check_has_open_listener(settings: &Settings) -> Result<(), ConfigError> {
+/// The old images do not start with such a listener unless a variable allows it.
+fn check_has_open_listener(settings: &Settings, allows_plaintext: bool) -> Result<(), ConfigError> {
     let config = BrokerConfig::new(settings.clone())?;
-    let has = |protocol| config.listeners.broker.iter().any(|listener| listener.protocol == protocol);
-    if has(SecurityProtocol::Plaintext) || !has(SecurityProtocol::Ssl) {
+    let hosts_of = |protocol: SecurityProtocol| {
+        let listeners = config.listeners.broker.iter().filter(|listener| listener.protocol == protocol);
+        listeners.map(|listener| listener.bind.host.as_deref().unwrap_or("0.0.0.0")).collect::<Vec<_>>()
+    };
+
+    let open = if allows_plaintext { hosts_of(SecurityProtocol::Plaintext) } else { Vec::new() };
+    if hosts_of(SecurityProtocol::Ssl).iter().all(|host| open.contains(host) || open.contains(&"0.0.0.0")) {
         return Ok(());
     }
     Err(ConfigError::Relation(
@@ -453,6 +476,17 @@ mod tests {
             assert!(old_image_asks_for_certificates(map), "{map}");
         }
         assert!(!old_image_asks_for_certificates("INTERNAL:PLAINTEXT,CLIENT:SASL_SSL,SSL:SSL"));
+    }
+
+    #[test]
+    fn a_file_with_tls_does_not_hide_the_variables_for_client_certificates() {
+        for variable in ["KAFKA_TLS_CLIENT_AUTH", "KAFKA_CFG_SSL_CLIENT_AUTH"] {
+            let mut file = Settings::default();
+            file.set("listeners", "SSL://:9092", Origin::Override);
+            keep_client_auth(variables(&[(variable, "required")]), &mut file).unwrap();
+            keep_client_auth(variables(&[(variable, "none")]), &mut file).unwrap();
+            assert_eq!(file.get(client_auth::KEY), Some("required"), "{variable}");
+        }
     }
 
     #[test]

@@ -29,9 +29,9 @@ impl fmt::Debug for DeclaredUser {
 }
 
 /// A name of `listener.security.protocol.map`, and its protocol.
-struct MappedListener {
-    name: String,
-    protocol: String,
+pub(super) struct MappedListener {
+    pub name: String,
+    pub protocol: String,
 }
 
 /// All listeners with their protocols. `other` returns values from earlier sources.
@@ -47,6 +47,18 @@ fn mapped_listeners(reading: &Reading, other: &impl Fn(&str) -> Option<String>) 
         let protocols = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
         all.extend(protocols.map(|name| MappedListener { name: name.into(), protocol: name.into() }));
     }
+    all
+}
+
+/// Those of them that a value of `listeners` names.
+pub(super) fn opened_listeners(
+    listeners: &str,
+    reading: &Reading,
+    other: &impl Fn(&str) -> Option<String>,
+) -> Vec<MappedListener> {
+    let opened: Vec<&str> = listeners.split(',').filter_map(|entry| Some(entry.split_once("://")?.0.trim())).collect();
+    let mut all = mapped_listeners(reading, other);
+    all.retain(|listener| opened.iter().any(|name| name.eq_ignore_ascii_case(&listener.name)));
     all
 }
 
@@ -99,12 +111,9 @@ pub(super) fn derive_bitnami(
     other: &impl Fn(&str) -> Option<String>,
 ) -> Result<(), ConfigError> {
     let Some((listeners, _)) = reading.properties.get("listeners") else { return Ok(()) };
-    let opened: Vec<String> =
-        listeners.split(',').filter_map(|entry| entry.split_once("://")).map(|(name, _)| name.trim().into()).collect();
-    let mut all = mapped_listeners(reading, other);
-    all.retain(|listener| opened.iter().any(|name| name.eq_ignore_ascii_case(&listener.name)));
+    let mut all = opened_listeners(listeners, reading, other);
     if all.iter().any(|listener| listener.protocol.ends_with("SSL")) {
-        derive_tls(reading, &all)?;
+        derive_tls(reading)?;
     }
     all.retain(|listener| listener.protocol.starts_with("SASL"));
     if all.is_empty() { Ok(()) } else { derive_sasl(reading, &all) }
@@ -133,7 +142,7 @@ fn bitnami_file(reading: &Reading, name: &str) -> Option<PathBuf> {
     folders.into_iter().map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
-fn derive_tls(reading: &mut Reading, listeners: &[MappedListener]) -> Result<(), ConfigError> {
+fn derive_tls(reading: &mut Reading) -> Result<(), ConfigError> {
     let is_pem = reading.get("KAFKA_TLS_TYPE").is_some_and(|kind| kind.eq_ignore_ascii_case("PEM"));
     let end = if is_pem { "pem" } else { "jks" };
     let needed = |reading: &Reading, name: &str| {
@@ -142,18 +151,6 @@ fn derive_tls(reading: &mut Reading, listeners: &[MappedListener]) -> Result<(),
             ConfigError::Relation(format!("a listener uses TLS, but there is no file {folder}/certs/{name}"))
         })
     };
-    for listener in listeners.iter().filter(|listener| listener.protocol.ends_with("SSL")) {
-        let variable = format!("KAFKA_TLS_{}_CLIENT_AUTH", listener.name.to_uppercase());
-        if let Some(auth) = reading.variables.get(&variable).cloned().filter(|auth| !auth.is_empty()) {
-            reading.set(
-                &format!("listener.name.{}.ssl.client.auth", listener.name.to_lowercase()),
-                &auth,
-                &variable,
-            )?;
-        }
-    }
-    let auth = reading.get("KAFKA_TLS_CLIENT_AUTH").unwrap_or("required").to_owned();
-    reading.set_default("ssl.client.auth", &auth);
     let password = reading.get("KAFKA_CERTIFICATE_PASSWORD").map(str::to_owned);
     let with_password = |reading: &mut Reading, keys: &[&str]| {
         for key in keys {

@@ -91,6 +91,30 @@ fn bitnamis_variables_become_keys() {
 }
 
 #[test]
+fn a_variable_that_bitnami_ignores_drops_no_client_certificates() {
+    let asked = |more: &[(&str, &str)]| {
+        let tls = [
+            ("KAFKA_CFG_LISTENERS", "CLIENT://:9092"),
+            ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "CLIENT:SSL"),
+            ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "/keys"),
+            ("KAFKA_CFG_SSL_TRUSTSTORE_LOCATION", "/trusted"),
+        ];
+        let settings = settings(&[&tls[..], more].concat()).unwrap();
+        settings.get("listener.name.client.ssl.client.auth").or(settings.get("ssl.client.auth")).unwrap().to_owned()
+    };
+    let zookeeper = ("KAFKA_CFG_ZOOKEEPER_CONNECT", "zookeeper");
+    let none = ("KAFKA_CFG_SSL_CLIENT_AUTH", "none");
+
+    assert_eq!(asked(&[("KAFKA_SSL_CLIENT_AUTH", "none")]), "required");
+    assert_eq!(asked(&[("KAFKA_LISTENER_NAME_CLIENT_SSL_CLIENT_AUTH", "requested")]), "required");
+    assert_eq!(asked(&[zookeeper, none]), "required");
+
+    assert_eq!(asked(&[none]), "none");
+    assert_eq!(asked(&[zookeeper, none, ("KAFKA_TLS_CLIENT_AUTH", "none")]), "none");
+    assert_eq!(asked(&[zookeeper, ("KAFKA_TLS_CLIENT_CLIENT_AUTH", "none")]), "none");
+}
+
+#[test]
 fn bitnamis_pem_files_are_read() {
     let files = ["certs/kafka.keystore.pem", "certs/kafka.keystore.key", "certs/kafka.truststore.pem"];
     let (folder, settings) = bitnami(&files, &[("KAFKA_TLS_TYPE", "PEM")]);
