@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 pub use ancestry::Ancestry;
-pub use retention::is_retention_key;
+pub use retention::{is_retention_key, retention_text};
 pub use view::Witness;
 
 use crate::cluster::MetadataImage;

@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::ancestry::{Ancestry, MetadataStore};
+use super::retention::Retention;
 use super::view::{LocalStarts, View};
-use super::{Node, changes, export, retention};
+use super::{Node, changes, export};
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, MetadataImage};
@@ -50,7 +51,7 @@ impl Plan {
             return refuse(super::NOT_ADOPTED);
         };
         let node_id = node.id()?;
-        let (mut route, kafkas) = find_route(config, node, &ancestry, &image)?;
+        let (route, kafkas) = find_route(config, node, &ancestry, &image)?;
 
         let mut metadata = export::of_image(&image);
         let notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
@@ -58,13 +59,9 @@ impl Plan {
         obstacles.extend(without_candidate(&metadata));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
-        obstacles.extend(retention::obstacles(config, &node.all, &image, node_id)?);
+        let retention = Retention::read(config, &node.all, &image, node_id)?;
 
         export::choose_leaders(&mut metadata, node_id, |id| here.contains_key(id));
-        if let (Route::KRaft(files), MetadataStore::KRaft(voters)) = (&mut route, &ancestry.keeper) {
-            obstacles.extend(voters.objection_to(&view.voters));
-            *files = kraft::write::files(&metadata, &image, voters, node_id)?;
-        }
 
         let layout = Layout {
             dialect: Some(ancestry.dialect),
@@ -93,7 +90,25 @@ impl Plan {
             (Route::Closed(why), Some(kafkas)) => plan.keep_kafkas_metadata(why.clone(), &kafkas, view, node_id),
             (_, kafkas) => plan.carry_metadata(kafkas.as_ref(), node_id),
         }
+        plan.carry_retention(&retention, node.is_alone(Some(&view.image))?);
+
+        if let (Route::KRaft(files), MetadataStore::KRaft(voters)) = (&mut plan.route, &plan.ancestry.keeper) {
+            plan.obstacles.extend(voters.objection_to(&view.voters));
+            *files = kraft::write::files(&plan.metadata, &plan.image, voters, node_id)?;
+        }
         Ok(plan)
+    }
+
+    fn carry_retention(&mut self, retention: &Retention, is_alone: bool) {
+        if self.layout.has_our_metadata {
+            self.notes.extend(retention.store(&mut self.metadata));
+        }
+
+        let is_sure = self.layout.has_our_metadata && retention.is_known() && (is_alone || retention.is_shared);
+        if !is_sure {
+            self.notes.push(retention.warning());
+            self.obstacles.extend(retention.obstacles(&self.image));
+        }
     }
 
     fn carry_metadata(&mut self, kafkas: Option<&Metadata>, node_id: BrokerId) {

@@ -1,12 +1,14 @@
-//! Retention that only Ottla's properties have raised does not go back. Kafka would delete the records soon after its start.
+//! Nothing shows which properties Kafka will start with. If they keep less than Ottla's, it deletes records soon after
+//! its start. So Kafka gets Ottla's retention as dynamic settings, which count more than its file.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use crate::cluster::{ConfigResource, MetadataImage};
+use crate::cluster::{ConfigResource, MetadataImage, static_retention};
 use crate::config::BrokerConfig;
 use crate::config::topic::{TopicConfig, broker_synonyms};
 use crate::folder::Folder;
+use crate::metadata::Metadata;
 use crate::types::BrokerId;
 use crate::{AdoptError, failed};
 
@@ -18,7 +20,7 @@ const KEYS: [&str; 5] = [POLICY, "retention.ms", "retention.bytes", "delete.rete
 
 type Values = BTreeMap<String, String>;
 
-/// The defaults for topics at two starts of this broker. The first had Kafka's properties.
+/// The defaults for topics at two starts of this broker. The first may have had Kafka's properties.
 #[derive(Serialize, Deserialize)]
 struct Note {
     first: Values,
@@ -53,32 +55,123 @@ pub(super) fn note(config: &BrokerConfig) -> Result<(), AdoptError> {
     }
 }
 
-/// A sentence for each default by which Kafka may keep less. `given` is the command's configuration, which may be Kafka's.
-pub(super) fn obstacles(
-    given: &BrokerConfig,
-    folders: &[Folder],
-    image: &MetadataImage,
+/// What a broker notes in the metadata.
+pub fn retention_text(config: &BrokerConfig) -> Option<String> {
+    serde_json::to_string(&static_values(config).ok()?).ok().filter(|_| config.is_broker())
+}
+
+fn broker_key(key: &str) -> &'static str {
+    broker_synonyms(key).first().map_or("", |(name, _)| name)
+}
+
+/// The defaults for topics, as far as a node knows them.
+pub(super) struct Retention {
     node_id: BrokerId,
-) -> Result<Vec<String>, AdoptError> {
-    let noted = folders.iter().find_map(|folder| folder.read::<Note>(NOTE).transpose()).transpose()?;
-    let Some(Note { first, last }) = noted else { return Ok(Vec::new()) };
+    /// Those that each broker had last.
+    ours: BTreeMap<BrokerId, Values>,
+    /// Those that may be Kafka's: of this broker's first start, and of the command's configuration.
+    kafkas: Vec<Values>,
+    /// Whether the other nodes know this broker's.
+    pub is_shared: bool,
+}
 
-    let mut named = static_values(given)?;
-    named.retain(|key, _| broker_synonyms(key).iter().any(|(name, _)| given.static_settings().contains(name)));
-    let owners = [ConfigResource::all_brokers(), ConfigResource::broker(node_id)];
-    let is_stored =
-        |name: &str| owners.iter().filter_map(|owner| image.configs(owner)).any(|all| all.contains_key(name));
+impl Retention {
+    pub(super) fn read(
+        given: &BrokerConfig,
+        folders: &[Folder],
+        image: &MetadataImage,
+        node_id: BrokerId,
+    ) -> Result<Self, AdoptError> {
+        let mut ours = BTreeMap::new();
+        for broker in image.brokers() {
+            if let Some(text) = static_retention::noted(image, broker.id) {
+                ours.insert(broker.id, serde_json::from_str::<Values>(text).map_err(failed)?);
+            }
+        }
 
-    let mut found = Vec::new();
-    for (key, ours) in &last {
-        let Some((name, _)) = broker_synonyms(key).first().filter(|(name, _)| !is_stored(name)) else { continue };
-        let mut possible = first.get(key).into_iter().chain(named.get(key));
-        let Some(kafkas) = possible.find(|kafkas| keeps_less(key, kafkas, ours)) else { continue };
-        found.push(format!(
-            "Ottla's properties have {name}={ours}. Kafka's may still have {kafkas}, and then it deletes records. Store the value while Ottla runs, so that it goes back: `ottla configs --bootstrap-server BROKER --alter --entity-type brokers --entity-default --add-config {name}={ours}`. If Kafka's properties have it too, add --force"
-        ));
+        let mut named = static_values(given)?;
+        named.retain(|key, _| broker_synonyms(key).iter().any(|(name, _)| given.static_settings().contains(name)));
+        let mut kafkas = vec![named];
+
+        let noted = folders.iter().find_map(|folder| folder.read::<Note>(NOTE).transpose()).transpose()?;
+        let is_shared = noted.as_ref().is_none_or(|noted| ours.get(&node_id) == Some(&noted.last));
+        if let Some(Note { first, last }) = noted {
+            kafkas.push(first);
+            ours.insert(node_id, last);
+        }
+        Ok(Self { node_id, ours, kafkas, is_shared })
     }
-    Ok(found)
+
+    pub(super) fn is_known(&self) -> bool {
+        !self.ours.is_empty()
+    }
+
+    /// Adds the value that keeps most as the default of all brokers, unless there is one. Returns what to tell people.
+    pub(super) fn store(&self, metadata: &mut Metadata) -> Option<String> {
+        let mut stored = Vec::new();
+        let mut names = Vec::new();
+        for key in KEYS {
+            let name = broker_key(key);
+            let known = self.ours.values().chain(&self.kafkas).filter_map(|values| values.get(key));
+            let most = known.reduce(|most, next| if keeps_less(key, next, most) { most } else { next });
+            // No value keeps less than 0.
+            let Some(most) = most.filter(|most| *most != "0") else { continue };
+
+            let defaults = metadata.configs.entry(ConfigResource::all_brokers()).or_default();
+            if defaults.contains_key(name) {
+                continue;
+            }
+            defaults.insert(name.to_owned(), most.clone());
+            stored.push(format!("{name}={most}"));
+            names.push(name);
+
+            // Of `delete` and `compact`, each removes records that the other keeps.
+            for (id, values) in &self.ours {
+                let Some(own) = values.get(key).filter(|own| keeps_less(key, most, own)) else { continue };
+                let settings = metadata.configs.entry(ConfigResource::broker(*id)).or_default();
+                let value = settings.entry(name.to_owned()).or_insert_with(|| own.clone());
+                stored.push(format!("{name}={value} for broker {id}"));
+            }
+        }
+
+        (!stored.is_empty()).then(|| {
+            format!(
+                "Kafka's properties may keep fewer records than Ottla's. So it gets these dynamic settings, which override its properties: {}. When its properties are right, remove them: `kafka-configs --bootstrap-server BROKER --alter --entity-type brokers --entity-default --delete-config {}`",
+                stored.join(", "),
+                names.join(",")
+            )
+        })
+    }
+
+    /// For a Kafka that may not get the values.
+    pub(super) fn warning(&self) -> String {
+        let own = self.ours.get(&self.node_id).into_iter().flatten();
+        let values: String = own.map(|(key, value)| format!(" {}={value}", broker_key(key))).collect();
+        format!(
+            "Kafka deletes records by its own properties. Before you start it, give it the retention of Ottla's brokers.{values}"
+        )
+    }
+
+    /// A sentence for each default by which such a Kafka is likely to keep less.
+    pub(super) fn obstacles(&self, image: &MetadataImage) -> Vec<String> {
+        let owners = [ConfigResource::all_brokers(), ConfigResource::broker(self.node_id)];
+        let is_stored =
+            |name: &str| owners.iter().filter_map(|owner| image.configs(owner)).any(|all| all.contains_key(name));
+
+        let mut found = Vec::new();
+        for (key, ours) in self.ours.get(&self.node_id).into_iter().flatten() {
+            let name = broker_key(key);
+            let mut possible = self.kafkas.iter().filter_map(|values| values.get(key));
+            if !is_stored(name)
+                && let Some(kafkas) = possible.find(|kafkas| keeps_less(key, kafkas, ours))
+            {
+                found.push(format!(
+                    "Ottla's properties have {name}={ours}. Kafka's may still have {kafkas}, and then it deletes records. Write the value into Kafka's properties, and add --force"
+                ));
+            }
+        }
+        found
+    }
 }
 
 fn keeps_less(key: &str, kafkas: &str, ours: &str) -> bool {

@@ -9,7 +9,7 @@ use crate::adopt::back::{Ancestry, Witness};
 use crate::adopt::meeting::{self, Met, Presence};
 use crate::adopt::{self, AdoptError, Adopted};
 use crate::api::Broker;
-use crate::cluster::{Decision, MetadataImage};
+use crate::cluster::{Decision, MetadataImage, static_retention};
 use crate::config::BrokerConfig;
 
 /// How often a node looks whether somebody has run `ottla adopt --finish` or `--back --check`.
@@ -119,7 +119,9 @@ pub(super) async fn keep_way_back(folders: Vec<adopt::Folder>, broker: Arc<Broke
         tokio::time::sleep(LOOK).await;
     }
 
-    let following = async { tokio::join!(follow_metadata(&broker, &witness), store_ancestry(&folders, &broker)) };
+    let following = async {
+        tokio::join!(follow_metadata(&broker, &witness), store_ancestry(&folders, &broker), note_retention(&broker))
+    };
     tokio::select! {
         _ = following => {}
         () = answer_commands(&folders, &broker, &witness) => {}
@@ -149,6 +151,17 @@ async fn store_ancestry(folders: &[adopt::Folder], broker: &Broker) {
             // After a failure, the next turn tries again.
             let _ = broker.cluster.propose(move |_| Decision { records, reply: () }).await;
         }
+        tokio::time::sleep(LOOK).await;
+    }
+}
+
+async fn note_retention(broker: &Broker) {
+    let config = broker.config();
+    let Some(defaults) = adopt::back::retention_text(&config) else { return };
+
+    while static_retention::noted(&broker.cluster.image(), config.node_id) != Some(defaults.as_str()) {
+        // After a failure, the next turn tries again.
+        let _ = broker.cluster.note_retention(defaults.clone()).await;
         tokio::time::sleep(LOOK).await;
     }
 }

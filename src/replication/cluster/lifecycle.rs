@@ -115,6 +115,10 @@ impl Voter {
                 self.sessions.note_nearly_full(id);
                 Ok(BrokerAnswer::NearlyFullNoted)
             }
+            BrokerRequest::NoteRetention { id, defaults } => {
+                let decided = self.propose(move |_| super::static_retention::note(id, &defaults)).await;
+                decided.map(|_| BrokerAnswer::RetentionNoted)
+            }
             BrokerRequest::Usage { id, usage } => {
                 self.observations.lock().note_usage(id, usage);
                 Ok(BrokerAnswer::UsageNoted)

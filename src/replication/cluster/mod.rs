@@ -33,6 +33,7 @@ mod producer_ids;
 pub mod quorum;
 mod schema_ids;
 mod stall;
+pub mod static_retention;
 #[cfg(test)]
 mod tests;
 mod voter;

@@ -80,6 +80,11 @@ pub enum BrokerRequest {
         partition: TopicIdPartition,
         partition_epoch: i32,
     },
+    /// The retention that the broker's properties set, for a rollback to Kafka.
+    NoteRetention {
+        id: BrokerId,
+        defaults: String,
+    },
 }
 
 impl BrokerRequest {
@@ -94,7 +99,7 @@ impl BrokerRequest {
             | Self::LeaveIsr { .. } => FIRST_VERSION,
             Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
             Self::ChangeArchive { request, .. } => request.change.since(),
-            Self::UseSchemaIds(_) => 7,
+            Self::UseSchemaIds(_) | Self::NoteRetention { .. } => 7,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
@@ -150,6 +155,7 @@ pub enum BrokerAnswer {
     NearlyFullNoted,
     UsageNoted,
     Shrunk,
+    RetentionNoted,
 }
 
 impl From<ApiError> for BrokerAnswer {
