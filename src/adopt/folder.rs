@@ -22,6 +22,8 @@ use crate::store::{RecordStore, spare};
 
 /// In the home. Kafka 2 must be able to read all files of the home itself, but it does not look into folders.
 pub(super) const ADOPTION: &str = "adoption";
+/// Beside it, on a new disk that has gone back: its notes from before it had a home.
+pub(super) const EARLIER_NOTES: &str = "adoption.earlier";
 const STATE: &str = "state.json";
 const INHERITANCE: &str = "metadata.json";
 /// The same after the quorum has got them. The way back compares with them if it cannot reach ZooKeeper.
@@ -186,6 +188,24 @@ impl Folder {
 
     pub(super) fn used_inheritance(&self) -> Result<Option<Inheritance>, AdoptError> {
         self.read(USED_INHERITANCE)
+    }
+
+    /// Whether the home has been part of a running cluster.
+    pub(super) fn has_served(&self) -> bool {
+        is_used(&self.home) && !self.has_note(INHERITANCE)
+    }
+
+    pub(super) fn restore_earlier_notes(&self) -> Result<(), AdoptError> {
+        let earlier = self.home.join(EARLIER_NOTES);
+        if !earlier.exists() {
+            return Ok(());
+        }
+
+        let notes = self.home.join(ADOPTION);
+        for name in names(&earlier)? {
+            fs::rename(earlier.join(&name), notes.join(&name)).map_err(at(&earlier))?;
+        }
+        sync(&notes)
     }
 
     pub(super) fn forget_lacks(&self) -> Result<(), AdoptError> {

@@ -5,13 +5,18 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, Phase, State, lock_all, phase_of_all};
-use super::{AdoptError, at, kraft, names, refuse, some_of};
+use super::folder::{Folder, Phase, State, lock_all, phase_of_all, states};
+use super::{AdoptError, at, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
+use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
+use crate::records::KafkasFiles;
+
+/// A note that says that people have chosen Ottla's history.
+const CHOSEN: &str = "chosen.json";
 
 /// The base offset and the size of the newest segment of each partition, and of KRaft's log. Times of files say nothing:
 /// people copy volumes.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ends(BTreeMap<String, (i64, u64)>);
 
 impl Ends {
@@ -89,23 +94,71 @@ pub(super) fn abandon(folders: &[Folder]) -> Result<(), AdoptError> {
     folders.iter().try_for_each(Folder::remove_barrier)
 }
 
-/// `ottla adopt --keep ottla`
+/// Kafka's files have Ottla's history now. A later change shows that Kafka has run.
+pub(super) fn note_given_back(folder: &Folder) -> Result<(), AdoptError> {
+    let Some(state) = folder.state()? else { return Ok(()) };
+    folder.note(&State { ends: Ends::read(&folder.path)?, has_diverged: false, ..state })
+}
+
+pub(super) fn kafkas_files(folders: &[Folder]) -> Result<KafkasFiles, AdoptError> {
+    Ok(if states(folders)?.iter().any(|state| state.has_diverged) {
+        KafkasFiles::Diverged
+    } else if folders.iter().any(|folder| folder.has_note(CHOSEN)) {
+        KafkasFiles::GivenBefore
+    } else {
+        KafkasFiles::AsAtTheSwap
+    })
+}
+
+pub(super) const BRING_BACK: &str = "To go on with a folder that a start has set aside, stop all nodes. In each log directory, rename Ottla's present folder, such as __cluster_metadata-1, to a free number from 2000 on, and give its name to the earlier one, such as __cluster_metadata-1000. Then run `ottla adopt --keep ottla` on every node";
+
+/// `ottla adopt --keep ottla`. It also undoes `--back`, and changes none of Kafka's files.
 pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptError> {
-    let folders = Folder::all(config);
+    let mut folders = Folder::every(config);
+    folders.retain(|folder| folder.is_kafkas() || folder.has_notes());
     let _locks = lock_all(&folders)?;
-    if !matches!(phase_of_all(&folders, is_forced)?, Phase::Imported | Phase::Serving) || changed(&folders)?.is_empty()
-    {
-        return refuse(
-            "there is only one history, so there is nothing to choose. `ottla adopt --check` says whose it is",
-        );
+
+    let has_only_new_disks = !folders.is_empty() && !folders.iter().any(Folder::is_kafkas);
+    let phase = if has_only_new_disks { Phase::Serving } else { phase_of_all(&folders, is_forced)? };
+    // In a cluster, people run the command on every node, whatever has happened there.
+    let is_in_cluster = states(&folders)?.iter().all(|state| !state.is_alone);
+    let has_choice = match phase {
+        Phase::GoingBack => return refuse(HALF_BACK),
+        Phase::Importing | Phase::Finishing | Phase::Finished => false,
+        Phase::Imported => !changed(&folders)?.is_empty(),
+        Phase::Serving => is_in_cluster || !changed(&folders)?.is_empty(),
+        Phase::Abandoned => folders.iter().all(Folder::has_served),
+    };
+    if !has_choice {
+        return refuse(format!(
+            "there is only one history, so there is nothing to choose. `ottla adopt --check` says whose it is. {BRING_BACK}"
+        ));
     }
-    for folder in &folders {
-        if let Some(state) = folder.state()? {
-            folder.note(&State { ends: Ends::read(&folder.path)?, has_diverged: true, ..state })?;
-        }
+
+    let next = if phase == Phase::Abandoned { Phase::Serving } else { phase };
+    folders.iter().filter(|folder| folder.has_notes()).try_for_each(|folder| choose(folder, next))?;
+
+    let mut lines =
+        vec!["Ottla's history counts. In a cluster, run this on every node before you start Ottla.".to_owned()];
+    if kafkas_files(&folders)? == KafkasFiles::Diverged {
+        lines.push("What Kafka has written stays in its files. `ottla adopt --back --force` sets that aside, and gives Kafka Ottla's history.".to_owned());
     }
-    Ok(vec![
-        "Ottla's history counts. `ottla adopt --back` is not possible any more.".to_owned(),
-        "Run `ottla store check` before you start: it finds adopted records that Kafka has deleted or compacted meanwhile.".to_owned(),
-    ])
+    lines.push("If Kafka has run, run `ottla store check` first: it finds adopted records that Kafka has deleted or compacted meanwhile.".to_owned());
+    let has_earlier_home = folders.iter().any(|folder| folder.path.join(folder_name(FIRST_SET_ASIDE)).exists());
+    lines.extend(has_earlier_home.then(|| format!("This is the history since the last adoption. {BRING_BACK}.")));
+    Ok(lines)
+}
+
+/// The phase changes last, so a repetition after a crash completes this.
+fn choose(folder: &Folder, phase: Phase) -> Result<(), AdoptError> {
+    folder.write(CHOSEN, &(), 0o644)?;
+    let Some(state) = folder.state()? else { return Ok(()) };
+    if matches!(state.phase, Phase::Abandoned | Phase::GoingBack) {
+        records::take_replaced(&folder.home)?;
+        folder.restore_earlier_notes()?;
+    }
+
+    let ends = Ends::read(&folder.path)?;
+    let has_diverged = state.has_diverged || ends != state.ends;
+    folder.note(&State { phase, ends, has_diverged, ..state })
 }

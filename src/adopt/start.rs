@@ -6,7 +6,7 @@ use tracing::{info, warn};
 
 use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
 use super::guards::Guards;
-use super::histories::{self, Ends, HALF_BACK};
+use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
 use super::{AdoptError, Plan, defaults, failed, now_ms, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
@@ -130,7 +130,7 @@ impl Adopted {
             // Only what has surely served nobody may be removed.
             if folder.state()?.map_or_else(|| is_used(&folder.home), |_| is_abandoned) {
                 let place = folder.set_home_aside(&self.folders)?;
-                warn!(path = %place.display(), "set aside the files of Ottla's earlier run; remove them if you do not need them");
+                warn!(path = %place.display(), "set aside the files of Ottla's earlier run. Keep them until you have seen that no record is missing. {BRING_BACK}");
             }
         }
         Ok(())
@@ -180,9 +180,9 @@ impl Adopted {
     pub fn joined(&self, image: &MetadataImage, config: &BrokerConfig) -> Result<(), AdoptError> {
         let Some(inheritance) = &self.inheritance else { return Ok(()) };
         if image.broker(config.node_id).is_some() {
-            return refuse(
-                "this node has adopted Kafka's data anew, but its cluster goes on with Ottla's history. Stop all nodes, and run `ottla adopt --keep kafka` on each. Or start this node with empty folders, so that it copies from the others",
-            );
+            return refuse(format!(
+                "this node has adopted Kafka's data anew, but its cluster goes on with Ottla's history. {BRING_BACK}. To give up Ottla's history instead, run `ottla adopt --keep kafka` on each"
+            ));
         }
         let is_known = |record: &Record| match record {
             Record::TopicCreated { id, .. } => Some(image.topic_by_id(id).is_some()),

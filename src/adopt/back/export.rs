@@ -60,18 +60,22 @@ fn partition(state: &PartitionState) -> Partition {
     Partition { replicas: state.replicas.clone(), isr, rare, leader_epoch: state.leader_epoch }
 }
 
-/// Leaves one replica in each ISR, as Kafka's own clean stop does. The others join when they have compared their logs.
+/// Makes each ISR the list of those that may lead. Kafka gets one of them, as after its own clean stop. The others join
+/// when they have compared their logs.
 ///
 /// This node comes first if it is in sync: only of this node is it sure that it has gone back.
-pub(super) fn choose_leaders(metadata: &mut Metadata, node_id: BrokerId, is_here: impl Fn(&TopicIdPartition) -> bool) {
+pub(super) fn rank_candidates(metadata: &mut Metadata, node_id: BrokerId, is_here: impl Fn(&TopicIdPartition) -> bool) {
     for topic in metadata.topics.values_mut() {
         for (index, partition) in &mut topic.partitions {
             let is_here = is_here(&TopicIdPartition { topic_id: topic.id, partition: *index });
-            let candidates = partition.candidates();
-            let preferred = candidates.iter().find(|id| (**id == node_id) == is_here);
-            let leader = preferred.or(candidates.first()).or(partition.replicas.first()).copied();
+            let known = partition.candidates();
+            let mut candidates = if known.is_empty() { partition.replicas.to_vec() } else { known.to_vec() };
+            candidates.sort_by_key(|id| *id != node_id);
+            if !is_here && candidates.len() > 1 {
+                candidates.retain(|id| *id != node_id);
+            }
 
-            partition.isr = Replicas::from_iter(leader);
+            partition.isr = Replicas::from_iter(candidates);
             partition.leader_epoch = partition.leader_epoch.saturating_add(EPOCH_MARGIN);
         }
     }

@@ -6,7 +6,7 @@ use std::fs;
 use super::ancestry::{Ancestry, MetadataStore};
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name, is_home};
 use crate::config::meta_properties::{OWN, random_id_text};
-use crate::folder::{ADOPTION, BARRIER, Folder, Phase, State, if_there, is_used, remove, sync};
+use crate::folder::{ADOPTION, BARRIER, EARLIER_NOTES, Folder, Phase, State, if_there, is_used, remove, sync};
 use crate::guards::Guards;
 use crate::histories::Ends;
 use crate::records::Dialect;
@@ -77,7 +77,7 @@ pub(super) fn complete(folder: &Folder) -> Result<(), AdoptError> {
     let Some(moving) = folder.read::<Vec<String>>(MOVING)? else { return Ok(()) };
     folder.raise_barrier()?;
 
-    let places = moving.iter().map(|name| (name.as_str(), name.as_str())).chain([(ADOPTION, "adoption.earlier")]);
+    let places = moving.iter().map(|name| (name.as_str(), name.as_str())).chain([(ADOPTION, EARLIER_NOTES)]);
     for (from, to) in places {
         let from = folder.path.join(from);
         if_there(fs::rename(&from, folder.home.join(to))).map_err(at(&from))?;

@@ -23,14 +23,16 @@ use crate::config::kafka_folder::configured;
 use crate::config::meta_properties::{self, siblings};
 use crate::folder::{Folder, Phase, has_store, is_used, lock_all, phase_of_all, states, with_stores};
 use crate::histories::{self, HALF_BACK, NO_WAY_BACK};
-use crate::records::{self, GivenBack, Layout, OtherFiles};
+use crate::records::{self, GivenBack, KafkasFiles, Layout, OtherFiles};
 use crate::types::{BrokerId, TopicIdPartition};
+use crate::zookeeper::write::{Author, IfKafkaRan};
 use crate::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, some_of};
 use plan::{Plan, Route};
 use view::View;
 
 const NOT_ADOPTED: &str = "Ottla has not adopted these folders, and their cluster knows of no Kafka to go back to. Name the broker's log.dirs. If this node got new disks after Ottla 0.2 had adopted the cluster, run all nodes with this version, and restart this one: it learns of Kafka from an active controller that has Kafka's files. Do not empty its folders, because Kafka may elect it";
-const IN_A_CLUSTER: &str = "When all nodes have stopped, `ottla adopt --back --check` must pass on each. Then run `ottla adopt --back` on every node before you start any Kafka: also on controllers, and on nodes with new disks. Kafka may elect a node that you leave out, and lose records.";
+const IN_A_CLUSTER: &str = "When all nodes have stopped, `ottla adopt --back --check` must pass on each. Then run `ottla adopt --back` on every node before you start any Kafka: also on controllers, and on nodes with new disks. If a node refuses, or Kafka has started without one, stop Kafka and run `ottla adopt --keep ottla` on every node. Then Ottla has all its records again.";
+const NOT_LINKED: &str = "WARNING: the file system refuses hard links. Adopted records that Kafka deletes or compacts will be gone for Ottla, too";
 const COMMANDS: &str = "These commands repeat the changes in Kafka. It applies its retention 30 seconds after its start, so give them at once:";
 
 /// The log directories of this node.
@@ -74,13 +76,17 @@ impl Node {
             ));
         }
 
-        histories::check_single(&self.adopted)?;
-        if states(&self.adopted)?.iter().any(|state| state.has_diverged) {
-            return refuse(
-                "Kafka has run since the swap, so Ottla's records do not fit behind its own. Use MirrorMaker to copy them, or start Kafka without them",
-            );
-        }
-        Ok(())
+        histories::check_single(&self.adopted)
+    }
+
+    fn author<'a>(&self, plan: &'a Plan, is_forced: bool) -> Result<Author<'a>, AdoptError> {
+        let if_kafka_ran = match plan.layout.kafkas_files {
+            KafkasFiles::AsAtTheSwap => IfKafkaRan::Leave,
+            _ if is_forced => IfKafkaRan::Overwrite,
+            _ => IfKafkaRan::Refuse,
+        };
+        let adoption_id = plan.ancestry.adoption_id.clone();
+        Ok(Author { node_id: self.id()?, adoption_id, image: &plan.image, if_kafka_ran })
     }
 
     fn is_alone(&self, image: Option<&MetadataImage>) -> Result<bool, AdoptError> {
@@ -143,8 +149,8 @@ fn rehearse(config: &BrokerConfig, node: &Node, say: Say) -> Result<(), AdoptErr
     let staged = stage(config, node, false, say);
     node.all.iter().try_for_each(|folder| records::discard(&folder.home))?;
 
-    if let (Some(Plan { route: Route::ZooKeeper(ensemble), ancestry, image, .. }), _) = &staged? {
-        ensemble.lock(ancestry.adoption_id.clone(), image.offset(), say)?;
+    if let (Some(plan @ Plan { route: Route::ZooKeeper(ensemble), .. }), _) = &staged? {
+        ensemble.lock(node.author(plan, false)?, say)?;
     }
     Ok(())
 }
@@ -180,7 +186,10 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
     let mut lines = Vec::new();
     match node.phase(is_forced)? {
         Phase::Finishing | Phase::Finished => return refuse(NO_WAY_BACK),
-        Phase::Importing | Phase::Imported | Phase::Abandoned => {}
+        Phase::Importing | Phase::Imported => {}
+        Phase::Abandoned => lines.push(
+            "These folders are Kafka's already. To give it Ottla's records once more, run `ottla adopt --keep ottla` on every node first.".to_owned(),
+        ),
         Phase::GoingBack => install(&mut node)?,
         Phase::Serving => {
             for folder in &node.adopted {
@@ -190,8 +199,15 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
 
             let (plan, given) = stage(config, &node, is_forced, say)?;
             lines = describe(&node, plan.as_ref(), &given)?;
-            if let Some(Plan { route: Route::ZooKeeper(ensemble), ancestry, image, metadata, .. }) = &plan {
-                let update = ensemble.lock(ancestry.adoption_id.clone(), image.offset(), say)?;
+            // A node that is left out can give Kafka the retention from the swap.
+            if !node.is_alone(plan.as_ref().map(|plan| &*plan.image))? {
+                for folder in &node.adopted {
+                    lines.extend((!records::link_borrowed(&folder.home)?).then(|| NOT_LINKED.to_owned()));
+                }
+            }
+
+            if let Some(plan @ Plan { route: Route::ZooKeeper(ensemble), metadata, .. }) = &plan {
+                let update = ensemble.lock(node.author(plan, is_forced)?, say)?;
                 node.adopted.iter().try_for_each(Folder::raise_barrier)?;
                 update.write(metadata, say)?;
             }
@@ -202,7 +218,7 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
 
     let homes = some_of(node.adopted.iter().map(|folder| folder.home.display()));
     lines.push(format!(
-        "Stop all clients before you start Kafka. When you do not need Ottla's files any more, remove {homes}."
+        "Stop all clients before you start Kafka. Keep {homes} until all nodes have gone back and you have read the newest records from Kafka: `ottla adopt --keep ottla` undoes this command with those files. Then remove them, because they also hold the space of segments that Kafka deletes."
     ));
     Ok(lines)
 }
@@ -218,6 +234,11 @@ fn stage(
     let view = View::read(&node.all, is_forced)?;
     if view.is_none() && node.adopted.is_empty() {
         return refuse(NOT_ADOPTED);
+    }
+    if view.is_none() && histories::kafkas_files(&node.all)? != KafkasFiles::AsAtTheSwap {
+        return refuse(
+            "Kafka's files have changed since the swap, so it needs Ottla's metadata. Start Ottla, and stop it again",
+        );
     }
 
     let progress = progress("writing segments for Kafka", say);
@@ -268,7 +289,8 @@ fn install(node: &mut Node) -> Result<(), AdoptError> {
         node.adopted.push(fill::begin(plain, &node.all)?);
     }
     node.adopted.iter().try_for_each(fill::complete)?;
-    node.adopted.iter().try_for_each(|folder| Ok(records::install(&folder.home)?))
+    node.adopted.iter().try_for_each(|folder| records::install(&folder.home))?;
+    node.adopted.iter().try_for_each(histories::note_given_back)
 }
 
 fn describe(node: &Node, plan: Option<&Plan>, given: &GivenBack) -> Result<Vec<String>, AdoptError> {

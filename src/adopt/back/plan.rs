@@ -13,12 +13,14 @@ use crate::cluster::{Delta, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::folder::states;
 use crate::metadata::{Metadata, Partition};
-use crate::records::{Expected, Layout};
+use crate::records::{Expected, KafkasFiles, Layout};
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::Ensemble;
-use crate::{AdoptError, failed, kraft, refuse, zookeeper};
+use crate::{AdoptError, failed, histories, kraft, refuse, zookeeper};
 
 const REACH_ZOOKEEPER: &str = "Let Kafka's ZooKeeper run, with its own image, where this command reaches it. Then run `ottla adopt --back --override zookeeper.connect=HOST:PORT` with the same arguments. That also works if other nodes have gone back already";
+
+const DIVERGED: &str = "Kafka has run since the swap, and what it has written does not fit Ottla's history. Its partitions move to replaced/ in Ottla's folder, and it gets all of Ottla's anew. Copy the records that you need from Kafka first";
 
 /// How the metadata get to Kafka.
 pub(super) enum Route {
@@ -61,13 +63,23 @@ impl Plan {
         obstacles.extend(records_in_bucket(&metadata, &image, here));
         let retention = Retention::read(config, &node.all, &image, node_id)?;
 
-        export::choose_leaders(&mut metadata, node_id, |id| here.contains_key(id));
+        export::rank_candidates(&mut metadata, node_id, |id| here.contains_key(id));
 
         let layout = Layout {
             dialect: Some(ancestry.dialect),
             needs_topic_ids: matches!(route, Route::KRaft(_)),
+            kafkas_files: histories::kafkas_files(&node.all)?,
             ..Layout::default()
         };
+        if layout.kafkas_files == KafkasFiles::Diverged {
+            if let Route::Closed(why) = &route {
+                return refuse(format!(
+                    "Kafka has run since the swap, so it needs Ottla's metadata, but {why}. {REACH_ZOOKEEPER}. Or start Ottla, and copy the records with MirrorMaker"
+                ));
+            }
+            obstacles.push(DIVERGED.to_owned());
+        }
+
         let mut plan = Self {
             ancestry,
             image,
@@ -158,7 +170,12 @@ fn find_route(
     let why = match ancestry.keeper {
         MetadataStore::KRaft(_) => {
             let has_log = node.adopted.iter().any(|folder| folder.path.join(kraft::LOG).exists());
-            return Ok((Route::KRaft(Vec::new()), has_log.then(|| kraft::find(&node.adopted)).transpose()?));
+            let kafkas = match has_log.then(|| kraft::find(&node.adopted)).transpose() {
+                // Kafka may have stopped just after it had truncated the log.
+                Err(_) if histories::kafkas_files(&node.all)? == KafkasFiles::Diverged => None,
+                found => found?,
+            };
+            return Ok((Route::KRaft(Vec::new()), kafkas));
         }
         MetadataStore::UnreadZooKeeper => UNREAD.to_owned(),
         MetadataStore::ZooKeeper => match Ensemble::reach(config, image.cluster_id()) {
@@ -228,7 +245,8 @@ fn outdated_leaders(kafkas: &Metadata, view: &View) -> Vec<String> {
 }
 
 fn raised_features(node: &Node, ancestry: &Ancestry, image: &MetadataImage) -> Result<Option<String>, AdoptError> {
-    let levels = states(&node.adopted)?.pop().map(|state| state.levels).unwrap_or_else(|| {
+    let noted = states(&node.adopted)?.into_iter().map(|state| state.levels).find(|levels| !levels.is_empty());
+    let levels = noted.unwrap_or_else(|| {
         let kafkas = Metadata { features: ancestry.features.clone(), ..Metadata::default() };
         kafkas.levels().map(|(name, level)| (name.to_owned(), level)).collect()
     });

@@ -172,8 +172,9 @@ impl Records {
         for (name, topic) in &metadata.topics {
             self.add(TOPIC, fields().compact_string(name).uuid(&topic.id));
             for (index, partition) in &topic.partitions {
+                let isr = partition.isr.get(..1).unwrap_or_default();
                 // The last two are those of a reassignment.
-                let lists: [&[BrokerId]; 4] = [&partition.replicas, &partition.isr, &[], &[]];
+                let lists: [&[BrokerId]; 4] = [&partition.replicas, isr, &[], &[]];
                 let body = lists.into_iter().fold(fields().i32(*index).uuid(&topic.id), broker_list);
 
                 let leader = partition.isr.first().copied().unwrap_or(NO_LEADER);

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use super::dialect::{Dialect, Translator};
 use super::import::{ORIGINS, Origin};
 use super::install::{PLAN, Removal, STAGE};
-use super::listing::{file_name, names, split_name};
+use super::listing::{file_name, names, partition_of, split_name};
 use super::side_files::{
     CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, Offsets, RECOVERY_POINTS, TOPIC_ID, checkpoint_text,
 };
@@ -48,6 +48,17 @@ pub struct Layout {
     pub needs_topic_ids: bool,
     /// `None` takes that of each log directory.
     pub dialect: Option<Dialect>,
+    pub kafkas_files: KafkasFiles,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum KafkasFiles {
+    #[default]
+    AsAtTheSwap,
+    /// They may have what an earlier way back has given them.
+    GivenBefore,
+    /// Kafka has written to them. They are set aside, and it gets all partitions anew.
+    Diverged,
 }
 
 #[derive(Debug)]
@@ -141,6 +152,15 @@ struct Directory {
 }
 
 impl Directory {
+    fn set_aside(&mut self, goes: impl Fn(&String) -> bool) -> Result<(), RecordsError> {
+        for name in names(&self.stage.target)?.into_iter().filter(goes) {
+            let Some((topic, partition)) = partition_of(&name) else { continue };
+            self.outdated.insert((topic.to_owned(), partition));
+            self.plan.push(Removal { folder: ".".into(), files: vec![name], cut: None });
+        }
+        Ok(())
+    }
+
     fn complete(mut self) -> Result<(), RecordsError> {
         // Kafka 1.1 takes missing indexes for empty ones, and would show aborted records. It reads a segment only after a crash.
         let must_recover = self.dialect == Dialect::Before2_4 && !self.changed_from.is_empty();
@@ -196,12 +216,15 @@ impl Back<'_> {
 
     fn stage_directory(&mut self, store_dir: &Path) -> Result<Directory, RecordsError> {
         let origins = read_note::<Vec<Origin>>(&store_dir.join(ORIGINS))?;
-        if origins.is_none() && is_home(store_dir) {
+        let files = self.layout.kafkas_files;
+        if origins.is_none() && is_home(store_dir) && files == KafkasFiles::AsAtTheSwap {
             return Err(damaged(
                 &store_dir.join(ORIGINS),
                 "is missing. Put it back, or copy the records with MirrorMaker",
             ));
         }
+        // A new disk has a home since an earlier way back.
+        let origins = origins.or_else(|| is_home(store_dir).then(Vec::new));
         let log_dir = if origins.is_some() { parent(store_dir) } else { store_dir };
         let mut directory = Directory {
             stage: Stage::of_log_dir(store_dir.join(STAGE), log_dir)?,
@@ -214,6 +237,15 @@ impl Back<'_> {
         let Some(origins) = origins else { return Ok(directory) };
 
         let origins: HashMap<&String, &Origin> = origins.iter().map(|origin| (&origin.folder, origin)).collect();
+        match files {
+            KafkasFiles::AsAtTheSwap => {}
+            KafkasFiles::GivenBefore => directory.set_aside(|name| !origins.contains_key(name))?,
+            KafkasFiles::Diverged => {
+                directory.set_aside(|_| true)?;
+                return Ok(directory);
+            }
+        }
+
         let surveyed = survey(log_dir, &|_, _| (self.progress)(self.done_bytes, self.all_bytes))?;
         for log in &surveyed.partitions {
             let Some(origin) = origins.get(&log.folder_name()) else { continue };
@@ -255,6 +287,11 @@ impl Back<'_> {
             common_end = 0;
             directory.outdated.insert(key.clone());
             directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
+        }
+
+        if layout.kafkas_files == KafkasFiles::GivenBefore && log.start_offset > replica.row.log_start_offset {
+            // Kafka's retention has deleted records that Ottla still has.
+            common_end = 0;
         }
 
         let mut staged = None;

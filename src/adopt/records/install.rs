@@ -18,7 +18,7 @@ pub(super) const OTHER_STAGE: &str = "back-metadata";
 /// A file in [`STAGE`], with all [`Removal`]s.
 pub(super) const PLAN: &str = "plan";
 /// A folder beside [`STAGE`]. It keeps the files that Kafka loses, until people remove the store's folder.
-const REPLACED: &str = "replaced";
+pub(super) const REPLACED: &str = "replaced";
 
 /// What one of Kafka's folders loses.
 #[derive(Debug, Serialize, Deserialize)]
@@ -29,7 +29,7 @@ pub(super) struct Removal {
     pub cut: Option<(String, u64)>,
 }
 
-/// Call this after [`super::give_back`]. The store cannot be used afterwards: it may have borrowed what goes.
+/// Call this after [`super::give_back`]. The store may have borrowed what goes, so it needs [`super::take_replaced`] to run again.
 pub fn install(store_dir: &Path) -> Result<(), RecordsError> {
     [STAGE, OTHER_STAGE].into_iter().try_for_each(|stage| install_stage(store_dir, stage))
 }
@@ -81,7 +81,7 @@ fn move_files(from: &Path, to: &Path) -> Result<(), RecordsError> {
 }
 
 /// A partition's folder can be a link to another disk. Then its files are copied.
-fn move_one(from: &Path, to: &Path) -> Result<(), RecordsError> {
+pub(super) fn move_one(from: &Path, to: &Path) -> Result<(), RecordsError> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == ErrorKind::CrossesDevices => {}
         renamed => return renamed.map_err(at(to)),

@@ -23,9 +23,10 @@ mod stage;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod undo;
 mod walk;
 
-pub use back::{Expected, GivenBack, Layout, give_back, local_starts};
+pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts};
 pub use dialect::Dialect;
 pub use finish::finish;
 pub use import::{Target, import};
@@ -33,6 +34,7 @@ pub use install::{discard, install};
 pub use rate::bytes_per_hour;
 pub use stage::OtherFiles;
 pub use survey::{KafkaLog, Survey, survey};
+pub use undo::{link_borrowed, take_replaced};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

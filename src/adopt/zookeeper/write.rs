@@ -1,6 +1,8 @@
 //! Writes Ottla's metadata into a running ZooKeeper, for the way back. No Kafka runs, so none needs a notification.
 //!
 //! Each node does that, and those that stopped later know more. So a znode says whose metadata ZooKeeper has.
+//!
+//! Only a broker that has gone back gets into an ISR. Until then the ISR is empty, so Kafka elects nobody.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -15,10 +17,11 @@ use super::client::{self, Lifetime, SESSION_MS, Session};
 use super::nodes::{self, CONFIGS, DEFAULT, DELETED, LITERAL_ACLS, PREFIXED_ACLS, TOKENS, TOPICS};
 use super::{Fault, NONE};
 use crate::cluster::metadata::quota::{EntityName, QuotaEntity};
-use crate::cluster::{NO_LEADER, ResourceKind};
+use crate::cluster::{MetadataImage, NO_LEADER, ResourceKind};
 use crate::config::BrokerConfig;
 use crate::metadata::{Metadata, Topic, derived_id};
 use crate::security::acl::PatternType;
+use crate::types::BrokerId;
 use crate::types::id::uuid_text;
 use crate::{AdoptError, Say};
 
@@ -28,6 +31,9 @@ const BROKERS: &str = "/brokers/ids";
 const CONTROLLER_EPOCH: &str = "/controller_epoch";
 const REASSIGNMENTS: &str = "/admin/reassign_partitions";
 
+/// In the state of a partition with an empty ISR: the brokers that have all its records. Kafka ignores the field.
+const CANDIDATES: &str = "ottla_candidates";
+
 /// Longer than the session of a process that was killed.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
@@ -35,13 +41,38 @@ const PAUSE: Duration = Duration::from_millis(250);
 /// What Kafka encodes in the names of users and clients.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Mark {
     adoption_id: Option<String>,
     /// Of Ottla's metadata.
     offset: i64,
     /// It rises when Kafka starts.
     controller_epoch: i32,
+    /// The brokers that have gone back, with their broker epochs. One that has rejoined Ottla since has another.
+    #[serde(default)]
+    gone_back: BTreeMap<BrokerId, Option<i64>>,
+}
+
+/// What to do if Kafka has started with the metadata of an earlier way back.
+#[derive(Clone, Copy)]
+pub(crate) enum IfKafkaRan {
+    Leave,
+    Refuse,
+    Overwrite,
+}
+
+/// The node that goes back.
+pub(crate) struct Author<'a> {
+    pub node_id: BrokerId,
+    pub adoption_id: Option<String>,
+    pub image: &'a MetadataImage,
+    pub if_kafka_ran: IfKafkaRan,
+}
+
+impl Author<'_> {
+    fn epoch_of(&self, id: BrokerId) -> Option<i64> {
+        self.image.broker(id).map(|broker| broker.epoch)
+    }
 }
 
 /// The ZooKeeper that has this cluster.
@@ -72,15 +103,15 @@ impl Ensemble {
     }
 
     /// Waits until neither another node nor Kafka uses it.
-    pub(crate) fn lock(&self, adoption_id: Option<String>, offset: i64, say: Say) -> Result<Update<'_>, AdoptError> {
+    pub(crate) fn lock<'a>(&'a self, author: Author<'a>, say: Say) -> Result<Update<'a>, AdoptError> {
         let mut opened = Err(io::Error::other("it has no address"));
         for server in self.servers.split(',') {
             opened = opened.or_else(|_| Session::open(server.trim(), SESSION_MS));
         }
 
         let session = opened.map_err(|error| self.refusal(error.into()))?;
-        let mut update = Update { ensemble: self, session, mark: None };
-        update.mark = update.wait(adoption_id, offset, say).map_err(|what| self.refusal(what))?;
+        let mut update = Update { ensemble: self, session, author, mark: Mark::default(), is_newest: false };
+        update.wait(say).map_err(|what| self.refusal(what))?;
         Ok(update)
     }
 
@@ -100,8 +131,10 @@ impl Ensemble {
 pub(crate) struct Update<'a> {
     ensemble: &'a Ensemble,
     session: Session,
-    /// `None` if ZooKeeper has newer metadata already.
-    mark: Option<Mark>,
+    author: Author<'a>,
+    mark: Mark,
+    /// False if ZooKeeper has newer metadata already.
+    is_newest: bool,
 }
 
 impl Drop for Update<'_> {
@@ -111,7 +144,7 @@ impl Drop for Update<'_> {
 }
 
 impl Update<'_> {
-    fn wait(&mut self, adoption_id: Option<String>, offset: i64, say: Say) -> Result<Option<Mark>, Fault> {
+    fn wait(&mut self, say: Say) -> Result<(), Fault> {
         let ensemble = self.ensemble;
         wait_while("another node writes to ZooKeeper", say, || {
             Ok(!self.session.create(&ensemble.path(LOCK), &[], Lifetime::Ephemeral)?)
@@ -123,32 +156,68 @@ impl Update<'_> {
         };
         let earlier = self.session.data(&ensemble.path(MARK))?;
         let earlier = earlier.map(|data| serde_json::from_slice::<Mark>(&data)).transpose()?;
-        if let Some(earlier) = earlier.filter(|earlier| earlier.adoption_id == adoption_id) {
-            if earlier.controller_epoch != controller_epoch {
-                say("WARNING: Kafka has started already, with the metadata of another node. They stay as they are");
-                return Ok(None);
-            }
-            if earlier.offset > offset {
-                return Ok(None);
+        let offset = self.author.image.offset();
+        if let Some(earlier) = earlier.filter(|earlier| earlier.adoption_id == self.author.adoption_id) {
+            self.mark = earlier;
+            let has_kafka_run = self.mark.controller_epoch != controller_epoch;
+            match has_kafka_run.then_some(self.author.if_kafka_ran) {
+                None if self.mark.offset > offset => return Ok(()),
+                None => {}
+                Some(IfKafkaRan::Leave) => {
+                    say("WARNING: Kafka has started already, with the metadata of another node. They stay as they are");
+                    return Ok(());
+                }
+                Some(IfKafkaRan::Refuse) => {
+                    return Err(
+                        "Kafka has run since an earlier way back, and only --force on every node replaces its metadata"
+                            .into(),
+                    );
+                }
+                Some(IfKafkaRan::Overwrite) => self.mark.gone_back.clear(),
             }
         }
 
         wait_while("brokers of Kafka are registered in ZooKeeper", say, || {
             Ok(!self.session.children(&ensemble.path(BROKERS))?.is_empty())
         })?;
-        Ok(Some(Mark { adoption_id, offset, controller_epoch }))
+        let gone_back = std::mem::take(&mut self.mark.gone_back);
+        self.mark = Mark { adoption_id: self.author.adoption_id.clone(), offset, controller_epoch, gone_back };
+        self.is_newest = true;
+        Ok(())
     }
 
     /// After a failure, the same call completes it.
     pub(crate) fn write(mut self, metadata: &Metadata, say: Say) -> Result<(), AdoptError> {
-        let Some(mark) = self.mark.take() else { return Ok(()) };
-        self.write_all(&mark, metadata, say).map_err(|what| self.ensemble.refusal(what))
+        self.write_all(metadata, say).map_err(|what| self.ensemble.refusal(what))
     }
 
-    fn write_all(&mut self, mark: &Mark, new: &Metadata, say: Say) -> Result<(), Fault> {
+    /// Enters the empty ISRs that wait for this broker.
+    fn enter_isrs(&mut self, stored: &Metadata) -> Result<(), Fault> {
+        let own_id = json!(self.author.node_id);
+        for (name, index, _) in stored.partitions().filter(|(.., partition)| partition.isr.is_empty()) {
+            let path = format!("{TOPICS}/{name}/partitions/{index}/state");
+            let Some(data) = self.session.data(&self.ensemble.path(&path))? else { continue };
+            let mut state: serde_json::Map<String, Value> = serde_json::from_slice(&data)?;
+
+            let candidates = state.remove(CANDIDATES).unwrap_or_default();
+            if candidates.as_array().is_some_and(|ids| ids.contains(&own_id)) {
+                state.insert("isr".to_owned(), json!([own_id]));
+                self.put(&path, &Value::Object(state))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn write_all(&mut self, new: &Metadata, say: Say) -> Result<(), Fault> {
         // Another node may have written since the plan was made.
         let old = nodes::read(&self.session.tree(&self.ensemble.chroot)?)?;
-        self.put(MARK, &serde_json::to_value(mark)?)?;
+
+        self.mark.gone_back.insert(self.author.node_id, self.author.epoch_of(self.author.node_id));
+        let mark = serde_json::to_value(&self.mark)?;
+        self.put(MARK, &mark)?;
+        if !self.is_newest {
+            return self.enter_isrs(&old);
+        }
 
         for (name, topic) in &old.topics {
             if new.topics.get(name).is_none_or(|now| now.id != topic.id) {
@@ -172,12 +241,12 @@ impl Update<'_> {
                 self.remove(&format!("{TOPICS}/{name}"))?;
                 self.remove(&format!("{DELETED}/{name}"))?;
             }
-            self.put_topic(name, topic, mark.controller_epoch)?;
+            self.put_topic(name, topic)?;
         }
         Ok(self.remove(REASSIGNMENTS)?)
     }
 
-    fn put_topic(&mut self, name: &str, topic: &Topic, controller_epoch: i32) -> io::Result<()> {
+    fn put_topic(&mut self, name: &str, topic: &Topic) -> io::Result<()> {
         let replicas: BTreeMap<_, _> = topic
             .partitions
             .iter()
@@ -190,13 +259,18 @@ impl Update<'_> {
         self.put(&format!("{TOPICS}/{name}"), &node)?;
 
         for (index, partition) in &topic.partitions {
-            let state = json!({
+            let has_gone_back = |id: &BrokerId| self.mark.gone_back.get(id) == Some(&self.author.epoch_of(*id));
+            let leader = partition.isr.iter().copied().find(has_gone_back);
+            let mut state = json!({
                 "version": 1,
-                "controller_epoch": controller_epoch,
-                "leader": partition.isr.first().copied().unwrap_or(NO_LEADER),
+                "controller_epoch": self.mark.controller_epoch,
+                "leader": leader.unwrap_or(NO_LEADER),
                 "leader_epoch": partition.leader_epoch,
-                "isr": partition.isr.to_vec(),
+                "isr": leader.as_slice(),
             });
+            if leader.is_none() {
+                state[CANDIDATES] = json!(partition.isr.to_vec());
+            }
             self.put(&format!("{TOPICS}/{name}/partitions/{index}/state"), &state)?;
         }
         Ok(())

@@ -26,7 +26,7 @@ pub(super) struct Adopt {
     /// End the way back, so that the space of adopted records can be freed. Ottla may run.
     #[arg(long, group = "step", conflicts_with_all = ["check", "back", "keep"])]
     finish: bool,
-    /// Choose whose history counts, after both brokers have run.
+    /// Choose whose history counts, after both brokers have run. `ottla` also undoes --back.
     #[arg(long, group = "step", value_name = "BROKER", conflicts_with_all = ["check", "back"])]
     keep: Option<History>,
     /// Go on without a log directory that is lost for good, or go back although Kafka loses something.

@@ -18,10 +18,10 @@ use crate::Space;
 const LIST: &str = "borrowed";
 
 /// The path of each borrowed file, by its name in the store.
-pub(crate) type Paths = BTreeMap<String, String>;
+pub type Paths = BTreeMap<String, String>;
 
 /// What the store in this folder has borrowed.
-pub(crate) fn read_list(folder: &Path) -> io::Result<Paths> {
+pub fn read_list(folder: &Path) -> io::Result<Paths> {
     let text = match fs::read_to_string(folder.join(LIST)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Paths::new()),
         text => text?,
@@ -29,6 +29,18 @@ pub(crate) fn read_list(folder: &Path) -> io::Result<Paths> {
     let entry = |line: &str| line.split_once(' ').map(|(name, path)| (name.to_owned(), path.to_owned()));
     let damaged = || io::Error::other(format!("{} is damaged", folder.join(LIST).display()));
     text.lines().map(entry).collect::<Option<Paths>>().ok_or_else(damaged)
+}
+
+/// Replaces the list, durably. A store that is open does not notice that.
+pub fn write_list(folder: &Path, paths: &Paths) -> io::Result<()> {
+    let lines: Vec<String> = paths.iter().map(|(name, path)| format!("{name} {path}\n")).collect();
+    let unfinished = folder.join("borrowed.tmp");
+    let mut file = File::create(&unfinished)?;
+    file.write_all(lines.concat().as_bytes())?;
+    file.sync_all()?;
+
+    fs::rename(unfinished, folder.join(LIST))?;
+    sync_folder(folder)
 }
 
 fn size_bytes(folder: &Path, paths: &Paths) -> u64 {
@@ -64,13 +76,7 @@ impl Borrowing {
     pub(crate) fn borrow(&self, new: Paths) -> io::Result<()> {
         let mut paths = self.paths.write();
         let names: BTreeMap<&String, &String> = paths.iter().chain(&new).map(|(name, path)| (path, name)).collect();
-        let lines: Vec<String> = names.iter().map(|(path, name)| format!("{name} {path}\n")).collect();
-        let unfinished = self.folder.join("borrowed.tmp");
-        let mut file = File::create(&unfinished)?;
-        file.write_all(lines.concat().as_bytes())?;
-        file.sync_all()?;
-        fs::rename(unfinished, self.folder.join(LIST))?;
-        sync_folder(&self.folder)?;
+        write_list(&self.folder, &names.into_iter().map(|(path, name)| (name.clone(), path.clone())).collect())?;
         *paths = read_list(&self.folder)?;
         self.bytes.store(size_bytes(&self.folder, &paths), Ordering::Relaxed);
         self.borrows.store(!paths.is_empty(), Ordering::Release);

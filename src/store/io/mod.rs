@@ -3,7 +3,7 @@
 //! It knows names, bytes and when they are durable, but not what the bytes mean. Every call blocks. It also waits while descriptors or
 //! memory are short, so its errors are those of the disk.
 
-pub(super) mod borrowed;
+pub mod borrowed;
 pub(super) mod buffers;
 pub(super) mod errors;
 pub(super) mod group_memory;

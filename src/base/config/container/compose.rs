@@ -57,6 +57,8 @@ const IMAGES: &[(&str, Kind)] = &[
 const LACKING: &[&str] =
     &["connect-distributed", "connect-standalone", "mirror-maker", "zookeeper-shell", "keytool", "java "];
 
+const WAY_BACK: &str = "To go back, run `ottla adopt --back` on each broker's volume before you delete this override. Otherwise Kafka lacks the records written under Ottla. To get them later, stop Kafka, run `ottla adopt --keep ottla` on each volume, and start Ottla again (docs/containers.md)";
+
 pub struct Override {
     pub yaml: String,
     /// What will differ, one sentence each.
@@ -87,6 +89,10 @@ pub fn override_for(text: &str, image: &str) -> Result<Override, String> {
     if services.is_empty() {
         notes.insert(0, "no service has an image that Ottla replaces".to_owned());
         return Err(notes.join("\n"));
+    }
+
+    if project.services.values().any(|service| matches!(service.kind(), Ok(Kind::Kafka(_) | Kind::OtherKafka))) {
+        notes.push(WAY_BACK.to_owned());
     }
 
     // The old docker-compose wants the same version in both files.
@@ -214,7 +220,7 @@ mod tests {
         assert_eq!(serde_saphyr::from_str::<Value>(&made.yaml).unwrap(), wanted);
 
         let notes = made.notes.join("\n");
-        for part in ["no effect: KAFKA_CFG_NO_SUCH", "connect: keeps", "own: keeps", "zk: keeps"] {
+        for part in ["no effect: KAFKA_CFG_NO_SUCH", "connect: keeps", "own: keeps", "zk: keeps", "--keep ottla"] {
             assert!(notes.contains(part), "{notes}");
         }
         assert!(override_for("", "ottla").is_err() && override_for("services: {}", "ottla").is_err());
