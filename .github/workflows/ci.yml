@@ -34,18 +34,22 @@ jobs:
     if: github.ref_type == 'tag'
     needs: test
     runs-on: ubuntu-22.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
+      - name: Build the program, profile-guided
+        run: |
+          .github/as-root scripts/build-guided.sh
+          echo "OTTLA_BIN=$CARGO_TARGET_DIR/guided/ottla" >>"$GITHUB_ENV"
       - name: Build the packages
         run: .github/as-root scripts/package.sh dist
       - name: Test the release build
         run: >-
-          .github/as-root env OTTLA_BIN="$CARGO_TARGET_DIR/release/ottla"
+          .github/as-root
           .ci/run cluster compose python testcontainers oracle tools java security package go node flink spring bench
       - name: Build the image
         run: |

@@ -155,6 +155,11 @@ class Ottla(Contender, oracle.Ottla):
     def binary(self):
         return self.program or super().binary()
 
+    def end(self) -> None:
+        # An instrumented program writes its counts only when it exits by itself.
+        self.stop()
+        super().end()
+
     def environment(self):
         return {**super().environment(), "CLUSTER_ID": CLUSTER_ID}
 
@@ -240,6 +245,8 @@ def versions(kinds, old=None):
         found["java"] = proc.first_line(["java", "-version"])
     if "ottla" in kinds:
         found["ottla"] = proc.first_line([oracle.Ottla.binary(None), "--version"])
+        is_guided = oracle.Ottla.binary(None).endswith("guided/ottla")
+        found["ottla"] += ", profile-guided" if is_guided else ""
         found["ottla program"] = digest(oracle.Ottla.binary(None))
         found["commit of the sources"] = proc.first_line(["git", "-C", str(ROOT), "describe", "--always", "--dirty", "--abbrev=12"])
     return found
