@@ -206,7 +206,7 @@ def listed(chosen, settings):
     for workload in chosen:
         needs = f"; needs {', '.join(workload.needs)}" if workload.needs else ""
         took = runner.all_runs_s(workload, settings)
-        yield f"{workload.name:<17} {contenders.GUARANTEES[workload.guarantee]['title']:<19} {took:>5.0f} s  {workload.title}{needs}"
+        yield f"{workload.name:<18} {contenders.GUARANTEES[workload.guarantee]['title']:<19} {took:>5.0f} s  {workload.title}{needs}"
     yield f"total with warm-up: about {runner.plan_s(chosen, settings) / 60:.0f} min"
 
 

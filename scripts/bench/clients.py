@@ -35,6 +35,7 @@ RETENTION_CONFIG = [f"retention.bytes={RETENTION_BYTES}", f"segment.bytes={16 * 
 # Three nodes of Kafka bear this on two cores.
 CLUSTER_RATE = 2000
 KEYED_RATE, KEYED_BYTES, KEYED_PARTITIONS = 10_000, 500, 48
+KEYED_PRODUCERS = 4
 # A fixed rate counts as kept within this part. A producer that catches up is too fast.
 RATE_WITHIN = 0.03
 # Kafka is not warm while its compilers add more than this part to its CPU time.
@@ -169,14 +170,19 @@ def java_consumer(ctx: Any, topic: str, records: int) -> generator.Running:
     return consumer
 
 
-def librdkafka(ctx: Any) -> dict[str, float]:
-    """The first fifth of the time is the warm-up. A partition keeps a tenth of its records, and Kafka a segment more. So retention works from then on."""
+def librdkafka(ctx: Any, scale: int = 1) -> dict[str, float]:
+    """The first fifth of the time is the warm-up. A partition keeps a tenth of its records, and Kafka a segment more. So retention works from then on.
+    `scale` multiplies the partitions and the producers, but not the rate."""
+    partitions = scale * KEYED_PARTITIONS
     total = round(KEYED_RATE * ctx.seconds)
     # Kafka has no smaller segments than 1 MiB.
-    kept_bytes = max(total * KEYED_BYTES // KEYED_PARTITIONS // 10, MIB)
-    topic = new_topic(ctx, "bench", KEYED_PARTITIONS, [f"retention.bytes={kept_bytes}", f"segment.bytes={kept_bytes}"])
+    kept_bytes = max(total * KEYED_BYTES // partitions // 10, MIB)
+    topic = new_topic(ctx, "bench", partitions, [f"retention.bytes={kept_bytes}", f"segment.bytes={kept_bytes}"])
     script = pathlib.Path(__file__).with_name("librdkafka_load.py")
-    options = {"bootstrap_server": ctx.bootstrap, "topic": topic, "rate": KEYED_RATE, "record_bytes": KEYED_BYTES, "seconds": ctx.seconds}
+    options = {
+        "bootstrap_server": ctx.bootstrap, "topic": topic, "producers": scale * KEYED_PRODUCERS,
+        "rate": KEYED_RATE, "record_bytes": KEYED_BYTES, "seconds": ctx.seconds,
+    }
     argv = [python(), str(script), *generator.words(options)]
     watch = proc.Watch(*ctx.broker.pids)
     consumer = java_consumer(ctx, topic, total)
@@ -187,4 +193,12 @@ def librdkafka(ctx: Any) -> dict[str, float]:
     window = meter.window(meter.after(running, ctx.seconds / 5), samples[-1])
     note(ctx, "produce", generator.shown(argv[1:], ctx.broker), window, watch)
     check_stored(ctx, topic, total)
-    return {**figures_of(ctx, window, KEYED_BYTES, KEYED_RATE), "deleted": deleted_percent(ctx, topic, 2 * kept_bytes / KEYED_BYTES), "duration": ctx.seconds}
+    found = {**figures_of(ctx, window, KEYED_BYTES, KEYED_RATE), "duration": ctx.seconds}
+    # With more partitions, none gets enough records for retention.
+    if scale == 1:
+        found["deleted"] = deleted_percent(ctx, topic, 2 * kept_bytes / KEYED_BYTES)
+    return found
+
+
+def librdkafka_tenfold(ctx: Any) -> dict[str, float]:
+    return librdkafka(ctx, scale=10)

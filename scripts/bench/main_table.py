@@ -22,6 +22,7 @@ ROWS = {
     "java-64k-synced": (Row("cpu", ratio=5, headline=True), Row("throughput", headline=True)),
     "java-defaults": (Row("cpu", headline=True), Row("throughput")),
     "librdkafka": (Row("cores", ratio=3, headline=True), Row("memory", headline=True), Row("records"), Row("deleted")),
+    "librdkafka-tenfold": (Row("cores"), Row("memory"), Row("records")),
     "java-retention": (Row("most disk", most=1), Row("written")),
     "three-nodes": (Row("cores", headline=True), Row("memory"), Row("records")),
 }

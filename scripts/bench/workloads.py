@@ -408,6 +408,10 @@ MAIN = [
         "librdkafka", "4 idempotent librdkafka producers, 10,000 records/s of 500 bytes with keys, 48 partitions, a Java consumer, retention",
         clients.librdkafka, (*FIXED_RATE, DELETED), longest_s=math.inf, extra_s=14,
     ),
+    main(
+        "librdkafka-tenfold", "the same records from 40 librdkafka producers to 480 partitions", clients.librdkafka_tenfold, FIXED_RATE,
+        longest_s=40, extra_s=14,
+    ),
     main("java-defaults", f"{JAVA}, default settings", clients.full_speed, FULL_SPEED, warmup_part=1 / 3),
     main("java-64k", f"{JAVA}, batch.size=65536", clients.large_batches, FULL_SPEED, warmup_part=1 / 6),
     main("java-64k-synced", f"{JAVA}, batch.size=65536", clients.large_batches, FULL_SPEED, "synced", warmup_part=1 / 6),

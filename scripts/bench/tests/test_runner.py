@@ -177,7 +177,7 @@ class Warnings(unittest.TestCase):
 
 class Plans(unittest.TestCase):
     def test_keep_the_promised_times(self):
-        for mode, most_s in (("main", 20 * 60), ("short", 30 * 60), ("full", 90 * 60)):
+        for mode, most_s in (("main", 21 * 60), ("short", 30 * 60), ("full", 90 * 60)):
             settings = cli.settings_of(cli.parser().parse_args([]), mode)
             # Even if no broker becomes steady.
             unsteady_s = 0 if mode == "main" else 2 * (warm.PATIENCE - 1) * cli.WARMUP_S
