@@ -66,7 +66,8 @@ impl DiskStore {
     pub async fn note_lost_ends(&self) -> Result<(), StoreError> {
         self.mark_repaired()?;
         let ends: Vec<_> = self.partitions()?.into_iter().map(|row| (row.local_id, row.log_end_offset)).collect();
-        note_lowest(self, LOST_END, &ends).await?;
+        // An earlier repair must not hide this one from the transactions that began since.
+        note(self, LOST_END, &ends, |_, new| new).await?;
         note_gaps(self, &ends).await
     }
 
@@ -84,11 +85,16 @@ impl DiskStore {
 /// # Errors
 /// When the store cannot be written.
 pub async fn note_gaps(store: &dyn LogStore, missing: &[(LocalId, i64)]) -> Result<(), StoreError> {
-    note_lowest(store, GAP, missing).await
+    note(store, GAP, missing, i64::min).await
 }
 
-/// Stores the lowest of each partition's offsets in a row. An earlier note of a lower offset stays.
-async fn note_lowest(store: &dyn LogStore, name: &'static [u8], offsets: &[(LocalId, i64)]) -> Result<(), StoreError> {
+/// Stores the lowest of each partition's offsets in a row. `choose` gets an earlier note and the new one.
+async fn note(
+    store: &dyn LogStore,
+    name: &'static [u8],
+    offsets: &[(LocalId, i64)],
+    choose: fn(i64, i64) -> i64,
+) -> Result<(), StoreError> {
     let mut lowest: BTreeMap<LocalId, i64> = BTreeMap::new();
     for (local_id, offset) in offsets {
         let known = lowest.entry(*local_id).or_insert(*offset);
@@ -98,7 +104,7 @@ async fn note_lowest(store: &dyn LogStore, name: &'static [u8], offsets: &[(Loca
     for (local_id, offset) in lowest {
         let rows = store.state(local_id, StateKind::Partition)?;
         let noted = rows.iter().find(|(key, _)| **key == *name).and_then(|(_, value)| value.as_ref().try_into().ok());
-        let offset = noted.map_or(offset, |noted| i64::from_be_bytes(noted).min(offset));
+        let offset = noted.map_or(offset, |noted| choose(i64::from_be_bytes(noted), offset));
         let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
         let row = StateRow { kind: StateKind::Partition, key: Bytes::from_static(name), value };
         writes.push(Write::State { local_id, state: vec![row] });
@@ -141,6 +147,20 @@ mod tests {
         let rows = store.state(local_id, StateKind::Partition).expect("state");
         let (_, value) = rows.into_iter().find(|(key, _)| **key == *GAP)?;
         Some(i64::from_be_bytes(value.as_ref().try_into().expect("a number")))
+    }
+
+    #[test]
+    fn a_second_repair_notes_its_own_lost_end() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let store = open(folder.path());
+        let local_id = create(&store, 0);
+        for offset in 0..2 {
+            write_all(&store, vec![Write::Append(append_of(local_id, offset, 1, 5000))]).expect("append");
+            block_on(store.note_lost_ends()).expect("note");
+        }
+
+        let rows = store.state(local_id, StateKind::Partition).expect("state");
+        assert!(rows.iter().any(|(key, value)| **key == *LOST_END && value[..] == 2_i64.to_be_bytes()));
     }
 
     #[test]
