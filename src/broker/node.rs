@@ -25,6 +25,7 @@ mod overrules;
 mod producer_limit;
 mod quorum_note;
 pub mod rehearsal;
+mod rewinds;
 #[cfg(test)]
 mod share_tests;
 mod signals;

@@ -155,6 +155,10 @@ pub enum Mark {
     UsedWithoutNodes,
     /// A version after 0.2.0 has run here, and other controllers could join it.
     Joinable,
+    /// The directory is from a backup, and the quorum does not know that yet.
+    Restored,
+    /// The same if it may have lost writes that the node's other directories rely on.
+    LostWrites,
 }
 
 impl Mark {
@@ -167,6 +171,8 @@ impl Mark {
             Self::AskedWithoutNodes => "asked-restore-without-nodes",
             Self::UsedWithoutNodes => "used-restore-without-nodes",
             Self::Joinable => "joinable",
+            Self::Restored => "restored",
+            Self::LostWrites => "lost-writes",
         }
     }
 

@@ -372,6 +372,7 @@ fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
 /// Removes what is broken, and notes what is missing.
 fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -> Result<u8, String> {
     if lost_writes {
+        directory_history::Mark::LostWrites.put(path, true).map_err(|error| error.to_string())?;
         block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
     }
     store.mark_repaired().map_err(|error| error.to_string())?;

@@ -13,7 +13,7 @@ use crate::cluster::quorum::storage::QuorumStorage;
 use crate::cluster::{Backup, MetadataImage};
 use crate::config::directory_history::Mark;
 use crate::config::listener::SecurityProtocol;
-use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP};
+use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP, OWN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history};
 use crate::store::moment;
 use crate::store::{Health, RecordStore, StoreAdmin};
@@ -52,6 +52,9 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
     }
 
     for path in directories {
+        if is_overruled && path.join(OWN).exists() {
+            overrules::put(Mark::LostWrites, path, true);
+        }
         // Opening the directory reports why it cannot be written.
         if let Err(error) = backup_manifest::remove(path) {
             warn!(path = %path.display(), %error, "cannot remove the list of the backup's files");

@@ -20,6 +20,7 @@ use uuid::Uuid;
 use super::continuity::{self, boot_id};
 use super::generation;
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
+use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, LAST_REGISTRATION, LAST_RUN, MetaError, REPAIRED};
 use crate::replica::ReplicaManager;
@@ -98,6 +99,16 @@ fn was_log_put_back(store: &Path) -> io::Result<bool> {
     Ok(false)
 }
 
+/// Whether the directory was copied while its broker ran, in this boot of the machine. A reboot may change inodes too.
+pub(super) fn is_copy_of_running(directory: &Path) -> bool {
+    let last = fs::read_to_string(directory.join(LAST_RUN)).unwrap_or_default();
+    let path = directory.join(LAST_REGISTRATION);
+    let noted = fs::read_to_string(&path).ok().and_then(|text| text.lines().next()?.parse::<u64>().ok());
+
+    let is_copy = noted.zip(fs::metadata(&path).ok()).is_some_and(|(inode, file)| file.ino() != inode);
+    is_copy && boot_id().is_some_and(|now| last.trim() == now)
+}
+
 /// Whether `ottla store repair` may have cut records out since the last registration.
 pub fn was_repaired(directory: &Path) -> bool {
     directory.join(REPAIRED).exists()
@@ -141,7 +152,8 @@ pub fn begin_all(
 /// Does not wait for the disk: if the machine stops before the files are stored, the directory counts as one that lacks records.
 fn begin(directory: &Path, incarnation: Uuid, whole_since: &[Uuid]) {
     let earlier = whole_since.iter().filter(|id| **id != ANY_REGISTRATION).take(MOST_REGISTRATIONS - 1);
-    let all: Vec<Uuid> = std::iter::once(incarnation).chain(earlier.copied()).collect();
+    let unknown = (whole_since.is_empty() || whole_since.len() >= MOST_REGISTRATIONS).then_some(UNKNOWN_REGISTRATION);
+    let all: Vec<Uuid> = std::iter::once(incarnation).chain(earlier.copied()).chain(unknown).collect();
     if note(directory, LAST_REGISTRATION, &all, false) {
         continuity::renew(directory);
     }

@@ -12,7 +12,7 @@ use std::{fs, io};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
-use super::{NodeError, backups, generation, last_run, quorum_note};
+use super::{NodeError, backups, generation, last_run, quorum_note, rewinds};
 use crate::adopt::{Adopted, meeting};
 use crate::api::Broker;
 use crate::cluster::decide::features;
@@ -365,6 +365,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
+    let rewind = rewinds::find(&config.log_dirs());
     let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id(), needs_proof)?;
     let mut features = features::supported();
     if config.starts_cordoned() {
@@ -391,11 +392,12 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
             Losses::default()
         })
     };
-    let registered = broker.cluster.register_broker(state, found, take_stock, heartbeats).await;
+    let registered = broker.cluster.register_broker(state, found, rewind, take_stock, heartbeats).await;
     registered.map_err(|error| match error {
         ClusterError::Refused { message, .. } => NodeError::Registration(message),
         other => other.into(),
     })?;
+    rewinds::forget(&directories);
     broker.replicas.create_missing(broker.cluster.image().offset());
     // The start need not wait for the disk.
     let has_gaps = broker.replicas.partitions().iter().any(|partition| partition.was_repaired());

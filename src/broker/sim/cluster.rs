@@ -222,7 +222,8 @@ async fn serve(
         };
         let heartbeats = Duration::from_secs(2);
         // A real process ends when it is refused, and is started again.
-        while cluster.register_broker(state.clone(), found.clone(), take_stock.clone(), heartbeats).await.is_err() {
+        while cluster.register_broker(state.clone(), found.clone(), None, take_stock.clone(), heartbeats).await.is_err()
+        {
             sleep(Duration::from_millis(500)).await;
         }
         stock.create_missing(cluster.image().offset());

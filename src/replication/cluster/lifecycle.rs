@@ -14,6 +14,7 @@ use super::decide::archives::{self, ArchiveRequest};
 use super::decide::brokers::{self, Newcomer};
 use super::decide::isr::{self, IsrChange};
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
+use super::decide::rewinds::{self, Rewind};
 use super::decide::{producer_ids, schemas, shrinking};
 use super::metadata::record::BrokerState;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
@@ -78,20 +79,16 @@ impl Voter {
 
     async fn decide_inline(&self, request: BrokerRequest) -> BrokerAnswer {
         let decided = match request {
-            BrokerRequest::Register(broker) => self.register(broker, |_| Lacks::default()).await.map(registered),
+            BrokerRequest::Register(broker) => {
+                self.register(broker, |_| (Lacks::default(), None)).await.map(registered)
+            }
             BrokerRequest::RegisterUnreliable(broker) => {
                 let lacks = Lacks { records: true, ..Lacks::default() };
-                self.register(broker, move |_| lacks).await.map(registered)
+                self.register(broker, move |_| (lacks, None)).await.map(registered)
             }
-            BrokerRequest::RegisterWith { broker, mut directories } => {
-                self.contacts().witness.correct(broker.id, &mut directories);
-                let (id, incarnation) = (broker.id, broker.incarnation_id);
-                let compare = move |image: &MetadataImage| losses::compare(image, id, incarnation, &directories);
-                let admitted = self.register(broker, compare).await;
-                admitted.map(|admitted| match admitted {
-                    Ok((epoch, offset, lacks)) => BrokerAnswer::Admitted { epoch, offset, lacks },
-                    Err(error) => error.into(),
-                })
+            BrokerRequest::RegisterWith { broker, directories } => self.register_with(broker, directories, None).await,
+            BrokerRequest::RegisterRewound { broker, directories, rewind } => {
+                self.register_with(broker, directories, Some(rewind)).await
             }
             BrokerRequest::Losses { id, epoch, losses } => {
                 let decided = self.propose(move |image| losses::note(image, id, epoch, &losses)).await;
@@ -158,11 +155,33 @@ impl Voter {
         })
     }
 
+    /// `rewind`: what the broker knows itself.
+    async fn register_with(
+        &self,
+        broker: BrokerState,
+        mut directories: Vec<FoundDirectory>,
+        rewind: Option<Rewind>,
+    ) -> Result<BrokerAnswer, ClusterError> {
+        let witnessed = self.contacts().witness.correct(broker.id, &mut directories).then_some(Rewind::Whole);
+        let (id, incarnation) = (broker.id, broker.incarnation_id);
+        let compare = move |image: &MetadataImage| {
+            // Its own first attempt would make each directory look old.
+            let is_repeated = image.broker(id).is_some_and(|before| before.incarnation_id == incarnation);
+            let rewind = rewind.max(witnessed).max(rewinds::of_directories(image, id, &directories));
+            (losses::compare(image, id, incarnation, &directories), rewind.filter(|_| !is_repeated))
+        };
+
+        Ok(match self.register(broker, compare).await? {
+            Ok((epoch, offset, lacks)) => BrokerAnswer::Admitted { epoch, offset, lacks },
+            Err(error) => error.into(),
+        })
+    }
+
     /// Returns the broker's epoch, the offset of an image that has the registration, and what the broker lacks by `compare`.
     async fn register(
         &self,
         broker: BrokerState,
-        compare: impl FnOnce(&MetadataImage) -> Lacks + Send + 'static,
+        compare: impl FnOnce(&MetadataImage) -> (Lacks, Option<Rewind>) + Send + 'static,
     ) -> Result<Result<(i64, i64, Lacks), ApiError>, ClusterError> {
         let (id, incarnation) = (broker.id, broker.incarnation_id);
         let image = self.image();
@@ -178,9 +197,12 @@ impl Voter {
         self.fence_the_dead(id, Leaves::Died).await?;
         let is_own = id == self.node_id();
         let decide = move |image: &MetadataImage| {
-            let lacks = compare(image);
+            let (lacks, rewind) = compare(image);
             let newcomer = Newcomer { is_own, may_lack_records: lacks.records, reports_losses: lacks.is_any() };
-            let Decision { records, reply } = brokers::admit(image, &broker, newcomer);
+            let Decision { mut records, reply } = brokers::admit(image, &broker, newcomer);
+            if let Some(rewind) = rewind.filter(|_| reply.is_ok()) {
+                records.extend(rewinds::after_registration(image, &records, id, rewind));
+            }
             Decision { records, reply: reply.map(|epoch| (epoch, lacks)) }
         };
         let (admitted, offset) = self.propose(decide).await?;
@@ -305,10 +327,11 @@ impl Cluster {
         self: &Arc<Self>,
         broker: BrokerState,
         directories: Vec<FoundDirectory>,
+        rewind: Option<Rewind>,
         take_stock: impl FnOnce(&MetadataImage, bool) -> Losses,
         heartbeat_interval: Duration,
     ) -> Result<(), ClusterError> {
-        let (mut epoch, lacks) = self.register_after_last(broker.clone(), directories).await?;
+        let (mut epoch, lacks) = self.register_after_last(broker.clone(), directories, rewind).await?;
         if lacks.is_any() {
             let losses = take_stock(&self.image(), lacks.directory);
             if !losses.is_empty() {
@@ -365,6 +388,7 @@ impl Cluster {
         &self,
         broker: BrokerState,
         directories: Vec<FoundDirectory>,
+        rewind: Option<Rewind>,
     ) -> Result<(i64, Lacks), ClusterError> {
         let deadline = Instant::now() + DUPLICATE_PATIENCE;
         let mut is_told = false;
@@ -373,7 +397,7 @@ impl Cluster {
             while self.idles_as_removed(&mut was_removed) {
                 sleep(DUPLICATE_PAUSE).await;
             }
-            match self.register_with(broker.clone(), directories.clone()).await {
+            match self.register_with(broker.clone(), directories.clone(), rewind).await {
                 // It is removed, and its own metadata do not say so yet.
                 Err(ClusterError::Refused { code, .. }) if code == ResponseError::BrokerIdNotRegistered.code() => {
                     sleep(DUPLICATE_PAUSE).await;
@@ -400,11 +424,12 @@ impl Cluster {
         &self,
         broker: BrokerState,
         mut directories: Vec<FoundDirectory>,
+        rewind: Option<Rewind>,
     ) -> Result<(i64, Lacks), ClusterError> {
         // Another voter may have told this node more than the leader knows.
-        self.pulser.network.contacts.witness.correct(broker.id, &mut directories);
-        let request = BrokerRequest::RegisterWith { broker: broker.clone(), directories: directories.clone() };
-        match self.ask_leader(request).await {
+        let went_back = self.pulser.network.contacts.witness.correct(broker.id, &mut directories);
+        let rewind = rewind.max(went_back.then_some(Rewind::Whole));
+        match self.ask_to_register(broker.clone(), directories.clone(), rewind).await {
             Ok(BrokerAnswer::Admitted { epoch, offset, lacks }) => {
                 self.wait_published(offset).await;
                 Ok((epoch, lacks))
@@ -421,6 +446,24 @@ impl Cluster {
             }
             Err(error) => Err(error),
         }
+    }
+
+    async fn ask_to_register(
+        &self,
+        broker: BrokerState,
+        directories: Vec<FoundDirectory>,
+        rewind: Option<Rewind>,
+    ) -> Result<BrokerAnswer, ClusterError> {
+        // A restored image does not show what the leader reads today.
+        if let Some(rewind) = rewind {
+            let request =
+                BrokerRequest::RegisterRewound { broker: broker.clone(), directories: directories.clone(), rewind };
+            match self.ask_leader(request).await {
+                Err(ClusterError::OldLeader { .. }) => {}
+                answer => return answer,
+            }
+        }
+        self.ask_leader(BrokerRequest::RegisterWith { broker, directories }).await
     }
 
     /// Tells the quorum's leader what this broker lacks of single replicas. Returns the number of partitions that have changed because of it.

@@ -31,7 +31,7 @@ async fn serve(quorum: &Quorum, node: BrokerId) {
         }
     });
     let state = record::BrokerState { incarnation_id: cluster.incarnation_id(), ..broker(node) };
-    cluster.register_broker(state, Vec::new(), |_, _| Losses::default(), HEARTBEAT).await.unwrap();
+    cluster.register_broker(state, Vec::new(), None, |_, _| Losses::default(), HEARTBEAT).await.unwrap();
 }
 
 /// How long it takes until every node that runs says so of the broker.
@@ -224,7 +224,7 @@ async fn a_second_broker_with_the_same_id_is_told_so() {
     let state = record::BrokerState { incarnation_id: Uuid::new_v4(), ..broker(node) };
     let refused = quorum
         .node(node)
-        .register_broker(state, Vec::new(), |_, _| Losses::default(), HEARTBEAT)
+        .register_broker(state, Vec::new(), None, |_, _| Losses::default(), HEARTBEAT)
         .await
         .unwrap_err()
         .to_string();

@@ -120,7 +120,9 @@ async fn a_new_replica_that_copies_nothing_stops_no_write() {
     // It registers, but has no fetchers and no partitions.
     let late = world.quorum.node(2);
     let state = BrokerState { incarnation_id: late.incarnation_id(), features: features(), ..broker(2, 0) };
-    late.register_broker(state, Vec::new(), |_, _| Default::default(), Duration::from_secs(2)).await.expect("a broker");
+    late.register_broker(state, Vec::new(), None, |_, _| Default::default(), Duration::from_secs(2))
+        .await
+        .expect("a broker");
     sleep(Duration::from_secs(2)).await;
     let image = world.newest_image().expect("an image");
     let partitions = &image.topic(TOPIC).expect("the topic").partitions;

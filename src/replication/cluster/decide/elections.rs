@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::log_ends::{LogEnds, Undecided};
-use super::{ApiError, Decision};
+use super::{ApiError, Decision, rewinds};
 pub use crate::cluster::metadata::change::Election;
 use crate::cluster::metadata::change::{Conditions, PartitionChange};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
@@ -20,6 +20,25 @@ struct Electorate<'a> {
 }
 
 impl Electorate<'_> {
+    /// Whether the replicas that have told what they have are enough, once the last leader is among them.
+    fn is_safe(self, id: &TopicIdPartition) -> bool {
+        self.ends.silent(self.image, id).is_empty() && !self.ends.may_drop_records(self.image, id)
+    }
+
+    /// Adds to the records of elections which of them may lose committed records.
+    fn with_rewinds(self, mut records: Vec<Record>) -> Vec<Record> {
+        let Self { image, ends } = self;
+        let compared: HashSet<TopicIdPartition> = ends.undecided(image).map(|one| one.id).collect();
+        let is_proven = |id: &TopicIdPartition| {
+            let known = image.topic_by_id(&id.topic_id).zip(image.partition(id));
+            let is_complete = known.is_some_and(|(topic, state)| ends.are_complete(image, topic, id, state));
+            is_complete || (compared.contains(id) && self.is_safe(id))
+        };
+
+        records.extend(rewinds::after_changes(image, &records, is_proven));
+        records
+    }
+
     /// The partition after an election, or `None` if there is no better leader. If nobody is sure to have all records, the one with most leads.
     fn elect(
         self,
@@ -89,7 +108,7 @@ pub fn elect(
             }
         }
     }
-    Decision { records, reply }
+    Decision { records: electorate.with_rewinds(records), reply }
 }
 
 fn elect_one(
@@ -170,16 +189,15 @@ pub fn elect_compared(
     overdue: &HashSet<Undecided>,
     most: usize,
 ) -> Decision<usize> {
-    let is_safe = |id: &TopicIdPartition| ends.silent(image, id).is_empty() && !ends.may_drop_records(image, id);
-    let is_due = |one: &Undecided| overdue.contains(one) || is_safe(&one.id);
+    let electorate = Electorate { image, ends };
+    let is_due = |one: &Undecided| overdue.contains(one) || electorate.is_safe(&one.id);
     let record = |Undecided { id: TopicIdPartition { topic_id, partition }, .. }| {
         let topic = image.topic_by_id(&topic_id)?;
-        let state =
-            Electorate { image, ends }.elect(topic, partition, topic.partition(partition)?, Election::Unclean)?;
+        let state = electorate.elect(topic, partition, topic.partition(partition)?, Election::Unclean)?;
         Some(Record::PartitionChanged { topic_id, partition, state })
     };
     let records: Vec<Record> = ends.undecided(image).filter(is_due).filter_map(record).take(most).collect();
-    Decision { reply: records.len(), records }
+    Decision { reply: records.len(), records: electorate.with_rewinds(records) }
 }
 
 /// Has preferred replicas lead at most `most` partitions that others lead. The reply is the number of elections.
@@ -204,5 +222,5 @@ fn elect_where<'a>(
         Some(Record::PartitionChanged { topic_id: topic.id, partition, state })
     };
     let records: Vec<Record> = elections.filter_map(record).take(most).collect();
-    Decision { reply: records.len(), records }
+    Decision { reply: records.len(), records: electorate.with_rewinds(records) }
 }

@@ -37,6 +37,7 @@ pub mod quotas;
 mod reassignment_tests;
 pub mod reassignments;
 pub mod restarts;
+pub mod rewinds;
 pub mod schemas;
 pub mod scram;
 pub mod shrinking;

@@ -266,6 +266,7 @@ fn start_empty(image: &MetadataImage, ids: &BTreeSet<BrokerId>, warnings: &mut V
         targets.rotate_left(1);
         lost.push(id);
     }
+    records.extend(super::rewinds::after_changes(image, &records, |_| false));
 
     if !lost.is_empty() {
         warnings.push(format!("{} will lose all records that are not in a bucket.", name_partitions(image, &lost)));

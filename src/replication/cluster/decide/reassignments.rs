@@ -34,8 +34,9 @@ pub fn alter(
     wanted: &[Reassignment],
     allowed: &Permissions<'_>,
 ) -> Decision<Vec<Result<(), ApiError>>> {
-    let mut records = Vec::new();
+    let mut records: Vec<Record> = Vec::new();
     let reply = wanted.iter().map(|wish| alter_one(image, wish, allowed).map(|new| records.extend(new))).collect();
+    records.extend(super::rewinds::after_changes(image, &records, |_| false));
     Decision { records, reply }
 }
 

@@ -50,6 +50,7 @@ fn apply_one(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -> R
         Record::TopicCreated { .. }
         | Record::PartitionsAdded { .. }
         | Record::PartitionChanged { .. }
+        | Record::LogsRewound { .. }
         | Record::TopicDeleted { .. } => return apply_topic(image, record, delta),
         Record::ConfigChanged { resource, key, value } => {
             set_config(image, resource, key, value.as_ref());
@@ -172,6 +173,13 @@ fn apply_topic(image: &mut MetadataImage, record: &Record, delta: &mut Delta) ->
                 .ok_or_else(|| format!("no partition {partition} in topic {topic_id}"))?;
             *slot = state.clone();
             delta.partition_changed(TopicIdPartition { topic_id: *topic_id, partition: *partition });
+        }
+        Record::LogsRewound { partitions } => {
+            for id in partitions {
+                let leader_epoch = image.partition(id).ok_or_else(|| format!("no partition {id}"))?.leader_epoch;
+                image.rewinds.insert(*id, leader_epoch);
+                delta.partition_changed(*id);
+            }
         }
         Record::TopicDeleted { id } => {
             let topic = image.remove_topic(id).ok_or_else(|| format!("no topic with id {id}"))?;

@@ -19,7 +19,7 @@ use crate::security::acl::Acl;
 use crate::security::acls::Acls;
 use crate::security::delegation_token::DelegationToken;
 use crate::security::sasl::{ScramCredential, ScramHash};
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// The offset of an image before any record.
 pub const NO_OFFSET: i64 = -1;
@@ -76,6 +76,7 @@ pub struct MetadataImage {
     pub(crate) owner: Arc<Owner>,
     pub(crate) refuses_when_full: bool,
     pub(crate) balance: Balance,
+    pub(crate) rewinds: OrdMap<TopicIdPartition, LeaderEpoch>,
 }
 
 impl Default for MetadataImage {
@@ -99,6 +100,7 @@ impl Default for MetadataImage {
             owner: Arc::default(),
             refuses_when_full: false,
             balance: Balance::default(),
+            rewinds: OrdMap::new(),
         }
     }
 }
@@ -132,6 +134,11 @@ impl MetadataImage {
 
     pub fn partition(&self, id: &TopicIdPartition) -> Option<&PartitionState> {
         self.topics.get(&id.topic_id)?.partition(id.partition)
+    }
+
+    /// The partition may have lost committed records of the leader epochs below this one (`decide/rewinds.rs`).
+    pub fn rewound_in(&self, id: &TopicIdPartition) -> Option<LeaderEpoch> {
+        self.rewinds.get(id).copied()
     }
 
     /// All topics in the order of their names.
@@ -264,6 +271,7 @@ type StoredAcls = Vec<Acl>;
 type StoredCredentials = Vec<((Arc<str>, ScramHash), Arc<ScramCredential>)>;
 type StoredTokens = Vec<Arc<DelegationToken>>;
 type StoredArchives = Vec<(TopicIdPartition, Arc<Archive>)>;
+type StoredRewinds = Vec<(TopicIdPartition, LeaderEpoch)>;
 
 /// Takes the next part of a snapshot. It is empty if the snapshot is older.
 fn next_part<T: DeserializeOwned + Default>(what: &'static str, rest: &mut &[u8]) -> Result<T, FormatError> {
@@ -309,8 +317,9 @@ impl MetadataImage {
             self.scram_credentials.iter().map(|(key, credential)| (key.clone(), credential.clone())).collect();
         let tokens: StoredTokens = self.delegation_tokens().cloned().collect();
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
+        let rewinds: StoredRewinds = self.rewinds.iter().map(|(id, epoch)| (*id, *epoch)).collect();
         let parts = (image, quotas, acls, credentials, tokens, archives, &self.owner, self.refuses_when_full);
-        encode_as(self.format_version(), &(parts, self.balance.to_changes()))
+        encode_as(self.format_version(), &(parts, self.balance.to_changes(), rewinds))
     }
 
     /// # Errors
@@ -331,6 +340,7 @@ impl MetadataImage {
         let owner: Arc<Owner> = next_part(what, &mut rest)?;
         let refuses_when_full: bool = next_part(what, &mut rest)?;
         let balance: Vec<BalanceChange> = next_part(what, &mut rest)?;
+        let rewinds: StoredRewinds = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -345,6 +355,7 @@ impl MetadataImage {
             archives: archives.into_iter().collect(),
             owner,
             refuses_when_full,
+            rewinds: rewinds.into_iter().collect(),
             ..Self::default()
         };
         for topic in stored.topics {
@@ -374,6 +385,7 @@ impl MetadataImage {
         self.topic_ids.remove(&topic.name);
         self.balance.forget_topic(&topic);
         for partition in 0..topic.partition_count() {
+            self.rewinds.remove(&TopicIdPartition { topic_id: *id, partition });
             self.archives.remove(&TopicIdPartition { topic_id: *id, partition });
         }
         if has_similar_characters(&topic.name) {
@@ -409,6 +421,7 @@ impl PartialEq for MetadataImage {
             && self.owner == other.owner
             && self.refuses_when_full == other.refuses_when_full
             && self.balance == other.balance
+            && self.rewinds == other.rewinds
     }
 }
 

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::archive::{ARCHIVES_SINCE, Archive};
 use super::balance::{BALANCE_ENABLE, BALANCE_SINCE, BalanceChange};
-use super::format::{DISK_POLICY_SINCE, FIRST_VERSION, NEWEST_VERSION};
+use super::format::{DISK_POLICY_SINCE, FIRST_VERSION, NEWEST_VERSION, REWINDS_SINCE};
 use super::owner::OwnerChange;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::security::acl::Acl;
@@ -302,6 +302,10 @@ pub enum Record {
     /// What the keeper of the bucket has done or found.
     OwnerChanged(OwnerChange),
     BalanceChanged(BalanceChange),
+    /// These partitions may lack committed records from before their current leader epoch (`decide/rewinds.rs`).
+    LogsRewound {
+        partitions: Vec<TopicIdPartition>,
+    },
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -325,6 +329,7 @@ impl Record {
             // Stored earlier, the switch would take effect by surprise, when the upgrade is finalised.
             Self::ConfigChanged { key, value: Some(_), .. } if **key == *BALANCE_ENABLE => BALANCE_SINCE,
             Self::BalanceChanged(_) => BALANCE_SINCE,
+            Self::LogsRewound { .. } => REWINDS_SINCE,
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }

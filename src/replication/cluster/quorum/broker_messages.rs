@@ -8,8 +8,9 @@ use crate::cluster::decide::isr::IsrChange;
 use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
 use crate::cluster::decide::plan::Usage;
+use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::metadata::balance::BALANCE_SINCE;
-use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION, VERIFIED_DROPS_SINCE};
+use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION, REWINDS_SINCE, VERIFIED_DROPS_SINCE};
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::metadata::schema_ids::UsedId;
 use crate::cluster::{ApiError, ClusterError};
@@ -85,6 +86,12 @@ pub enum BrokerRequest {
         id: BrokerId,
         defaults: String,
     },
+    /// As `RegisterWith`, from a broker whose log directories went back in time.
+    RegisterRewound {
+        broker: BrokerState,
+        directories: Vec<FoundDirectory>,
+        rewind: Rewind,
+    },
 }
 
 impl BrokerRequest {
@@ -103,6 +110,7 @@ impl BrokerRequest {
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
+            Self::RegisterRewound { .. } => REWINDS_SINCE,
         }
     }
 }

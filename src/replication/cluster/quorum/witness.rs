@@ -198,14 +198,17 @@ impl Witness {
     }
 
     /// Corrects what a broker says of its log directories, if it was seen with a later generation than it has.
-    pub fn correct(&self, broker: BrokerId, directories: &mut [FoundDirectory]) {
+    /// Returns whether it was.
+    pub fn correct(&self, broker: BrokerId, directories: &mut [FoundDirectory]) -> bool {
         let generation = self.state.lock().generations.get(&broker).copied().flatten();
-        if generation.is_some() && generation < self.highest_generation(broker) {
+        let went_back = generation.is_some() && generation < self.highest_generation(broker);
+        if went_back {
             tracing::warn!(
                 broker,
                 "a disk of this broker went back in time, for example to a snapshot; other replicas lead until it has copied their records"
             );
             directories.iter_mut().for_each(|directory| directory.whole_since.clear());
         }
+        went_back
     }
 }

@@ -1,0 +1,38 @@
+//! Whether this broker's log directories went back in time (`cluster/decide/rewinds.rs`). Marks keep that until the quorum
+//! knows it, because a start can fail before.
+
+use std::fs::File;
+use std::path::PathBuf;
+use tracing::warn;
+
+use super::{last_run, overrules};
+use crate::cluster::decide::rewinds::Rewind;
+use crate::config::directory_history::{self, Mark};
+
+/// Call it before [`last_run::begin_all`], which removes the signs.
+pub(super) fn find(log_dirs: &[PathBuf]) -> Option<Rewind> {
+    let of_directory = |path: &PathBuf| {
+        if Mark::LostWrites.is_in(path) {
+            return Some(if log_dirs.len() > 1 { Rewind::Partial } else { Rewind::Whole });
+        }
+
+        let is_restored = directory_history::is_backup(path) == Some(true) || last_run::is_copy_of_running(path);
+        if is_restored {
+            overrules::put(Mark::Restored, path, true);
+        }
+        (is_restored || Mark::Restored.is_in(path)).then_some(Rewind::Whole)
+    };
+    log_dirs.iter().filter_map(of_directory).max()
+}
+
+/// The broker has registered. Waits for the disk, so that a power failure brings no mark back.
+pub(super) fn forget(log_dirs: &[PathBuf]) {
+    for path in log_dirs {
+        for mark in [Mark::Restored, Mark::LostWrites].into_iter().filter(|mark| mark.is_in(path)) {
+            let sync = |()| File::open(path.join(directory_history::FOLDER))?.sync_all();
+            if let Err(error) = mark.put(path, false).and_then(sync) {
+                warn!(path = %path.display(), ?mark, %error, "cannot remove a mark; the next start counts as a restore too");
+            }
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Which logs are **rewound**: they go on without their newest committed records, after an unclean election, a restore or
+//! a repair. A marker or a decision of a transaction may be among these. The metadata remember it, because every later
+//! leader must know.
+//!
+//! A failover, a kill or a power failure alone rewinds nothing.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::losses::{ANY_REGISTRATION, FoundDirectory};
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::delta::Delta;
+use crate::cluster::metadata::format::REWINDS_SINCE;
+use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::record::{PartitionState, Record};
+use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// In [`FoundDirectory::whole_since`]: the list does not go back to a start that has registered. So it proves no older copy.
+pub const UNKNOWN_REGISTRATION: Uuid = Uuid::max();
+
+/// How the log directories of a broker went back. Of several, the last counts. The order is part of the format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Rewind {
+    /// One is missing, so replicas on other brokers take over.
+    LostDirectory,
+    /// All went back to the same moment.
+    Whole,
+    Partial,
+}
+
+/// Only transactions need to know.
+fn are_noted(image: &MetadataImage) -> bool {
+    image.format_version() >= REWINDS_SINCE && image.topic(TRANSACTION_STATE_TOPIC).is_some()
+}
+
+fn record(partitions: Vec<TopicIdPartition>) -> Option<Record> {
+    (!partitions.is_empty()).then_some(Record::LogsRewound { partitions })
+}
+
+/// The replicas that have all committed records.
+fn complete(state: &PartitionState) -> impl Iterator<Item = &BrokerId> {
+    state.isr.iter().chain(state.rare.iter().flat_map(|rare| &rare.eligible_leader_replicas))
+}
+
+/// The record that follows these, if they give a partition to a replica that may lack committed records. `is_proven`:
+/// whether a comparison of the logs has shown that it lacks none.
+pub fn after_changes(
+    image: &MetadataImage,
+    records: &[Record],
+    is_proven: impl Fn(&TopicIdPartition) -> bool,
+) -> Option<Record> {
+    if !are_noted(image) {
+        return None;
+    }
+
+    let rewound = |change: &Record| {
+        let Record::PartitionChanged { topic_id, partition, state } = change else { return None };
+        let id = TopicIdPartition { topic_id: *topic_id, partition: *partition };
+        let is_clean = state.isr.is_empty() || complete(image.partition(&id)?).any(|one| state.isr.contains(one));
+        (!is_clean && !is_proven(&id)).then_some(id)
+    };
+    record(records.iter().filter_map(rewound).collect())
+}
+
+/// What the last registration of a broker shows about the directories that it has now.
+pub fn of_directories(image: &MetadataImage, id: BrokerId, found: &[FoundDirectory]) -> Option<Rewind> {
+    let before = image.broker(id)?;
+    let is_older_copy = |directory: &FoundDirectory| {
+        let may_be_last =
+            |since: &Uuid| [before.incarnation_id, ANY_REGISTRATION, UNKNOWN_REGISTRATION].contains(since);
+        before.log_dirs.contains(&directory.id)
+            && !directory.whole_since.is_empty()
+            && !directory.whole_since.iter().any(may_be_last)
+    };
+    if found.iter().any(is_older_copy) {
+        return Some(Rewind::Whole);
+    }
+
+    let lacks_one = before.log_dirs.iter().any(|had| found.iter().all(|directory| directory.id != *had));
+    lacks_one.then_some(Rewind::LostDirectory)
+}
+
+/// The record that follows those of a broker's registration: its partitions that no other broker has whole.
+pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerId, rewind: Rewind) -> Option<Record> {
+    let is_consistent = rewind != Rewind::Partial && image.brokers().all(|broker| broker.id == id);
+    if is_consistent || !are_noted(image) {
+        return None;
+    }
+
+    let mut after = image.clone();
+    apply(&mut after, records, &mut Delta::default()).ok()?;
+    let is_rewound = |state: &PartitionState| {
+        // An only replica comes back with its directory, or needs an unclean election.
+        let waits = rewind == Rewind::LostDirectory && state.replicas.len() == 1;
+        state.replicas.contains(&id) && !waits && complete(state).all(|one| *one == id)
+    };
+    let partitions = after.topics().flat_map(|topic| topic.partitions_by_id());
+    record(partitions.filter(|(_, state)| is_rewound(state)).map(|(partition, _)| partition).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::brokers;
+    use super::super::elections::{Election, elect};
+    use super::super::isr_tests::{FIRST, partition, world};
+    use super::super::log_ends::LogEnds;
+    use super::*;
+    use crate::cluster::metadata::format::FEATURE;
+    use crate::cluster::metadata::record::BrokerState;
+    use crate::cluster::tests::broker;
+
+    fn take(image: &mut MetadataImage, records: &[Record]) {
+        apply(image, records, &mut Delta::default()).unwrap();
+    }
+
+    /// Broker 1 has led with this ISR, and is down.
+    fn after_failure(isr: &[BrokerId]) -> MetadataImage {
+        let mut image = world(partition(&[1, 2], isr));
+        let partitions = vec![partition(&[3], &[3])];
+        let state = Record::TopicCreated { id: Uuid::from_u128(8), name: TRANSACTION_STATE_TOPIC.into(), partitions };
+        take(&mut image, &[state, Record::FeatureLevelChanged { name: FEATURE.into(), level: REWINDS_SINCE.into() }]);
+
+        let fenced = brokers::fence(&image, 1, 10);
+        take(&mut image, &fenced.records);
+        image
+    }
+
+    #[test]
+    fn an_unclean_election_rewinds_a_log_and_a_failover_does_not() {
+        for (isr, expected) in [(&[1, 2][..], None), (&[1], Some(7))] {
+            let mut image = after_failure(isr);
+            let elected = elect(&image, Election::Unclean, None, &LogEnds::default());
+            take(&mut image, &elected.records);
+
+            let image = MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap();
+            assert_eq!(image.partition(&FIRST).unwrap().leader, 2);
+            assert_eq!(image.rewound_in(&FIRST), expected);
+        }
+    }
+
+    #[test]
+    fn a_restore_rewinds_only_what_no_other_broker_has() {
+        assert_eq!(after_registration(&after_failure(&[1, 2]), &[], 1, Rewind::Whole), None);
+        assert_eq!(after_registration(&after_failure(&[1]), &[], 1, Rewind::Whole), record(vec![FIRST]));
+    }
+
+    #[test]
+    fn an_older_copy_of_a_directory_is_told_from_a_power_failure() {
+        let [id, last, older] = [1, 2, 3].map(Uuid::from_u128);
+        let mut image = MetadataImage::default();
+        take(
+            &mut image,
+            &[Record::BrokerRegistered(BrokerState { incarnation_id: last, log_dirs: vec![id], ..broker(1) })],
+        );
+
+        for (whole_since, expected) in [
+            (vec![], None),
+            (vec![last], None),
+            (vec![older, UNKNOWN_REGISTRATION], None),
+            (vec![older], Some(Rewind::Whole)),
+        ] {
+            assert_eq!(of_directories(&image, 1, &[FoundDirectory { id, whole_since }]), expected);
+        }
+        assert_eq!(of_directories(&image, 1, &[]), Some(Rewind::LostDirectory));
+    }
+}
