@@ -66,7 +66,7 @@ pub struct LoadChunk {
     pub next_offset: Option<i64>,
     /// The reserved memory for the batches.
     pub memory: Option<Arc<Reservation>>,
-    /// Set if records below this offset may be lost, by damage or by its repair.
+    /// Set if records below this offset may be lost, by damage, a repair, a restore or an unclean election.
     pub lost_below: Option<i64>,
     /// In the last chunk of `__transaction_state`: each decision below this offset has all its markers. `None` if
     /// records may be lost without a gap in the offsets.

@@ -141,7 +141,10 @@ impl CoordinatorLog for ReplicaLog {
                 let is_only_store =
                     log.replicas.stores().len() == 1 && log.quorum_leader.cluster.image().brokers().count() <= 1;
                 let failed = |error: StoreError| LoadError::Storage(error.to_string());
-                chunk.settled_below = settled_below(&found, is_only_store).map_err(failed)?;
+                let rewound_to = found.rewound_to().map_err(|error| LoadError::Storage(error.to_string()))?;
+                chunk.settled_below =
+                    settled_below(&found, is_only_store).map_err(failed)?.filter(|_| rewound_to.is_none());
+                chunk.lost_below = chunk.lost_below.max(rewound_to);
                 chunk.lost_below = chunk.lost_below.max(repaired_below(&found, chunk.settled_below).map_err(failed)?);
             }
             Ok(chunk)
@@ -166,8 +169,9 @@ fn settled_below(partition: &Partition, is_only_store: bool) -> Result<Option<i6
     let noted = rows::read(&*place.store, place.local_id)?;
 
     let has_lost_end = noted.number(rows::LOST_END).is_some() && !is_only_store;
-    let is_unknown =
-        has_lost_end || noted.number(rows::LOST_DECISIONS).is_some() || partition.leadership().replicas > 1;
+    // A copy does not know what repairs have removed from its original.
+    let may_be_copy = partition.leadership().replicas > 1 || noted.number(rows::HIGH_WATERMARK).is_some();
+    let is_unknown = has_lost_end || noted.number(rows::LOST_DECISIONS).is_some() || may_be_copy;
     Ok((!is_unknown).then(|| noted.number(rows::SETTLED_BELOW).unwrap_or(0)))
 }
 
@@ -345,6 +349,17 @@ mod tests {
             (next, batches) = (chunk.next_offset, batches + chunk.batches.len());
         }
         Ok(batches)
+    }
+
+    #[tokio::test]
+    async fn a_log_that_had_other_replicas_does_not_vouch_for_its_past() {
+        for (replicas, expected) in [(1, Some(0)), (2, None)] {
+            let (store, partition) = led(replicas, 1);
+            append(&partition);
+            settle(&*store);
+            lead(&partition, 1, 1);
+            assert_eq!(settled_below(&partition, false), Ok(expected));
+        }
     }
 
     #[tokio::test]

@@ -293,7 +293,7 @@ async fn take(world: &mut World, members: &mut [Known], step: Step) {
         }
         Step::EndTransaction { producer_id, committed } => {
             let marker = EndMarker { producer_id, producer_epoch: 0, coordinator_epoch: 0, committed };
-            let end = TransactionEnd { marker, version_2: false, repeated_by: None };
+            let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
             let _ = coordinator.end_transaction(world.partition(), end).await;
         }
         Step::DeleteOffsets => {

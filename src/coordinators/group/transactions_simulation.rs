@@ -22,7 +22,7 @@ async fn commit(world: &World, request: CommitRequest) -> Result<(), ResponseErr
 
 async fn end(world: &World, committed: bool) -> Result<(), ResponseError> {
     let marker = EndMarker { producer_id: 7, producer_epoch: 3, coordinator_epoch: 0, committed };
-    let end = TransactionEnd { marker, version_2: false, repeated_by: None };
+    let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
     world.coordinator.end_transaction(world.partition(), end).await
 }
 

@@ -397,7 +397,7 @@ async fn a_coordinator_epoch_that_never_was_keeps_no_transaction_open() {
         client.append(&id, producer, 0, (7, 0)).await.unwrap();
         let marker =
             EndMarker { producer_id: producer.id, producer_epoch: producer.epoch, coordinator_epoch, committed: false };
-        let end = TransactionEnd { marker, version_2: false, repeated_by: None };
+        let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
         node.partition(0).append_marker(end, Acks::All).unwrap().done().await.unwrap();
         for _ in 0..3 {
             producer = node.transactions.end(&id, End { producer, commit: true, version: 2 }).await.unwrap();

@@ -46,7 +46,7 @@ struct Open {
     producer_id: i64,
     producer_epoch: i16,
     coordinator_epoch: i32,
-    /// Whether a repair has cut off the end of the log since the transaction began.
+    /// Whether the log may have lost its end since the transaction began.
     #[serde(default)]
     may_lack_marker: bool,
 }
@@ -84,6 +84,10 @@ pub enum Verdict {
 }
 
 impl Verdict {
+    fn of(commits: bool) -> Self {
+        if commits { Self::Committed } else { Self::Aborted }
+    }
+
     /// `None` if nobody knows.
     fn commits(self) -> Option<bool> {
         match self {
@@ -94,10 +98,12 @@ impl Verdict {
     }
 }
 
-/// Where `ottla store repair` has cut the log off. What cannot be read may be anywhere.
+/// Where the log last lost its end. What cannot be read may be anywhere.
 fn lost_end(partition: &Partition) -> Option<i64> {
     let place = partition.log().place();
-    rows::read(&*place.store, place.local_id).map_or(Some(i64::MAX), |noted| noted.number(rows::LOST_END))
+    let repaired =
+        rows::read(&*place.store, place.local_id).map_or(Some(i64::MAX), |noted| noted.number(rows::LOST_END));
+    repaired.max(partition.rewound_to().unwrap_or(Some(i64::MAX)))
 }
 
 impl Open {
@@ -122,6 +128,37 @@ impl Open {
         })
     }
 
+    fn producer(&self) -> Producer {
+        Producer { id: self.producer_id, epoch: self.producer_epoch }
+    }
+
+    fn was_ongoing_when_retired(&self, shard: &TransactionShard) -> bool {
+        let ongoing = shard.retired.get(&self.producer_id).and_then(Option::as_ref);
+        !self.may_lack_marker && ongoing.is_some_and(|ongoing| self.verdict(ongoing) == Verdict::Pending)
+    }
+
+    /// Whether the shard has lost it before anybody decided on it.
+    fn is_undecided(&self, shard: &TransactionShard) -> bool {
+        let from = shard.undecided_from.get(&self.producer_id);
+        !self.may_lack_marker && from.is_some_and(|epoch| *epoch <= self.producer_epoch)
+    }
+
+    /// No transactional id of the shard has this producer id now.
+    fn verdict_without_id(&self, shard: &TransactionShard) -> Verdict {
+        if self.was_ongoing_when_retired(shard) || self.is_undecided(shard) {
+            return Verdict::Aborted;
+        }
+        if shard.retired.contains_key(&self.producer_id) || shard.undecided_from.contains_key(&self.producer_id) {
+            let commits = shard.all().find_map(|(id, _)| shard.is_committed(id, self.producer()));
+            return commits.map_or(Verdict::InDoubt, Verdict::of);
+        }
+
+        if self.may_lack_marker || !shard.losses.rule_out_decision() {
+            return Verdict::InDoubt;
+        }
+        if shard.losses.are_new() { Verdict::Undecided } else { Verdict::Unknown }
+    }
+
     /// `known` is the state of the transactional id that has this producer id.
     fn verdict(&self, known: &Transaction) -> Verdict {
         // A truncation can take the epoch with it.
@@ -143,24 +180,16 @@ impl Question {
             found.map(|(id, known)| (known.producer.id, (Arc::clone(id), Arc::clone(known)))).collect();
 
         let judge = |open: &Open| {
-            let undecided = if open.may_lack_marker { Verdict::InDoubt } else { Verdict::Undecided };
-            let retired = shard.retired.get(&open.producer_id);
-            if retired.and_then(Option::as_ref).is_some_and(|ongoing| open.verdict(ongoing) == Verdict::Pending) {
-                return Verdict::Aborted;
-            }
+            let Some((id, known)) = found.get(&open.producer_id) else { return open.verdict_without_id(shard) };
 
-            let Some((id, known)) = found.get(&open.producer_id) else {
-                if retired.is_some() || shard.losses.may_hide_decision() {
-                    return Verdict::InDoubt;
-                }
-                return if shard.losses.are_new() { undecided } else { Verdict::Unknown };
-            };
-
-            let verdict = match shard.is_committed(id, Producer { id: open.producer_id, epoch: open.producer_epoch }) {
-                Some(true) => Verdict::Committed,
-                Some(false) => Verdict::Aborted,
+            let verdict = match shard.is_committed(id, open.producer()) {
+                Some(commits) => Verdict::of(commits),
+                None if open.was_ongoing_when_retired(shard) => Verdict::Aborted,
                 None if open.verdict(known) == Verdict::Pending => Verdict::Pending,
-                None if shard.is_undecided(id, open.producer_epoch) && !open.may_lack_marker => Verdict::Aborted,
+                None if open.may_lack_marker => {
+                    shard.are_all_committed(id, open.producer()).map_or(Verdict::InDoubt, Verdict::of)
+                }
+                None if open.is_undecided(shard) => Verdict::Aborted,
                 None => Verdict::InDoubt,
             };
             if self.fences && verdict == Verdict::InDoubt {
@@ -345,7 +374,7 @@ impl TransactionCoordinator {
         // With the next epoch and the rules of version 2, the log refuses the marker if a newer transaction is open.
         let producer_epoch = open.producer_epoch.saturating_add(1);
         let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch, committed };
-        let end = TransactionEnd { marker, version_2: true, repeated_by: None };
+        let end = TransactionEnd { marker, version_2: true, repeated_by: None, is_manual: false };
 
         let written = timeout(MARKER_TIMEOUT, self.markers.write_here(&open.topic, partition, end)).await;
         written.map_err(|_| MarkerError::Coordinator(ResponseError::RequestTimedOut))??;

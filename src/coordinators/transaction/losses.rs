@@ -27,7 +27,7 @@ pub(super) struct Losses {
     /// After the last replayed record.
     next_offset: i64,
     /// After the last offset that the replay has skipped. Compaction leaves such gaps too.
-    gap_end: i64,
+    pub gap_end: i64,
 }
 
 impl Losses {
@@ -53,6 +53,11 @@ impl Losses {
     /// Whether a decision may be lost whose markers are not all written.
     pub(super) fn may_hide_decision(&self) -> bool {
         self.end() > self.settled_below
+    }
+
+    /// Whether this log proves that a producer which it does not know has no decision that waits for markers.
+    pub(super) fn rule_out_decision(&self) -> bool {
+        self.settled_below.is_some() && !self.may_hide_decision()
     }
 
     /// Whether records are lost, and no coordinator has written to the log since.

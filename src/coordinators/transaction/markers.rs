@@ -67,6 +67,8 @@ impl MarkerError {
                 Fate::Fenced
             }
             Self::Replica(ReplicaError::Log(LogError::Producer(ProducerError::InvalidEpoch { .. }))) => Fate::Done,
+            // The partition's leader asks for the outcome of what it has open ([`super::hanging`]).
+            Self::Replica(ReplicaError::Log(LogError::Producer(ProducerError::InDoubt { .. }))) => Fate::Done,
             Self::Coordinator(error) => fate_of(error.code()),
             Self::NoPartition | Self::Replica(_) => Fate::Repeat,
         }
@@ -77,7 +79,7 @@ fn fate_of(code: i16) -> Fate {
     match ResponseError::try_from_code(code) {
         None => Fate::Done,
         Some(ResponseError::TransactionCoordinatorFenced) => Fate::Fenced,
-        // The transaction has already ended there, and its producer has gone on.
+        // The transaction has already ended there, and its producer has gone on. Or it is in doubt there.
         Some(ResponseError::InvalidProducerEpoch) => Fate::Done,
         Some(_) => Fate::Repeat,
     }
@@ -205,8 +207,12 @@ impl Markers {
             committed: ending.commit,
         };
         let version = ending.transaction.version;
-        let end =
-            TransactionEnd { marker, version_2: version >= EPOCH_PER_TRANSACTION, repeated_by: Some(ending.partition) };
+        let end = TransactionEnd {
+            marker,
+            version_2: version >= EPOCH_PER_TRANSACTION,
+            repeated_by: Some(ending.partition),
+            is_manual: false,
+        };
         let mut pause = FIRST_PAUSE;
         loop {
             let image = self.brokers.cluster.image();
@@ -356,7 +362,8 @@ impl Markers {
             .with_transaction_result(marker.committed)
             .with_coordinator_epoch(marker.coordinator_epoch)
             .with_topics(topics.collect());
-        TRANSACTION_VERSION.set(&mut wanted.unknown_tagged_fields, &i8::try_from(version).unwrap_or(0));
+        // Version 0 would pass for the marker of a person.
+        TRANSACTION_VERSION.set(&mut wanted.unknown_tagged_fields, &i8::try_from(version.max(1)).unwrap_or(1));
         let request = WriteTxnMarkersRequest::default().with_markers(vec![wanted]);
         let answered = self.others.write_markers(leader, request).await;
         let results = answered.into_iter().flat_map(|answer| answer.markers).flat_map(|marker| marker.topics);

@@ -8,6 +8,7 @@ pub mod hanging;
 mod losses;
 pub mod markers;
 pub mod records;
+mod sessions;
 pub mod shard;
 pub mod state;
 

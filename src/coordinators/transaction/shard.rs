@@ -4,7 +4,6 @@
 
 use ahash::HashMap;
 use kafka_protocol::ResponseError;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,14 +13,12 @@ use super::commits::Commits;
 use super::losses::Losses;
 use super::markers::longer;
 use super::records;
+use super::sessions::Sessions;
 use super::state::{Begun, EPOCH_PER_TRANSACTION, End, Ended, Partitions, Phase, Producer, Refusal, Transaction};
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
 use crate::types::LeaderEpoch;
-
-/// Each lost commit has raised the producer's epoch, so the next epoch would not fence it.
-const LOST_EPOCHS: i16 = 10_000;
 
 /// The settings and connections of all shards.
 pub struct Surroundings {
@@ -85,8 +82,7 @@ struct Known {
     /// The offset of its last record when the log was loaded. `None` once an end was decided since.
     loaded_offset: Option<i64>,
     commits: Commits,
-    /// Epochs whose records may be lost, but no decision with them that still had markers to write.
-    undecided_epochs: Range<i16>,
+    sessions: Sessions,
 }
 
 pub struct TransactionShard {
@@ -99,6 +95,8 @@ pub struct TransactionShard {
     pub(super) losses: Losses,
     /// Producer ids that [`Self::retire`] has ended, each with its ongoing transaction if that was surely undecided.
     pub(super) retired: HashMap<i64, Option<Arc<Transaction>>>,
+    /// By producer id: from this epoch on records may be lost, but no decision that still had markers to write.
+    pub(super) undecided_from: HashMap<i64, i16>,
 }
 
 /// Why a request is not answered now.
@@ -131,6 +129,7 @@ impl TransactionShard {
             is_ours,
             losses: Losses::default(),
             retired: HashMap::default(),
+            undecided_from: HashMap::default(),
         }
     }
 
@@ -152,9 +151,10 @@ impl TransactionShard {
         self.known.get(id)?.commits.is_committed(producer)
     }
 
-    /// Whether this shard has lost what was open in this epoch before anybody decided on it.
-    pub(super) fn is_undecided(&self, id: &str, epoch: i16) -> bool {
-        self.known.get(id).is_some_and(|known| known.undecided_epochs.contains(&epoch))
+    /// The same for a transaction that is surely over, if all of its epoch have ended alike.
+    pub(super) fn are_all_committed(&self, id: &str, producer: Producer) -> Option<bool> {
+        let known = self.known.get(id).filter(|_| self.losses.below.is_none())?;
+        known.sessions.are_committed(producer, self.losses.gap_end)
     }
 
     /// Whether each decision that was ever in the log has all its markers.
@@ -209,11 +209,14 @@ impl TransactionShard {
         match self.known.get_mut(id) {
             Some(known) => {
                 known.commits.follow(&next);
+                known.sessions.follow(&next, self.losses.gap_end);
                 Some(std::mem::replace(&mut known.transaction, next))
             }
             None => {
                 let mut commits = Commits::default();
                 commits.follow(&next);
+                let mut sessions = Sessions::default();
+                sessions.follow(&next, self.losses.gap_end);
                 let known = Known {
                     transaction: next,
                     ending: None,
@@ -221,7 +224,7 @@ impl TransactionShard {
                     waiting: Vec::new(),
                     loaded_offset: None,
                     commits,
-                    undecided_epochs: 0..0,
+                    sessions,
                 };
                 self.known.insert(Arc::clone(id), known);
                 None
@@ -376,11 +379,12 @@ impl TransactionShard {
         effects.set_timer(Due::TimedOut, self.around.sweep_interval);
     }
 
-    /// Raises the epoch of an id, and aborts what it has open. Does nothing while a transaction ends.
-    fn fence(&mut self, id: &Arc<str>, epochs: i16, effects: &mut TransactionEffects) {
+    /// Aborts what an id has open, and uses up its epochs, because lost records may have given out any of them.
+    /// Does nothing while a transaction ends.
+    fn fence(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
         let Some(known) = self.get(id).filter(|known| !matches!(known.phase, Phase::Prepared(_))) else { return };
         let mut next = known.fenced(effects.now_ms);
-        next.producer.epoch = next.producer.epoch.saturating_add(epochs);
+        next.producer.epoch = i16::MAX;
         tracing::warn!(%id, producer_id = next.producer.id, "a producer is fenced, because records about its transaction may be lost; restart it if it still runs");
 
         effects.cut();
@@ -413,7 +417,7 @@ impl TransactionShard {
         let before = self.put(id, Arc::new(forgotten));
         // Its markers could also end an older transaction. So each partition asks, and aborts only this one.
         self.retired.entry(producer_id).or_insert(before.filter(|_| is_undecided));
-        self.fence(id, 0, effects);
+        self.fence(id, effects);
     }
 
     /// Also runs before each change of the id, because the log may have refused the record at the load.
@@ -425,11 +429,10 @@ impl TransactionShard {
             return self.retire(id, effects);
         }
 
-        if let Some(known) = self.known.get_mut(id).filter(|known| known.undecided_epochs.is_empty()) {
-            let epoch = known.transaction.producer.epoch;
-            known.undecided_epochs = epoch..epoch.saturating_add(LOST_EPOCHS);
+        if let Some(producer) = self.get(id).map(|known| known.producer) {
+            self.undecided_from.entry(producer.id).or_insert(producer.epoch);
         }
-        self.fence(id, LOST_EPOCHS, effects);
+        self.fence(id, effects);
     }
 
     /// Whether the id may have had a newer record than the one that was loaded.

@@ -152,6 +152,25 @@ async fn the_next_coordinator_knows_which_earlier_epochs_were_committed() {
     assert_eq!(committed.await, Ok(vec![0, 2, 4]));
 }
 
+/// A second repair can remove all records since the first. A fixed step would then lead to an epoch that is in use.
+#[tokio::test(start_paused = true)]
+async fn a_producer_id_is_not_used_again_after_a_repair() {
+    let mut world = World::new().await;
+    let ending = world.end().await;
+    decide_in_the_end(&world.runtime, &ending, COMPLETE).await.unwrap();
+    world.load_again().await;
+
+    let begin = |shard: &mut TransactionShard, effects: &mut Effects<TransactionShard>| {
+        shard.lost_records(100);
+        shard.settled_records(100);
+        Ok::<_, ResponseError>(shard.begin(&"shop".into(), None, 60_000, Some(8), effects).ok())
+    };
+    assert_eq!(world.runtime.decide(0, begin).await, Ok(None));
+    let ending = world.endings.recv().await.unwrap();
+    decide_in_the_end(&world.runtime, &ending, COMPLETE).await.unwrap();
+    assert_eq!(world.runtime.decide(0, begin).await, Ok(Some(Producer { id: 8, epoch: 0 })));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_producer_is_fenced_if_the_records_after_its_last_decision_are_lost() {
     let mut world = World::new().await;

@@ -28,6 +28,8 @@ pub struct TransactionEnd {
     pub version_2: bool,
     /// The partition of `__transaction_state` that writes the marker once more if it is lost. `None`: it is on another broker, or a person ends the transaction.
     pub repeated_by: Option<i32>,
+    /// Whether a person ends what is open in the partition, whichever transaction that is.
+    pub is_manual: bool,
 }
 
 impl BatchInfo {
@@ -74,6 +76,9 @@ impl BatchInfo {
             }),
             _ => batch.and_then(|batch| EndMarker::parse(&batch)),
         };
-        Self { ends: marker.map(|marker| TransactionEnd { marker, version_2: false, repeated_by: None }), ..info }
+        Self {
+            ends: marker.map(|marker| TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false }),
+            ..info
+        }
     }
 }

@@ -109,6 +109,10 @@ pub enum ProducerError {
     NotInTransaction { producer_id: i64 },
     #[error("record of producer {producer_id} does not belong to its open transaction")]
     InTransaction { producer_id: i64 },
+    #[error(
+        "the marker of the transaction that producer {producer_id} began at offset {first_offset} may be lost, so that transaction cannot go on"
+    )]
+    InDoubt { producer_id: i64, first_offset: i64 },
     /// The caller asks the transaction's coordinator again.
     #[error("a transaction of producer {producer_id} has ended since its coordinator was asked")]
     GuardGone { producer_id: i64 },

@@ -41,7 +41,7 @@ use crate::log::partition_log::{Place, Standing};
 use crate::metrics::{Registry, TopicMetrics, table};
 use crate::store::{Durability, PartitionRow, RecordStore, StoreError, Write};
 use crate::types::lease::Lease;
-use crate::types::{BrokerId, TopicIdPartition, task};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition, task};
 use creation::Creating;
 pub use moves::Move;
 use moves::Moves;
@@ -327,6 +327,7 @@ impl ReplicaManager {
             state: self.without_old_leader(image, state),
             config: Arc::clone(&shared.config),
             archive: image.archive(&id).cloned(),
+            rewound_in: image.rewound_in(&id),
         };
         let mut creating = self.creating.lock();
         if self.is_without_hope(state) && !self.has(&id) {
@@ -341,6 +342,7 @@ impl ReplicaManager {
         if let Some(known) = known {
             // After the lock, because it may wait for the partition's state to load.
             drop(creating);
+            known.set_rewound_in(wanted.rewound_in);
             known.set_leadership(&wanted.state);
             self.led_anew.add(id);
             return;
@@ -415,6 +417,7 @@ impl ReplicaManager {
         {
             warn!(partition = %row.id, %error, "cannot read whether records were being mended");
         }
+        partition.set_rewound_in(wanted.rewound_in);
         partition.set_leadership(&wanted.state);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
         if archive.is_some() {
@@ -549,6 +552,7 @@ struct Wanted {
     topic: Arc<str>,
     metrics: Arc<TopicMetrics>,
     state: PartitionState,
+    rewound_in: Option<LeaderEpoch>,
     archive: Option<Arc<Archive>>,
     config: Arc<TopicConfig>,
 }

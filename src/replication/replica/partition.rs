@@ -31,7 +31,7 @@ use metrics::Counter;
 use parking_lot::{Mutex, RwLock};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -249,6 +249,8 @@ pub struct Partition {
     will_be_alone: AtomicBool,
     /// Whether the quorum may make this replica leader, because it should have all records.
     is_counted_on: AtomicBool,
+    /// Committed records of the leader epochs below this one may be lost.
+    rewound_in: AtomicI32,
     gap: Gap,
     lost_tail: lost_tail::LostTail,
     archive: archive::ArchiveState,
@@ -335,6 +337,7 @@ impl Partition {
             lease,
             will_be_alone: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
+            rewound_in: AtomicI32::new(0),
             gap: Gap::default(),
             lost_tail: lost_tail::LostTail::default(),
             archive: archive::ArchiveState::new(row.log_end_offset),
@@ -579,6 +582,9 @@ impl Partition {
         if leadership.replicas > 1 && self.lease.is_over() && self.commits_nothing(SILENCE) {
             // Another broker may lead, and would not have the records.
             return Err(self.not_leader());
+        }
+        if self.rewound_in.load(Ordering::Acquire) > 0 {
+            self.check_not_in_doubt(batches)?;
         }
         if origin == AppendOrigin::Client {
             self.pending_changes.stalled.check(&self.log)?;

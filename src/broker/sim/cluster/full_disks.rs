@@ -46,7 +46,7 @@ impl World {
     /// Tries again, as a coordinator does, until the marker is committed.
     async fn end_transaction(&self, partition: i32) {
         let marker = EndMarker { producer_id: 7, producer_epoch: 0, coordinator_epoch: 0, committed: false };
-        let end = TransactionEnd { marker, version_2: false, repeated_by: None };
+        let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
         loop {
             for (.., hosted) in self.hosted().into_iter().filter(|(_, number, _)| *number == partition) {
                 let Ok(wait) = hosted.append_marker(end, Acks::All) else { continue };

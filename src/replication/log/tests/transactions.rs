@@ -41,7 +41,7 @@ pub fn end(log: &Arc<PartitionLog>, producer_id: i64, producer_epoch: i16, commi
     let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch: 0, committed };
     let records = marker.encode(2000).expect("marker");
     let header = BatchView::parse(&records).expect("header").header;
-    let ends = Some(TransactionEnd { marker, version_2: true, repeated_by: None });
+    let ends = Some(TransactionEnd { marker, version_2: true, repeated_by: None, is_manual: false });
     queue_one(log, records, BatchInfo { ends, ..BatchInfo::new(0, &header, None) })
 }
 

@@ -1,13 +1,15 @@
 //! What transactions change of a partition: consumers with `isolation.level=read_committed` read only up to the last stable offset.
 
+use std::sync::atomic::Ordering;
 use tracing::warn;
 
 use super::{Acks, Partition, ReplicaError};
 use crate::log::LogError;
 use crate::log::append::{BatchInfo, TransactionEnd};
-use crate::log::producers::AppendOrigin;
+use crate::log::producers::{AppendOrigin, ProducerError};
 use crate::protocol::record_batch::BatchView;
 use crate::replica::waiters::OffsetWait;
+use crate::types::LeaderEpoch;
 use crate::types::time::{Clock, SystemClock};
 
 impl Partition {
@@ -34,6 +36,44 @@ impl Partition {
         is_settled(self) && is_settled(other) && self.log.is_in(&other.log.place().store)
     }
 
+    /// Takes [`crate::cluster::MetadataImage::rewound_in`], before the leadership of the same image.
+    pub fn set_rewound_in(&self, leader_epoch: Option<LeaderEpoch>) {
+        self.rewound_in.store(leader_epoch.unwrap_or(0), Ordering::Release);
+    }
+
+    /// The offset to which the log was last rewound. Committed records that followed may be lost. May block for an index read.
+    pub fn rewound_to(&self) -> Result<Option<i64>, LogError> {
+        let leader_epoch = self.rewound_in.load(Ordering::Acquire);
+        if leader_epoch == 0 {
+            return Ok(None);
+        }
+
+        let end = self.log.end_offset_for_epoch(leader_epoch - 1)?;
+        Ok(Some(end.map_or_else(|| self.log.end_offset(), |(_, offset)| offset)))
+    }
+
+    /// A transaction that was open where the log was rewound may have lost its marker. What its producer sends may
+    /// belong to a later one. So it takes only a marker whose epoch names it, or a person's.
+    #[cold]
+    pub(super) fn check_not_in_doubt(&self, batches: &[BatchInfo]) -> Result<(), LogError> {
+        for batch in batches {
+            let producer_id = match (batch.ends, batch.producer) {
+                (Some(end), _) if !end.is_manual => end.marker.producer_id,
+                (None, Some(producer)) if producer.is_transactional => producer.producer_id,
+                _ => continue,
+            };
+            let Some(entry) = self.log.producer(producer_id)? else { continue };
+            let Some(first_offset) = entry.current_txn_first_offset else { continue };
+
+            let next_epoch = entry.producer_epoch.saturating_add(1);
+            let is_own_marker = batch.ends.is_some_and(|end| end.version_2 && end.marker.producer_epoch == next_epoch);
+            if !is_own_marker && self.rewound_to()?.is_some_and(|offset| first_offset < offset) {
+                return Err(ProducerError::InDoubt { producer_id, first_offset }.into());
+            }
+        }
+        Ok(())
+    }
+
     /// Ends a producer's transaction in this partition, as its leader. The marker gets its offset at once. It counts when the returned future has completed.
     /// A repeated marker does no harm.
     pub fn append_marker(&self, end: TransactionEnd, acks: Acks) -> Result<OffsetWait, ReplicaError> {
@@ -50,7 +90,6 @@ mod tests {
     use super::super::tests::{ME, fixture, led_by, open};
     use super::*;
     use crate::log::fixtures::settle;
-    use crate::log::producers::ProducerError;
     use crate::log::transactions::AbortedTransaction;
     use crate::protocol::batch_builder::BatchBuilder;
     use crate::protocol::end_marker::EndMarker;
@@ -86,7 +125,7 @@ mod tests {
     }
 
     async fn write_marker(partition: &Partition, marker: &EndMarker, version_2: bool) -> Result<(), ReplicaError> {
-        let end = TransactionEnd { marker: *marker, version_2, repeated_by: None };
+        let end = TransactionEnd { marker: *marker, version_2, repeated_by: None, is_manual: false };
         partition.append_marker(end, Acks::All)?.done().await
     }
 
@@ -142,6 +181,34 @@ mod tests {
         assert!(producers.iter().any(|(id, nine)| *id == 9 && nine.producer_epoch == 2 && nine.batches.is_empty()));
     }
 
+    #[tokio::test]
+    async fn a_transaction_that_may_have_lost_its_marker_does_not_merge_with_the_next() {
+        let (_store, partition) = fixture();
+        let write = async |producer_id: i64, sequence: i32| {
+            let guard = partition.log().transaction_guard(producer_id, 0, sequence).unwrap();
+            append(&partition, (producer_id, 0, sequence), Some(guard), AppendOrigin::Client).await
+        };
+        partition.set_leadership(&led_by(ME, 0, 1, 1));
+        write(7, 0).await.unwrap();
+        write(8, 0).await.unwrap();
+        partition.set_rewound_in(Some(1));
+        partition.set_leadership(&led_by(ME, 1, 1, 1));
+        write(9, 0).await.unwrap();
+        partition.set_leadership(&led_by(ME, 2, 1, 1));
+
+        let in_doubt = Some(ProducerError::InDoubt { producer_id: 7, first_offset: 0 });
+        assert_eq!(refused(write(7, 2).await), in_doubt);
+        for (epoch, version_2) in [(0, false), (1, false), (2, true)] {
+            assert_eq!(refused(write_marker(&partition, &marker(7, epoch, false), version_2).await), in_doubt);
+        }
+
+        let end = TransactionEnd { marker: marker(7, 0, true), version_2: false, repeated_by: None, is_manual: true };
+        partition.append_marker(end, Acks::All).unwrap().done().await.unwrap();
+        write_marker(&partition, &marker(8, 1, true), true).await.unwrap();
+        write_marker(&partition, &marker(9, 0, true), false).await.unwrap();
+        assert_eq!(ends(&partition), (9, 9));
+    }
+
     /// Another leader may not have the marker. Readers of committed records would have seen records that can still be aborted.
     #[tokio::test]
     async fn a_marker_that_is_not_committed_holds_back_readers_after_a_restart() {
@@ -150,7 +217,7 @@ mod tests {
         let guard = partition.log().transaction_guard(7, 0, 0).unwrap();
         append(&partition, (7, 0, 0), Some(guard), AppendOrigin::Client).await.unwrap();
         partition.set_leadership(&led_by(ME, 0, 3, 3));
-        let end = TransactionEnd { marker: marker(7, 0, true), version_2: false, repeated_by: None };
+        let end = TransactionEnd { marker: marker(7, 0, true), version_2: false, repeated_by: None, is_manual: false };
         let _not_committed = partition.append_marker(end, Acks::All).unwrap();
         settle(&*store);
         assert_eq!(ends(&partition), (0, 2));

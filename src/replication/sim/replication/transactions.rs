@@ -61,7 +61,7 @@ impl Producer {
     fn end(&self, committed: bool) -> TransactionEnd {
         let producer_epoch = self.epoch + i16::from(self.is_newer());
         let marker = EndMarker { producer_id: self.id, producer_epoch, coordinator_epoch: 1, committed };
-        TransactionEnd { marker, version_2: self.is_newer(), repeated_by: None }
+        TransactionEnd { marker, version_2: self.is_newer(), repeated_by: None, is_manual: false }
     }
 
     /// The producer after its transaction.

@@ -47,7 +47,7 @@ impl ErrorCode for StoreError {
 impl ErrorCode for ProducerError {
     fn error(&self) -> ResponseError {
         match self {
-            Self::InvalidEpoch { .. } => ResponseError::InvalidProducerEpoch,
+            Self::InvalidEpoch { .. } | Self::InDoubt { .. } => ResponseError::InvalidProducerEpoch,
             Self::OutOfOrderSequence { .. } | Self::NewEpochMustStartAtZero { .. } => {
                 ResponseError::OutOfOrderSequenceNumber
             }

@@ -38,7 +38,13 @@ async fn write(markers: &Markers, wanted: &WritableTxnMarker) -> WritableTxnMark
         committed: wanted.transaction_result,
     };
     let version: i8 = TRANSACTION_VERSION.get(&wanted.unknown_tagged_fields).unwrap_or(0);
-    let end = TransactionEnd { marker, version_2: i16::from(version) >= EPOCH_PER_TRANSACTION, repeated_by: None };
+    // Coordinators name a version, and tools do not.
+    let end = TransactionEnd {
+        marker,
+        version_2: i16::from(version) >= EPOCH_PER_TRANSACTION,
+        repeated_by: None,
+        is_manual: version == 0,
+    };
     let topics = wanted.topics.iter().map(|topic| async move {
         let partitions = topic.partition_indexes.iter().map(|partition| async move {
             let written = markers.write_here(&topic.name, *partition, end).await;

@@ -143,7 +143,7 @@ pub fn marker_of(producer_id: i64, producer_epoch: i16, value: Value) -> (BytesM
     let marker = EndMarker { producer_id, producer_epoch, coordinator_epoch: 0, committed: !value.is_aborted() };
     let records = marker.encode(value.0).expect("a marker");
     let header = BatchView::parse(&records).expect("a marker").header;
-    let ends = Some(TransactionEnd { marker, version_2: false, repeated_by: None });
+    let ends = Some(TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false });
     (records, BatchInfo { ends, ..BatchInfo::new(0, &header, None) })
 }
 
