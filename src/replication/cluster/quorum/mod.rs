@@ -35,6 +35,8 @@ pub(super) mod rollback;
 pub(super) mod status;
 pub mod storage;
 pub(super) mod unproven;
+#[cfg(test)]
+mod unproven_tests;
 pub mod versions;
 #[cfg(test)]
 mod voters_tests;

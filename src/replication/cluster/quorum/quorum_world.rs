@@ -201,6 +201,8 @@ pub struct Quorum {
     pub own_clocks: BTreeMap<BrokerId, SharedClock>,
     /// `ottla.restore.without.nodes`
     pub restores_without: BTreeSet<BrokerId>,
+    /// For the nodes that start from now on.
+    pub has_unproven_disks: bool,
     pub wires: Arc<Wires>,
     /// Each node's directory: its id and what is in it.
     pub(crate) directories: Mutex<BTreeMap<BrokerId, (Uuid, Arc<MemoryQuorumStore>)>>,
@@ -231,6 +233,7 @@ impl Quorum {
             clock: Arc::new(SystemClock),
             own_clocks: BTreeMap::new(),
             restores_without: BTreeSet::new(),
+            has_unproven_disks: false,
             wires: Arc::new(wires),
             directories: Mutex::new(directories),
         }
@@ -327,6 +330,7 @@ impl Quorum {
             founding,
             restores_without: self.restores_without.clone(),
             voters,
+            may_be_snapshot: self.has_unproven_disks,
             transport: Arc::new(Plug { node, wires: self.wires.clone() }),
             clock: self.own_clocks.get(&node).unwrap_or(&self.clock).clone(),
             features: self.features.clone(),
