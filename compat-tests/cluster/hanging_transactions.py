@@ -1,9 +1,11 @@
-"""Transactions that their coordinator has forgotten, because `ottla store repair` has removed its records."""
+"""Transactions whose state or marker is lost by a repair, a restore or an unclean election."""
+
+import shutil
 
 from confluent_kafka import KafkaException, Producer
 from damage import record_files, values
 from disks import store
-from losses import create
+from losses import create, log_dirs
 from nodes import Cluster, Node, eventually, tool, until
 from replication import until_in_sync
 
@@ -138,3 +140,72 @@ def test_no_part_of_a_transaction_is_committed_after_all_replicas_of_its_state_a
             assert error.args[0].fatal(), error
         else:
             raise AssertionError("a part of a transaction is reported as committed")
+
+
+def wait_for_markers(node: Node, transactional_id: str) -> None:
+    """A new producer gets its id when the coordinator has ended all that it knows."""
+    Producer({"bootstrap.servers": node.bootstrap, "transactional.id": transactional_id, "log_level": 0}).init_transactions(120)
+
+
+def commit_by_hand(node: Node, start_offset: int) -> None:
+    tool("transactions", "commit", "--topic", "records", "--partition", 0, "--start-offset", start_offset, node=node)
+
+
+def test_a_transaction_whose_marker_an_unclean_election_has_lost_does_not_end_like_the_next() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=2) as cluster:
+        coordinator, leader, behind = cluster.nodes.values()
+        create(coordinator, "__transaction_state", "1", "--config", "cleanup.policy=compact")
+        create(coordinator, "records", "2:3", "--config", "min.insync.replicas=1")
+        until_in_sync(cluster, 2, "records")
+        mixed = begin(coordinator, "mixed", "by hand")
+        steady = begin(coordinator, "steady", "by proof")
+        until_in_sync(cluster, 2, "records")
+        assert behind.stop() == 0
+        for producer in (mixed, steady):
+            producer.commit_transaction(60)
+        eventually("the leader has the markers", lambda: values(coordinator) == ["by hand", "by proof"])
+        mixed.begin_transaction()
+        mixed.produce("records", "never committed")
+        assert mixed.flush(60) == 0
+
+        assert leader.stop() == 0
+        cluster.restart(behind)
+        tool("leader-election", "--election-type", "unclean", "--topic", "records", "--partition", 0, node=coordinator)
+        wait_for_markers(coordinator, "mixed")
+
+        begin(coordinator, "steady", "aborted").abort_transaction(60)
+        commit_by_hand(behind, 0)
+        eventually("both are whole", lambda: values(coordinator) == ["by hand", "by proof"])
+
+
+def test_a_restored_coordinator_does_not_abort_what_it_has_committed() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=2) as cluster:
+        first, coordinator, away = cluster.nodes.values()
+        create(first, "__transaction_state", "2", "--config", "cleanup.policy=compact")
+        create(first, "records", "3")
+        producer = begin(first, "decides", "before")
+        # A power failure leaves nothing for a person.
+        for node in (coordinator, away):
+            node.kill()
+            (log_dirs(node)[0] / "last.run").write_text("an earlier boot\n")
+            cluster.restart(node)
+        producer.commit_transaction(120)
+
+        producer.begin_transaction()
+        offsets = []
+        producer.produce("records", "committed", on_delivery=lambda _, record: offsets.append(record.offset()))
+        assert producer.flush(60) == 0
+        backup = cluster.folder / "backup"
+        store(coordinator, "backup", str(backup))
+        assert away.stop() == 0
+        producer.commit_transaction(60)
+
+        coordinator.kill()
+        shutil.rmtree(log_dirs(coordinator)[0])
+        backup.rename(log_dirs(coordinator)[0])
+        for node in (away, coordinator):
+            cluster.restart(node)
+        wait_for_markers(first, "decides")
+
+        commit_by_hand(away, offsets[0])
+        eventually("it is whole", lambda: values(first) == ["before", "committed"])
