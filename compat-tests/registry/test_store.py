@@ -1,6 +1,8 @@
 """The topic _schemas: what Ottla writes, what other registries have written, and what survives."""
 
+import filecmp
 import json
+import os
 import pathlib
 import shutil
 from collections.abc import Iterator
@@ -24,6 +26,12 @@ def stored(subject: str, schema_id: int, schema: str, key: str | None = None, **
     """The record of a subject's version 1."""
     value = {"subject": subject, "version": 1, "id": schema_id, "schema": schema, "deleted": False, **fields}
     return key or compact({"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1}), json.dumps(value)
+
+
+def can_prove_its_disk(tmp_path: pathlib.Path) -> bool:
+    """Whether the broker knows this file system. If not, the ids jump at each restart."""
+    (note,) = (tmp_path / "data").glob("*/continuity")
+    return bool(note.read_text().splitlines()[0])
 
 
 def test_records_have_confluents_keys_to_the_byte(broker: Broker) -> None:
@@ -123,7 +131,8 @@ def test_no_id_is_given_again_after_the_topic_is_deleted(broker: Broker) -> None
     tool("topics", "--delete", "--topic", "_schemas", node=broker)
     broker.stop()
     broker.restart()
-    assert [registry.register(name, '"long"') for name in ("c", ":.foreign:c")] == [3, 8]
+    assert registry.register("c", '"long"') > 2
+    assert registry.register(":.foreign:c", '"long"') > 7
 
 
 def test_an_import_gives_a_lost_id_only_to_its_own_schema(broker: Broker) -> None:
@@ -163,17 +172,82 @@ def test_no_id_is_given_again_after_a_restore(broker: Broker, tmp_path: pathlib.
 
     broker.stop()
     broker.restart()
-    assert registry.register("b", '"string"') == given[-1] + 1
+    after_restart = registry.register("b", '"string"')
+    assert after_restart == given[-1] + 1 if can_prove_its_disk(tmp_path) else after_restart > given[-1]
     registry.ok("PUT", "/mode/lost", {"mode": "IMPORT"})
     assert registry.register("lost", '"int"', id=given[0]) == given[0]
 
 
-def test_ids_jump_after_a_kill_because_a_snapshot_looks_the_same(broker: Broker) -> None:
-    assert broker.registry.register("a", '"int"') == 1
-    broker.restart()
+def test_ids_stay_consecutive_after_a_kill_and_a_stop_if_the_disk_is_proven(broker: Broker, tmp_path: pathlib.Path) -> None:
+    ids = [broker.registry.register("a", '"int"')]
+    for name, end in (("b", broker.kill), ("c", broker.stop)):
+        end()
+        broker.restart()
+        ids.append(broker.registry.register(name, record(name)))
+    assert ids == [1, 2, 3] if can_prove_its_disk(tmp_path) else 1_000_000 < ids[1] < ids[2]
+
+
+def put_back(saved: pathlib.Path, data: pathlib.Path) -> None:
+    """As `rsync -a --delete --inplace`. The folders stay, so they do not look like a copy."""
+    for path in sorted(data.rglob("*"), reverse=True):
+        if not (saved / path.relative_to(data)).exists():
+            (path.rmdir if path.is_dir() else path.unlink)()
+
+    def copy_if_changed(source: str, target: str) -> None:
+        if not pathlib.Path(target).exists() or not filecmp.cmp(source, target):
+            shutil.copy2(source, target)
+
+    shutil.copytree(saved, data, copy_function=copy_if_changed, dirs_exist_ok=True)
+
+
+@pytest.mark.parametrize("has_schema", [False, True])
+def test_no_id_is_given_again_after_a_snapshot_of_a_stopped_node(broker: Broker, tmp_path: pathlib.Path, has_schema: bool) -> None:
+    if has_schema:
+        broker.registry.register("first", '"int"')
     broker.stop()
+    shutil.copytree(tmp_path / "data", tmp_path / "saved")
+
+    given = []
+    for name in "abc":
+        broker.restart()
+        given.append(broker.registry.register(name, record(name)))
+        broker.stop()
+        put_back(tmp_path / "saved", tmp_path / "data")
+    assert given[0] < given[1] < given[2]
+
+
+def test_ids_jump_if_only_the_metadata_log_was_put_back(broker: Broker, tmp_path: pathlib.Path) -> None:
+    assert broker.registry.register("a", '"int"') == 1
+    broker.kill()
+    for log in (tmp_path / "data").glob("*quorum*/*.log"):
+        os.utime(log, (1, 1))
     broker.restart()
     assert broker.registry.register("b", '"long"') > 1_000_000
+
+
+def of_redpanda(seq: int, subject: str, schema_id: int) -> tuple[str, str]:
+    key = {"keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1, "seq": seq, "node": 0}
+    return stored(subject, schema_id, record(subject), compact(key))
+
+
+def test_a_loser_of_redpanda_stays_one_after_compaction_there_and_here(tmp_path: pathlib.Path) -> None:
+    with Broker(tmp_path, {"log.cleaner.backoff.ms": "100"}) as broker:
+        eager = ("cleanup.policy=compact", "delete.retention.ms=0", "max.compaction.lag.ms=1", "segment.ms=1", "min.cleanable.dirty.ratio=0")
+        tool("topics", "--create", "--topic", "_schemas", *(f"--config={one}" for one in eager), node=broker)
+        removed, deleted = of_redpanda(0, "removed", 1), of_redpanda(3, "deleted", 2)
+        records = [of_redpanda(0, "a", 1), (removed[0], None), deleted, of_redpanda(3, "b", 2), (deleted[0], None), of_redpanda(6, "c", 3)]
+        noop = '{"keytype":"NOOP","magic":0}'
+        produce(broker, "_schemas", [*records, (noop, "old")])
+
+        def is_compacted() -> bool:
+            produce(broker, "_schemas", [(noop, None)])
+            return all(value != b"old" for _, value in consume(broker, "_schemas"))
+
+        until("the topic is compacted", is_compacted, 120)
+        assert sum(b"seq" in key for key, _ in consume(broker, "_schemas")) == len(records)
+        broker.restart()
+        assert broker.registry.get("/subjects") == ["c"]
+        assert [broker.registry.error("GET", f"/schemas/ids/{lost}") for lost in (1, 2)] == [40403, 40403]
 
 
 def test_schemas_survive_a_kill_and_are_in_a_backup(broker: Broker, tmp_path: pathlib.Path) -> None:
@@ -201,7 +275,8 @@ def test_the_id_in_a_damaged_record_is_not_given_again(broker: Broker, repairs: 
     if repairs:
         store(broker, "repair", "--yes")
     broker.restart()
-    assert (registry.get("/subjects"), registry.register("next", '"int"')) == (["Whole"], 3)
+    assert registry.get("/subjects") == ["Whole"]
+    assert registry.register("next", '"int"') > 2
 
 
 def test_beside_another_registry_it_only_reads(broker: Broker) -> None:

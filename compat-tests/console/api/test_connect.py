@@ -2,6 +2,7 @@
 
 import http.server
 import json
+import pathlib
 import threading
 from collections.abc import Iterator
 from typing import Any, ClassVar
@@ -22,18 +23,24 @@ SECRETS = {
     "region": "hush10",
     "transforms.mask.other": "hush11",
     "extra": "Authorization: Bearer hush9abc",
+    "query": "SELECT decrypt(card, 'hush12') FROM orders",
+    "endpoint": "https://shop.example/in/hush13",
 }
 PLAIN = {"connector.class": "a.Sink", "name": "db", "key.converter": "a.Converter", "transforms.mask.type": "a.Mask", "transforms.mask.field": "card"}
-PLAIN |= {"errors.tolerance": "all", "consumer.override.max.poll.records": "7", "verbose": "true"}
+PLAIN |= {"errors.tolerance": "all", "consumer.override.max.poll.records": "7", "verbose": "true", "batch": "5"}
 INFO = {"config": PLAIN | SECRETS, "type": "sink"}
-TRACE = f"Failed with {SECRETS}\nCaused by: hush3 and hush4 are wrong"
+TRACE = f"Failed with {SECRETS}\nCaused by: java.sql.SQLException: hush3, hush12 and hush4 are wrong\n\tat a.Sink.put(Sink.java:7)"
 STATUS = {"connector": {"state": "RUNNING"}, "tasks": [{"id": 0, "state": "FAILED", "trace": TRACE}]}
 ANSWERS = {
     "/connectors?expand=info&expand=status": {"db": {"info": INFO, "status": STATUS}},
     "/connectors/db": INFO,
     "/connectors/db/status": STATUS,
     "/connector-plugins/a.Mask/config": [{"name": "seed", "type": "PASSWORD"}, {"name": "field", "type": "STRING"}],
-    "/connector-plugins/a.Sink/config": [{"name": "pin", "type": "PASSWORD"}, *({"name": name, "type": "STRING"} for name in ("database.password", "connection.url", "uri", "extra"))],
+    "/connector-plugins/a.Sink/config": [
+        {"name": "pin", "type": "PASSWORD"},
+        {"name": "batch", "type": "INT"},
+        *({"name": name, "type": "STRING"} for name in ("database.password", "connection.url", "uri", "extra", "query", "endpoint")),
+    ],
     "/connector-plugins/a.Open/config": [{"name": "seed", "type": "STRING"}],
 }
 
@@ -58,14 +65,29 @@ class Worker(http.server.BaseHTTPRequestHandler):
 
 
 @pytest.fixture(scope="module")
-def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
+def settings() -> Iterator[dict[str, str]]:
     with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Worker) as worker:
         threading.Thread(target=worker.serve_forever, daemon=True).start()
         # The first worker is down.
         urls = ",".join(f"http://127.0.0.1:{port}" for port in (*free_ports(1), worker.server_port))
-        with broker(tmp_path_factory.mktemp("connect"), {"ottla.console.connect.urls": urls, "ottla.console.connect.user.info": "a:b"}) as api:
-            yield api
+        yield {"ottla.console.connect.urls": urls, "ottla.console.connect.user.info": "a:b"}
         worker.shutdown()
+
+
+@pytest.fixture(scope="module")
+def console(tmp_path_factory: pytest.TempPathFactory, settings: dict[str, str]) -> Iterator[Api]:
+    with broker(tmp_path_factory.mktemp("connect"), settings) as api:
+        yield api
+
+
+def test_who_may_not_edit_sees_no_text_of_a_plugin(tmp_path: pathlib.Path, settings: dict[str, str]) -> None:
+    with broker(tmp_path, settings | {"ottla.console": "read"}) as reader:
+        connector = reader.get("connectors/db")
+        assert connector["config"] == PLAIN | dict.fromkeys([*SECRETS, "transforms.mask.field"])
+        assert "Sink.java:7" in connector["tasks"][0]["trace"]
+        for path in ("connectors", "connectors/db", "overview", "flow"):
+            shown = str(reader.when(path, lambda answer: "SQLException" in str(answer)))
+            assert "hush" not in shown and "are wrong" not in shown
 
 
 def test_no_view_has_a_secret(console: Api) -> None:
