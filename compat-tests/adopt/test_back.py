@@ -152,6 +152,7 @@ def test_without_zookeeper_losses_are_refused(tmp_path: pathlib.Path) -> None:
         node = site.node
         with site.ottla():
             assert "The way back is free" in node.adopt("--back", "--check")
+            assert "may still have 1000" in node.adopt("--back", "--check", "--override", "log.retention.ms=1000", code=1)
             change_everything(site)
             assert committed(site, "young", commit=1) == 1
             checked = node.adopt("--back", "--check", code=1)
@@ -227,18 +228,25 @@ def test_reassigned_replicas_stay_where_they_are(tmp_path: pathlib.Path) -> None
             assert content.values(site.bootstrap, "again") == ["second life", "by Ottla"]
 
 
-def test_retention_from_the_properties_must_be_stored(tmp_path: pathlib.Path) -> None:
+def test_retention_that_was_raised_at_the_swap_goes_back(tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
-        node = site.node
-        node.changes["log.retention.bytes"] = "1000000000"
         with site.ottla():
-            assert "log.retention.ms=-1" in node.adopt("--back", "--check", "--override", "log.retention.ms=1000", code=1)
+            pass
+        assert "log.retention.ms=-1" in ottla("adopt", "--back", str(site.node.folders[0]))
 
-        node.changes = {}
+        site.node.changes = {"log.retention.ms": "1000"}
+        with (site.kafka if IS_LONG else site.ottla)():
+            assert " retention.ms=-1 " in tool(site, "configs", "--describe", "--all", "--topic", "again")
+
+
+def test_each_node_knows_the_retention_of_the_others(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        site.nodes[2].changes = {"log.cleaner.delete.retention.ms": "987654321", "log.cleanup.policy": "compact"}
         with site.ottla():
-            said = node.adopt("--back", "--check", code=1)
-            ottla(*said.split("`ottla ")[1].split("`")[0].replace("BROKER", site.bootstrap).split())
-        assert "the change of log.retention.bytes of all brokers" in node.adopt("--back")
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
+            wanted = ["log.cleaner.delete.retention.ms=987654321", "log.cleanup.policy=compact for broker 3"]
+            check = [harness.OTTLA, "adopt", "--back", "--check", str(site.node.folders[0])]
+            until("their values", lambda: all(value in subprocess.run(check, capture_output=True, text=True, check=False).stdout for value in wanted))
 
 
 def test_the_check_of_a_stopped_node_is_a_rehearsal(tmp_path: pathlib.Path) -> None:
