@@ -1,0 +1,148 @@
+"""A way back that goes wrong loses no record. With OTTLA_TEST_LONG, a real Kafka does the harm."""
+
+import json
+import pathlib
+import shutil
+import socket
+import struct
+
+import content
+from confluent_kafka.admin import AdminClient
+from harness import HOME, LIMIT_S, Site, ottla, until
+from jars import brokers
+from test_back import IS_LONG, replace_disk
+from test_volumes import tool
+
+
+def wait_in_sync(site: Site) -> None:
+    until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
+
+
+def isr(site: Site, topic: str) -> list[int]:
+    """As ZooKeeper has it. The two requests begin a session and read a znode."""
+    path = f"/brokers/topics/{topic}/partitions/0/state".encode()
+    with socket.create_connection(("127.0.0.1", site.zookeeper_port), LIMIT_S) as connection, connection.makefile("rb") as answers:
+        for request in [struct.pack(">iqiqi17x", 0, 0, 30000, 0, 16), struct.pack(">iii", 1, 4, len(path)) + path + b"\0"]:
+            connection.sendall(struct.pack(">i", len(request)) + request)
+            answer = answers.read(int.from_bytes(answers.read(4), "big"))
+    return json.loads(answer[20 : 20 + int.from_bytes(answer[16:20], "big")])["isr"]
+
+
+def work(site: Site) -> None:
+    wait_in_sync(site)
+    content.create(site, {"young": (1, {})})
+    for topic in ["again", "young"]:
+        content.write(site.bootstrap, topic, ["by Ottla"])
+
+
+def check(site: Site, expected: dict, with_kafka: bool = False) -> None:
+    with (site.kafka if with_kafka else site.ottla)() as processes:
+        wait_in_sync(site)
+        assert content.observe(site.bootstrap) == expected
+        assert content.values(site.bootstrap, "young") == ["by Ottla"]
+        for process in processes if with_kafka else []:
+            process.kill()
+
+
+def test_records_outlast_a_kafka_that_has_elected_a_skipped_node(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        with site.ottla() as processes:
+            work(site)
+            if not IS_LONG:
+                replace_disk(site, processes, site.nodes[1], site.expected["cluster_id"])
+            expected = content.observe(site.bootstrap)
+
+        gone = site.nodes[:1] if IS_LONG else site.nodes[:2]
+        for node in gone:
+            assert "--keep ottla" in node.adopt("--back")
+        if IS_LONG:
+            # The two others elect the metadata from the swap.
+            kafkas = [node.spawn_kafka() for node in site.nodes[1:]]
+            kafkas[0].wait_for("it serves", lambda: brokers.serves(site.nodes[1].port))
+            kafkas.append(site.node.spawn_kafka())
+            until("the loss", lambda: not (site.node.folders[0] / "young-0").exists())
+            for process in kafkas:
+                process.kill()
+        else:
+            for name in ["again-0", "plain-0", "young-0"]:
+                for node in gone:
+                    shutil.rmtree(node.folders[0] / name)
+
+        for node in site.nodes:
+            node.adopt("--keep", "ottla")
+        ottla("store", "check", str(site.node.folders[0]))
+        check(site, expected)
+
+        assert "Kafka has run" in site.node.adopt("--back", code=2)
+        for node in site.nodes:
+            node.adopt("--back", "--force")
+        check(site, expected, with_kafka=IS_LONG)
+
+
+def test_the_way_back_can_be_undone_and_repeated(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        data = site.node.folders[0]
+        with site.ottla():
+            work(site)
+        site.node.adopt("--back")
+
+        # This start sets the folder aside.
+        with site.ottla() as [broker]:
+            assert "rename Ottla's present folder" in broker.log()
+        (data / HOME).rename(data / "__cluster_metadata-2000")
+        (data / "__cluster_metadata-1000").rename(data / HOME)
+
+        site.node.adopt("--keep", "ottla")
+        with site.ottla():
+            content.write(site.bootstrap, "again", ["later"])
+            assert content.values(site.bootstrap, "again") == ["second life", "by Ottla", "later"]
+            expected = content.observe(site.bootstrap)
+        site.node.adopt("--back")
+        check(site, expected)
+
+
+def test_new_records_outlast_kafkas_retention_without_the_command(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        data = site.node.folders[0]
+        with site.ottla():
+            work(site)
+        for file in data.glob("again-0/0*"):
+            file.unlink()
+        (data / f"again-0/{1:020}.log").touch()
+
+        assert "--keep ottla" in site.node.refusal()
+        site.node.adopt("--keep", "ottla")
+        ottla("store", "repair", "--yes", str(data))
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["by Ottla"]
+        site.node.adopt("--back", "--force")
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == content.values(site.bootstrap, "young") == ["by Ottla"]
+
+
+def test_with_zookeeper_a_skipped_broker_cannot_lead(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8-three", tmp_path) as site:
+        site.start_zookeeper()
+        for node in site.nodes:
+            node.changes = {}
+        with site.ottla():
+            work(site)
+            tool(site, "topics", "--create", "--topic", "third", "--replica-assignment", "3")
+            content.write(site.bootstrap, "third", ["by Ottla"])
+            expected = content.observe(site.bootstrap)
+
+        for node in site.nodes[:2]:
+            node.adopt("--back")
+        assert isr(site, "third") == [] and 3 not in isr(site, "again")
+
+        if IS_LONG:
+            with site.kafka():
+                assert AdminClient(content.client(site.bootstrap)).list_topics(timeout=LIMIT_S).topics["third"].partitions[0].leader == -1
+            for node in site.nodes:
+                node.adopt("--keep", "ottla")
+            for node in reversed(site.nodes):
+                node.adopt("--back", "--force")
+            check(site, expected, with_kafka=True)
+        else:
+            site.nodes[2].adopt("--back")
+        assert isr(site, "third") == [3] and isr(site, "again")
