@@ -61,8 +61,7 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<ReplicaEnd> {
     let end = |(id, leader_epoch): (TopicIdPartition, LeaderEpoch)| {
         let partition = replicas.partition(id.topic_id, id.partition);
         if partition.is_none() && has_offline_directory && image.elects_only_with_proof() {
-            // That directory may come back with the longest log.
-            return None;
+            return Some(ReplicaEnd::offline(id, leader_epoch));
         }
 
         let is_synced = partition.as_ref().is_some_and(|partition| partition.config().flush_messages == 1);

@@ -26,7 +26,18 @@ pub struct ReplicaEnd {
     pub committed: i64,
 }
 
+const UNKNOWN_OFFSET: i64 = -1;
+
 impl ReplicaEnd {
+    /// The replica may be in an offline log directory. It cannot lead now, but may come back with the longest log.
+    pub fn offline(id: TopicIdPartition, leader_epoch: LeaderEpoch) -> Self {
+        Self { id, leader_epoch, last: None, is_synced: false, gap: None, committed: UNKNOWN_OFFSET }
+    }
+
+    fn is_offline(&self) -> bool {
+        self.committed == UNKNOWN_OFFSET
+    }
+
     /// Whether the other one has nothing that is missing here. It may have begun to copy everything again.
     fn covers(&self, other: &Self) -> bool {
         let (Some(gap), Some((_, end_offset))) = (self.gap, other.last) else { return false };
@@ -41,7 +52,7 @@ impl ReplicaEnd {
     }
 }
 
-/// A partition whose last leader is back, but may have less than another replica.
+/// A partition that could get a leader, but that one may have less than another replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Undecided {
     pub id: TopicIdPartition,
@@ -100,21 +111,31 @@ impl LogEnds {
         })
     }
 
-    /// The partitions whose last leader is active again and has told what it has.
+    /// The partitions whose last leader is active again and has told what it has, or whose other replicas suffice.
     pub fn undecided(&self, image: &MetadataImage) -> impl Iterator<Item = Undecided> {
         let active = self.0.iter().filter(move |(broker, _)| image.is_active(**broker));
         active.flat_map(move |(broker, told)| {
             told.ends.keys().filter_map(move |id| {
-                let state = image.partition(id).filter(|state| last_leader(state) == Some(*broker))?;
+                let state = image.partition(id).filter(|state| self.candidate(image, id, state) == Some(*broker))?;
                 self.of(image, id, state, *broker).map(|end| Undecided { id: *id, leader_epoch: end.leader_epoch })
             })
+        })
+    }
+
+    /// The one broker by which a partition is undecided.
+    fn candidate(&self, image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
+        last_leader(state).filter(|broker| image.is_active(*broker)).or_else(|| {
+            let topic = image.topic_by_id(&id.topic_id)?;
+            let only_waits = self.suffice(image, topic, id, state) && self.may_drop_records(image, id);
+            only_waits.then(|| self.best(image, id, state))?
         })
     }
 
     /// The replicas that may still come and tell what they have. A broker that people have unregistered will not.
     pub fn silent(&self, image: &MetadataImage, id: &TopicIdPartition) -> Vec<BrokerId> {
         let Some(state) = image.partition(id) else { return Vec::new() };
-        let has_told = |broker| image.is_active(broker) && self.of(image, id, state, broker).is_some();
+        let has_told =
+            |broker| image.is_active(broker) && self.of(image, id, state, broker).is_some_and(|end| !end.is_offline());
         state.replicas.iter().copied().filter(|broker| image.broker(*broker).is_some() && !has_told(*broker)).collect()
     }
 
@@ -144,6 +165,7 @@ impl LogEnds {
                 };
                 (rank, epoch, end_offset)
             }
+            Some(end) if end.is_offline() => (-1, 0, 0),
             Some(_) => (0, 0, 0),
             // An older version does not tell.
             None => (1, 0, 0),
@@ -167,9 +189,6 @@ impl LogEnds {
     }
 
     /// Whether the best replica has everything that was acknowledged, as far as any disk still has it, although the metadata do not say who was in sync.
-    ///
-    /// Each acknowledged record was on as many replicas as `min.insync.replicas` says. If fewer than that have lost theirs, one of the others has it. Those that do
-    /// not run may have more, unless each record was synced.
     pub fn are_complete(
         &self,
         image: &MetadataImage,
@@ -177,8 +196,14 @@ impl LogEnds {
         id: &TopicIdPartition,
         state: &PartitionState,
     ) -> bool {
+        self.suffice(image, topic, id, state) && !self.may_drop_records(image, id)
+    }
+
+    /// Each acknowledged record was on as many replicas as `min.insync.replicas` says. If fewer than that have lost theirs, one of the others has it. Those that do
+    /// not run may have more, unless each record was synced.
+    fn suffice(&self, image: &MetadataImage, topic: &Topic, id: &TopicIdPartition, state: &PartitionState) -> bool {
         let is_eligible = state.rare.as_ref().is_some_and(|rare| !rare.eligible_leader_replicas.is_empty());
-        if state.has_leader() || !state.isr.is_empty() || is_eligible || self.may_drop_records(image, id) {
+        if state.has_leader() || !state.isr.is_empty() || is_eligible {
             return false;
         }
         if last_leader(state).is_some_and(|led| image.is_active(led) && self.of(image, id, state, led).is_none()) {
@@ -424,6 +449,23 @@ mod tests {
 
         let image = after(&image, &unregister(&image, 1).records);
         assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), 3);
+    }
+
+    #[test]
+    fn the_wait_for_an_offline_directory_can_be_ended() {
+        let image = finalised(&orphan("2"));
+        let mut ends = LogEnds::default();
+        ends.note(1, 10, &[ReplicaEnd::offline(FIRST, 5)]);
+        tell(&mut ends, &image, 2, None, false);
+        tell(&mut ends, &image, 3, None, false);
+        assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), 2);
+
+        tell(&mut ends, &image, 2, Some((3, 90)), false);
+        tell(&mut ends, &image, 3, Some((3, 91)), false);
+        assert_eq!((compared(&image, &ends), elect_complete(&image, &ends, 9).reply), (NO_LEADER, 0));
+
+        let overdue = elect_compared(&image, &ends, &ends.undecided(&image).collect(), 9);
+        assert_eq!((overdue.reply, leader(&image, &overdue.records)), (1, 3));
     }
 
     #[test]
