@@ -100,14 +100,19 @@ def differences():
     return "\n".join(rows)
 
 
-def measurements(path):
+def measurements(path: str) -> tuple[dict[str, str], dict[str, str]]:
+    """The tables by their markers, and the plots by their files in docs/."""
     sys.path.insert(0, str(ROOT / "scripts"))
-    from bench import cli
+    from bench import cli, highlights
 
     try:
-        return cli.tables_of(path)
+        tables = cli.tables_of(path)
     except cli.Usage as e:
         sys.exit(str(e))
+
+    results = cli.stored(path)
+    tables["bench-figures"] = highlights.readme_table(results, around("bench-figures")[1])
+    return tables, highlights.plot_files(results)
 
 
 def around(name):
@@ -130,7 +135,10 @@ def main():
     if args.table == "differences":
         tables = {"differences": differences()}
     elif args.table == "bench":
-        tables = measurements(args.run)
+        tables, plots = measurements(args.run)
+        if not args.check:
+            for file, plot in plots.items():
+                (ROOT / "docs" / file).write_text(plot)
     else:
         tables = {"clients": clients(sys.stdin.read() if args.run == "-" else pathlib.Path(args.run).read_text(), around("clients")[1])}
     for name, table in tables.items():

@@ -85,7 +85,7 @@ def main(arguments=None):
     args = parser().parse_args(arguments)
     try:
         if args.readme:
-            print("\n\n".join(text for name, text in tables_of(args.readme).items() if name != "bench-figures"))
+            print("\n\n".join(tables_of(args.readme).values()))
             return 0
         if args.report:
             return report(args)

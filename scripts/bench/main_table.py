@@ -9,22 +9,21 @@ from . import contenders, figures
 
 @dataclasses.dataclass(frozen=True)
 class Row:
-    """A figure of a workload. Its aim is the least `ratio`, or the `most` that Ottla may use. README shows those with `headline`."""
+    """A figure of a workload. Its aim is the least `ratio`, or the `most` that Ottla may use."""
 
     key: str
     ratio: float | None = None
     most: float | None = None
-    headline: bool = False
 
 
 ROWS = {
-    "java-64k": (Row("cpu", ratio=3, headline=True), Row("throughput")),
-    "java-64k-synced": (Row("cpu", ratio=5, headline=True), Row("throughput", headline=True)),
-    "java-defaults": (Row("cpu", headline=True), Row("throughput")),
-    "librdkafka": (Row("cores", ratio=3, headline=True), Row("memory", headline=True), Row("records"), Row("deleted")),
+    "java-64k": (Row("cpu", ratio=3), Row("throughput")),
+    "java-64k-synced": (Row("cpu", ratio=5), Row("throughput")),
+    "java-defaults": (Row("cpu"), Row("throughput")),
+    "librdkafka": (Row("cores", ratio=3), Row("memory"), Row("records"), Row("deleted")),
     "librdkafka-tenfold": (Row("cores"), Row("memory"), Row("records")),
     "java-retention": (Row("most disk", most=1), Row("written")),
-    "three-nodes": (Row("cores", headline=True), Row("memory"), Row("records")),
+    "three-nodes": (Row("cores"), Row("memory"), Row("records")),
 }
 HEAD = ["load", "figure", "Kafka", "Ottla", "ratio", "aim"]
 
@@ -60,11 +59,10 @@ def aim(workload: dict[str, Any], row: Row, unit: str, ottla: float | None, rati
     return ""
 
 
-def cells(results: dict[str, Any], only_headlines: bool = False) -> Iterator[list[str]]:
+def cells(results: dict[str, Any]) -> Iterator[list[str]]:
     """The rows below HEAD. Only the first row of a load names it."""
     for workload in own(results):
-        rows = [row for row in ROWS[workload["name"]] if row.headline or not only_headlines]
-        for number, row in enumerate(rows):
+        for number, row in enumerate(ROWS[workload["name"]]):
             figure = next(figure for figure in workload["figures"] if figure["key"] == row.key)
             *sides, ratio, _ = figures.compared(workload, figure)
             kafka, ottla = (side.median if side else None for side in sides)

@@ -13,8 +13,6 @@ def tables(results: dict[str, Any]) -> dict[str, str]:
     if main_table.own(results):
         without_aims = [row[:-1] for row in (main_table.HEAD, *main_table.cells(results))]
         found["bench-main"] = f"{origin(results)}\n\n{grid(without_aims)}"
-    if headlines := list(main_table.cells(results, only_headlines=True)):
-        found["bench-figures"] = grid([[load, figure, ottla, kafka] for load, figure, kafka, ottla, *_ in [main_table.HEAD, *headlines]])
     if main_table.others(results):
         found["bench"] = table(results)
     return found

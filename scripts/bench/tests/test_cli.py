@@ -112,13 +112,15 @@ class CommandLine(unittest.TestCase):
             (root / page).write_text((cli.ROOT / page).read_text())
         self.enterContext(mock.patch("doc_tables.ROOT", root))
         self.enterContext(mock.patch("sys.argv", ["doc_tables.py", "bench", f"{self.folder}/r.json"]))
-        self.enterContext(mock.patch("bench.clients.full_speed", return_value={"cpu": 777}))
-        for workload, changed in (("java-64k", ["bench-main", "bench-figures"]), ("produce-6", ["bench"])):
+        self.enterContext(mock.patch("bench.clients.full_speed", return_value={"cpu": 555, "throughput": 777}))
+        for workload, changed in (("java-64k-synced", ["bench-main", "bench-figures"]), ("produce-6", ["bench"])):
             before = {name: doc_tables.around(name)[1] for name in ("bench", "bench-main", "bench-figures")}
             self.measure("--only", workload, "--rounds", "1")
             doc_tables.main()
             self.assertEqual([name for name, table in before.items() if doc_tables.around(name)[1] != table], changed)
-        self.assertIn("batch.size=65536 (nothing synced) | broker CPU, CPU-s/GB | 777 |", (root / "README.md").read_text())
+        self.assertIn("| throughput with fsync of every write | 777 MB/s |", (root / "README.md").read_text())
+        self.assertIn("| failover", (root / "README.md").read_text())
+        self.assertIn(">555<", (root / "docs/benchmark-cpu.svg").read_text())
         self.assertNotIn(self.folder, (root / "docs/benchmarks.md").read_text())
 
     def test_refuses_results_of_another_format(self) -> None:
