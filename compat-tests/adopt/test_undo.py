@@ -60,7 +60,7 @@ def test_records_outlast_a_kafka_that_has_elected_a_skipped_node(tmp_path: pathl
             kafkas = [node.spawn_kafka() for node in site.nodes[1:]]
             kafkas[0].wait_for("it serves", lambda: brokers.serves(site.nodes[1].port))
             kafkas.append(site.node.spawn_kafka())
-            until("the loss", lambda: not (site.node.folders[0] / "young-0").exists())
+            until("the two histories meet", lambda: any("The leader requested truncation" in one.log() for one in kafkas))
             for process in kafkas:
                 process.kill()
         else:
