@@ -142,7 +142,10 @@ def test_with_zookeeper_a_skipped_broker_cannot_lead(tmp_path: pathlib.Path) -> 
                 node.adopt("--keep", "ottla")
             for node in reversed(site.nodes):
                 node.adopt("--back", "--force")
-            check(site, expected, with_kafka=True)
+            with site.kafka():
+                until("the replicas are in sync", lambda: len(isr(site, "again")) == len(isr(site, "young")) == 3, 0.5)
+                assert content.observe(site.bootstrap) == expected
+                assert content.values(site.bootstrap, "third") == content.values(site.bootstrap, "young") == ["by Ottla"]
         else:
             site.nodes[2].adopt("--back")
         assert isr(site, "third") == [3] and isr(site, "again")
