@@ -187,6 +187,9 @@ fn apply_topic(image: &mut MetadataImage, record: &Record, delta: &mut Delta) ->
             if image.configs.remove(&resource).is_some() {
                 delta.configs.insert(resource);
             }
+            if image.verifies_drops() {
+                image.deleted_topics.add(*id);
+            }
             delta.topic_deleted(topic);
         }
         _ => return Err("not a record about topics".to_owned()),

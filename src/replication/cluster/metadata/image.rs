@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::archive::Archive;
 use super::balance::{Balance, BalanceChange};
+use super::deleted_topics::DeletedTopics;
 use super::format::{self, FormatError, decode_first, encode_as};
 use super::owner::Owner;
 use super::quota::{QuotaEntity, Quotas};
@@ -77,6 +78,7 @@ pub struct MetadataImage {
     pub(crate) refuses_when_full: bool,
     pub(crate) balance: Balance,
     pub(crate) rewinds: OrdMap<TopicIdPartition, LeaderEpoch>,
+    pub(crate) deleted_topics: DeletedTopics,
 }
 
 impl Default for MetadataImage {
@@ -101,6 +103,7 @@ impl Default for MetadataImage {
             refuses_when_full: false,
             balance: Balance::default(),
             rewinds: OrdMap::new(),
+            deleted_topics: DeletedTopics::default(),
         }
     }
 }
@@ -319,7 +322,7 @@ impl MetadataImage {
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
         let rewinds: StoredRewinds = self.rewinds.iter().map(|(id, epoch)| (*id, *epoch)).collect();
         let parts = (image, quotas, acls, credentials, tokens, archives, &self.owner, self.refuses_when_full);
-        encode_as(self.format_version(), &(parts, self.balance.to_changes(), rewinds))
+        encode_as(self.format_version(), &(parts, self.balance.to_changes(), rewinds, self.deleted_topics.to_vec()))
     }
 
     /// # Errors
@@ -341,6 +344,7 @@ impl MetadataImage {
         let refuses_when_full: bool = next_part(what, &mut rest)?;
         let balance: Vec<BalanceChange> = next_part(what, &mut rest)?;
         let rewinds: StoredRewinds = next_part(what, &mut rest)?;
+        let deleted_topics: Vec<Uuid> = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -360,6 +364,9 @@ impl MetadataImage {
         };
         for topic in stored.topics {
             image.insert_topic(topic);
+        }
+        for id in deleted_topics {
+            image.deleted_topics.add(id);
         }
         for change in &balance {
             image.balance.apply(change);
@@ -422,6 +429,7 @@ impl PartialEq for MetadataImage {
             && self.refuses_when_full == other.refuses_when_full
             && self.balance == other.balance
             && self.rewinds == other.rewinds
+            && self.deleted_topics == other.deleted_topics
     }
 }
 

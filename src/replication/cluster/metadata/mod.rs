@@ -4,6 +4,7 @@ pub mod apply;
 pub mod archive;
 pub mod balance;
 pub mod change;
+mod deleted_topics;
 pub mod delta;
 pub(super) mod departed;
 pub(super) mod fence;
