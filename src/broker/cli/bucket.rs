@@ -140,6 +140,13 @@ fn check_text(report: &CheckReport) -> String {
     let _ = writeln!(out, "missing or damaged: {}", report.fault_count);
     let rest = &report.rest;
     let _ = writeln!(out, "unneeded objects: {} ({} bytes)", rest.unneeded_objects, rest.unneeded_bytes);
+    if rest.foreign_objects > 0 {
+        let _ = writeln!(
+            out,
+            "objects with records that this cluster has never had, which only a claim deletes: {}",
+            rest.foreign_objects
+        );
+    }
     if rest.unknown_objects > 0 {
         let _ = writeln!(out, "objects with unknown names, which stay: {}", rest.unknown_objects);
     }

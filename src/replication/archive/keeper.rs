@@ -83,6 +83,8 @@ struct Term {
     swept_at: Option<Instant>,
     /// Set while the bucket is ours alone, but has refused every base of this term. It may be full.
     refused_since: Option<Instant>,
+    /// Whether a person has claimed the bucket. It is not stored, or a snapshot of the disk would inherit the claim.
+    is_claimed: bool,
     freed: Freed,
 }
 
@@ -197,6 +199,7 @@ impl Keeper {
             let mut term = self.term.lock();
             (term.deletes_from, term.swept_at) = (None, None);
             term.refused_since = None;
+            term.is_claimed = false;
         }
         let outdated = bases.outdated();
         let failure = match self.may_delete() && !outdated.is_empty() {
@@ -210,6 +213,10 @@ impl Keeper {
 
     fn may_delete(&self) -> bool {
         self.term.lock().deletes_from.is_some_and(|from| from <= Instant::now())
+    }
+
+    fn is_claimed(&self) -> bool {
+        self.term.lock().is_claimed
     }
 
     fn note_refusal(&self, is_refused: bool) {

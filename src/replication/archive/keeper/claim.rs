@@ -50,6 +50,7 @@ impl Keeper {
         let changes = [OwnerChange::Confirmed { base, is_first: true }, OwnerChange::Found(Standing::Own)];
         let records = Vec::from(changes.map(Record::OwnerChanged));
         self.decide(&owner, |_| Some(Decision { records, reply: () })).await?;
+        self.term.lock().is_claimed = true;
         warn!(
             generation,
             unneeded_objects = report.rest.unneeded_objects,
@@ -62,7 +63,7 @@ impl Keeper {
     pub(super) async fn preview_claim(&self) -> Result<ClaimReport, KeeperError> {
         let bases = self.current_bases().await?;
         let (before, generation) = (self.cluster.image(), next_generation(&bases));
-        let (rest, present) = self.survey(generation).await?;
+        let (rest, present) = self.survey(generation, true).await?;
         let image = self.cluster.image();
         // The list may lack what was committed after it began.
         let is_lost = |id: &TopicIdPartition, archive: &Archive| {

@@ -2,6 +2,9 @@
 //!
 //! An object goes only if its records are deleted, or if the bucket has them in the chain's segments. An orphan may be
 //! the last copy: the metadata may come from a backup, or the chain may have lost an object.
+//!
+//! A snapshot of all disks can pass for its original. So **foreign** objects, whose records this cluster has never had,
+//! go only on a claim.
 
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
@@ -14,6 +17,8 @@ use crate::bucket::inventory::{Object, unless_lost};
 use crate::bucket::segment::{SEGMENTS, Segment, SegmentName};
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::MetadataImage;
+use crate::cluster::metadata::archive::Archive;
+use crate::protocol::record_batch::Batches;
 use crate::types::TopicIdPartition;
 
 /// So many names are in memory at a time.
@@ -35,6 +40,8 @@ pub(super) enum Unneeded {
     BelowLogStart,
     /// The keeper has seen the segments that have its offsets.
     Superseded,
+    /// Its topic is unknown, or this cluster has other records at its offsets.
+    Foreign,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +62,15 @@ pub(super) struct Judged {
     pub unreadable: Vec<(TopicIdPartition, BucketError)>,
 }
 
+impl Judged {
+    /// Returns how many objects that keeps.
+    pub fn keep_foreign(&mut self) -> usize {
+        let before = self.unneeded.len();
+        self.unneeded.retain(|one| one.reason != Unneeded::Foreign);
+        before - self.unneeded.len()
+    }
+}
+
 /// What the bucket has besides the cluster's segments.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Rest {
@@ -62,10 +78,16 @@ pub struct Rest {
     pub unneeded_bytes: u64,
     /// Their names are not those of segments. They are never deleted.
     pub unknown_objects: u64,
+    /// They have records that this cluster has never had. Only a claim deletes them.
+    #[serde(default)]
+    pub foreign_objects: u64,
 }
 
 fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName) -> Fate {
-    let Some(partition) = image.partition(&name.id) else { return Fate::Unneeded(Unneeded::TopicDeleted) };
+    let Some(partition) = image.partition(&name.id) else {
+        let was_deleted = image.was_deleted(&name.id.topic_id);
+        return Fate::Unneeded(if was_deleted { Unneeded::TopicDeleted } else { Unneeded::Foreign });
+    };
     let archive = image.archive(&name.id);
     let number = archive.map_or(0, |archive| archive.number);
     if name.number >= number {
@@ -123,7 +145,7 @@ async fn by_footers(bucket: &Bucket, image: &MetadataImage, objects: &[Object]) 
             let place = segments.binary_search_by_key(&object.name.base_offset, |segment| segment.base_offset);
             if place.is_ok_and(|place| segments[place].name(id) == object.name) {
                 judged.needing = vec![id];
-            } else if let Some(reason) = judge_orphan(bucket, &segments, archive.start_offset, object).await? {
+            } else if let Some(reason) = judge_orphan(bucket, &segments, &archive, object).await? {
                 judged.unneeded.push(Garbage { object, reason });
             }
         }
@@ -140,7 +162,7 @@ async fn by_footers(bucket: &Bucket, image: &MetadataImage, objects: &[Object]) 
 async fn judge_orphan(
     bucket: &Bucket,
     segments: &[Segment],
-    start_offset: i64,
+    archive: &Archive,
     object: Object,
 ) -> Result<Option<Unneeded>, BucketError> {
     #[cfg(any(test, feature = "testing"))]
@@ -153,26 +175,61 @@ async fn judge_orphan(
         return Ok(Some(Unneeded::BelowLogStart));
     }
 
-    let described = unless_lost(bucket.describe(object).await)?;
-    let end_offset = described.map_or(base_offset.saturating_add(1), |(segment, _)| segment.end_offset);
-    if end_offset <= start_offset {
+    let described = unless_lost(bucket.describe(object).await)?.map(|(segment, _)| segment);
+    let end_offset = described.map_or(base_offset.saturating_add(1), |segment| segment.end_offset);
+    if end_offset <= archive.start_offset {
         return Ok(Some(Unneeded::BelowLogStart));
     }
     if segments.last().is_none_or(|newest| newest.end_offset < end_offset) {
         return Ok(None);
     }
 
+    // Compaction changes batches. Such a log is whole on each disk anyway.
+    let mut unseen = match described.filter(|_| archive.tiered().is_some()) {
+        Some(orphan) => read_batches(bucket, id, &orphan).await?.batches,
+        None => BTreeSet::new(),
+    };
+    unseen.retain(|(last_offset, _)| *last_offset >= archive.start_offset);
+
     for segment in segments.iter().filter(|one| one.end_offset > base_offset && one.base_offset < end_offset) {
-        if unless_lost(bucket.download_footer(id, segment).await)?.is_none() {
+        let content = read_batches(bucket, id, segment).await?;
+        if !content.is_intact {
             return Ok(None);
         }
+        unseen.retain(|batch| !content.batches.contains(batch));
     }
-    Ok(Some(Unneeded::Superseded))
+    Ok(Some(if unseen.is_empty() { Unneeded::Superseded } else { Unneeded::Foreign }))
+}
+
+#[derive(Default)]
+struct Content {
+    /// The last offset and the checksum of each readable batch that has records.
+    batches: BTreeSet<(i64, u32)>,
+    is_intact: bool,
+}
+
+async fn read_batches(bucket: &Bucket, id: TopicIdPartition, segment: &Segment) -> Result<Content, BucketError> {
+    let Some(footer) = unless_lost(bucket.download_footer(id, segment).await)? else { return Ok(Content::default()) };
+
+    let mut content = Content { batches: BTreeSet::new(), is_intact: true };
+    for block in &footer.blocks {
+        let Some(bytes) = unless_lost(bucket.block(id, segment, block).await)? else {
+            content.is_intact = false;
+            continue;
+        };
+        let batches = Batches::new(&bytes).map_while(Result::ok).filter(|batch| batch.header.record_count > 0);
+        content.batches.extend(batches.map(|batch| (batch.header.last_offset(), batch.header.crc)));
+    }
+    Ok(content)
 }
 
 impl Keeper {
     /// Counts what a sweep in this generation would delete. Also returns the partitions that have a segment.
-    pub(super) async fn survey(&self, generation: u64) -> Result<(Rest, BTreeSet<TopicIdPartition>), BucketError> {
+    pub(super) async fn survey(
+        &self,
+        generation: u64,
+        is_claimed: bool,
+    ) -> Result<(Rest, BTreeSet<TopicIdPartition>), BucketError> {
         let (mut rest, mut needing, mut batch) = (Rest::default(), BTreeSet::new(), Vec::new());
         let mut objects = self.bucket.objects().scan(SEGMENTS);
         loop {
@@ -184,7 +241,11 @@ impl Keeper {
                 }
             }
             if next.is_none() || batch.len() == BATCH_OBJECTS {
-                let judged = judge(&self.bucket, &self.cluster.image(), generation, std::mem::take(&mut batch)).await;
+                let mut judged =
+                    judge(&self.bucket, &self.cluster.image(), generation, std::mem::take(&mut batch)).await;
+                if !is_claimed {
+                    rest.foreign_objects += judged.keep_foreign() as u64;
+                }
                 if let Some((_, error)) = judged.unreadable.into_iter().find(|(_, error)| !error.is_loss()) {
                     return Err(error);
                 }

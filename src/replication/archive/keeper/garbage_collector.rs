@@ -134,7 +134,14 @@ impl Round<'_> {
         }
         let image = keeper.commit_standing(&bases).await?;
         drop(turn);
-        let judged = judge(&keeper.bucket, &image, bases.generation(), std::mem::take(&mut self.batch)).await;
+        let mut judged = judge(&keeper.bucket, &image, bases.generation(), std::mem::take(&mut self.batch)).await;
+        let objects = if keeper.is_claimed() { 0 } else { judged.keep_foreign() };
+        if objects > 0 {
+            warn!(
+                objects,
+                "the bucket has records that this cluster has never had, so it may run on a snapshot of its disks. They stay. If the original is gone for good, `ottla bucket claim` deletes them"
+            );
+        }
         for (id, error) in judged.unreadable {
             if error.is_loss() {
                 let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);

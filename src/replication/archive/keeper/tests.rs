@@ -16,6 +16,7 @@ use crate::cluster::metadata::record::Record;
 use crate::cluster::quorum::storage::{MemoryQuorumStore, QuorumStorage};
 use crate::cluster::{Decision, MetadataImage, PartitionState, fixtures};
 use crate::config::{BrokerConfig, Settings};
+use crate::protocol::record_batch::{BatchHeader, empty_batch};
 use crate::sim::bucket::{Faults, MemoryBucket};
 use crate::types::TopicIdPartition;
 use crate::types::crc::crc32c;
@@ -78,7 +79,7 @@ impl Node {
     /// Also begins a new leader epoch.
     async fn register(&self) {
         let mut broker = fixtures::broker(1);
-        broker.features.insert(FEATURE.into(), (0, ARCHIVES_SINCE.into()));
+        broker.features.insert(FEATURE.into(), (0, 7));
         self.keeper.cluster.propose(move |image| brokers::register_own(image, &broker)).await.unwrap().unwrap();
     }
 
@@ -105,6 +106,10 @@ impl Node {
 
     /// Uploads the next ten offsets, past the keeper's cache.
     async fn upload(&self) -> Chain {
+        self.upload_block(RECORDS.into()).await
+    }
+
+    async fn upload_block(&self, records: Bytes) -> Chain {
         let archive = self.archive();
         let (base_offset, end_offset) = (archive.end_offset(), archive.end_offset() + 10);
         let previous = archive.chain.map(|chain| chain.newest.segment);
@@ -121,14 +126,14 @@ impl Node {
             end_offset,
             random: Uuid::new_v4().as_u64_pair().1,
             bytes_before: previous.map_or(0, |previous| previous.bytes_to_end()),
-            bytes: RECORDS.len() as u64,
+            bytes: records.len() as u64,
             ..Segment::default()
         };
-        let (bytes, crc) = (RECORDS.len() as u32, crc32c(RECORDS));
+        let (bytes, crc) = (records.len() as u32, crc32c(&records));
         let blocks = vec![Block { base_offset, end_offset, max_timestamp_ms: 0, position: 0, bytes, crc }];
         let (aborted, epochs, producers) = Default::default();
         let footer = Footer { cluster_id: "test-cluster".into(), id: ID, blocks, aborted, epochs, producers, earlier };
-        let parts = footer.seal(&mut segment, vec![RECORDS.into()]).unwrap();
+        let parts = footer.seal(&mut segment, vec![records]).unwrap();
         self.objects.put(&segment.key(ID), parts).await.unwrap();
         let first_number = archive.chain.map_or(archive.number, |chain| chain.first_number);
         Chain { first_number, oldest: segment, newest: Link { segment, previous }, ..Chain::default() }
@@ -392,6 +397,58 @@ async fn a_backup_that_knows_the_last_base_deletes_nothing_until_a_claim() {
     let next = node.add(1).await;
     sleep(SWEEP_INTERVAL).await;
     assert_eq!(within(&bucket, SEGMENTS), keys(&[known[0], next[0]]));
+}
+
+/// The first ten offsets. The keeper compares only the headers.
+fn batch_with(crc: u32) -> Bytes {
+    let empty = BatchHeader::parse(&empty_batch(0, 9, 0)).unwrap();
+    Bytes::copy_from_slice(&BatchHeader { crc, record_count: 10, ..empty }.to_bytes())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_that_passes_for_its_original_keeps_the_newer_records_until_a_claim() {
+    let (bucket, node, _) = with_segments(0).await;
+    let [deleted, newer] = [5, 6].map(Uuid::from_u128);
+    let partitions = vec![node.image().partition(&ID).unwrap().clone()];
+    let records = vec![
+        Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 },
+        Record::TopicCreated { id: deleted, name: "deleted".into(), partitions },
+        Record::TopicDeleted { id: deleted },
+    ];
+    node.keeper.cluster.propose(|_| Decision { records, reply: () }).await.unwrap();
+
+    // The original had another topic, another partition, and other records.
+    let key_of = |topic_id, partition| Segment::default().key(TopicIdPartition { topic_id, partition });
+    let mut kept = vec![key_of(newer, 0), key_of(ID.topic_id, 1)];
+    for key in kept.iter().chain([&key_of(deleted, 0)]) {
+        bucket.put(key, Vec::new()).await.unwrap();
+    }
+    kept.push(node.upload_block(batch_with(1)).await.oldest.key(ID));
+
+    node.upload_block(batch_with(2)).await;
+    let own = node.upload_block(batch_with(2)).await;
+    node.change(0, ArchiveChange::Commit(Box::new(own))).await;
+    kept.push(own.oldest.key(ID));
+    kept.sort();
+
+    sleep(SWEEP_INTERVAL).await;
+    assert_eq!(within(&bucket, SEGMENTS), kept);
+    assert_eq!(node.keeper.check(false, |_| {}).await.unwrap().rest.foreign_objects, 3);
+
+    assert_eq!(node.keeper.claim().await.unwrap().rest.unneeded_objects, 3);
+    rest().await;
+    assert_eq!(within(&bucket, SEGMENTS), keys(&[own.oldest]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_orphan_stays_while_the_segment_with_its_offsets_has_a_damaged_block() {
+    let (bucket, node, _) = with_segments(0).await;
+    let orphan = node.upload().await.oldest;
+    let committed = node.add(1).await[0];
+    bucket.damage_range(&committed.key(ID), 10..11);
+
+    sleep(SWEEP_INTERVAL).await;
+    assert!(within(&bucket, SEGMENTS).contains(&orphan.key(ID)));
 }
 
 #[tokio::test(start_paused = true)]
