@@ -137,14 +137,17 @@ async fn delegation_tokens(broker: Arc<Broker>) {
 }
 
 async fn strays(broker: Arc<Broker>) {
-    let delay_ms = broker.config().stray_delete_delay_ms;
-    if delay_ms < 0 {
-        return;
-    }
+    let delay_ms = match broker.config().stray_delete_delay_ms {
+        ..0 => i64::MAX,
+        delay_ms => delay_ms,
+    };
     let interval = millis(delay_ms / 4).clamp(Duration::from_millis(100), STRAY_CHECK);
     let mut ticks = every(Duration::ZERO, interval);
     loop {
-        ticks.tick().await;
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = broker.replicas.next_suspension() => {}
+        }
         let (image, now_ms) = (broker.cluster.image(), broker.clock.wall_ms());
         if let Err(error) = broker.replicas.remove_strays(&image, now_ms, delay_ms).await {
             warn!(%error, "cannot remove partitions that were set aside");

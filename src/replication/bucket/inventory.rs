@@ -116,6 +116,20 @@ impl Bucket {
         Ok(())
     }
 
+    /// Verifies the segment that has this offset. Returns the next offset to verify, and whether it is intact.
+    pub async fn verify_at(
+        &self,
+        id: TopicIdPartition,
+        newest: &Link,
+        offset: i64,
+    ) -> Result<(i64, bool), BucketError> {
+        let Some(segment) = unless_lost(self.find(id, newest, offset, |_| true).await)?.flatten() else {
+            return Ok((newest.segment.end_offset, false));
+        };
+        let is_intact = segment.base_offset <= offset && unless_lost(self.verify(id, &segment).await)?.is_some();
+        Ok((segment.end_offset, is_intact))
+    }
+
     async fn verify_block(&self, id: TopicIdPartition, segment: &Segment, block: &Block) -> Result<(), BucketError> {
         let _memory = self.upload_memory.reserve(block.bytes as usize).await;
         self.block(id, segment, block).await.map(drop)

@@ -17,7 +17,6 @@ use super::mender::Connections;
 use super::replicator::Replicator;
 use super::{Partition, ReplicaManager};
 use crate::bucket::BucketError;
-use crate::bucket::inventory::unless_lost;
 use crate::cluster::decide::shrinking::verifier;
 use crate::cluster::{MetadataImage, PartitionState};
 use crate::log::LogError;
@@ -181,11 +180,7 @@ pub(crate) async fn verify_objects(
     let mut next = partition.handed_over_end().unwrap_or(start_offset).max(archive.start_offset);
     while next < end_offset.min(chain.end_offset()) {
         let bucket = replicas.archiving().bucket()?.retrying();
-        let found = unless_lost(bucket.find(id, &chain.newest, next, |_| true).await)?.flatten();
-        let is_intact = match found.filter(|segment| segment.base_offset <= next) {
-            Some(segment) => unless_lost(bucket.verify(id, &segment).await)?.is_some(),
-            None => false,
-        };
+        let (segment_end, is_intact) = bucket.verify_at(id, &chain.newest, next).await?;
 
         if !is_intact {
             replicas.archiving().report_lost(id, next);
@@ -195,7 +190,7 @@ pub(crate) async fn verify_objects(
                 }
             }
         }
-        next = found.map_or(chain.end_offset(), |segment| segment.end_offset);
+        next = segment_end;
         partition.note_handed_over(next);
     }
     Ok(())

@@ -17,7 +17,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
 use tracing::{error, info, warn};
 use uuid::Uuid;
@@ -81,10 +81,11 @@ pub struct ReplicaManager {
     changes: AtomicU64,
     /// Partitions that this broker should have, but that no log directory has yet. Locked before `partitions`.
     creating: Mutex<HashMap<TopicIdPartition, Creating, ahash::RandomState>>,
-    /// Partitions that a store had at start, and that no image has contained yet.
+    /// Partitions that a store had at start, and that no image has contained yet. Also the strays.
     found: RwLock<HashMap<TopicIdPartition, Found, ahash::RandomState>>,
     /// How many partitions a store had at start that an image contains. `None` after [`Self::set_strays_aside`].
     recognised: Mutex<Option<usize>>,
+    has_suspended: Notify,
     /// Partitions that may have to follow another leader.
     pub(super) led_anew: Gathered<TopicIdPartition>,
     pub(super) pending_changes: Arc<PendingChanges>,
@@ -100,8 +101,8 @@ pub struct ReplicaManager {
     failures: Gauge,
 }
 
-/// A partition in a store at start.
-#[derive(Clone, Debug)]
+/// A partition in a store that this broker does not serve.
+#[derive(Clone)]
 struct Found {
     /// Index of the store.
     store: usize,
@@ -109,6 +110,8 @@ struct Found {
     standing: Standing,
     /// Set if the metadata does not contain the partition.
     stray: Option<Stray>,
+    /// Set if this process has served it. Writes may still be queued, so it must not be opened a second time.
+    suspended: Option<Arc<Partition>>,
 }
 
 impl ReplicaManager {
@@ -119,7 +122,7 @@ impl ReplicaManager {
             for row in store.partitions()? {
                 let standing = Standing::read(&**store, row.local_id)?;
                 let same = if standing == Standing::Future { &mut futures } else { &mut found };
-                let mut held = Found { store: index, row, standing, stray: None };
+                let mut held = Found { store: index, row, standing, stray: None, suspended: None };
                 if let Some(other) = same.remove(&held.row.id) {
                     let (kept, left) = newer(&options.stores, held, other)?;
                     leave(&options.stores, &kept, &left);
@@ -143,6 +146,7 @@ impl ReplicaManager {
             creating: Mutex::default(),
             found: RwLock::new(found),
             recognised: Mutex::new(Some(0)),
+            has_suspended: Notify::new(),
             led_anew: Gathered::default(),
             pending_changes: Arc::default(),
             absent: Arc::default(),
@@ -229,7 +233,7 @@ impl ReplicaManager {
         let mut changes = Changes::default();
         for (topic_id, topic) in &delta.topics_deleted {
             for partition in 0..topic.partition_count() {
-                self.give_up(&TopicIdPartition { topic_id: *topic_id, partition }, &mut changes);
+                self.give_up(image, &TopicIdPartition { topic_id: *topic_id, partition }, &mut changes);
             }
         }
         for topic in delta.topics_created.iter().filter_map(|id| image.topic_by_id(id)) {
@@ -319,7 +323,7 @@ impl ReplicaManager {
     ) {
         let id = TopicIdPartition { topic_id: topic.id, partition };
         if !state.replicas.contains(&self.options.broker_id) {
-            return self.give_up(&id, changes);
+            return self.give_up(image, &id, changes);
         }
         let wanted = Wanted {
             topic: Arc::clone(&topic.name),
@@ -352,7 +356,19 @@ impl ReplicaManager {
                 self.unmark(&found);
             }
             self.recognise();
-            let partition = self.serve(found.store, &found.row, wanted);
+            let partition = match found.suspended {
+                Some(partition) => {
+                    partition.set_config(Arc::clone(&wanted.config));
+                    let partition = self.begin_to_serve(partition, &found.row, wanted);
+                    partition.resume();
+                    Some(partition)
+                }
+                None => self.serve(found.store, &found.row, wanted),
+            };
+            if let Some(offset) = found.stray.and_then(Stray::lost_offset) {
+                partition.iter().for_each(|partition| partition.suspect(offset));
+                self.archiving.report_lost(id, offset);
+            }
             partition.iter().for_each(|partition| self.continue_move(partition));
             return;
         }
@@ -382,14 +398,14 @@ impl ReplicaManager {
     fn serve(&self, store: usize, row: &PartitionRow, wanted: Wanted) -> Option<Arc<Partition>> {
         let store = self.options.stores.get(store)?;
         let parts = PartitionParts {
-            topic: wanted.topic,
+            topic: Arc::clone(&wanted.topic),
             broker_id: self.options.broker_id,
-            config: wanted.config,
+            config: Arc::clone(&wanted.config),
             sync_sole_replica: self.options.sync_sole_replica,
             lag_time_max: self.options.lag_time_max,
             pending_changes: Arc::clone(&self.pending_changes),
             absent: Arc::clone(&self.absent),
-            metrics: wanted.metrics,
+            metrics: Arc::clone(&wanted.metrics),
             isr: self.isr.clone(),
             removals: Arc::clone(&self.removals),
             throttles: Arc::clone(&self.throttles),
@@ -399,6 +415,10 @@ impl ReplicaManager {
         if let Err(error) = partition.log().load_evicted() {
             warn!(partition = %row.id, %error, "cannot read which records have left the disk");
         }
+        Some(self.begin_to_serve(partition, row, wanted))
+    }
+
+    fn begin_to_serve(&self, partition: Arc<Partition>, row: &PartitionRow, wanted: Wanted) -> Arc<Partition> {
         // Metadata from a backup may not know the archive.
         let archive = wanted.archive.or_else(|| partition.log().has_evicted().then(Arc::default));
         if let Some(archive) = &archive {
@@ -429,17 +449,21 @@ impl ReplicaManager {
         if wanted.state.replicas.len() > 1 {
             self.led_anew.add(row.id);
         }
-        Some(partition)
+        partition
     }
 
     /// The topic was deleted, or the partition was moved to other brokers.
-    fn give_up(&self, id: &TopicIdPartition, changes: &mut Changes) {
+    fn give_up(&self, image: &MetadataImage, id: &TopicIdPartition, changes: &mut Changes) {
         self.moves.forget(id);
         let mut creating = self.creating.lock();
         creating.remove(id);
         let gone = self.partitions.write().remove(id);
         if let Some(partition) = gone {
-            changes.gone.push(partition);
+            if strays::may_delete_at_once(image, id) {
+                changes.gone.push(partition);
+            } else {
+                self.suspend(image, partition);
+            }
             // Its fetcher must end, too, or it asks the leader for ever.
             self.led_anew.add(*id);
         }

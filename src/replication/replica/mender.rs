@@ -101,7 +101,7 @@ async fn find_missing_files(replicator: &Replicator) {
 /// Tries until the partition has no gap.
 async fn mend(replicator: Arc<Replicator>, partition: Arc<Partition>, turns: Arc<Semaphore>) {
     let mut pause = FIRST_PAUSE;
-    while !partition.is_gone() && !partition.end_mending() {
+    while !partition.end_mending() {
         let Ok(turn) = turns.acquire().await else { return };
         let (begun, had_gap) = (Instant::now(), partition.gap().is_some());
         let result = match Attempt::new(&replicator, &partition) {

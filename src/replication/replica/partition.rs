@@ -482,6 +482,22 @@ impl Partition {
         self.progress.fail(&ReplicaError::Unknown(self.id()));
     }
 
+    /// Like [`Self::stop`], but [`Self::resume`] takes the partition into use again.
+    pub(super) fn suspend(&self) {
+        self.gone.store(true, Ordering::Release);
+        self.leadership.write().leader = -1;
+        self.progress.is_only_replica.store(false, Ordering::Release);
+        *self.progress.followers.lock() = None;
+        self.progress.committed.interrupt(&self.not_leader());
+        self.progress.interrupt_fetches();
+        self.end_handover();
+    }
+
+    pub(super) fn resume(&self) {
+        self.gone.store(false, Ordering::Release);
+        self.pending_changes.mend.add(self.id());
+    }
+
     /// Whether the partition was deleted or moved to other brokers.
     pub fn is_gone(&self) -> bool {
         self.gone.load(Ordering::Acquire)

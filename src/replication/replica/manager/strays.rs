@@ -5,25 +5,59 @@
 //! new one, and if it was past the partition's creation when this broker registered, so it is not an old copy. Everything else is kept for ever, as in Kafka;
 //! `ottla store strays` removes it when people say so.
 //!
+//! The handover of a reassignment (`../handover.rs`) leaves out a broker that is away, which that broker cannot know. So
+//! each downloads the objects of a replica that has moved away, and keeps the replica if one is lost.
+//!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
 
-use tracing::{error, info, warn};
+use futures_util::future::join_all;
+use std::sync::Arc;
+use tracing::{debug, error, info, warn};
 
 use super::super::rows::{self, CREATED_AT, STRAY_KEPT, STRAY_SINCE, row};
-use super::{Found, ReplicaManager, submit_and_wait};
+use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
+use crate::bucket::BucketError;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::store::{LocalId, StoreError, Write};
+use crate::store::{Durability, LocalId, PartitionRow, StoreError, Write};
 use crate::types::TopicIdPartition;
 
 /// If the metadata comes from an old copy, the other brokers may have added this many records before this one registers.
 const MOST_BY_OTHERS: i64 = 1000;
+
+/// In the place of a time, if this broker has seen the replica move away. Every delay since then is over.
+const MOVED_AWAY: i64 = i64::MIN;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Stray {
     since_ms: i64,
     /// Whether the metadata has surely seen the partition and its end. If not, it is never removed.
     is_over: bool,
+    /// The bucket has its records below this offset.
+    verified_end: i64,
+    /// Whether the object with the next record is lost.
+    has_last_copy: bool,
+}
+
+impl Stray {
+    fn new(since_ms: i64, is_over: bool) -> Self {
+        Self { since_ms, is_over, verified_end: 0, has_last_copy: false }
+    }
+
+    pub(super) fn lost_offset(self) -> Option<i64> {
+        self.has_last_copy.then_some(self.verified_end)
+    }
+}
+
+/// Whether the metadata knows the partition, or its deletion.
+fn accounts_for(image: &MetadataImage, id: &TopicIdPartition) -> bool {
+    image.partition(id).is_some() || image.was_deleted(&id.topic_id)
+}
+
+/// For a replica that the image has just taken from this broker.
+pub(super) fn may_delete_at_once(image: &MetadataImage, id: &TopicIdPartition) -> bool {
+    let relies_on_bucket = image.archive(id).is_some_and(|archive| archive.tiered().is_some());
+    accounts_for(image, id) && !relies_on_bucket
 }
 
 /// Stored when a partition is created.
@@ -43,10 +77,10 @@ impl ReplicaManager {
         self.delete_lost_futures().await;
         let unclaimed: Vec<(TopicIdPartition, Found)> = {
             let found = self.found.read();
-            let strays = found.iter().filter(|(id, _)| !self.is_given(image, id));
+            let strays = found.iter().filter(|(id, found)| found.suspended.is_none() && !self.is_given(image, id));
             strays.map(|(id, found)| (*id, found.clone())).collect()
         };
-        let recognised = self.recognised.lock().take().unwrap_or(0);
+        let recognised = self.recognised.lock().take();
         if unclaimed.is_empty() {
             return Ok(0);
         }
@@ -57,9 +91,13 @@ impl ReplicaManager {
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let rows = rows::read(&**store, found.row.local_id)?;
             let since_ms = rows.number(STRAY_SINCE);
-            let has_seen = |created_at| recognised > 0 && registered_at.is_some_and(|at| created_at < at - by_others);
-            let is_over = rows.number(STRAY_KEPT).is_none() && rows.number(CREATED_AT).is_some_and(has_seen);
-            let stray = Stray { since_ms: since_ms.unwrap_or(now_ms), is_over };
+            let has_seen =
+                |created_at| recognised > Some(0) && registered_at.is_some_and(|at| created_at < at - by_others);
+            let has_moved_away = recognised.is_some() && since_ms == Some(MOVED_AWAY);
+            let is_over = accounts_for(image, id)
+                && rows.number(STRAY_KEPT).is_none()
+                && (has_moved_away || rows.number(CREATED_AT).is_some_and(has_seen));
+            let stray = Stray::new(since_ms.unwrap_or(now_ms), is_over);
             if since_ms.is_none() || (!is_over && rows.number(STRAY_KEPT).is_none()) {
                 let state = vec![row(STRAY_SINCE, Some(stray.since_ms)), row(STRAY_KEPT, (!is_over).then_some(1))];
                 submit_and_wait(store, vec![Write::State { local_id: found.row.local_id, state }]).await?;
@@ -83,6 +121,71 @@ impl ReplicaManager {
             );
         }
         Ok(unclaimed.len())
+    }
+
+    /// Returns when [`Self::remove_strays`] has new work that needs no delay.
+    pub async fn next_suspension(&self) {
+        self.has_suspended.notified().await;
+    }
+
+    /// Makes a stray of a replica that this process has served. It goes as soon as that is safe, without a delay.
+    pub(super) fn suspend(&self, image: &MetadataImage, partition: Arc<Partition>) {
+        partition.suspend();
+        let (id, log) = (partition.id(), partition.log());
+        let place = log.place();
+        let Some(store) = self.options.stores.iter().position(|store| place.is_in(store)) else { return };
+        let row = PartitionRow {
+            local_id: place.local_id,
+            id,
+            log_start_offset: log.start_offset(),
+            log_end_offset: log.next_offset(),
+            size_bytes: log.size_bytes(),
+        };
+
+        info!(topic = %partition.topic(), partition = id.partition, "set a replica aside until it is sure that nobody needs it");
+        let is_over = accounts_for(image, &id);
+        let state = vec![rows::row(STRAY_SINCE, Some(MOVED_AWAY)), rows::row(STRAY_KEPT, (!is_over).then_some(1))];
+        // If this fails, the next start sets it aside like any other stray.
+        let _ =
+            place.store.submit(Write::State { local_id: place.local_id, state }, Durability::Written, Box::new(|_| {}));
+
+        let stray = Some(Stray::new(MOVED_AWAY, is_over));
+        let found = Found { store, row, standing: Standing::Current { moves: 0 }, stray, suspended: Some(partition) };
+        self.found.write().insert(id, found);
+        self.has_suspended.notify_one();
+    }
+
+    /// Whether the bucket has all archived records of a stray. The next call goes on where this one has stopped.
+    async fn is_in_bucket(&self, image: &MetadataImage, found: &Found) -> Result<bool, BucketError> {
+        let id = found.row.id;
+        let (Some(archive), Some(stray)) = (image.archive(&id), found.stray) else { return Ok(true) };
+        let Some(chain) = archive.tiered() else { return Ok(true) };
+        let note = |verified_end, has_last_copy| {
+            if let Some(found) = self.found.write().get_mut(&id) {
+                found.stray = Some(Stray { verified_end, has_last_copy, ..stray });
+            }
+        };
+
+        let mut next = stray.verified_end.max(found.row.log_start_offset).max(archive.start_offset);
+        while next < found.row.log_end_offset.min(chain.end_offset()) {
+            let (end_offset, is_intact) = self.archiving.bucket()?.verify_at(id, &chain.newest, next).await?;
+            if !is_intact {
+                if !stray.has_last_copy {
+                    let topic = image.topic_name(&id.topic_id).map_or("", |name| &**name);
+                    error!(
+                        topic,
+                        partition = id.partition,
+                        offset = next,
+                        "the bucket has lost records that a former replica on this broker still has, so that replica stays. Add this broker to the partition with `ottla reassign-partitions`: the leader then uploads them again"
+                    );
+                }
+                note(next, true);
+                return Ok(false);
+            }
+            next = end_offset;
+            note(next, false);
+        }
+        Ok(true)
     }
 
     /// Notes that the metadata contains a partition that a store had at the start.
@@ -115,25 +218,47 @@ impl ReplicaManager {
             let found = self.found.read();
             let due = found
                 .iter()
-                .filter(|(id, found)| found.stray.as_ref().is_some_and(is_due) && !self.is_given(image, id));
+                .filter(|(id, found)| found.stray.as_ref().is_some_and(is_due) && !self.is_given(image, id))
+                .filter(|(id, _)| accounts_for(image, id));
             due.map(|(id, found)| (*id, found.clone())).collect()
         };
+        let mut removed = 0;
         for (id, stray) in &due {
-            // From now on no image can use it: a partition with this id is created again.
-            if self.found.write().remove(id).is_none() {
+            match self.is_in_bucket(image, stray).await {
+                Ok(true) => {}
+                Ok(false) => continue,
+                Err(error) => {
+                    debug!(partition = %id, %error, "a former replica stays until the bucket answers");
+                    continue;
+                }
+            }
+            if !self.forget_stray(stray) {
+                continue;
+            }
+            removed += 1;
+            if let Some(partition) = &stray.suspended {
+                join_all(self.delete(vec![Arc::clone(partition)])).await;
                 continue;
             }
             let Some(store) = self.options.stores.get(stray.store) else { continue };
             submit_and_wait(store, vec![Write::Delete { local_id: stray.row.local_id }]).await?;
             info!(partition = %id, log_dir = %store.path().display(), "removed a partition that had been set aside");
         }
-        Ok(due.len())
+        Ok(removed)
+    }
+
+    /// From now on no image can use it: a partition with this id is created again. False if it was used meanwhile.
+    fn forget_stray(&self, stray: &Found) -> bool {
+        let mut all = self.found.write();
+        let is_unchanged = all.get(&stray.row.id).is_some_and(|found| found.row == stray.row);
+        is_unchanged && all.remove(&stray.row.id).is_some()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::tests::{World, created};
+    use crate::cluster::metadata::format::FEATURE;
     use crate::cluster::metadata::record::Record;
     use uuid::Uuid;
 
@@ -168,6 +293,23 @@ mod tests {
             assert_eq!(restart(&mut world, start * 30 * DAY_MS).await, (3, 0));
             assert_eq!(world.stored(0).len(), 4);
         }
+    }
+
+    #[tokio::test]
+    async fn old_metadata_that_has_grown_past_a_topic_does_not_remove_it() {
+        let mut world = World::new(1);
+        let level = Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 };
+        let deleted = Uuid::new_v4();
+        world.follow(&[level.clone(), created(Uuid::new_v4(), "used", 1), created(deleted, "deleted", 1)]).await;
+        let old_copy = world.image.clone();
+        world.follow(&[created(Uuid::new_v4(), "newer", 1)]).await;
+
+        world.image = old_copy;
+        world.miss(&vec![level; 2000]);
+        world.miss(&[Record::TopicDeleted { id: deleted }]);
+
+        assert_eq!(restart(&mut world, 0).await, (2, 1));
+        assert!(world.stored(0).iter().all(|id| id.topic_id != deleted));
     }
 
     #[tokio::test]

@@ -240,7 +240,7 @@ impl Partition {
     /// Returns false if the mender must go on.
     pub(in crate::replica) fn end_mending(&self) -> bool {
         self.change_damage(|damage| {
-            damage.has_mender = damage.gap().is_some() || damage.wants_lost;
+            damage.has_mender = !self.is_gone() && (damage.gap().is_some() || damage.wants_lost);
             !damage.has_mender
         })
     }

@@ -140,6 +140,10 @@ impl Partition {
         }
     }
 
+    pub(super) fn end_handover(&self) {
+        self.archive.evidence.0.lock().handover = None;
+    }
+
     /// Whether the reassignment waits until this broker has told its local start.
     pub(in crate::replica) fn awaits_start_of(&self, broker: BrokerId) -> bool {
         let handover = &self.archive.evidence.0.lock().handover;

@@ -348,6 +348,44 @@ fn damaged_objects_are_replaced_before_a_reassignment_removes_their_copy() {
     }
 }
 
+/// The largest disk misses the reassignment that removes it. The others have evicted partition 0's damaged object.
+async fn return_with_the_last_copy() {
+    let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(1) };
+    let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
+    history.produce(120).await;
+    history.calm_down().await;
+    let (key, offsets) = history.objects_of(0).remove(0);
+    assert!([1, 3].iter().all(|id| history.offsets_on(*id, 0).start >= offsets.end));
+
+    let absent = Arc::clone(&history.world.processes.lock()[&LARGEST]);
+    absent.life.stand_still();
+    sleep(Duration::from_secs(60)).await;
+    history.remote.objects.damage_range(&key, 40..41);
+    history.world.begin_reassignment(&[1, 3]).await;
+    sleep(Duration::from_secs(60)).await;
+    absent.life.go_on();
+    history.world.await_reassignment(&[1, 3]).await;
+
+    let removed = absent.replicas.remove_strays(&absent.cluster.image(), 0, 1000).await.expect("a disk");
+    assert_eq!((removed, absent.replicas.stray_count()), (PARTITIONS as usize - 1, 1));
+    assert_eq!(history.offsets_on(LARGEST, 0).start, 0);
+
+    history.world.reassign_to(&[1, 3, LARGEST]).await;
+    sleep(Duration::from_secs(30)).await;
+    history.audit_archive(0).await;
+    history.produce(10).await;
+    history.calm_down().await;
+    history.check_replicas().await;
+    for id in BROKERS {
+        history.world.kill(id).await;
+    }
+}
+
+#[test]
+fn a_broker_that_missed_its_removal_keeps_what_the_bucket_has_lost() {
+    assert_eq!(finding_in(1, return_with_the_last_copy()), None);
+}
+
 #[test]
 fn old_losses_of_the_last_copy_are_found() {
     for (bug, symptom) in [
