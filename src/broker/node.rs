@@ -476,7 +476,7 @@ impl Node {
             progress.takes(Step::MakingDeclaredTopics);
             if let Some(presence) = presence {
                 presence.joined();
-                tasks.spawn(adoption::note_controllers(presence, Arc::clone(&broker)));
+                tasks.spawn(adoption::follow_meeting(presence, Arc::clone(&broker), Arc::clone(&status)));
                 bootstrap::wait_for_brokers(&broker, declared).await;
             }
             bootstrap::apply(&broker, declared).await?;

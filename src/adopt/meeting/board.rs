@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::note::Note;
+use super::venue::Venue;
 use crate::types::BrokerId;
 use crate::zookeeper::client::{Lifetime, Session};
 
@@ -41,11 +42,14 @@ pub(super) struct Board {
 }
 
 impl Board {
-    pub fn open(connect: &str) -> io::Result<Self> {
+    pub fn open(venue: &Venue) -> io::Result<Self> {
+        let connect = venue.connect.as_str();
+        let tls = venue.tls()?;
+
         let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
         let mut session = Err(io::Error::other("it has no address"));
         for server in servers.split(',').map(str::trim).collect::<BTreeSet<_>>() {
-            session = session.or_else(|_| Session::open(server, SESSION_MS));
+            session = session.or_else(|_| Session::open_with(server, SESSION_MS, tls));
         }
         Ok(Self { session: session?, chroot: chroot.trim_end_matches('/').to_owned(), is_founder: false, posted: None })
     }

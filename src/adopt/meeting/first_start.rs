@@ -10,6 +10,7 @@ use super::board::{Board, Entry};
 use super::neighbours::{Claim, earlier_host};
 use super::note::Note;
 use super::presence::Start;
+use super::venue::Venue;
 use super::{Met, PAUSE, Presence, address, is_protected, listener, second_cluster};
 use crate::config::{BrokerConfig, meta_properties};
 use crate::types::BrokerId;
@@ -64,27 +65,27 @@ pub(super) fn with_kafkas_data(config: Arc<BrokerConfig>) -> Result<Met, AdoptEr
 pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, AdoptError> {
     let Some(connect) = address(&config) else { return Ok(Met::nobody(config)) };
     let given = zookeeper::given_patience(&config);
-    let sign = sign_of_others(&config);
-    let usual = if sign.is_some() { PATIENCE_WITH_SIGN } else { PATIENCE_ALONE };
+    let usual = if may_be_one_of_several(&config) { PATIENCE_WITH_SIGN } else { PATIENCE_ALONE };
     let newcomer = Newcomer::new(&config, false);
     let error = match newcomer.meet(given.unwrap_or(usual))? {
         Outcome::Placed(met) => return Ok(met),
         Outcome::NoZooKeeper(error) => error,
     };
 
-    // No cluster of Kafka starts with a dead ZooKeeper. So that setting is a leftover, unless another broker is in sight.
+    // A single broker can have any id, name and neighbour, so none of them alone is a reason to refuse.
     let claim = Claim::new(connect, config.node_id);
     let on_this_machine = claim.is_second.then(|| "another broker on this machine names that ZooKeeper".to_owned());
-    let evidence = on_this_machine
-        .or_else(|| earlier_host(&config).map(|host| format!("the host {host} exists")))
-        .or(sign.filter(|_| has_answered(&error)));
+    let evidence = on_this_machine.or_else(|| {
+        let setting = need_for_replicas(&config)?;
+        earlier_host(&config).map(|host| format!("it has {setting}, and the host {host} exists"))
+    });
     if let Some(evidence) = evidence {
         drop(claim);
         return match newcomer.meet(given.map_or(PATIENCE.saturating_sub(usual), |_| Duration::ZERO))? {
             Outcome::Placed(met) => Ok(met),
             Outcome::NoZooKeeper(error) => refuse(format!(
                 "this broker seems to be one of several ({evidence}), but it cannot meet the others at ZooKeeper {connect}: {error}. \
-                 Start ZooKeeper without TLS and authentication, or give all brokers process.roles and controller.quorum.voters. \
+                 Let it reach ZooKeeper without SASL, or give all brokers process.roles and controller.quorum.voters. \
                  If it is the only broker, remove zookeeper.connect"
             )),
         };
@@ -99,24 +100,21 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
     Ok(met)
 }
 
-/// Whether ZooKeeper runs, and turns this broker away. It may ask for TLS or authentication, which Kafka would have.
-fn has_answered(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset | io::ErrorKind::Other)
-}
-
-/// A setting that is unusual for a single broker.
-fn sign_of_others(config: &BrokerConfig) -> Option<String> {
+/// A setting that a single broker cannot fulfil.
+fn need_for_replicas(config: &BrokerConfig) -> Option<String> {
     let keys = ["default.replication.factor", "offsets.topic.replication.factor", "min.insync.replicas"];
-    let of_replicas = keys.into_iter().find_map(|key| {
+    keys.into_iter().find_map(|key| {
         let replicas: i32 = config.static_settings().get(key)?.trim().parse().ok()?;
         (replicas > 1).then(|| format!("{key}={replicas}"))
-    });
-    let of_id = || is_later_number(config.node_id).then(|| format!("broker.id={}", config.node_id));
-    let of_host = || {
-        let mut advertised = config.listeners.broker.iter().filter_map(|listener| listener.advertised.as_ref());
-        advertised.find(|address| is_later_host(&address.host)).map(|address| format!("its host is {}", address.host))
-    };
-    of_replicas.or_else(of_id).or_else(of_host)
+    })
+}
+
+/// A guess, which only makes the broker wait longer.
+fn may_be_one_of_several(config: &BrokerConfig) -> bool {
+    let mut advertised = config.listeners.broker.iter().filter_map(|listener| listener.advertised.as_ref());
+    need_for_replicas(config).is_some()
+        || is_later_number(config.node_id)
+        || advertised.any(|address| is_later_host(&address.host))
 }
 
 /// People count their brokers from 0 or 1, or from 101 or 1001.
@@ -139,12 +137,13 @@ impl<'a> Newcomer<'a> {
 
     fn meet(&self, patience: Duration) -> Result<Outcome, AdoptError> {
         let began = Instant::now();
+        let venue = Venue::of(self.config);
         let mut has_said = false;
         let mut has_company = false;
         loop {
-            let others_may_run = began.elapsed() > TIME_TO_POST || sign_of_others(self.config).is_some();
+            let others_may_run = began.elapsed() > TIME_TO_POST || may_be_one_of_several(self.config);
             let delay = if others_may_run { TIME_TO_POST } else { Duration::ZERO };
-            let tried = Board::open(self.connect).and_then(|board| self.take_turns(board, delay, &mut has_company));
+            let tried = Board::open(&venue).and_then(|board| self.take_turns(board, delay, &mut has_company));
             let closes = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
             let is_electing = tried.as_ref().is_err_and(|error| closes.contains(&error.kind()));
             let patience = if is_electing { patience.max(PATIENCE_WITH_ELECTION) } else { patience };

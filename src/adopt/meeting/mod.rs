@@ -12,6 +12,7 @@ mod listener;
 mod neighbours;
 mod note;
 mod presence;
+mod venue;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,6 +29,7 @@ use crate::config::{BrokerConfig, Origin};
 use board::{Board, Entry};
 use note::Note;
 use presence::Start;
+use venue::Venue;
 
 const RESTORE_ALONE: &str = "ottla.restore.alone";
 
@@ -96,7 +98,7 @@ pub(super) fn rehearse(config: &BrokerConfig) -> Result<Option<BrokerConfig>, Ad
 /// # Errors
 /// A sentence, if ZooKeeper does not answer.
 pub fn brokers_at(connect: &str) -> Result<Vec<String>, String> {
-    let entries = Board::open(connect).and_then(|mut board| board.entries());
+    let entries = Board::open(&Venue::without_tls(connect)).and_then(|mut board| board.entries());
     let entries = entries.map_err(|error| format!("ZooKeeper at {connect} does not answer: {error}"))?;
     Ok(entries.into_iter().flat_map(|entry| entry.listeners).collect())
 }
@@ -120,6 +122,7 @@ fn can_adopt_together(config: &BrokerConfig) -> bool {
     let used_zookeeper = |folder: &Folder| KafkaIdentity::read(&folder.path).is_ok_and(|found| found.uses_zookeeper);
     address(config).is_some()
         && !is_protected(config)
+        && !venue::uses_tls(config)
         && config.adopt_zookeeper_dirs.is_empty()
         && Folder::all(config).iter().all(used_zookeeper)
 }
@@ -133,7 +136,7 @@ fn again(config: &BrokerConfig, mut note: Note) -> Result<Met, AdoptError> {
     if note.is_alone()
         && !is_protected(config)
         && let Some(connect) = address(config)
-        && let Ok(mut board) = Board::open(connect)
+        && let Ok(mut board) = Board::open(&Venue::of(config))
     {
         // The presence looks again if this fails.
         let entries = board.entries().unwrap_or_default();

@@ -12,6 +12,7 @@ use tracing::{debug, error, warn};
 use super::board::{Board, Entry};
 use super::neighbours::Claim;
 use super::note::Note;
+use super::venue::Venue;
 use super::{address, is_protected, listener, second_cluster};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::MET_BROKERS;
@@ -63,6 +64,7 @@ pub struct Presence {
     saved: Mutex<Option<Note>>,
     refusal: watch::Sender<Option<String>>,
     claim: Mutex<Option<Claim>>,
+    warning: Mutex<Option<String>>,
 }
 
 struct State {
@@ -92,12 +94,14 @@ impl Presence {
             saved: Mutex::default(),
             refusal: watch::Sender::new(None),
             claim: Mutex::new(claim),
+            warning: Mutex::default(),
         });
 
-        if let Some(connect) = address(config).map(str::to_owned) {
+        if address(config).is_some() {
+            let venue = Venue::of(config);
             let shared = Arc::clone(&presence);
             let thread = std::thread::Builder::new().name("zookeeper".into());
-            thread.spawn(move || shared.run(&connect, board, watch)).map_err(failed)?;
+            thread.spawn(move || shared.run(&venue, board, watch)).map_err(failed)?;
         }
         Ok(presence)
     }
@@ -171,6 +175,11 @@ impl Presence {
         self.changed.notify_all();
     }
 
+    /// A sentence, while there is or may be a second cluster at this broker's ZooKeeper.
+    pub fn warning(&self) -> Option<String> {
+        self.warning.lock().clone()
+    }
+
     /// Why this broker must stop, if that ever happens.
     pub async fn refused(&self) -> AdoptError {
         let mut refusal = self.refusal.subscribe();
@@ -188,16 +197,28 @@ impl Presence {
         self.changed.wait_while_for(&mut state, |state| state.has_session, LEAVE_LIMIT);
     }
 
-    fn run(&self, connect: &str, mut board: Option<Board>, mut watch: Watch) {
+    fn run(&self, venue: &Venue, mut board: Option<Board>, mut watch: Watch) {
+        let connect = venue.connect.as_str();
+        let mut has_looked = false;
         loop {
             let own = self.state.lock().entry.clone();
-            match look(connect, &mut board, &own) {
+            // A broker with data of Ottla 0.2 has no note that could tell of an earlier look.
+            let has_never_met = own.note.is_provisional || (own.note.founding.is_none() && !has_looked);
+
+            match look(venue, &mut board, &own) {
                 Ok(entries) => {
+                    has_looked = true;
                     self.search(&entries);
                     self.judge(connect, &entries, &mut watch);
                 }
-                Err(error) if own.note.is_provisional && own.note.is_alone() && watch.should_remind() => {
-                    warn!(zookeeper = connect, %error, "this broker has never met others, because it cannot use ZooKeeper. If other brokers name that ZooKeeper, each is a separate cluster: give all of them process.roles and controller.quorum.voters. If there are none, remove zookeeper.connect");
+                Err(error) if has_never_met && own.note.is_alone() => {
+                    let warning = format!(
+                        "this broker runs alone, and cannot use ZooKeeper at {connect}: {error}. If other brokers name that ZooKeeper, each is a separate cluster: give all of them process.roles and controller.quorum.voters. If there are none, remove zookeeper.connect"
+                    );
+                    if watch.should_remind() {
+                        warn!("{warning}");
+                    }
+                    *self.warning.lock() = Some(warning);
                 }
                 Err(error) => debug!(%error, "ZooKeeper does not answer"),
             }
@@ -248,10 +269,12 @@ impl Presence {
         let rivals = entries.iter().filter(|entry| entry.has_joined && !entry.note.is_with(&own));
         let Some(rival) = rivals.max_by_key(|rival| own.yields_to(&rival.note)) else {
             watch.rival_since = None;
+            *self.warning.lock() = None;
             return;
         };
         let has_lasted = watch.rival_since.get_or_insert_with(Instant::now).elapsed() >= RIVAL_PATIENCE;
         let is_alive = has_lasted || (rival.note.address() != own.address() && rival.note.is_reachable());
+        *self.warning.lock() = is_alive.then(|| second_cluster(connect, rival));
 
         if is_alive && watch.looks_left > 0 && own.yields_to(&rival.note) {
             // A restart must not bring the second cluster back.
@@ -264,8 +287,8 @@ impl Presence {
 }
 
 /// Posts the own entry, and reads all. After an error, the next look begins a new session.
-fn look(connect: &str, kept: &mut Option<Board>, own: &Entry) -> io::Result<Vec<Entry>> {
-    let mut board = kept.take().map_or_else(|| Board::open(connect), Ok)?;
+fn look(venue: &Venue, kept: &mut Option<Board>, own: &Entry) -> io::Result<Vec<Entry>> {
+    let mut board = kept.take().map_or_else(|| Board::open(venue), Ok)?;
     board.post(own)?;
     let entries = board.entries()?;
     *kept = Some(board);

@@ -1,4 +1,4 @@
-//! A client of ZooKeeper, without a login and without TLS. Adoptions, meetings and the way back use it.
+//! A client of ZooKeeper, without SASL. Adoptions, meetings and the way back use it.
 
 use bytes::BufMut;
 use std::io::{self, BufReader, Read, Write};
@@ -9,6 +9,7 @@ use super::nodes::ROOTS;
 use super::{Fault, Tree, text};
 use crate::Say;
 use crate::protocol::wire::Reader;
+use crate::security::tls::ClientTls;
 
 const DEFAULT_PORT: u16 = 2181;
 const CONNECT_LIMIT: Duration = Duration::from_secs(3);
@@ -77,8 +78,12 @@ pub(super) fn read(servers: &str, chroot: &str, patience: Duration, say: Say) ->
     }
 }
 
+trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
 pub struct Session {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<Box<dyn Stream>>,
     /// The numbers of the last question and the last answer.
     asked: i32,
     answered: i32,
@@ -87,6 +92,10 @@ pub struct Session {
 
 impl Session {
     pub fn open(server: &str, session_ms: i32) -> io::Result<Self> {
+        Self::open_with(server, session_ms, None)
+    }
+
+    pub fn open_with(server: &str, session_ms: i32, tls: Option<&ClientTls>) -> io::Result<Self> {
         let has_port = server.contains(':') && !server.ends_with(']');
         let server = if has_port { server.to_owned() } else { format!("{server}:{DEFAULT_PORT}") };
         let mut connected = Err(io::Error::other("it has no address"));
@@ -97,6 +106,13 @@ impl Session {
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(ANSWER_LIMIT))?;
         stream.set_write_timeout(Some(ANSWER_LIMIT))?;
+
+        let host = server.rsplit_once(':').map_or(server.as_str(), |(host, _)| host);
+        let stream: Box<dyn Stream> = match tls {
+            Some(tls) => Box::new(tls.wrap(host, stream).map_err(io::Error::other)?),
+            None => Box::new(stream),
+        };
+
         let mut session = Self { stream: BufReader::new(stream), asked: 0, answered: 0, zxid: 0 };
         // Protocol version and last seen zxid; the time limit; no earlier session; an empty password; not read-only.
         let mut hello = vec![0; 4 + 8];
@@ -251,7 +267,8 @@ impl Session {
     }
 
     fn send(&mut self, body: &[u8]) -> io::Result<()> {
-        self.stream.get_mut().write_all(&[&(body.len() as u32).to_be_bytes()[..], body].concat())
+        self.stream.get_mut().write_all(&[&(body.len() as u32).to_be_bytes()[..], body].concat())?;
+        self.stream.get_mut().flush()
     }
 
     fn receive(&mut self) -> io::Result<Vec<u8>> {

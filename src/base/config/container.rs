@@ -329,7 +329,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 }
 
 fn is_gone(name: &str) -> bool {
-    let is_used = broker_key(name).is_some() || super::kafka_folder::OLD_KEYS_IN_USE.contains(&name);
+    let is_used = broker_key(name).is_some() || super::kafka_folder::is_old_key_in_use(name);
     !is_used && (name.starts_with("zookeeper.") || GONE.contains(&name))
 }
 
@@ -392,7 +392,7 @@ pub fn is_sample(path: &std::path::Path) -> bool {
 
 /// Whether the broker or a plug-in of Kafka has this key.
 pub fn is_known(name: &str) -> bool {
-    broker_key(name).is_some() || super::is_of_plugin(name) || super::kafka_folder::OLD_KEYS_IN_USE.contains(&name)
+    broker_key(name).is_some() || super::is_of_plugin(name) || super::kafka_folder::is_old_key_in_use(name)
 }
 
 #[cfg(test)]

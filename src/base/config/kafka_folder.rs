@@ -149,4 +149,6 @@ pub const ZOOKEEPER_SET_ACL: &str = "zookeeper.set.acl";
 pub const TIMESTAMP_DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
 
 /// Kafka 4 has removed these keys, but they count where Ottla replaces an older Kafka.
-pub(super) const OLD_KEYS_IN_USE: [&str; 2] = [ZOOKEEPER_SET_ACL, TIMESTAMP_DIFFERENCE];
+pub(super) fn is_old_key_in_use(name: &str) -> bool {
+    [ZOOKEEPER_SET_ACL, TIMESTAMP_DIFFERENCE].contains(&name) || name.starts_with("zookeeper.ssl.")
+}

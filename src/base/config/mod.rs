@@ -96,7 +96,7 @@ fn unknown_name_notice(name: &str, origin: &Origin) -> Option<String> {
     if is_of_plugin(name) {
         return None;
     }
-    if name == "zookeeper.connect" || kafka_folder::OLD_KEYS_IN_USE.contains(&name) {
+    if name == "zookeeper.connect" || kafka_folder::is_old_key_in_use(name) {
         return Some(format!(
             "{name} ({origin}) is only used to meet other brokers, and to adopt Kafka's log directories"
         ));

@@ -11,6 +11,7 @@ use crate::adopt::{self, AdoptError, Adopted};
 use crate::api::Broker;
 use crate::cluster::{Decision, MetadataImage, static_retention};
 use crate::config::BrokerConfig;
+use crate::status::Status;
 
 /// How often a node looks whether somebody has run `ottla adopt --finish` or `--back --check`.
 const LOOK: Duration = Duration::from_millis(500);
@@ -53,10 +54,12 @@ impl Drop for Meeting {
     }
 }
 
-/// Tells the meeting where the quorum reaches the other brokers. Never ends.
-pub(super) async fn note_controllers(presence: Arc<Presence>, broker: Arc<Broker>) {
+/// Tells the meeting where the quorum reaches the other brokers, and `/why` what the meeting has found. Never ends.
+pub(super) async fn follow_meeting(presence: Arc<Presence>, broker: Arc<Broker>, status: Arc<Status>) {
     let mut noted = Vec::new();
     loop {
+        *status.second_cluster.lock() = presence.warning();
+
         let address = |id| Some((id, broker.cluster.controller_address(id)?));
         let addresses: Vec<_> = broker.cluster.image().brokers().filter_map(|other| address(other.id)).collect();
         if addresses != noted {

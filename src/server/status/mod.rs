@@ -50,6 +50,8 @@ pub struct Status {
     pub lags: Arc<Lags>,
     /// Empty without `ottla.bucket.url`.
     pub cloud: OnceLock<Arc<Cloud>>,
+    /// A sentence, while there is or may be a second cluster at this broker's ZooKeeper.
+    pub second_cluster: parking_lot::Mutex<Option<String>>,
     limits: [Arc<ConnectionLimits>; 2],
     request_memory: RequestMemory,
     dialers: Arc<dyn Dialers>,
@@ -74,6 +76,7 @@ impl Status {
             losses: Arc::default(),
             lags: Arc::default(),
             cloud: OnceLock::new(),
+            second_cluster: parking_lot::Mutex::default(),
             limits,
             request_memory,
             dialers,

@@ -122,7 +122,13 @@ pub(super) fn report(status: &super::Status, broker: &Broker, asked: &WhyAsked) 
     page.node.extend(losses_to_budget(&status.losses));
     page.node.extend(bucket::findings(broker, status.cloud.get().map(Arc::as_ref)));
     page.node.extend(disk::findings(broker, &status.losses));
+    page.node.extend(second_cluster(status));
     page
+}
+
+fn second_cluster(status: &super::Status) -> Option<Finding> {
+    let sentence = status.second_cluster.lock().clone()?;
+    Some(Finding::guess("second_cluster", sentence, "check that `ottla broker-api-versions` lists all your brokers"))
 }
 
 impl super::Status {
@@ -137,6 +143,7 @@ impl super::Status {
             losses_to_budget(&self.losses),
             of_bucket.unwrap_or_default(),
             of_disks.unwrap_or_default(),
+            Vec::from_iter(second_cluster(self)),
         ]
         .concat()
     }

@@ -34,7 +34,8 @@ use java::Side;
 use mapping::MappingRules;
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, ServerConfig};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, StreamOwned};
+use std::net::TcpStream;
 use std::sync::Arc;
 use store::OwnKeys;
 use tokio::sync::watch;
@@ -260,6 +261,15 @@ impl ClientTls {
 
     pub fn connector(&self) -> TlsConnector {
         Arc::clone(&self.config).into()
+    }
+
+    /// For a socket that blocks. The first read or write does the handshake.
+    ///
+    /// # Errors
+    /// [`TlsError::Host`]
+    pub fn wrap(&self, host: &str, socket: TcpStream) -> Result<StreamOwned<ClientConnection, TcpStream>, TlsError> {
+        let connection = ClientConnection::new(Arc::clone(&self.config), self.server_name(host)?)?;
+        Ok(StreamOwned::new(connection, socket))
     }
 
     /// Takes host names and IP addresses.
