@@ -37,6 +37,9 @@ const SECURE: &str = "secure";
 /// Kafka does not start beside this folder, and shows its name.
 pub(super) const BARRIER: &str = "in_use_by_ottla";
 
+/// A note that says that the barrier stands until people go back.
+const BARRIER_LASTS: &str = "barrier.json";
+
 /// Space for a change of phase. `--finish` is a way out of a full disk, so it must work on one.
 pub(super) const NOTE_BYTES: u64 = 256 * 1024;
 
@@ -137,6 +140,16 @@ impl Folder {
     pub(super) fn raise_barrier(&self) -> Result<(), AdoptError> {
         spare::lend(&self.home, NOTE_BYTES, || fs::create_dir_all(self.path.join(BARRIER))).map_err(at(&self.path))?;
         sync(&self.path)
+    }
+
+    /// As [`Self::raise_barrier`], and later starts of Ottla leave it.
+    pub(super) fn raise_lasting_barrier(&self) -> Result<(), AdoptError> {
+        self.raise_barrier()?;
+        if self.has_note(BARRIER_LASTS) { Ok(()) } else { self.write(BARRIER_LASTS, &(), 0o644) }
+    }
+
+    pub(super) fn remove_leftover_barrier(&self) -> Result<(), AdoptError> {
+        if self.has_note(BARRIER_LASTS) { Ok(()) } else { self.remove_barrier() }
     }
 
     /// For a folder that Kafka never had. Its controller would vote there with an empty log, unless it fails at this file.

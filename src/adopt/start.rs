@@ -161,7 +161,7 @@ impl Adopted {
                 self.note_serving()?;
                 self.folders.iter().try_for_each(Folder::forget_lacks)?;
                 // A command was killed before it had decided anything.
-                self.folders.iter().try_for_each(Folder::remove_barrier)?;
+                self.folders.iter().try_for_each(Folder::remove_leftover_barrier)?;
                 log(WAY_BACK);
             }
             None => {

@@ -40,7 +40,7 @@ pub struct Ancestry {
     pub(super) features: BTreeMap<String, i16>,
     /// Ottla stores this default for all brokers by itself. In Kafka it would hide the one in `server.properties`.
     pub(super) static_min_in_sync: Option<String>,
-    /// As ZooKeeper had them at the swap. Kafka goes on with these if the way back cannot reach it.
+    /// As at the swap. Kafka goes on with these if the way back cannot reach ZooKeeper, or skips most of KRaft's voters.
     pub(super) topics: Option<BTreeMap<String, Topic>>,
 }
 
@@ -62,13 +62,19 @@ impl Ancestry {
         let is_stored = defaults.is_some_and(|defaults| defaults.contains_key(MIN_IN_SYNC));
         let min_in_sync = config.static_settings().get(MIN_IN_SYNC).unwrap_or("1").trim();
 
+        let mut topics = kafkas.topics.clone();
+        for partition in topics.values_mut().flat_map(|topic| topic.partitions.values_mut()) {
+            // The eligible leader replicas are not stored.
+            partition.isr = partition.candidates().iter().copied().collect();
+        }
+
         Ok(Self {
             adoption_id: Some(random_id_text()),
             keeper,
             dialect: Dialect::of(&first.path)?,
             features: kafkas.features.clone(),
             static_min_in_sync: (!is_stored).then(|| min_in_sync.to_owned()),
-            topics: matches!(source, Source::ZooKeeper(_)).then(|| kafkas.topics.clone()),
+            topics: (!matches!(source, Source::Folders)).then_some(topics),
         })
     }
 
@@ -87,7 +93,8 @@ impl Ancestry {
             true => Self::new(config, adopted, &Source::ZooKeeper(String::new()), &Metadata::default())?,
             false => Self::new(config, adopted, &Source::KRaft, &kraft::find(adopted)?)?,
         };
-        Ok(Some(Self { adoption_id: None, topics: None, ..found }))
+        let topics = found.topics.filter(|topics| !topics.is_empty());
+        Ok(Some(Self { adoption_id: None, topics, ..found }))
     }
 
     /// The record that the metadata lack, if Ottla 0.2 has adopted these folders and the way back is still open.

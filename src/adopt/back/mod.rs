@@ -8,6 +8,7 @@ mod export;
 mod fill;
 mod plan;
 mod retention;
+mod truncation;
 mod view;
 
 use std::collections::BTreeSet;

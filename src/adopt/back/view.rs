@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::retention;
+use super::truncation::TruncationGuard;
 use crate::cluster::quorum::storage::DiskQuorumStore;
 use crate::cluster::{Backup, Cluster, Delta, MetadataImage, PartitionState};
 use crate::config::BrokerConfig;
@@ -163,6 +164,7 @@ pub struct Witness {
     /// Where this node's log ended when another replica left the ISR because its broker stopped.
     left_at: Mutex<BTreeMap<Replica, Option<i64>>>,
     written: Mutex<Written>,
+    guard: Mutex<Option<TruncationGuard>>,
     /// On the folders that Kafka never had. By them the command sees that the node runs.
     locks: Mutex<Vec<File>>,
 }
@@ -172,7 +174,17 @@ impl Witness {
         let folder = Folder::at(config.metadata_log_dir());
         let others = Folder::every(&config).into_iter().filter(|other| *other != folder).collect();
         let written = Mutex::new(Written::Never);
-        Self { config, folder, others, cluster, replicas, left_at: Mutex::default(), written, locks: Mutex::default() }
+        Self {
+            config,
+            folder,
+            others,
+            cluster,
+            replicas,
+            left_at: Mutex::default(),
+            written,
+            guard: Mutex::default(),
+            locks: Mutex::default(),
+        }
     }
 
     fn end_offset(&self, id: &TopicIdPartition) -> Option<i64> {
@@ -194,8 +206,23 @@ impl Witness {
         }
     }
 
-    /// Answers a question, and renews an old file.
+    /// Call this often. It blocks.
     pub fn look(&self) -> Result<(), AdoptError> {
+        let guarded = self.guard_old_records();
+        self.renew().and(guarded)
+    }
+
+    fn guard_old_records(&self) -> Result<(), AdoptError> {
+        let image = self.cluster.image();
+        let mut guard = self.guard.lock();
+        if guard.is_none() && image.brokers().count() > 1 {
+            *guard = Some(TruncationGuard::new(&self.config, &image)?);
+        }
+        guard.as_mut().map_or(Ok(()), |guard| guard.look(&image, &self.replicas))
+    }
+
+    /// Answers a question, and renews an old file.
+    fn renew(&self) -> Result<(), AdoptError> {
         let mut written = self.written.lock();
         let is_asked = self.folder.has_note(QUESTION);
         let image = self.cluster.image();
@@ -235,8 +262,9 @@ impl Witness {
         if matches!(self.close(), Written::ForTheLastTime) {
             return Ok(());
         }
+        let guarded = self.guard_old_records();
         self.write(&Note { has_stopped: true, ..self.note(serving, &self.cluster.image())? })?;
-        retention::note(&self.config)
+        retention::note(&self.config).and(guarded)
     }
 
     /// There is no way back any more.

@@ -10,6 +10,7 @@
 //! The store's folder lies in the log directory. Each step blocks, and can be repeated after a crash.
 
 mod back;
+mod copies;
 mod dialect;
 mod finish;
 mod import;
@@ -27,6 +28,7 @@ mod undo;
 mod walk;
 
 pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts};
+pub use copies::{KafkasCopy, kafkas_copies};
 pub use dialect::Dialect;
 pub use finish::finish;
 pub use import::{Target, import};
