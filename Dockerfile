@@ -42,7 +42,10 @@ RUN /tmp/setup && rm /tmp/setup
 
 # Whose rules apply: apache, confluent, bitnami or wurstmeister. With auto, each container finds out.
 ARG RULES=auto
+# With true, a broker's container gives its records back to Kafka, and exits.
+ARG BACK=false
 ENV OTTLA_IMAGE=${RULES} \
+    OTTLA_ADOPT_BACK=${BACK} \
     KAFKA_HOME=/opt/kafka \
     PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/opt/kafka/bin:/opt/bitnami/kafka/bin
 EXPOSE 9092

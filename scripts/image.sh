@@ -7,6 +7,7 @@
 #   OTTLA_BIN=path scripts/image.sh    uses this binary
 #
 # It also makes a tag for each image that Ottla replaces: ottla:confluent, or ottla:1.0-confluent for -t ottla:1.0.
+# The tag ottla:back gives the records back to Kafka.
 set -euo pipefail
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 cd "$ROOT"
@@ -73,4 +74,5 @@ if [[ "${PREFIX##*/}" = *:* ]]; then PREFIX+=-; else PREFIX+=:; fi
 for rules in apache confluent bitnami wurstmeister; do
     DOCKER_BUILDKIT=1 "$ENGINE" build --quiet --build-arg BINARY=given --build-arg "RULES=$rules" -t "$PREFIX$rules" "$CONTEXT" >/dev/null
 done
+DOCKER_BUILDKIT=1 "$ENGINE" build --quiet --build-arg BINARY=given --build-arg BACK=true -t "${PREFIX}back" "$CONTEXT" >/dev/null
 print_size

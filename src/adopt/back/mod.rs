@@ -180,6 +180,15 @@ fn judge_other_nodes(plan: &mut Plan, view: &View, is_running: bool) {
     }
 }
 
+/// As [`run`], for a container. That of ZooKeeper may start at the same time.
+pub fn run_at_start(config: &BrokerConfig, say: Say) -> Result<Vec<String>, AdoptError> {
+    let used_zookeeper = |folder: &Folder| !folder.path.join(kraft::LOG).exists();
+    if Folder::all(config).iter().all(used_zookeeper) {
+        crate::zookeeper::wait_for_answer(config, say);
+    }
+    run(config, false, say)
+}
+
 /// Returns what to tell people. After a crash, the same call goes on.
 pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<String>, AdoptError> {
     let mut node = Node::of(config);

@@ -114,6 +114,13 @@ pub(super) fn find(
     found.map(Some).or_else(|what| refuse(format!("cannot take Kafka's metadata from {place}: {what}. {WAYS_OUT}")))
 }
 
+/// Gives up in silence: the caller's next step says what is lost without ZooKeeper.
+pub(super) fn wait_for_answer(config: &BrokerConfig, say: Say) {
+    let Some(connect) = config.static_settings().zookeeper_connect().filter(|connect| *connect != NONE) else { return };
+    let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
+    let _ = client::read(servers, chroot.trim_end_matches('/'), patience(config), say);
+}
+
 /// ZooKeeper's container may start at the same time as this one.
 pub(super) fn patience(config: &BrokerConfig) -> Duration {
     given_patience(config).unwrap_or(Duration::from_secs(30))

@@ -52,6 +52,29 @@ fn say(line: &str) {
     eprintln!("{line}");
 }
 
+/// The image `ottla:back` sets this variable. So people go back by changing only images.
+pub(super) fn is_way_back_wanted() -> bool {
+    std::env::var("OTTLA_ADOPT_BACK").is_ok_and(|value| value == "true")
+}
+
+/// `ottla adopt --back` in the place of a broker's start.
+pub(super) fn go_back(config: &BrokerConfig) -> ExitCode {
+    crate::types::open_files::raise_limit();
+    let homes = [config.log_dirs(), vec![config.metadata_log_dir()]].concat();
+    if let Err(why) = file_owner::follow(&homes) {
+        return refused(why);
+    }
+
+    match back::run_at_start(config, say) {
+        Ok(lines) => print(&(lines.join("\n") + "\nThis node has gone back. When all have, start Kafka's image.\n")),
+        Err(error) if error.is_refusal() => refused(error),
+        Err(error) => {
+            eprintln!("ottla: {error}");
+            ExitCode::from(FAILED)
+        }
+    }
+}
+
 impl Adopt {
     pub(super) fn run(&self, environment: Vec<(String, String)>, rehearse: Rehearse) -> ExitCode {
         crate::types::open_files::raise_limit();

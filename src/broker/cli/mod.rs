@@ -252,6 +252,9 @@ fn serve_with<E: Display>(
         Ok(config) => config,
         Err(error) => return refused(error),
     };
+    if adopt::is_way_back_wanted() {
+        return adopt::go_back(&config);
+    }
     if let Err(error) = secure::check_not_forgotten(&config) {
         return refused(error);
     }
