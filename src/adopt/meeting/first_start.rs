@@ -75,13 +75,14 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
     // A single broker can have any id, name and neighbour, so none of them alone is a reason to refuse.
     let claim = Claim::new(connect, config.node_id);
     let on_this_machine = claim.is_second.then(|| "another broker on this machine names that ZooKeeper".to_owned());
-    let evidence = on_this_machine.or_else(|| {
-        let setting = need_for_replicas(&config)?;
-        earlier_host(&config).map(|host| format!("it has {setting}, and the host {host} exists"))
-    });
-    if let Some(evidence) = evidence {
+    let neighbour = earlier_host(&config);
+    let of_neighbour = need_for_replicas(&config).zip(neighbour.as_ref());
+    let of_neighbour = of_neighbour.map(|(setting, host)| format!("it has {setting}, and the host {host} exists"));
+    let more_patience = given.map_or(PATIENCE.saturating_sub(usual), |_| Duration::ZERO);
+
+    if let Some(evidence) = on_this_machine.or(of_neighbour) {
         drop(claim);
-        return match newcomer.meet(given.map_or(PATIENCE.saturating_sub(usual), |_| Duration::ZERO))? {
+        return match newcomer.meet(more_patience)? {
             Outcome::Placed(met) => Ok(met),
             Outcome::NoZooKeeper(error) => refuse(format!(
                 "this broker seems to be one of several ({evidence}), but it cannot meet the others at ZooKeeper {connect}: {error}. \
@@ -91,9 +92,16 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
         };
     }
 
-    warn!(zookeeper = connect, %error, "ZooKeeper does not answer, so this broker begins a cluster alone. Others can join it when ZooKeeper runs. If there are none, remove zookeeper.connect");
-    let note = Note { is_provisional: true, ..Note::founding(config.node_id, newcomer.address.clone()) };
-    let met = newcomer.take_place(note, None)?;
+    // ZooKeeper may only be slow.
+    let outcome = if neighbour.is_some() { newcomer.meet(more_patience)? } else { Outcome::NoZooKeeper(error) };
+    let met = match outcome {
+        Outcome::Placed(met) => met,
+        Outcome::NoZooKeeper(error) => {
+            warn!(zookeeper = connect, %error, "ZooKeeper does not answer, so this broker begins a cluster alone. Others can join it when ZooKeeper runs. If there are none, remove zookeeper.connect");
+            let note = Note { is_provisional: true, ..Note::founding(config.node_id, newcomer.address.clone()) };
+            newcomer.take_place(note, None)?
+        }
+    };
     if let Some(presence) = &met.presence {
         presence.keep(claim);
     }
