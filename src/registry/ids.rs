@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use super::error::{RegistryError, Result, code};
 use super::record::Key;
-use super::rules::Decision;
+use super::rules::{Change, Decision};
 use super::state::{Filter, State, Version};
 use super::subject;
 use super::{LEADER_PATIENCE, SchemaRegistry, WORK_PATIENCE};
@@ -28,6 +28,16 @@ impl SchemaRegistry {
     pub fn was_given(&self, id: i32) -> bool {
         let used = self.used_ids();
         self.state().contexts().any(|context| used.checksum(context, id).is_some())
+    }
+
+    /// The active controller notices that its clock was corrected only when it has something to decide.
+    pub(super) async fn check_clock_again(&self, change: &Change) {
+        if let Change::Register(offer) = change
+            && self.used_ids().blocking_restore(subject::context(&offer.subject)).is_some()
+            && let Err(error) = self.brokers.cluster.use_schema_ids(Vec::new()).await
+        {
+            debug!(%error, "cannot ask the active controller to read its clock again");
+        }
     }
 
     /// Comes before the schema's record, because anybody may learn the id from that. If the record then fails, the id

@@ -106,6 +106,7 @@ impl SchemaRegistry {
         let led = self.led()?;
         led.partition.all_committed().await.map_err(RegistryError::no_leader)?;
         self.catch_up().await?;
+        self.check_clock_again(&change).await;
         let decided = self.work(move |rules| {
             let decision = rules.decide(&change)?;
             Ok((ids::changed_by(&decision, rules.state), decision, rules.state.position))

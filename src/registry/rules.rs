@@ -25,7 +25,7 @@ pub struct Offer {
     pub subject: String,
     pub schema: SchemaJson,
     pub normalize: bool,
-    /// Lets an import take the id of a lost schema.
+    /// Lets an import take the id of a lost schema, or say where the ids go on after a restore with a wrong clock.
     #[serde(default)]
     pub force: bool,
 }

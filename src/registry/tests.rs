@@ -84,7 +84,7 @@ fn a_thousand_restores_leave_ids() {
 
     for round in 0..1000 {
         registry.restart_with(Vec::new());
-        registry.mark_restored(round * 86_400_000, 5_000_000);
+        registry.mark_restored(SchemaClock::EARLIEST.start_ms + round * 86_400_000, 5_000_000);
         let (id, _) = registry.register("a", json!({ "schema": r#""int""# })).unwrap();
         assert!(id > last_id + 10_000, "{id} after {last_id}");
         last_id = id;
@@ -117,21 +117,44 @@ fn each_restore_of_one_backup_goes_on_above_all_earlier_ids() {
 }
 
 #[test]
-fn restores_with_the_same_wrong_time_give_other_ids() {
-    let start_ms = SchemaClock::EARLIEST.start_ms;
+fn a_restore_with_a_wrong_time_gives_no_id_until_the_clock_or_a_person_tells_one() {
+    let start_ms = SchemaClock::EARLIEST.start_ms + 1_000_000;
     let mut backup = Registry { now_ms: start_ms, ..Registry::default() };
     backup.import(1);
     backup.now_ms += 5000;
     backup.import(2);
 
-    for wrong_ms in [0, start_ms + 4999] {
-        let [first, second] = [7000, 9000].map(|random| {
-            let mut registry = backup.clone();
-            registry.mark_restored(wrong_ms, random);
-            registry.register("a", json!({ "schema": r#""int""# })).unwrap().0
-        });
-        assert!(first > 1_000_000 && second > first + 1000, "{first} and {second}");
+    let new_id = |registry: &mut Registry, name: &str| {
+        registry.register(name, json!({ "schema": json!(name).to_string() })).map(|(id, _)| id)
+    };
+    for wrong_ms in [0, start_ms - 1000, start_ms + 4999] {
+        let mut registry = backup.clone();
+        registry.mark_restored(wrong_ms, 0);
+        registry.import(3);
+        assert!(new_id(&mut registry, "int").unwrap_err().message.contains("clock"));
+        assert_eq!(new_id(&mut registry, "null"), Ok(3));
+
+        let mut corrected = registry.clone();
+        corrected.mark_restored(start_ms + 6000, 0);
+        assert!(new_id(&mut corrected, "int").unwrap() > 1_000_000);
+
+        let schema = serde_json::from_value(json!({ "schema": r#""null""#, "id": 500 })).unwrap();
+        let offer = Offer { subject: "imported".into(), schema, normalize: false, force: true };
+        registry.change(&Change::Register(Box::new(offer))).unwrap();
+        assert_eq!(new_id(&mut registry, "int"), Ok(501));
+
+        registry.mark_restored(wrong_ms + 1, 0);
+        assert_eq!(new_id(&mut registry, "long").is_ok(), wrong_ms > 0);
     }
+}
+
+#[test]
+fn controllers_whose_clocks_differ_a_little_block_no_id() {
+    let mut registry = Registry::default();
+    for time_ms in [100_000, 95_000] {
+        registry.mark_restored(SchemaClock::EARLIEST.start_ms + time_ms, 0);
+    }
+    assert!(registry.register("a", json!({ "schema": r#""int""# })).is_ok());
 }
 
 #[test]

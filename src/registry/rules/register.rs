@@ -17,6 +17,10 @@ use crate::settings::Config;
 use crate::state::{Filter, Version};
 use crate::subject;
 
+const WRONG_CLOCK: &str = "No new schema id is safe: the cluster may have gone back to a backup, and the active \
+    controller's clock then showed a time that had already passed. Correct the controllers' clocks, and restart them. Or \
+    import any schema with force=true and an id above all that were ever used in this context";
+
 impl<'a> Rules<'a> {
     /// The version that makes this registration needless. Producers register at each start, so every node answers
     /// this, in every mode.
@@ -101,6 +105,9 @@ impl<'a> Rules<'a> {
             return Ok(self.add(subject, number, id, candidate.content));
         }
 
+        if self.used_ids.blocking_restore(context).is_some() {
+            return Err(RegistryError::new(code::STORE, WRONG_CLOCK));
+        }
         let next = self.used_ids.next(context, self.state.highest_id(context)).ok_or_else(|| {
             RegistryError::not_permitted(
                 "The highest id is used. Import the schema with a free id, or use another context",
@@ -137,6 +144,12 @@ impl<'a> Rules<'a> {
         let replaced = self.state.version(subject, number, Filter::All).filter(|old| old.id != id);
         let mut decision = self.add(subject, number, id, content);
         decision.records.splice(..0, self.removal(replaced.as_slice())?);
+
+        let context = subject::context(subject);
+        let is_highest = id > self.used_ids.highest(context).max(self.state.highest_id(context));
+        if let Some(used) = decision.used_id.as_mut().filter(|_| *force && is_highest) {
+            used.after_restore_offset = self.used_ids.blocking_restore(context);
+        }
         Ok(decision)
     }
 

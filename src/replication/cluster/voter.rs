@@ -185,6 +185,7 @@ impl Voter {
             resumed_at,
             forgotten_after,
             unproven_in: None,
+            clock_watch: unproven::ClockWatch::new(clock.clone()),
             clock: clock.clone(),
             caught_up_in: None,
         };

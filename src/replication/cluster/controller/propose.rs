@@ -24,6 +24,7 @@ use crate::cluster::quorum::feed::weight;
 use crate::cluster::quorum::inheritance::{self, Inheritance};
 use crate::cluster::quorum::majority::Majority;
 use crate::cluster::quorum::raft::{Applied, MemberId, Raft};
+use crate::cluster::quorum::unproven::ClockWatch;
 use crate::cluster::quorum::versions;
 use crate::metrics::sampled::Sampled;
 use crate::types::time::SharedClock;
@@ -59,6 +60,7 @@ pub(crate) struct Proposer {
     pub forgotten_after: Option<i64>,
     /// The last term in which this leader has raised that offset, because an unproven voter had elected it.
     pub unproven_in: Option<u64>,
+    pub clock_watch: ClockWatch,
     pub clock: SharedClock,
     pub commit_latency_ms: Arc<Sampled>,
     /// The term in which this leader has seen all that came before.
@@ -214,6 +216,9 @@ impl Proposer {
             if !is_new_cluster {
                 self.forgotten_after = Some(batch.base_offset);
             }
+        }
+        if self.clock_watch.asks_for_jump(&batch.image) && !is_new_cluster {
+            self.forgotten_after = Some(batch.base_offset);
         }
         if let Some(offset) = self.forgotten_after {
             let (random, ..) = network.incarnation.as_fields();

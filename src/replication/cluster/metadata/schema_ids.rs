@@ -20,7 +20,7 @@ const RESTORE_OFFSET: &str = "restore.offset";
 const RESTORE_MS: &str = "restore.ms";
 /// A random number of that restore.
 const RESTORE_RANDOM: &str = "restore.random";
-/// The latest time at which an id or a restore was stored.
+/// A time that has passed: that of the last id, or shortly before the last restore.
 const LATEST_MS: &str = "latest.ms";
 /// Before a context's prefix: the last imported id that was above its clock.
 const CLOCK_BASE: &str = "clock.base/";
@@ -41,10 +41,13 @@ const REPLACED: &str = "replaced/";
 /// Each change of the metadata copies all keys, so the ids share them.
 const IDS_PER_PAGE: i32 = 64;
 
+/// Two elections can follow each other faster than the clocks of their winners differ.
+const MAX_SKEW_MS: i64 = 60_000;
+
 /// More ids than a registry gives between a backup and its restore.
 const MIN_GAP: i64 = 1_000_000;
 
-/// Where the [`SchemaClock`] is of no use, two restores of one backup should still differ. So the gap has a random part.
+/// Imports can take the ids beyond the [`SchemaClock`]. Two restores should still differ, so the gap has a random part.
 const GAP_SPREAD: i64 = 10_000_000;
 /// The gap shrinks with the ids that are left, but only down to this number of them. A smaller one would be no protection.
 const MIN_IDS_LEFT: i64 = 100_000_000;
@@ -56,7 +59,7 @@ pub struct UsedId {
     pub id: i32,
     /// Whether [`SchemaIds::next`] has chosen it.
     pub is_new: bool,
-    /// The restore whose gap lies below this id.
+    /// The restore whose gap lies below this id. For an import, a person has said so.
     pub after_restore_offset: Option<i64>,
     /// Of the schemas that this id or lower ones stand for.
     pub checksums: BTreeMap<i32, u32>,
@@ -115,8 +118,28 @@ impl SchemaIds {
         entries.filter_map(|(id, checksum)| id.parse().ok().zip(checksum.parse().ok()))
     }
 
-    /// The id for a new schema. `None` if none is left.
+    /// Whether the last restore has read a time that cannot be right.
+    pub fn has_wrong_restore_time(&self) -> bool {
+        let is_restored = self.number::<i64>(RESTORE_OFFSET).is_some();
+        is_restored && self.number::<i64>(RESTORE_MS) < Some(self.clock("").start_ms)
+    }
+
+    pub fn is_possible_time(&self, now_ms: i64) -> bool {
+        self.clock("").start_ms <= now_ms && self.number::<i64>(LATEST_MS) <= Some(now_ms)
+    }
+
+    /// The offset of the restore after which the context must jump, if the time does not tell how far.
+    pub fn blocking_restore(&self, context: &str) -> Option<i64> {
+        let offset: i64 = self.number(RESTORE_OFFSET)?;
+        (self.skipped(context) < Some(offset) && self.has_wrong_restore_time()).then_some(offset)
+    }
+
+    /// The id for a new schema. `None` if none is left, or with a [`Self::blocking_restore`].
     pub fn next(&self, context: &str, highest_in_topic: i32) -> Option<UsedId> {
+        if self.blocking_restore(context).is_some() {
+            return None;
+        }
+
         let highest = i64::from(self.highest(context).max(highest_in_topic));
         let after_restore_offset = self.number(RESTORE_OFFSET);
         let must_skip = self.skipped(context) < after_restore_offset;
@@ -157,9 +180,15 @@ impl SchemaIds {
 
     /// Starts the clock with the first id, and keeps it above imported ids.
     pub fn records_for_clock(&self, ids: &[UsedId], now_ms: i64) -> Vec<Record> {
-        let new_start_ms = self.is_empty().then(|| now_ms.max(SchemaClock::EARLIEST.start_ms));
+        // The stored times may be the wrong ones. They must not block each later restore too.
+        let is_forced = ids.iter().any(|used| !used.is_new && used.after_restore_offset.is_some());
+        let starts_now = self.is_empty() || (is_forced && now_ms < self.clock("").start_ms);
+
+        let new_start_ms = starts_now.then(|| now_ms.max(SchemaClock::EARLIEST.start_ms));
         let mut records = Vec::from_iter(new_start_ms.map(|start_ms| record(CLOCK_START_MS, start_ms)));
-        records.extend(self.record_for_time(now_ms));
+        if is_forced || self.number::<i64>(LATEST_MS) <= Some(now_ms) {
+            records.push(record(LATEST_MS, now_ms));
+        }
 
         for imported in ids.iter().filter(|used| !used.is_new && used.id > self.highest(&used.context)) {
             let mut clock = self.clock(&imported.context);
@@ -169,11 +198,6 @@ impl SchemaIds {
             }
         }
         records
-    }
-
-    /// `None` if the time has gone back.
-    fn record_for_time(&self, now_ms: i64) -> Option<Record> {
-        (self.number::<i64>(LATEST_MS) <= Some(now_ms)).then(|| record(LATEST_MS, now_ms))
     }
 
     /// The records that store what is new about `used`. No number ever falls.
@@ -222,9 +246,12 @@ impl SchemaIds {
         }
 
         let mut records = vec![record(RESTORE_OFFSET, backup_offset), record(RESTORE_RANDOM, random)];
-        match self.record_for_time(now_ms) {
-            Some(latest) => records.extend([latest, record(RESTORE_MS, now_ms)]),
-            None => records.push(record(RESTORE_MS, "")),
+        let latest_ms: i64 = self.number(LATEST_MS).unwrap_or(i64::MIN);
+        if latest_ms <= now_ms {
+            let passed_ms = latest_ms.max(now_ms.saturating_sub(MAX_SKEW_MS));
+            records.extend([record(LATEST_MS, passed_ms), record(RESTORE_MS, now_ms)]);
+        } else {
+            records.push(record(RESTORE_MS, ""));
         }
         records
     }

@@ -16,13 +16,19 @@ use super::raft::message::{Request, Response};
 use super::raft::network::Network;
 use super::storage::{QuorumSlot, QuorumStorage, QuorumWrite};
 use crate::cluster::ClusterError;
+use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::publish::Publisher;
+use crate::cluster::metadata::schema_ids::SchemaIds;
 use crate::store::Durability;
+use crate::types::time::SharedClock;
 
 /// The format version of [`Response::UnprovenVote`].
 pub const SINCE: u8 = 7;
 
 const PAUSE: Duration = Duration::from_millis(100);
+
+/// Time services correct less than this in normal operation. Saving a machine, using it and putting it back takes longer.
+const MIN_CLOCK_STEP_MS: i64 = 5000;
 
 #[derive(Default)]
 pub struct Unproven {
@@ -61,6 +67,41 @@ impl Unproven {
     /// Whether this node, as the leader of this term, may lack committed entries.
     pub fn has_elected(&self, term: u64) -> bool {
         self.is_own_disk() || *self.vote_term.lock() == Some(term)
+    }
+}
+
+/// A process that resumes from a snapshot of its memory sees no restart. It only sees that its clock is set forward.
+pub struct ClockWatch {
+    clock: SharedClock,
+    lead_ms: i64,
+    has_led: bool,
+}
+
+impl ClockWatch {
+    pub fn new(clock: SharedClock) -> Self {
+        Self { lead_ms: clock.lead_over_monotonic_ms(), clock, has_led: false }
+    }
+
+    /// The leader calls it before it decides anything.
+    pub fn asks_for_jump(&mut self, image: &MetadataImage) -> bool {
+        let lead_before_ms = std::mem::replace(&mut self.lead_ms, self.clock.lead_over_monotonic_ms());
+        let had_led = std::mem::replace(&mut self.has_led, true);
+
+        let step_ms = self.lead_ms.saturating_sub(lead_before_ms);
+        if step_ms >= MIN_CLOCK_STEP_MS {
+            tracing::info!(
+                step_ms,
+                "the clock was set forward, as after a snapshot of the machine, so new schema ids jump"
+            );
+            return true;
+        }
+
+        // A wrong clock does not become right by running on. But it may have been set before this process started.
+        if had_led {
+            return false;
+        }
+        let ids = SchemaIds::of(image);
+        ids.has_wrong_restore_time() && ids.is_possible_time(self.clock.wall_ms())
     }
 }
 

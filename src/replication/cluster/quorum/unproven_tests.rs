@@ -1,10 +1,14 @@
 //! When the schema ids jump, because a voter's disk may have gone back.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::time::sleep;
 
 use super::quorum_world::Quorum;
+use crate::cluster::metadata::schema_clock::SchemaClock;
 use crate::cluster::metadata::schema_ids::SchemaIds;
+use crate::types::time::Clock;
 
 const SETTLED: Duration = Duration::from_secs(20);
 
@@ -13,8 +17,27 @@ async fn next_id(quorum: &Quorum) -> i32 {
     SchemaIds::of(&*quorum.agree().await).next("", 0).unwrap().id
 }
 
+/// It moves only when it is set. The number is the time since the earliest possible one.
+#[derive(Default)]
+struct SetClock(AtomicI64);
+
+impl Clock for SetClock {
+    fn wall_ms(&self) -> i64 {
+        SchemaClock::EARLIEST.start_ms + self.0.load(Ordering::SeqCst)
+    }
+
+    fn lead_over_monotonic_ms(&self) -> i64 {
+        self.wall_ms()
+    }
+}
+
 async fn new_cluster() -> Quorum {
+    cluster_with(Arc::default()).await
+}
+
+async fn cluster_with(clock: Arc<SetClock>) -> Quorum {
     let mut quorum = Quorum::new(3, 1);
+    quorum.clock = clock;
     quorum.has_unproven_disks = true;
     for node in 1..=3 {
         quorum.up(node).await;
@@ -52,5 +75,40 @@ async fn one_unproven_voter_in_an_election_is_enough_even_after_another_restart(
         quorum.up(1).await;
         quorum.up(2).await;
         assert_eq!(next_id(&quorum).await > 1, unproven.is_some(), "{unproven:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_forward_voids_the_id_that_was_chosen_before() {
+    let clock = Arc::new(SetClock::default());
+    let quorum = cluster_with(clock.clone()).await;
+
+    for (time_ms, jumps) in [(1000, false), (60_000, true), (60_000, false), (30_000, false)] {
+        let chosen = SchemaIds::of(&*quorum.agree().await).next("", 0).unwrap();
+        clock.0.store(time_ms, Ordering::SeqCst);
+        quorum.leader().await.use_schema_ids(vec![chosen.clone()]).await.unwrap();
+
+        assert_eq!(SchemaIds::of(&*quorum.agree().await).is_outdated(&chosen), jumps, "{time_ms}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn ids_go_on_after_a_restart_with_the_right_time() {
+    let clock = Arc::new(SetClock::default());
+    let mut quorum = cluster_with(clock.clone()).await;
+
+    for (time_ms, is_wrong) in [(-1000, true), (1000, false)] {
+        for node in 1..=3 {
+            quorum.down(node).await;
+        }
+        clock.0.store(time_ms, Ordering::SeqCst);
+        quorum.has_unproven_disks = is_wrong;
+        for node in 1..=3 {
+            quorum.up(node).await;
+        }
+
+        sleep(SETTLED).await;
+        quorum.leader().await.use_schema_ids(Vec::new()).await.unwrap();
+        assert_eq!(SchemaIds::of(&*quorum.agree().await).next("", 0).is_none(), is_wrong);
     }
 }
