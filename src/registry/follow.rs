@@ -184,6 +184,7 @@ fn apply(mut state: State, batches: &[u8]) -> Result<State, BatchError> {
         let batch = batch?;
         batch.check_crc()?;
         if batch.header.attributes.is_control() {
+            state.note_transaction_marker(batch.header.last_offset());
             continue;
         }
         let mut reader = RecordReader::new(&batch, DECOMPRESSED_BATCH_MAX_BYTES)?;

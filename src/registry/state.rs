@@ -1,6 +1,7 @@
 //! All subjects, schemas and settings at one offset of `_schemas`. A copy is cheap, so readers need no lock.
 
 mod apply;
+mod own_tombstones;
 mod races;
 mod references;
 

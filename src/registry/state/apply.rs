@@ -27,12 +27,22 @@ impl State {
         })
     }
 
+    /// Redpanda's registry uses no transactions, so a copy has added this offset.
+    pub fn note_transaction_marker(&mut self, offset: i64) {
+        self.races.note_offset(offset);
+        self.races.note_moved();
+    }
+
     pub fn apply(&mut self, key_bytes: &[u8], value: Option<&[u8]>, offset: i64, timestamp_ms: i64) -> Applied {
         let value = value.filter(|value| !value.is_empty());
+        self.races.note_offset(offset);
         // A record of an unknown type has taken an offset too.
         let outcome = record::redpanda_seq(key_bytes).map(|seq| self.races.admit(key_bytes, seq, offset, value));
         let Some(key) = Key::decode(key_bytes)? else { return Ok(()) };
         self.note_spelling(&key, key_bytes, value.is_some());
+        if outcome.is_none() {
+            self.races.note_other(&key, value.is_some());
+        }
 
         if outcome == Some(Outcome::Repeated) {
             return Ok(());
@@ -41,7 +51,7 @@ impl State {
             if let (Key::Schema(subject, _), Some(value)) = (&key, value) {
                 self.note_skipped_id(subject, value)?;
             }
-            return Err("it has lost a race in Redpanda, which ignored it too".into());
+            return Err("it has lost a race in Redpanda. If Redpanda serves its schema, import that with its id".into());
         }
 
         match (key, value) {
@@ -71,7 +81,6 @@ impl State {
             }
             (Key::Context(prefix), value) => self.context_mut(&prefix).has_record = value.is_some(),
             (Key::Noop, Some(value)) => {
-                self.races.note_own_deletion();
                 from_slice::<HighestIds>(value)?
                     .highest_ids
                     .iter()

@@ -11,10 +11,30 @@ fn of_redpanda(seq: i64, subject: &str, id: i32) -> Written {
     (key, Some(json!({ "subject": subject, "version": 1, "id": id, "schema": subject, "deleted": false })))
 }
 
+/// An offset whose record compaction has removed from this log.
+const GAP: Written = (Value::Null, None);
+
+const TRANSACTION_MARKER: Written = (Value::Bool(true), None);
+
+fn tombstone_of(record: &Written) -> Written {
+    (record.0.clone(), None)
+}
+
+/// With an id it is a schema, and without one a tombstone.
+fn of_ottla(subject: &str, id: Option<i32>) -> Written {
+    let key = json!({ "keytype": "SCHEMA", "subject": subject, "version": 1, "magic": 1 });
+    (key, id.and_then(|id| of_redpanda(0, subject, id).1))
+}
+
 /// The live subjects with their ids.
 fn read(records: &[Written]) -> String {
     let apply_all = |mut state: State| {
-        for (offset, (key, value)) in (0..).zip(records) {
+        for (offset, (key, value)) in (0..).zip(records).filter(|(_, record)| **record != GAP) {
+            if *key == TRANSACTION_MARKER.0 {
+                state.note_transaction_marker(offset);
+                continue;
+            }
+
             let value = value.as_ref().map(Value::to_string);
             let _ = state.apply(key.to_string().as_bytes(), value.as_deref().map(str::as_bytes), offset, 0);
         }
@@ -95,6 +115,53 @@ fn without_a_tombstone_the_offsets_or_the_retry_show_the_loser() {
     let mut retry = of_redpanda(2, "a", 2);
     retry.0["version"] = json!(2);
     assert_eq!(read(&[of_redpanda(0, "a", 1), retry]), "a=2");
+}
+
+#[test]
+fn a_loser_that_an_older_version_has_deleted_and_compacted_hides_no_winner() {
+    for seq in [0, 7] {
+        let start = [of_redpanda(seq, "a", 1), GAP, GAP, tombstone_of(&of_redpanda(seq, "b", 1))];
+        let with = |end: &[Written]| read(&[start.as_slice(), end].concat());
+
+        assert_eq!(with(&[of_ottla("b", None)]), "a=1");
+        assert_eq!(with(&[tombstone_of(&of_redpanda(seq + 2, "b", 2)), of_ottla("b", None)]), "a=1");
+        assert_eq!(with(&[GAP, of_ottla("b", Some(3))]), "a=1 b=3");
+    }
+}
+
+#[test]
+fn a_winner_that_an_older_version_has_deleted_and_compacted_leaves_its_id_to_no_loser() {
+    let highest_ids = (json!({ "keytype": "NOOP", "magic": 0 }), Some(json!({})));
+    for seq in [1, 2, 7] {
+        let copy = [of_redpanda(seq - 1, "a", 1), GAP, of_redpanda(seq, "loser", 2)];
+        let deletion = [highest_ids.clone(), tombstone_of(&of_redpanda(seq, "b", 2)), of_ottla("b", None)];
+        assert_eq!(read(&[copy, deletion].concat()), "a=1");
+    }
+}
+
+#[test]
+fn changes_before_and_after_the_copy_bring_back_no_loser() {
+    let highest_ids = (json!({ "keytype": "NOOP", "magic": 0 }), Some(json!({})));
+    let loser = of_redpanda(0, "loser", 1);
+    let tombstone = tombstone_of(&of_redpanda(0, "a", 1));
+
+    assert_eq!(read(&[highest_ids, loser.clone(), tombstone.clone()]), "");
+    assert_eq!(read(&[loser.clone(), tombstone.clone(), GAP, of_ottla("a", Some(2))]), "a=2");
+    assert_eq!(read(&[loser, tombstone, GAP, of_ottla("a", None)]), "");
+}
+
+#[test]
+fn a_copy_that_keeps_the_offsets_serves_no_loser_at_any_length() {
+    let topic =
+        [of_redpanda(0, "a", 1), GAP, of_redpanda(1, "b", 2), GAP, of_redpanda(3, "c", 3), of_redpanda(5, "d", 4)];
+    for length in 1..topic.len() {
+        assert_eq!(read(&topic[..length]), "a=1");
+    }
+    assert_eq!(read(&topic), "a=1 d=4");
+
+    // These copies have moved all later records.
+    assert_eq!(read(&[of_redpanda(0, "a", 1), TRANSACTION_MARKER, of_redpanda(1, "b", 2)]), "a=1 b=2");
+    assert_eq!(read(&[of_redpanda(0, "a", 1), GAP, of_redpanda(1, "b", 2), of_redpanda(2, "c", 3)]), "a=1 b=2 c=3");
 }
 
 #[test]
