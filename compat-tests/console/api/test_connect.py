@@ -29,7 +29,7 @@ SECRETS = {
 PLAIN = {"connector.class": "a.Sink", "name": "db", "key.converter": "a.Converter", "transforms.mask.type": "a.Mask", "transforms.mask.field": "card"}
 PLAIN |= {"errors.tolerance": "all", "consumer.override.max.poll.records": "7", "verbose": "true", "batch": "5"}
 INFO = {"config": PLAIN | SECRETS, "type": "sink"}
-TRACE = f"Failed with {SECRETS}\nCaused by: java.sql.SQLException: hush3, hush12 and hush4 are wrong\n\tat a.Sink.put(Sink.java:7)"
+TRACE = f"Failed with {SECRETS}\nCaused by: java.sql.SQLException: hush3, hush12, hush-of-the-worker and hush4 are wrong\n\tat a.Sink.put(Sink.java:7)"
 STATUS = {"connector": {"state": "RUNNING"}, "tasks": [{"id": 0, "state": "FAILED", "trace": TRACE}]}
 ANSWERS = {
     "/connectors?expand=info&expand=status": {"db": {"info": INFO, "status": STATUS}},
@@ -57,7 +57,7 @@ class Worker(http.server.BaseHTTPRequestHandler):
         self.wfile.write(json.dumps(body).encode())
 
     def do_GET(self) -> None:
-        self.answer(200 if self.path in ANSWERS else 307, ANSWERS.get(self.path))
+        self.answer(200 if self.path in ANSWERS else 307, ANSWERS.get(self.path, {"message": "hush"}))
 
     def do_PUT(self) -> None:
         self.saved.append(json.loads(self.rfile.read(int(self.headers["Content-Length"]))))
@@ -94,6 +94,7 @@ def test_no_view_has_a_secret(console: Api) -> None:
     assert console.get("connectors/db")["config"] == PLAIN | dict.fromkeys(SECRETS)
     for path in ("connectors", "connectors/db", "overview", "flow"):
         assert "hush" not in str(console.when(path, lambda answer: "are wrong" in str(answer)))
+    assert "hush" not in str(console.ask("GET", "connectors/other"))
 
 
 def test_an_edit_keeps_the_secrets_and_shows_none(console: Api) -> None:

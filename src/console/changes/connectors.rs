@@ -44,7 +44,10 @@ async fn find(visit: &Visit, name: &str) -> Result<(String, Config), Fault> {
 fn by_worker(visit: &Visit, change: Change, secrets: Secrets, method: Method, path: String, body: String) -> Plan {
     change.by(visit, |visit| async move {
         let answer = rest::send(&visit, method, &path, body).await;
-        answer.map(drop).map_err(|fault| fault.kind.because(secrets.scrub(&fault.message)))
+        answer.map(drop).map_err(|fault| match fault.message.strip_prefix(rest::ANSWERS) {
+            Some(message) => fault.kind.because(format!("{}{}", rest::ANSWERS, secrets.scrub(message))),
+            None => fault,
+        })
     })
 }
 

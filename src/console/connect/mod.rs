@@ -2,6 +2,7 @@
 
 pub(super) mod rest;
 pub(super) mod secrets;
+mod words;
 
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};

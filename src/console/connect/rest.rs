@@ -26,6 +26,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(50);
 const MAX_ANSWER_BYTES: usize = 16 * 1024 * 1024;
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
 
+/// Stands before a worker's own text, which can quote secrets.
+pub const ANSWERS: &str = "Kafka Connect answers: ";
+
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// A name as one segment of a path.
@@ -46,7 +49,8 @@ pub async fn get<T: DeserializeOwned>(visit: &Visit, path: &str) -> Result<T, Fa
 /// Asks the first worker that takes a connection. It never sends a request twice.
 pub async fn send(visit: &Visit, method: Method, path: &str, body: String) -> Result<Bytes, Fault> {
     let config: &BrokerConfig = &visit.console.status.config;
-    let limit = if method == Method::GET { READ_TIMEOUT } else { CHANGE_TIMEOUT };
+    let is_read = method == Method::GET;
+    let limit = if is_read { READ_TIMEOUT } else { CHANGE_TIMEOUT };
     let mut fault = FaultKind::NotFound.because("this broker knows no Kafka Connect: set ottla.console.connect.urls");
 
     for url in &config.console_connect_urls {
@@ -57,7 +61,12 @@ pub async fn send(visit: &Visit, method: Method, path: &str, body: String) -> Re
                 let request = request(config, &uri, method, path, body).map_err(no_answer)?;
                 let answer = timeout(limit, exchange(connection, request)).await.map_err(no_answer)?;
                 let (status, body) = answer.map_err(no_answer)?;
-                return if status.is_success() { Ok(body) } else { Err(refusal(status, &body)) };
+                if status.is_success() {
+                    return Ok(body);
+                }
+
+                // Only a change knows the secrets that the worker's message may quote.
+                return Err(refusal(status, (!is_read).then_some(&body[..])));
             }
         }
     }
@@ -68,9 +77,9 @@ pub fn no_answer(why: impl std::fmt::Display) -> Fault {
     FaultKind::Unavailable.because(format!("Kafka Connect does not answer: {why}"))
 }
 
-fn refusal(status: StatusCode, body: &[u8]) -> Fault {
-    let json: Value = serde_json::from_slice(body).unwrap_or_default();
-    let message = json.get("message").and_then(Value::as_str).unwrap_or(status.as_str());
+fn refusal(status: StatusCode, body: Option<&[u8]>) -> Fault {
+    let json: Value = serde_json::from_slice(body.unwrap_or_default()).unwrap_or_default();
+    let message = json.get("message").and_then(Value::as_str);
     let kind = match status.as_u16() {
         400 | 422 => FaultKind::Invalid,
         401 | 403 => return no_answer("it refuses the broker's login, so check ottla.console.connect.user.info"),
@@ -78,7 +87,10 @@ fn refusal(status: StatusCode, body: &[u8]) -> Fault {
         409 => FaultKind::Conflict,
         _ => FaultKind::Unavailable,
     };
-    kind.because(format!("Kafka Connect answers: {message}"))
+    kind.because(match message {
+        Some(message) => format!("{ANSWERS}{message}"),
+        None => format!("Kafka Connect answers with {status}"),
+    })
 }
 
 async fn connect(config: &BrokerConfig, url: &str) -> Result<(Uri, Connection), Error> {

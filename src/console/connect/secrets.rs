@@ -1,17 +1,16 @@
 //! Which values of a connector's configuration a user does not see. Kafka Connect itself returns them all.
 //!
-//! Any text can contain a secret. So only those who may edit connectors see a plugin's texts and error messages: they
-//! could make a connector send them its secrets anyway. The patterns here only keep secrets off their screens.
+//! An error can quote a secret in any form: cut, encoded, or from an earlier configuration. No search finds them all. So
+//! a message keeps only the words that are known to be harmless, and only for those who may edit connectors.
 
 use futures_util::future::join_all;
 use percent_encoding::percent_decode_str;
 use regex::Regex;
 use serde::Deserialize;
-use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
-use super::{CLASS, Config, rest};
+use super::{CLASS, Config, rest, words};
 use crate::Visit;
 use crate::api::request::access::Resource;
 use crate::security::acl::Operation::{Alter, AlterConfigs};
@@ -58,8 +57,13 @@ const SIMPLE_VALUE: &str = r"^([\w./*${}-]*(:\d+)?|[a-z0-9:+]+://[\w.-]+(:\d+)?/
 /// The start of a stack trace's line that comes from the code: the class of an exception, or a frame.
 const CODE_IN_TRACE: &str = r"^((Caused by: )?([a-z]\w*\.)+[\w$]*(Exception|Error)\b|\tat [\w.$/<>]+\(\w+\.\w+:\d+\)$)";
 const NO_MESSAGE: &str = "only users who may edit connectors see the message";
-/// Shorter texts occur everywhere in a stack trace.
-const MIN_SCRUBBED_BYTES: usize = 3;
+/// `${file:/path:key}`: the worker fills in a secret that the broker never sees.
+const PROVIDED_VALUE: &str = r"\$\{[^}]*:";
+/// A shorter word is a part of most secrets by chance.
+const MIN_PART_BYTES: usize = 4;
+/// Enough for an HTTP status.
+const MAX_NUMBER_DIGITS: usize = 3;
+const PUNCTUATION: [char; 11] = ['.', ',', ':', ';', '!', '?', '\'', '"', '`', '(', ')'];
 
 /// The first group of each is a secret, whatever its key is.
 const SECRET_SHAPES: [&str; 9] = [
@@ -81,6 +85,7 @@ static SHAPES: LazyLock<Vec<Regex>> =
 
 static OF_CONNECT: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(CONNECT_KEYS).ok());
 static SIMPLE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(SIMPLE_VALUE).ok());
+static PROVIDED: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(PROVIDED_VALUE).ok());
 static CODE: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(CODE_IN_TRACE).ok());
 
 #[derive(Deserialize)]
@@ -142,6 +147,8 @@ fn is_harmless(plugins: &[Option<Plugin>], key: &str, value: &str, may_edit: boo
 /// What is hidden from one user.
 pub struct Secrets {
     by_key: BTreeMap<String, String>,
+    /// The keys and values of the configuration that this user sees.
+    visible: BTreeSet<String>,
     may_edit: bool,
 }
 
@@ -158,7 +165,10 @@ impl Secrets {
         };
 
         let all = config.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?)));
-        Self { by_key: all.filter(|(key, value)| is_secret(key, value)).collect(), may_edit }
+        let (by_key, shown): (BTreeMap<String, String>, _) = all.partition(|(key, value)| is_secret(key, value));
+
+        let items = shown.values().flat_map(|value| value.split(',')).map(|item| item.trim().to_owned());
+        Self { by_key, visible: items.chain(config.keys().cloned()).collect(), may_edit }
     }
 
     pub fn has(&self, key: &str) -> bool {
@@ -171,20 +181,57 @@ impl Secrets {
             return without_messages(text);
         }
 
-        let mut secrets: Vec<&str> = self.by_key.values().map(String::as_str).collect();
-        secrets.extend(self.by_key.values().flat_map(|value| inside(value)));
-        secrets.extend(self.by_key.values().flat_map(|value| literals(value)));
-        // A config provider fills in secrets that the configuration does not have.
-        secrets.extend(inside(text));
+        let known: Vec<&str> = self.by_key.values().map(String::as_str).chain(inside(text)).collect();
+        let known = known.join("\n");
+        let secrets = format!("{known}\n{}", percent_decode_str(&known).decode_utf8_lossy()).to_lowercase();
+        let knows_all = PROVIDED.as_ref().is_some_and(|provided| !provided.is_match(&known));
 
-        let logins = self.by_key.iter().filter(|(key, _)| key.ends_with("user.info"));
-        secrets.extend(logins.filter_map(|(_, login)| Some(login.split_once(':')?.1)));
-
-        let mut forms: Vec<String> = secrets.into_iter().flat_map(spellings).collect();
-        forms.retain(|form| form.len() >= MIN_SCRUBBED_BYTES && !HIDDEN.contains(form.as_str()));
-        forms.sort_unstable_by_key(|form| Reverse(form.len()));
-        forms.iter().fold(text.to_owned(), |text, form| text.replace(form, HIDDEN))
+        let mut lines: Vec<String> =
+            text.lines().filter_map(|line| self.scrub_line(line, &secrets, knows_all)).collect();
+        lines.dedup_by(|one, other| one == other && one.as_str() == HIDDEN);
+        lines.join("\n")
     }
+
+    /// `secrets` is in lower case. Unless the broker `knows_all` of them, even a common word can be one.
+    fn scrub_line(&self, line: &str, secrets: &str, knows_all: bool) -> Option<String> {
+        let code_in = |text: &str| CODE.as_ref().and_then(|code| code.find(text)).map(|found| found.end());
+        if line.starts_with("\tat ") || line.starts_with("\t... ") {
+            return code_in(line).map(|_| line.to_owned());
+        }
+
+        let message = line.strip_prefix("Caused by: ");
+        let mut shown: Vec<&str> = Vec::from_iter(message.map(|_| "Caused by:"));
+        let mut follows_common_word = false;
+        for token in message.unwrap_or(line).split_whitespace() {
+            let word = token.trim_matches(PUNCTUATION);
+            let lowercase = word.to_lowercase();
+            let is_name = code_in(word) == Some(word.len()) || self.visible.contains(word);
+            let is_common = knows_all && words::is_common(&lowercase);
+            let is_number = word.len() <= MAX_NUMBER_DIGITS && word.bytes().all(|byte| byte.is_ascii_digit());
+
+            let is_known = is_name || is_common || (is_number && follows_common_word);
+            // A user chooses the names. If a part of a secret hid one, they could guess the secret letter by letter.
+            let may_be_cut = is_common && word.len() >= MIN_PART_BYTES;
+            let is_secret = if may_be_cut { secrets.contains(&lowercase) } else { has_word(secrets, &lowercase) };
+
+            let is_shown = is_known && !word.is_empty() && !is_secret;
+            follows_common_word = is_shown && is_common;
+            if is_shown {
+                shown.push(token);
+            } else if shown.last() != Some(&HIDDEN) {
+                shown.push(HIDDEN);
+            }
+        }
+        Some(shown.join(" "))
+    }
+}
+
+fn has_word(text: &str, word: &str) -> bool {
+    text.match_indices(word).any(|(at, _)| {
+        let (before, _) = text.split_at(at);
+        let (_, after) = text.split_at(at + word.len());
+        !before.ends_with(char::is_alphanumeric) && !after.starts_with(char::is_alphanumeric)
+    })
 }
 
 fn without_messages(trace: &str) -> String {
@@ -194,19 +241,6 @@ fn without_messages(trace: &str) -> String {
     let lines: Vec<String> = of_code.map(explained).collect();
 
     if lines.is_empty() { format!("Kafka Connect reports an error ({NO_MESSAGE})") } else { lines.join("\n") }
-}
-
-/// The parts of a query or a URL that an error may quote alone: what is in quotes, and the values of parameters.
-fn literals(value: &str) -> impl Iterator<Item = &str> {
-    let quoted = ['\'', '"'].into_iter().flat_map(move |quote| value.split(quote).skip(1).step_by(2));
-    quoted.chain(value.split('=').skip(1).filter_map(first_value))
-}
-
-/// As it is, as a driver reads it from a URL, and as JSON quotes it.
-fn spellings(secret: &str) -> [String; 3] {
-    let quoted = serde_json::Value::from(secret).to_string();
-    let escaped = quoted.get(1..quoted.len() - 1).unwrap_or_default();
-    [secret.trim().to_owned(), percent_decode_str(secret).decode_utf8_lossy().into_owned(), escaped.to_owned()]
 }
 
 fn is_secret_name(name: &str) -> bool {
@@ -270,9 +304,43 @@ mod tests {
             "https://hooks.example.com/services/T1/hush",
             "db://ann:%68ush@host refuses hush",
         ] {
-            let shown = Secrets { by_key: BTreeMap::new(), may_edit: true }.scrub(text);
-            assert!(!shown.contains("hush"), "{shown}");
+            // A common word, which only its place shows to be a secret.
+            let text = text.replace("hush", "heap").replace("%68ush", "%68eap");
+            assert!(!inside(&text).is_empty(), "{text}");
+
+            let shown = with_secret("").scrub(&text);
+            assert!(!shown.contains("heap"), "{shown}");
         }
+    }
+
+    fn with_secret(secret: &str) -> Secrets {
+        let by_key = BTreeMap::from([("pin".to_owned(), secret.to_owned())]);
+        Secrets { by_key, visible: BTreeSet::from(["orders".to_owned()]), may_edit: true }
+    }
+
+    #[test]
+    fn an_editor_sees_a_secret_in_no_form() {
+        for (secret, quoted) in [
+            ("hush", "YW5uOmh1c2g="),
+            ("hush", "HUSH"),
+            ("hush", "[104, 117, 115, 104]"),
+            ("hush", "the-earlier-one"),
+            ("hush&more", "hush%26more"),
+            ("broken pipe dream", "'Broken pipe...'"),
+            ("42", "42"),
+            ("?!", "?!"),
+        ] {
+            let trace = |quoted: &str| {
+                format!("Caused by: a.IOException: Status 401 for {quoted} in 'orders'\n\tat a.B.c(B.java:7)")
+            };
+            assert_eq!(with_secret(secret).scrub(&trace(quoted)), trace(HIDDEN));
+        }
+    }
+
+    #[test]
+    fn a_config_provider_can_make_any_word_a_secret() {
+        let shown = with_secret("${file:/run/db:pin}").scrub("a.IOException: broken pipe is wrong for orders");
+        assert_eq!(shown, "a.IOException: [hidden] orders");
     }
 
     #[test]
