@@ -426,6 +426,7 @@ impl Node {
         let health_checks = health_checks::answer_early(&broker, &dispatcher, &server);
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
+        quorum_note::catch_up(&config, &broker.cluster).await?;
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());
@@ -460,6 +461,7 @@ impl Node {
         );
         tasks.spawn(Replicator { replicas, cluster, leaders, options }.run());
         stalls::watch(&broker, &mut tasks);
+        tasks.spawn(quorum_note::keep_position(Arc::clone(&config), Arc::clone(&broker.cluster)));
         tasks.spawn(controllers_note::keep(Arc::clone(&broker)));
         tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
         if config.is_broker() {

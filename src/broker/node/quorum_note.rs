@@ -1,14 +1,29 @@
-//! A broker that is no controller notes which quorum it follows, because it keeps no metadata that would say so.
+//! A broker that is no controller notes which quorum it follows and how far, because it keeps no metadata that would say so.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 use uuid::Uuid;
 
 use super::NodeError;
-use crate::cluster::MetadataImage;
+use crate::cluster::metadata::lineage::{Position, Writer};
 use crate::cluster::quorum::quorum_id::{self, FILE};
+use crate::cluster::{Cluster, MetadataImage};
 use crate::config::{BrokerConfig, meta_properties};
+
+/// The first line has two ids.
+const POSITION_AT: u64 = 2 * (uuid::fmt::Hyphenated::LENGTH as u64 + 1);
+
+/// Limits the fsyncs while the metadata change all the time.
+const PAUSE: Duration = Duration::from_millis(50);
+
+struct Note {
+    quorum: Uuid,
+    position: Option<Position>,
+}
 
 /// `rm -r data/*` leaves the hidden note. So it names its directory, and does not count for the next one.
 fn id_of(directory: &Path) -> Option<Uuid> {
@@ -17,6 +32,16 @@ fn id_of(directory: &Path) -> Option<Uuid> {
 }
 
 pub(super) fn read(config: &BrokerConfig) -> Result<Option<Uuid>, NodeError> {
+    Ok(read_note(config)?.map(|note| note.quorum))
+}
+
+/// Before the broker follows the metadata: they must contain all that its last run has followed.
+pub(super) async fn catch_up(config: &BrokerConfig, cluster: &Cluster) -> Result<(), NodeError> {
+    let Some(position) = read_note(config)?.and_then(|note| note.position) else { return Ok(()) };
+    Ok(cluster.reached(position).await?)
+}
+
+fn read_note(config: &BrokerConfig) -> Result<Option<Note>, NodeError> {
     if config.is_controller() {
         return Ok(None);
     }
@@ -29,17 +54,26 @@ pub(super) fn read(config: &BrokerConfig) -> Result<Option<Uuid>, NodeError> {
     })
 }
 
-fn read_in(directory: &Path) -> io::Result<Option<Uuid>> {
+fn read_in(directory: &Path) -> io::Result<Option<Note>> {
     let Some(directory_id) = id_of(directory) else { return Ok(None) };
     let text = match fs::read_to_string(directory.join(FILE)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
     };
 
-    let (owner, quorum) = text.trim().split_once(' ').unwrap_or_default();
+    let mut lines = text.lines();
+    let (owner, quorum) = lines.next().unwrap_or_default().split_once(' ').unwrap_or_default();
     let owner = Uuid::parse_str(owner).map_err(io::Error::other)?;
     let quorum = Uuid::parse_str(quorum).map_err(io::Error::other)?;
-    Ok((owner == directory_id).then_some(quorum))
+    let position = lines.next().map(|line| parse_position(line).ok_or(io::ErrorKind::InvalidData)).transpose()?;
+    Ok((owner == directory_id).then_some(Note { quorum, position }))
+}
+
+fn parse_position(line: &str) -> Option<Position> {
+    let mut numbers = line.split(' ');
+    let offset = numbers.next()?.parse().ok()?;
+    let writer = Writer { first_offset: numbers.next()?.parse().ok()?, id: numbers.next()?.parse().ok()? };
+    Some(Position { offset, writer })
 }
 
 /// Before the broker gets replicas. Without the note, its next start would follow any quorum. On a full disk, the
@@ -57,7 +91,7 @@ pub(super) fn write(config: &BrokerConfig, image: &MetadataImage) -> Result<(), 
 
 fn write_in(directory: &Path, quorum: Uuid) -> io::Result<()> {
     let Some(directory_id) = id_of(directory) else { return Ok(()) };
-    if read_in(directory)? == Some(quorum) {
+    if read_in(directory)?.is_some_and(|note| note.quorum == quorum) {
         return Ok(());
     }
 
@@ -67,4 +101,36 @@ fn write_in(directory: &Path, quorum: Uuid) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(beside, directory.join(FILE))?;
     File::open(directory)?.sync_all()
+}
+
+/// Runs for ever, after [`write`]. No change of the metadata waits for it, because the disk may hang.
+pub(super) async fn keep_position(config: Arc<BrokerConfig>, cluster: Arc<Cluster>) {
+    if config.is_controller() {
+        return;
+    }
+
+    let mut has_warned = false;
+    loop {
+        let offset = cluster.image().offset();
+        if let Some(position) = Position::of(&cluster.image()) {
+            let path = config.metadata_log_dir().join(FILE);
+            let written = tokio::task::spawn_blocking(move || write_position(&path, position)).await;
+            if let Ok(Err(error)) = written
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!(%error, file = FILE, "cannot note how far this broker has followed the metadata");
+            }
+        }
+
+        tokio::time::sleep(PAUSE).await;
+        cluster.wait_applied(offset + 1).await;
+    }
+}
+
+/// In place and within one sector, so that it works on a full disk and cannot be torn.
+fn write_position(path: &Path, Position { offset, writer }: Position) -> io::Result<()> {
+    let line = format!("{offset:020} {:020} {:020}\n", writer.first_offset, writer.id);
+    let file = File::options().write(true).open(path)?;
+    file.write_all_at(line.as_bytes(), POSITION_AT)?;
+    file.sync_data()
 }

@@ -21,6 +21,7 @@ mod create_topics;
 pub mod decide;
 #[cfg(any(test, feature = "testing"))]
 pub(crate) mod fixtures;
+mod forks;
 mod full_brokers;
 mod joining;
 mod lapse;
@@ -421,7 +422,7 @@ impl Cluster {
         };
         let as_process = async {
             loop {
-                if let Some(why) = self.pulser.network.contacts.must_stop() {
+                if let Some(why) = self.pulser.network.contacts.must_stop().or_else(|| self.outvoted()) {
                     return why;
                 }
                 sleep(KEPT_OUT_CHECK).await;

@@ -453,13 +453,15 @@ impl Voter {
 
     /// Answers another node's message, which came by this connection.
     pub async fn answer(&self, message: &[u8], connection: u64) -> Bytes {
-        let (answer, testimony) = match message::from_bytes::<Message>("a message", message) {
+        let message = message::from_bytes::<Message>("a message", message);
+        let sender = message.as_ref().map_or(-1, |(message, ..)| message.from.node_id);
+        let (answer, testimony) = match message {
             Ok((message, reads, rest)) => self.receive(message, reads, rest, connection).await,
             Err(error) => (Response::Refused(Refusal::Unreadable { what: error.to_string() }), Vec::new()),
         };
         match message::to_bytes(answer.since(), &answer) {
             Ok(mut bytes) => {
-                bytes.extend(self.network.quorum.to_bytes());
+                bytes.extend(self.network.quorum.to_bytes(sender, false));
                 bytes.extend(testimony);
                 bytes.into()
             }
@@ -474,12 +476,20 @@ impl Voter {
     async fn receive(&self, message: Message, reads: u8, rest: &[u8], connection: u64) -> (Response, Vec<u8>) {
         let from = message.from.node_id;
         let (sender, rest) = message::split_sender(rest);
-        let (quorum, testimony) = quorum_id::split(rest);
+        let ((quorum, lineage), testimony) = quorum_id::split(rest);
         self.contacts().reads_up_to(from, reads);
 
         if message.cluster_id == self.network.cluster_id && self.network.quorum.rejects(quorum, &from) {
             let member = self.network.member;
             if message.seeks_node_of(member) {
+                self.elsewhere.sought_by_other_quorum(&message);
+            }
+            return (Response::Refused(Refusal::OtherMember { member }), Vec::new());
+        }
+        if message.cluster_id == self.network.cluster_id && self.network.quorum.is_fork(&lineage, from) {
+            let member = self.network.member;
+            if self.leads_alone() && message.to == Some(member) {
+                // It went back to the time before the others joined.
                 self.elsewhere.sought_by_other_quorum(&message);
             }
             return (Response::Refused(Refusal::OtherMember { member }), Vec::new());

@@ -15,6 +15,7 @@ use crate::cluster::decide::Decision;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::lineage::{self, Writer};
 use crate::cluster::metadata::owner::OwnerChange;
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::{Command, Record};
@@ -264,10 +265,14 @@ impl Proposer {
         }
     }
 
-    async fn commit(&self, batch: Batch) {
+    async fn commit(&self, mut batch: Batch) {
         let result = if batch.records.is_empty() {
             Ok(batch.base_offset)
         } else {
+            let (high, low) = self.majority.network.incarnation.as_u64_pair();
+            let id = high ^ low ^ self.caught_up_in.unwrap_or(0);
+            batch.records.extend(lineage::signature(&batch.image, Writer { first_offset: batch.base_offset + 1, id }));
+
             let version = batch.image.format_version();
             self.write(Command { version, base_offset: batch.base_offset, records: Arc::new(batch.records) }).await
         };

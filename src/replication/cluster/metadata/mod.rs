@@ -10,6 +10,7 @@ pub(super) mod departed;
 pub(super) mod fence;
 pub mod format;
 pub mod image;
+pub mod lineage;
 pub mod members;
 pub mod owner;
 pub(super) mod publish;

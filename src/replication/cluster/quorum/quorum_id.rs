@@ -3,9 +3,11 @@
 //! A controller with a configured cluster id and an empty disk may begin a second quorum at the address of the first.
 //! Whoever took the metadata of one for newer metadata of the other would delete its replicas. So each quorum has a random
 //! id in its first records, and nodes send it with every message and answer.
+//!
+//! They also send their [`Lineage`], which keeps two histories of one quorum apart.
 
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -13,14 +15,24 @@ use uuid::Uuid;
 
 use crate::cluster::MetadataImage;
 use crate::cluster::metadata::format::{FEATURE, decode_first, encode};
+use crate::cluster::metadata::lineage::{KEPT_WRITERS, Lineage, Position};
 use crate::cluster::metadata::members::MemberChange;
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::Record;
+use crate::types::BrokerId;
 
 /// A broker outside the quorum has no metadata on its disk, so it keeps the id in this file.
 pub const FILE: &str = ".quorum.id";
 
 const LOGGED_EVERY: Duration = Duration::from_secs(60);
+
+/// The node that is further always sees a fork. From then on it sends all writers, so that the other one sees it too.
+const SENT_WRITERS: usize = 8;
+
+pub(crate) const FORK_ADVICE: &str = "This node keeps its folders, which may have the only copy of acknowledged records. \
+    Copy them to a safe place. `ottla dump-log --print-data-log --files FILE` prints each file in records/. To go on with \
+    the controllers' history, start this node with empty folders. A broker that is no controller can keep the records \
+    that fit: delete its .quorum.id and start it again. For more, see 'Two histories' in docs/disks.md";
 
 /// `None` if the image is empty. All quorums that began before format version 7 have the nil id.
 pub fn of(image: &MetadataImage) -> Option<Uuid> {
@@ -34,8 +46,8 @@ pub(crate) fn first_record(features: &BTreeMap<Arc<str>, i16>, quorum_id: Uuid) 
     is_allowed.then_some(record)
 }
 
-/// The sender's quorum, and the bytes after it. Older nodes name none.
-pub(crate) fn split(bytes: &[u8]) -> (Option<Uuid>, &[u8]) {
+/// The sender's quorum and lineage, and the bytes after it. Older nodes name none.
+pub(crate) fn split(bytes: &[u8]) -> ((Option<Uuid>, Lineage), &[u8]) {
     decode_first("a quorum's id", bytes).unwrap_or_default()
 }
 
@@ -45,20 +57,49 @@ pub struct OwnQuorum {
     /// From [`FILE`].
     remembered: Option<Uuid>,
     logged_at: Mutex<Option<Instant>>,
+    /// The nodes whose last message had another history.
+    forked: Mutex<BTreeSet<BrokerId>>,
 }
 
 impl OwnQuorum {
     pub(crate) fn new(publisher: Arc<Publisher>, remembered: Option<Uuid>) -> Self {
-        Self { publisher, remembered, logged_at: Mutex::default() }
+        Self { publisher, remembered, logged_at: Mutex::default(), forked: Mutex::default() }
     }
 
     fn id(&self) -> Option<Uuid> {
         of(&self.publisher.image()).or(self.remembered)
     }
 
-    /// What [`split`] reads.
-    pub(crate) fn to_bytes(&self) -> Vec<u8> {
-        encode(&self.id()).unwrap_or_default()
+    /// What [`split`] reads. `replaces_image`: the message does harm even if its answer is rejected.
+    pub(crate) fn to_bytes(&self, receiver: BrokerId, replaces_image: bool) -> Vec<u8> {
+        let sends_all = replaces_image || self.forked.lock().contains(&receiver);
+        let lineage = Lineage::of(&self.publisher.image(), if sends_all { KEPT_WRITERS } else { SENT_WRITERS });
+        encode(&(self.id(), lineage)).unwrap_or_default()
+    }
+
+    /// If so, all nodes of the cluster read [`Self::to_bytes`].
+    pub(crate) fn has_lineage(&self) -> bool {
+        Position::of(&self.publisher.image()).is_some()
+    }
+
+    /// Whether a node of this quorum has another history. Logs it if so.
+    pub(crate) fn is_fork(&self, told: &Lineage, node: BrokerId) -> bool {
+        if !told.contradicts(&self.publisher.image()) {
+            self.forked.lock().remove(&node);
+            return false;
+        }
+
+        if self.forked.lock().insert(node) {
+            tracing::error!(
+                other_node = node,
+                "the metadata have two histories, because controllers went back to snapshots or backups. Nodes with different histories ignore each other, and keep their records. See 'Two histories' in docs/disks.md"
+            );
+        }
+        true
+    }
+
+    pub(crate) fn forked_nodes(&self) -> BTreeSet<BrokerId> {
+        self.forked.lock().clone()
     }
 
     /// Whether a node of this cluster id follows another quorum. Logs it if so.

@@ -402,3 +402,39 @@ async fn a_disk_snapshot_from_before_the_cluster_grew_stops_and_then_joins() {
     quorum.up_alone(1).await;
     assert_eq!(quorum.topics().await, set(&["newer"]));
 }
+
+/// With 80 changes, the leader has only a snapshot for the voter, and far higher offsets.
+#[tokio::test(start_paused = true)]
+async fn nodes_that_a_majority_of_snapshots_has_left_behind_stop_with_their_metadata() {
+    for (changes, elections) in [(1, 1), (80, 1), (8, 12)] {
+        let quorum = with_topic(Quorum::new(3, 1)).await;
+        quorum.up_outside(9).await;
+        quorum.down(2).await;
+        let saved = quorum.snapshot_of_disk(1);
+        quorum.make("acknowledged").await;
+        quorum.down(3).await;
+        quorum.isolate(9);
+        quorum.restore(1, &saved).await;
+
+        quorum.up(2).await;
+        for election in 0..elections {
+            quorum.down(1).await;
+            quorum.down(2).await;
+            quorum.up(1).await;
+            quorum.up(2).await;
+            for change in 0..changes {
+                let name = format!("fork-{election}-{change}");
+                while create_topics(&*quorum.leader().await, vec![topic(&name, 1)]).await.is_err() {}
+            }
+        }
+
+        quorum.heal();
+        quorum.up(3).await;
+        for node in [3, 9] {
+            let why = timeout(PATIENCE, quorum.node(node).refused()).await.expect("it goes on");
+            assert!(why.contains("two histories"), "{why}");
+            assert!(quorum.node(node).image().topic("acknowledged").is_some());
+        }
+        assert!(timeout(WITNESSED, quorum.node(1).refused()).await.is_err(), "the majority goes on");
+    }
+}

@@ -175,12 +175,13 @@ impl Network {
         request: Request,
     ) -> Result<Bytes, TransportError> {
         let since = request.since();
+        let replaces_image = matches!(request, Request::InstallSnapshot(_));
         let message = Message { cluster_id: self.cluster_id.clone(), from: self.member, to, request };
         let mut bytes = message::to_bytes(since, &message).map_err(|error| wrong(node, address, error.to_string()))?;
         // Nodes of older versions do not look that far.
         bytes.extend(self.incarnation.as_bytes());
-        if self.contacts.format_of(node) >= Some(witness::SINCE) {
-            bytes.extend(self.quorum.to_bytes());
+        if self.contacts.format_of(node) >= Some(witness::SINCE) || self.quorum.has_lineage() {
+            bytes.extend(self.quorum.to_bytes(node, replaces_image));
             bytes.extend(self.contacts.witness.testify(self.member.node_id, node));
         }
         Ok(bytes.into())
@@ -191,9 +192,9 @@ impl Network {
             message::from_bytes("an answer", answer).map_err(|error| wrong(node, address, error.to_string()))?;
         self.contacts.reads_up_to(node, reads);
 
-        let (quorum, testimony) = quorum_id::split(rest);
+        let ((quorum, lineage), testimony) = quorum_id::split(rest);
         let is_same_cluster = !matches!(response, Response::Refused(Refusal::OtherCluster { .. }));
-        if is_same_cluster && self.quorum.rejects(quorum, &address) {
+        if is_same_cluster && (self.quorum.rejects(quorum, &address) || self.quorum.is_fork(&lineage, node)) {
             let what = "the node at this address is in another metadata quorum".to_owned();
             return Err(TransportError::Unreachable { node, address: address.to_owned(), what });
         }

@@ -1,0 +1,60 @@
+//! Stops a node whose metadata the quorum has left ([`super::metadata::lineage`]). If it followed the other history, it
+//! would truncate and delete records that only it may have.
+
+use std::time::Duration;
+use tokio::time::timeout;
+
+use super::metadata::lineage::{Lineage, Position};
+use super::quorum::quorum_id::FORK_ADVICE;
+use super::{Cluster, ClusterError, Part};
+
+const FIRST_NOTICE: Duration = Duration::from_secs(3);
+const NEXT_NOTICE: Duration = Duration::from_secs(30);
+
+fn left_behind() -> String {
+    format!(
+        "the metadata have two histories: the controllers went back to disk snapshots, or were restored from backups without this node. {FORK_ADVICE}"
+    )
+}
+
+impl Cluster {
+    /// Why this node must stop, if so many voters have another history that its own has no majority.
+    pub(super) fn outvoted(&self) -> Option<String> {
+        let forked = self.pulser.network.quorum.forked_nodes();
+        if forked.is_empty() {
+            return None;
+        }
+
+        let voters = match self.part() {
+            Part::Voter(voter) => voter.voters()(),
+            Part::Observer(observer) => observer.voters(),
+        };
+        let forked_voters = voters.keys().filter(|voter| forked.contains(voter)).count();
+        (forked_voters > 0 && 2 * forked_voters >= voters.len()).then(left_behind)
+    }
+
+    /// Waits until the metadata contain all that this broker had followed before its start.
+    ///
+    /// # Errors
+    /// They have another history.
+    pub async fn reached(&self, position: Position) -> Result<(), ClusterError> {
+        let mut patience = FIRST_NOTICE;
+        loop {
+            let has_reached = timeout(patience, self.wait_applied(position.offset)).await.is_ok();
+            let image = self.image();
+            if Lineage::from(position).contradicts(&image) {
+                return Err(ClusterError::Start(left_behind()));
+            }
+            if has_reached {
+                return Ok(());
+            }
+
+            patience = NEXT_NOTICE;
+            tracing::warn!(
+                own_offset = position.offset,
+                controller_offset = image.offset(),
+                "this broker has seen newer metadata than the controllers have, and waits for them. Start all controllers. If they run, they went back to snapshots or backups. {FORK_ADVICE}"
+            );
+        }
+    }
+}
