@@ -95,7 +95,11 @@ impl Voter {
                 decided.map(|(noted, _)| noted.map_or_else(BrokerAnswer::from, BrokerAnswer::LossesNoted))
             }
             BrokerRequest::Ends { id, epoch, ends } => {
-                let noted = self.orphans.note(&self.image(), id, epoch, &ends);
+                let noted = self.orphans.note(&self.image(), id, epoch, &ends, Vec::new());
+                Ok(noted.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::EndsNoted))
+            }
+            BrokerRequest::EndsWithTails { id, epoch, ends, tails } => {
+                let noted = self.orphans.note(&self.image(), id, epoch, &ends, tails);
                 Ok(noted.map_or_else(BrokerAnswer::from, |()| BrokerAnswer::EndsNoted))
             }
             // Its answer would let the broker go on as leader of partitions. The next leader of the quorum may have others lead them.

@@ -8,6 +8,7 @@ use super::manager::ReplicaManager;
 use super::replicator::Replicator;
 use crate::cluster::MetadataImage;
 use crate::cluster::decide::log_ends::ReplicaEnd;
+use crate::cluster::decide::tails::Tail;
 use crate::log::LogError;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
@@ -51,7 +52,7 @@ pub(super) async fn tell(replicator: &Replicator) {
     }
 }
 
-fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<ReplicaEnd> {
+fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<(ReplicaEnd, Tail)> {
     let orphans = image.topics().flat_map(|topic| {
         let states = (0..).zip(&topic.partitions);
         let own = states.filter(|(_, state)| !state.has_leader() && state.replicas.contains(&replicas.broker_id()));
@@ -61,20 +62,21 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<ReplicaEnd> {
     let end = |(id, leader_epoch): (TopicIdPartition, LeaderEpoch)| {
         let partition = replicas.partition(id.topic_id, id.partition);
         if partition.is_none() && has_offline_directory && image.elects_only_with_proof() {
-            return Some(ReplicaEnd::offline(id, leader_epoch));
+            return Some((ReplicaEnd::offline(id, leader_epoch), Tail::default()));
         }
 
         let is_synced = partition.as_ref().is_some_and(|partition| partition.config().flush_messages == 1);
         let gap = partition.as_ref().and_then(|partition| partition.gap());
         let committed = partition.as_ref().map_or(0, |partition| partition.high_watermark());
-        let last = match partition.map(|partition| last(&partition)).transpose() {
-            Ok(last) => last.flatten(),
+        let read = partition.map(|partition| last(&partition).and_then(|last| Ok((last, tail(&partition)?))));
+        let (last, tail) = match read.transpose() {
+            Ok(read) => read.unwrap_or_default(),
             Err(error) => {
                 debug!(%error, partition = %id, "cannot read how far the log goes");
                 return None;
             }
         };
-        Some(ReplicaEnd { id, leader_epoch, last, is_synced, gap, committed })
+        Some((ReplicaEnd { id, leader_epoch, last, is_synced, gap, committed }, tail))
     };
     orphans.filter_map(end).collect()
 }
@@ -92,4 +94,21 @@ fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, i64)>, LogE
         None => log.latest_epoch()?.map_or(-1, |latest| latest.epoch),
     };
     Ok(Some((epoch, end_offset)))
+}
+
+fn tail(partition: &super::Partition) -> Result<Tail, LogError> {
+    let log = partition.log();
+    let committed = partition.high_watermark();
+    let mut tail =
+        Tail { begins_committed: committed > log.start_offset(), start_offset: log.start_offset(), epochs: Vec::new() };
+
+    let mut offset = (committed - 1).max(log.start_offset());
+    while offset < log.end_offset()
+        && let Some(epoch) = log.epoch_at(offset)?
+        && let Some((_, end_offset)) = log.end_offset_for_epoch(epoch)?
+    {
+        tail.epochs.push((epoch, end_offset));
+        offset = end_offset.max(offset + 1);
+    }
+    Ok(tail)
 }

@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::cluster::decide::brokers::check_epoch;
 use crate::cluster::decide::log_ends::{LogEnds, ReplicaEnd};
+use crate::cluster::decide::tails::Tail;
 use crate::cluster::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use crate::cluster::{ApiError, Cluster, ClusterError, MetadataImage, Part, Topic};
 use crate::types::BrokerId;
@@ -23,9 +24,16 @@ pub struct Orphans(watch::Sender<Arc<LogEnds>>);
 impl Orphans {
     /// # Errors
     /// When the broker with this epoch is not registered.
-    pub fn note(&self, image: &MetadataImage, id: BrokerId, epoch: i64, ends: &[ReplicaEnd]) -> Result<(), ApiError> {
+    pub fn note(
+        &self,
+        image: &MetadataImage,
+        id: BrokerId,
+        epoch: i64,
+        ends: &[ReplicaEnd],
+        tails: Vec<Tail>,
+    ) -> Result<(), ApiError> {
         check_epoch(image, id, epoch)?;
-        self.0.send_modify(|told| Arc::make_mut(told).note(id, epoch, ends));
+        self.0.send_modify(|told| Arc::make_mut(told).note_with_tails(id, epoch, ends, tails));
         Ok(())
     }
 
@@ -67,8 +75,14 @@ impl Cluster {
     ///
     /// # Errors
     /// As [`Self::change_isr`].
-    pub async fn tell_ends(&self, epoch: i64, ends: Vec<ReplicaEnd>) -> Result<(), ClusterError> {
-        match self.ask_leader(BrokerRequest::Ends { id: self.node_id, epoch, ends }).await {
+    pub async fn tell_ends(&self, epoch: i64, ends: Vec<(ReplicaEnd, Tail)>) -> Result<(), ClusterError> {
+        let (ends, tails): (Vec<_>, Vec<_>) = ends.into_iter().unzip();
+        let request = match self.image().elects_only_with_proof() {
+            true => BrokerRequest::EndsWithTails { id: self.node_id, epoch, ends, tails },
+            false => BrokerRequest::Ends { id: self.node_id, epoch, ends },
+        };
+
+        match self.ask_leader(request).await {
             // An older version elects without it.
             Ok(BrokerAnswer::EndsNoted) | Err(ClusterError::OldLeader { .. }) => Ok(()),
             Ok(other) => Err(refusal(other)),

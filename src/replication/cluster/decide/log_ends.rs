@@ -1,11 +1,13 @@
 //! What brokers still have of partitions that nobody leads, and who of them should lead.
 //!
 //! The metadata say who was in sync. After several failures at once, that may be nobody any more: one broker has lost its disk, and the others were without power, so each may
-//! lack its newest records. Then only the logs themselves show who has most. The log with the newest last epoch, and of those the longest, has everything that any of them has.
+//! lack its newest records. Then only the logs themselves show who has most. The log with the newest last epoch, and of those the longest, has all that was committed,
+//! unless its tail is contested ([`super::tails`]).
 
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
+use super::tails::Tail;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::PartitionState;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -60,6 +62,13 @@ pub struct Undecided {
     leader_epoch: LeaderEpoch,
 }
 
+/// Whether a later leader has replaced the tail of a log. Either way, only a person elects.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Doubt {
+    Possible,
+    Likely,
+}
+
 /// Who led last, if nobody is left that has all records for sure.
 fn last_leader(state: &PartitionState) -> Option<BrokerId> {
     let rare = state.rare.as_deref()?;
@@ -75,13 +84,20 @@ pub struct LogEnds(HashMap<BrokerId, Told>);
 struct Told {
     broker_epoch: i64,
     ends: HashMap<TopicIdPartition, ReplicaEnd>,
+    tails: HashMap<TopicIdPartition, Tail>,
 }
 
 impl LogEnds {
     /// Replaces what the broker had told before.
     pub fn note(&mut self, broker: BrokerId, broker_epoch: i64, ends: &[ReplicaEnd]) {
+        self.note_with_tails(broker, broker_epoch, ends, Vec::new());
+    }
+
+    /// `tails` has the order of `ends`. Older versions tell none.
+    pub fn note_with_tails(&mut self, broker: BrokerId, broker_epoch: i64, ends: &[ReplicaEnd], tails: Vec<Tail>) {
+        let tails = ends.iter().map(|end| end.id).zip(tails).collect();
         let ends = ends.iter().map(|end| (end.id, *end)).collect();
-        self.0.insert(broker, Told { broker_epoch, ends });
+        self.0.insert(broker, Told { broker_epoch, ends, tails });
     }
 
     fn of(
@@ -145,6 +161,33 @@ impl LogEnds {
         active.filter_map(|broker| self.of(image, id, state, *broker)).collect()
     }
 
+    /// Whether other replicas may have committed records in the place of this broker's newest ones.
+    fn doubt(
+        &self,
+        image: &MetadataImage,
+        id: &TopicIdPartition,
+        state: &PartitionState,
+        broker: BrokerId,
+    ) -> Option<Doubt> {
+        let (last_epoch, _) = self.of(image, id, state, broker)?.last?;
+        let tail = self.0.get(&broker)?.tails.get(id)?;
+        let nobody_led_later = last_epoch.saturating_add(1) >= state.leader_epoch;
+        if nobody_led_later {
+            return None;
+        }
+
+        // A replica syncs the removal of an epoch before it can lead. So the last leader has led with this one.
+        let of_last_leader = last_leader(state).and_then(|led| self.of(image, id, state, led)?.last);
+        let was_kept = of_last_leader.is_some_and(|(epoch, _)| epoch == last_epoch);
+
+        let doubt = |other: &ReplicaEnd| {
+            let contested_from = tail.contested_from(other.last?)?;
+            let was_replaced = other.committed > contested_from || other.last == of_last_leader;
+            if was_replaced { Some(Doubt::Likely) } else { (!was_kept).then_some(Doubt::Possible) }
+        };
+        self.told(image, id, state).iter().filter_map(doubt).max()
+    }
+
     /// The active replica that has most. One with a gap comes behind those that have what it lacks, and one that has nothing is the last choice.
     pub fn best(&self, image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
         let led_last = |broker| state.rare.as_ref().is_some_and(|rare| rare.last_known_elr.contains(&broker));
@@ -159,6 +202,7 @@ impl LogEnds {
             Some(end @ ReplicaEnd { last: Some((epoch, end_offset)), gap, .. }) => {
                 let rank = match gap {
                     _ if of_last_leader.is_some_and(|led| end.is_abandoned(&led)) => 1,
+                    _ if self.doubt(image, id, state, *broker) == Some(Doubt::Likely) => 1,
                     None if !is_covered(&end, &told) => 4,
                     Some(_) => 3,
                     None => 2,
@@ -182,10 +226,11 @@ impl LogEnds {
     pub fn may_drop_records(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
         let Some(state) = image.partition(id).filter(|_| image.elects_only_with_proof()) else { return false };
 
-        let best = self.best(image, id, state).and_then(|broker| self.of(image, id, state, broker));
-        let best_last = best.and_then(|end| end.last);
+        let best = self.best(image, id, state);
+        let is_contested = best.is_some_and(|broker| self.doubt(image, id, state, broker).is_some());
+        let best_last = best.and_then(|broker| self.of(image, id, state, broker)?.last);
         let is_surpassed = self.told(image, id, state).iter().any(|end| end.last > best_last);
-        is_surpassed || !self.silent(image, id).is_empty()
+        is_contested || is_surpassed || !self.silent(image, id).is_empty()
     }
 
     /// Whether the best replica has everything that was acknowledged, as far as any disk still has it, although the metadata do not say who was in sync.
@@ -485,6 +530,41 @@ mod tests {
 
         ends.note(1, 10, &[longer]);
         assert_eq!(compared(&image, &ends), 1, "it has all that 2 has");
+    }
+
+    /// Each log has its epochs from offset 69 on, and knows of commits below 70. Broker 2 has led last, in epoch 4.
+    fn with_tails(image: &MetadataImage, logs: [&[(LeaderEpoch, i64)]; 3]) -> LogEnds {
+        let mut ends = LogEnds::default();
+        for (broker, epochs) in (1..).zip(logs) {
+            let last = epochs.last().copied();
+            let end = ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced: false, gap: None, committed: 70 };
+            let tail = Tail { begins_committed: true, start_offset: 0, epochs: epochs.to_vec() };
+            ends.note_with_tails(broker, image.broker(broker).unwrap().epoch, &[end], vec![tail]);
+        }
+        ends
+    }
+
+    #[test]
+    fn a_stale_tail_with_a_newer_epoch_does_not_replace_what_a_later_leader_has_committed() {
+        let image = last_leader_is_back(&[1, 2, 3], 7);
+        for end_of_last_leader in [80, 70] {
+            let ends = with_tails(&image, [&[(2, 70), (3, 95)], &[(2, end_of_last_leader)], &[(2, 80)]]);
+            assert_eq!((compared(&image, &ends), elect_complete(&image, &ends, 9).reply), (NO_LEADER, 0));
+        }
+
+        let ends = with_tails(&image, [&[(2, 70), (3, 95)], &[(2, 80)], &[(2, 80)]]);
+        assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), 2);
+    }
+
+    #[test]
+    fn the_tails_of_ordinary_failovers_need_no_person() {
+        let image = last_leader_is_back(&[1, 2, 3], 7);
+        let elected = |logs| compared(&image, &with_tails(&image, logs));
+
+        assert_eq!(elected([&[(2, 80), (3, 95)], &[(2, 75)], &[(2, 80)]]), 1, "the others are only shorter");
+        assert_eq!(elected([&[(2, 70), (4, 75)], &[(2, 70)], &[(2, 80)]]), 1, "nobody has led since");
+        assert_eq!(elected([&[(2, 70), (3, 75)], &[(2, 70), (3, 71)], &[(2, 80)]]), 1, "the last leader had the epoch");
+        assert_eq!(elected([&[(3, 75)], &[(2, 80)], &[(2, 80)]]), 1, "the newer epoch was committed");
     }
 
     #[test]

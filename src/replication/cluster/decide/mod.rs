@@ -41,6 +41,7 @@ pub mod rewinds;
 pub mod schemas;
 pub mod scram;
 pub mod shrinking;
+pub mod tails;
 #[cfg(test)]
 mod tests;
 pub mod tokens;

@@ -9,6 +9,7 @@ use crate::cluster::decide::log_ends::ReplicaEnd;
 use crate::cluster::decide::losses::{FoundDirectory, Lacks, Losses};
 use crate::cluster::decide::plan::Usage;
 use crate::cluster::decide::rewinds::Rewind;
+use crate::cluster::decide::tails::Tail;
 use crate::cluster::metadata::balance::BALANCE_SINCE;
 use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION, REWINDS_SINCE, VERIFIED_DROPS_SINCE};
 use crate::cluster::metadata::record::BrokerState;
@@ -92,6 +93,13 @@ pub enum BrokerRequest {
         directories: Vec<FoundDirectory>,
         rewind: Rewind,
     },
+    /// As `Ends`, with the tail of each log.
+    EndsWithTails {
+        id: BrokerId,
+        epoch: i64,
+        ends: Vec<ReplicaEnd>,
+        tails: Vec<Tail>,
+    },
 }
 
 impl BrokerRequest {
@@ -106,7 +114,7 @@ impl BrokerRequest {
             | Self::LeaveIsr { .. } => FIRST_VERSION,
             Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
             Self::ChangeArchive { request, .. } => request.change.since(),
-            Self::UseSchemaIds(_) | Self::NoteRetention { .. } => 7,
+            Self::UseSchemaIds(_) | Self::NoteRetention { .. } | Self::EndsWithTails { .. } => 7,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,

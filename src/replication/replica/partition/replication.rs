@@ -283,6 +283,7 @@ impl Partition {
         }
 
         let (id, log) = (self.id(), &self.log);
+        let mut removes_epoch = false;
         let changed: Option<BoxFuture<Result<(), LogError>>> = {
             // The change is queued before this broker can become the leader.
             let _unchanged = self.check_follower(leader_epoch)?;
@@ -299,6 +300,7 @@ impl Partition {
                 }
                 Location::Diverges { epoch, end_offset: most } => {
                     let cut = log.diverges_at(epoch, most)?;
+                    removes_epoch = cut < end_offset && log.epoch_at(end_offset - 1)? > Some(epoch);
                     info!(partition = %id, from = end_offset, to = cut, "removing records that the leader does not have");
                     Some(Box::pin(log.truncate(cut)))
                 }
@@ -312,6 +314,10 @@ impl Partition {
         };
         if let Some(changed) = changed {
             changed.await?;
+        }
+        if removes_epoch {
+            // If a power failure brought it back, it could beat the older records that take its place.
+            log.flush().await?;
         }
         if leader.log_start_offset > log.undeleted_from() {
             log.advance_start_offset(leader.log_start_offset.min(log.end_offset()), Reason::LogStart).await?;
