@@ -15,6 +15,7 @@ mod faults;
 mod full_disks;
 mod late_brokers;
 mod machine;
+mod memory_snapshots;
 mod network;
 mod transactions;
 
@@ -84,6 +85,8 @@ struct Process {
     tasks: Mutex<JoinSet<()>>,
     /// A node opens its listeners when its broker is registered.
     serves_clients: AtomicBool,
+    /// Rises when its followers' connections break.
+    resets: std::sync::atomic::AtomicUsize,
     /// By partition: the lowest offset that it has sent to a follower.
     sent_from: Mutex<BTreeMap<i32, i64>>,
 }
@@ -441,6 +444,7 @@ impl World {
             life: life.clone(),
             tasks: Mutex::default(),
             serves_clients: AtomicBool::new(false),
+            resets: 0.into(),
             sent_from: Mutex::default(),
         });
         if let Some(disks) = &self.small_disks {

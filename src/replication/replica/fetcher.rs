@@ -2,6 +2,8 @@
 //!
 //! One connection with one Fetch at a time. The next Fetch is sent when the records of the last one are written. It tells the leader how far this replica is.
 
+mod checks;
+
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic, ReplicaState};
@@ -17,6 +19,8 @@ use tokio::time::{Instant, sleep};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
+use self::checks::{Check, NEXT_SLICE};
+use super::followers::LEADER_WENT_BACK;
 use super::leaders::LeaderError;
 use super::partition::{LeaderLog, Location, Partition, ReplicaError};
 use super::replicator::Replicator;
@@ -41,6 +45,9 @@ const LAST_WAIT: Duration = Duration::from_millis(40);
 
 /// New partitions that come within this time interrupt a waiting Fetch only once.
 const GATHER: Duration = Duration::from_millis(1);
+
+/// If an answer is later than this, its connection may be broken.
+const LATE: Duration = Duration::from_millis(100);
 
 /// The partitions that a fetcher copies.
 #[derive(Default)]
@@ -90,6 +97,10 @@ struct Followed {
     is_in_session: bool,
     /// The log directory did not take its records. Then each try copies little.
     is_refused: bool,
+    check: Check,
+    /// Before the next attempt to compare.
+    check_pause: Duration,
+    is_first_answer: bool,
 }
 
 /// What a partition does after an answer.
@@ -114,6 +125,7 @@ impl Fetcher {
         let (mut is_told, mut is_warned) = (false, false);
         // Since when each attempt has failed.
         let mut fails_since: Option<Instant> = None;
+        let mut answered_at = None;
         loop {
             while self.following.partitions.lock().is_empty() {
                 self.following.more_than(self.following.added.load(Ordering::Acquire)).await;
@@ -122,12 +134,13 @@ impl Fetcher {
                 sleep(FIRST_PAUSE).await;
             }
             let began = Instant::now();
-            match self.copy().await {
+            match self.copy(&mut answered_at).await {
                 Ok(()) => {
                     (pause, fails_since) = (FIRST_PAUSE, None);
                     continue;
                 }
                 Err(error) => {
+                    answered_at = None;
                     if !std::mem::replace(&mut is_told, true) {
                         info!(leader = self.leader, %error, "cannot fetch from a leader; trying again");
                     }
@@ -159,12 +172,15 @@ impl Fetcher {
     }
 
     /// Copies records by one connection. Returns when there are new partitions, which must not wait for the answer to the Fetch that is under way.
-    async fn copy(&self) -> Result<(), LeaderError> {
+    async fn copy(&self, answered_at: &mut Option<Instant>) -> Result<(), LeaderError> {
         let connection = self.replicator.leaders.connect(self.leader).await?;
         sleep(GATHER).await;
         let added = self.following.added.load(Ordering::Acquire);
         let mut session = Session::new(self.following.partitions.lock().values());
+        let is_unbroken = answered_at.is_some_and(|at| at.elapsed() < self.replicator.options.fetch_wait_max + LATE);
+        session.plan_checks(&self.replicator, is_unbroken);
         loop {
+            session.check(&*connection, &self.replicator).await?;
             let request = session.request(&self.replicator, &self.following);
             if session.followed.is_empty() || !self.is_registered() {
                 return Ok(());
@@ -182,11 +198,13 @@ impl Fetcher {
                     | ResponseError::FetchSessionTopicIdError,
                 ) => {
                     session.begin_anew();
+                    session.plan_checks(&self.replicator, false);
                     continue;
                 }
                 Some(error) => return Err(LeaderError::Refused(error)),
             }
             session.answered(answer.session_id);
+            *answered_at = Some(Instant::now());
             let partitions = answer.responses.into_iter().flat_map(|topic| {
                 let topic_id = topic.topic_id;
                 topic.partitions.into_iter().map(move |data| (topic_id, data))
@@ -211,6 +229,8 @@ struct Session {
     gaps: u64,
     forgotten: Vec<TopicIdPartition>,
     resting: usize,
+    /// Whether a partition may not have passed its check.
+    has_checks: bool,
     /// Partitions with records above the high watermark.
     uncommitted: HashSet<TopicIdPartition, ahash::RandomState>,
     uncommitted_wait: Duration,
@@ -228,6 +248,9 @@ impl Session {
                 rests_until: None,
                 is_in_session: false,
                 is_refused: false,
+                check: Check::Passed,
+                check_pause: NEXT_SLICE,
+                is_first_answer: false,
             };
             (partition.id(), followed)
         });
@@ -243,6 +266,7 @@ impl Session {
             gaps: 0,
             forgotten: Vec::new(),
             resting: 0,
+            has_checks: true,
             uncommitted: HashSet::default(),
             uncommitted_wait: FIRST_WAIT,
         }
@@ -303,7 +327,7 @@ impl Session {
                     self.forget(&id);
                     continue;
                 }
-                let wait = partition.fetches_after();
+                let wait = if followed.check == Check::Due { followed.check_pause } else { partition.fetches_after() };
                 if !wait.is_zero() {
                     followed.rests_until = Some(Instant::now() + wait);
                     longest_wait = longest_wait.min(wait);
@@ -329,11 +353,12 @@ impl Session {
                 followed.is_refused = followed.is_refused && log.place().store.health() != Health::Writable;
                 let max_bytes =
                     if followed.is_refused || gap.is_some() { TRIAL_BYTES } else { options.fetch_max_bytes };
+                let fetch_offset = if followed.check == Check::LeaderWentBack { LEADER_WENT_BACK } else { has_until };
                 topics.entry(id.topic_id).or_default().push(
                     FetchPartition::default()
                         .with_partition(id.partition)
                         .with_current_leader_epoch(followed.leader_epoch)
-                        .with_fetch_offset(has_until)
+                        .with_fetch_offset(fetch_offset)
                         .with_last_fetched_epoch(last_epoch)
                         .with_log_start_offset(partition.start_offset())
                         .with_partition_max_bytes(max_bytes),
@@ -398,8 +423,11 @@ impl Session {
             let id = TopicIdPartition { topic_id, partition: data.partition_index };
             let Some(followed) = self.followed.get_mut(&id) else { continue };
             followed.has_gap |= followed.partition.gap().is_some();
+            if data.error_code == 0 && std::mem::take(&mut followed.is_first_answer) {
+                followed.check_own_end(&data, replicator);
+            }
             let mut records = data.records.take().filter(|records| !records.is_empty() && data.error_code == 0);
-            if followed.has_gap {
+            if followed.has_gap || followed.check != Check::Passed {
                 records = None;
             }
             let is_outdated = |records: &mut Bytes| followed.partition.is_outdated(records, data.log_start_offset);
@@ -479,6 +507,10 @@ impl Followed {
 
     /// Takes over what an answer says about the leader's log.
     async fn follow(&self, data: &PartitionData) -> Result<Next, ReplicaError> {
+        if self.check != Check::Passed {
+            return Ok(Next::Rest);
+        }
+
         let gap = self.partition.gap().map(|gap| gap.max(self.partition.log().start_offset()));
         if self.has_gap || gap.is_some() {
             self.partition.follow_with_gap(data.high_watermark);

@@ -18,6 +18,9 @@ const MAX_UNCOMMITTED: usize = 64;
 /// "Not known yet", for offsets and epochs.
 const UNKNOWN: i64 = -1;
 
+/// The fetch offset of a follower that has records which its leader has lost. No version counts it for the high watermark.
+pub(super) const LEADER_WENT_BACK: i64 = i64::MAX;
+
 #[derive(Clone, Debug)]
 struct Follower {
     id: BrokerId,
@@ -259,6 +262,11 @@ impl Followers {
     pub fn successor(&self) -> Option<BrokerId> {
         let longer = self.followers.iter().filter(|one| one.longer_end.is_some() && self.is_recent(one));
         longer.max_by_key(|follower| follower.longer_end).map(|follower| follower.id)
+    }
+
+    /// Whether a member of the ISR has fetched from [`LEADER_WENT_BACK`].
+    pub fn leader_went_back(&self) -> bool {
+        self.followers.iter().any(|one| one.longer_end == Some(LEADER_WENT_BACK) && self.is_in_sync(one.id))
     }
 
     /// Whether the successor is elected if this leader leaves the ISR.

@@ -8,6 +8,7 @@ mod archive;
 mod connections;
 
 pub use connections::Connections;
+pub(super) use connections::request;
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;

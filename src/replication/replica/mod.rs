@@ -5,6 +5,7 @@ pub mod archiving;
 mod arrivals;
 mod chosen;
 pub mod compactor;
+mod comparison;
 mod cut_off;
 mod fetcher;
 pub mod followers;

@@ -10,6 +10,7 @@
 mod archive;
 mod damage;
 mod eviction;
+mod forks;
 mod lease;
 mod listeners;
 mod lost_tail;
@@ -251,6 +252,8 @@ pub struct Partition {
     is_counted_on: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
     rewound_in: AtomicI32,
+    /// The leader epoch in which this follower needs no comparison with its leader any more, or -1.
+    compared_in: AtomicI32,
     gap: Gap,
     lost_tail: lost_tail::LostTail,
     archive: archive::ArchiveState,
@@ -338,6 +341,7 @@ impl Partition {
             will_be_alone: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),
+            compared_in: AtomicI32::new(-1),
             gap: Gap::default(),
             lost_tail: lost_tail::LostTail::default(),
             archive: archive::ArchiveState::new(row.log_end_offset),

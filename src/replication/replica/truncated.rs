@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tracing::{error, info, warn};
 
@@ -27,8 +27,11 @@ const KEPT: &str = ".committed.log";
 const MOST_BYTES: u64 = 1024 * 1024 * 1024;
 /// Such a file takes at most one of so many parts of the free space.
 const FREE_SPACE_PARTS: u64 = 10;
+/// Each attempt to save records may write half of the free space.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
 
-/// Saves the records that following this leader removes. If that fails, replication must still go on.
+/// Saves the records that following this leader removes. If that fails, replication goes on, unless
+/// they must stay and the disk has no room for them.
 pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<(), LogError> {
     let log = partition.log();
     let cut = match leader.location {
@@ -36,6 +39,23 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
         Location::Diverges { epoch, end_offset } => log.diverges_at(epoch, end_offset)?,
         Location::Outside => leader.log_end_offset,
     };
+
+    // It has missed tombstones, and the leader has all that is left of these records.
+    let epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
+    let is_copied_anew = partition.config().cleanup_compact
+        && leader.location == Location::Diverges { epoch, end_offset: log.start_offset() }
+        && log.end_offset() < leader.high_watermark;
+    let was_committed = cut.max(log.start_offset()) < partition.high_watermark();
+    save_from(partition, cut, was_committed, is_copied_anew).await
+}
+
+/// As [`save`], for records that the leader's machine has forgotten. Any of them may have been acknowledged.
+pub(super) async fn save_fork(partition: &Partition, cut: i64) -> Result<(), LogError> {
+    save_from(partition, cut, true, false).await
+}
+
+async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copied_anew: bool) -> Result<(), LogError> {
+    let log = partition.log();
     let offsets = cut.max(log.start_offset())..log.end_offset();
     let log_dir = log.place().store.path().to_owned();
     // A store in memory has no folder.
@@ -46,15 +66,12 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
     let topic = partition.topic();
     let index = partition.id().partition;
     let epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
-    let was_committed = offsets.start < partition.high_watermark();
-
-    // It has missed tombstones, and the leader has all that is left of these records.
-    let is_copied_anew = partition.config().cleanup_compact
-        && leader.location == Location::Diverges { epoch, end_offset: log.start_offset() }
-        && offsets.end < leader.high_watermark;
     let must_stay = was_committed && !is_copied_anew && !partition.config().unclean_leader_election_enable;
     let ending = if must_stay { KEPT } else { ".log" };
-    let path = log_dir.join(format!("{FOLDER}/{topic}-{index}/{:020}.{epoch}{ending}", offsets.start));
+    let name = format!("{FOLDER}/{topic}-{index}/{:020}.{epoch}", offsets.start);
+    let Some(path) = may_block(|| free_path(&log_dir, &name, ending)) else {
+        return Err(LogError::Truncating(partition.id()));
+    };
 
     let written = write(partition, offsets.clone(), &path, was_committed).await;
     let file = path.display();
@@ -63,6 +80,12 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
             warn!(%topic, partition = index, ?offsets, %file, "saved committed records before truncating them; `ottla dump-log --print-data-log --files FILE` prints them");
         }
         Ok(()) => info!(%topic, partition = index, ?offsets, %file, "saved records before truncating them"),
+        Err(error) if must_stay && error.kind() != io::ErrorKind::InvalidData => {
+            error!(%topic, partition = index, ?offsets, %file, %error, "cannot save committed records that the leader lacks, so this replica keeps them and does not follow. Free some space, or give them up with unclean.leader.election.enable=true for the topic");
+            // This frees the space, and notes the time of the attempt.
+            let _ = may_block(|| File::create(&path));
+            return Err(LogError::Truncating(partition.id()));
+        }
         Err(error) if was_committed => {
             error!(%topic, partition = index, ?offsets, %file, %error, "cannot save all committed records before truncating them");
         }
@@ -71,6 +94,24 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
         }
     }
     Ok(())
+}
+
+/// A path that overwrites no records which must stay. `None` if an attempt to save them has just failed.
+fn free_path(log_dir: &Path, name: &str, ending: &str) -> Option<PathBuf> {
+    let mut path = log_dir.join(format!("{name}{ending}"));
+    let mut number = 1;
+    while ending == KEPT
+        && let Ok(found) = fs::metadata(&path)
+    {
+        if found.len() == 0 {
+            let age = found.modified().ok().and_then(|at| at.elapsed().ok());
+            return age.is_none_or(|age| age >= RETRY_AFTER).then_some(path);
+        }
+
+        number += 1;
+        path = log_dir.join(format!("{name}.{number}{ending}"));
+    }
+    Some(path)
 }
 
 /// `syncs` is false for what every failover leaves: an fsync for each partition would delay the broker's return.
@@ -85,7 +126,7 @@ async fn write(partition: &Partition, mut offsets: Range<i64>, path: &Path, sync
             at_least_one: true,
             most_bytes: usize::MAX,
         };
-        let records = log.read_once(&range).await.map_err(io::Error::other)?;
+        let records = log.read_once(&range).await.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         if records.bytes == 0 {
             break;
         }
@@ -147,6 +188,22 @@ pub fn remove_old(log_dir: &Path, delay: Duration) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::time::SystemTime;
+
+    #[test]
+    fn committed_records_are_not_overwritten_and_a_failed_attempt_is_repeated_later() {
+        let log_dir = tempfile::tempdir().unwrap();
+        let next = || free_path(log_dir.path(), "0.0", KEPT);
+        let first = next().unwrap();
+        let mut file = File::create(&first).unwrap();
+        file.set_modified(SystemTime::now() - Duration::from_secs(1)).unwrap();
+        assert_eq!(next(), None);
+
+        file.set_modified(SystemTime::now() - 2 * RETRY_AFTER).unwrap();
+        assert_eq!(next().as_ref(), Some(&first));
+
+        file.write_all(b"records").unwrap();
+        assert!(next().is_some_and(|second| second != first && is_kept(&second)));
+    }
 
     #[test]
     fn only_old_files_are_deleted() {

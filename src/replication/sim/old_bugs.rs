@@ -12,6 +12,8 @@ pub enum OldBug {
     CopiesCount,
     /// After a power failure of all machines, the last leader led, even if another replica had more on its disk.
     LastLeaderLeads,
+    /// Records with the same offset and leader epoch counted as equal, even after a machine had gone back in time.
+    EpochsProveEquality,
     /// Compaction removed the first batch of a leader epoch, so a copy of the log did not know where the epoch began.
     LateEpochStarts,
     /// Compaction removed tombstones and markers that an offline replica did not have.

@@ -12,14 +12,14 @@ use crate::replica::waiters::OffsetWait;
 use crate::types::budget::Budget;
 
 /// After this time, the quorum has fenced dead brokers, and the others have caught up.
-const SETTLED: Duration = Duration::from_secs(20);
+pub(super) const SETTLED: Duration = Duration::from_secs(20);
 
-fn replica(world: &World, id: BrokerId) -> Arc<Partition> {
+pub(super) fn replica(world: &World, id: BrokerId) -> Arc<Partition> {
     world.processes.lock()[&id].replicas.partition(world.topic_id, 0).expect("a replica")
 }
 
 /// The leader first.
-fn roles(world: &World) -> [BrokerId; 3] {
+pub(super) fn roles(world: &World) -> [BrokerId; 3] {
     let image = world.newest_image().expect("metadata");
     let state = image.partition(&TopicIdPartition { topic_id: world.topic_id, partition: 0 }).expect("a partition");
     let mut ids = BROKERS;
@@ -27,7 +27,7 @@ fn roles(world: &World) -> [BrokerId; 3] {
     ids
 }
 
-fn begin_write(world: &World, key: &str, value: Option<&str>) -> OffsetWait {
+pub(super) fn begin_write(world: &World, key: &str, value: Option<&str>) -> OffsetWait {
     let mut builder = BatchBuilder::default();
     builder.add(1, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     let batch = builder.build().expect("a batch");
@@ -37,7 +37,7 @@ fn begin_write(world: &World, key: &str, value: Option<&str>) -> OffsetWait {
     leader.append(batch, &[info], AppendOrigin::Client, Acks::All, -1, None).expect("appended").1
 }
 
-async fn write(world: &World, key: &str, value: Option<&str>) {
+pub(super) async fn write(world: &World, key: &str, value: Option<&str>) {
     begin_write(world, key, value).done().await.expect("acknowledged");
 }
 
@@ -91,7 +91,7 @@ fn newest(replica: &Partition, key: &str) -> Option<Option<String>> {
     newest
 }
 
-async fn check_all_have(world: &mut World, key: &str, value: Option<&str>) {
+pub(super) async fn check_all_have(world: &mut World, key: &str, value: Option<&str>) {
     world.heal().await;
     for id in BROKERS {
         assert_eq!(newest(&replica(world, id), key).flatten().as_deref(), value, "replicas differ: broker {id}");
@@ -99,7 +99,7 @@ async fn check_all_have(world: &mut World, key: &str, value: Option<&str>) {
 }
 
 /// The history must pass, and with the bug it must fail with this message.
-fn check(bug: OldBug, message: &str, history: impl AsyncFn(&mut World)) {
+pub(super) fn check(bug: OldBug, message: &str, history: impl AsyncFn(&mut World)) {
     let run = || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
         runtime.expect("runtime").block_on(async {

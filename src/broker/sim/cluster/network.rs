@@ -9,6 +9,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
@@ -53,6 +54,7 @@ struct Link {
     network: Network,
     to: BrokerId,
     process: Arc<Process>,
+    resets: usize,
     session: Mutex<BTreeMap<(Uuid, i32), Fetched>>,
     /// The request without an answer, and the number of requests.
     last: Mutex<(Option<FetchRequest>, u32)>,
@@ -96,8 +98,15 @@ impl Leaders for Network {
             if address != Some(&self.wires.address(leader)) {
                 return Err(ended(leader, "nobody is at this address"));
             }
-            let link =
-                Link { network: self.clone(), to: leader, process, session: Mutex::default(), last: Mutex::default() };
+            let resets = process.resets.load(Ordering::Relaxed);
+            let link = Link {
+                network: self.clone(),
+                to: leader,
+                process,
+                resets,
+                session: Mutex::default(),
+                last: Mutex::default(),
+            };
             Ok(Box::new(link) as Box<dyn LeaderConnection>)
         })
     }
@@ -119,6 +128,10 @@ impl LeaderConnection for Link {
             let topics = loop {
                 if !self.network.processes.lock().get(&self.to).is_some_and(|now| Arc::ptr_eq(now, &self.process)) {
                     return Err(ended(self.to, "its process has ended"));
+                }
+                if self.process.resets.load(Ordering::Relaxed) != self.resets {
+                    self.last.lock().0 = None;
+                    return Err(ended(self.to, "the connection was reset"));
                 }
                 let topics = self.process.life.run(async { self.answer(request) }).await;
                 if !topics.is_empty() || Instant::now() >= deadline {

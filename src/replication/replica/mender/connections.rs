@@ -34,7 +34,7 @@ impl<'a> Connections<'a> {
 
     /// `None` if the replica does not answer.
     pub async fn fetch(&mut self, source: BrokerId, wanted: FetchPartition) -> Option<PartitionData> {
-        let request = self.request(wanted)?;
+        let request = request(self.id, self.own_epoch?, wanted);
         let leaders = self.leaders;
         let known = match self.known.insert(source, None) {
             Some(None) => return None,
@@ -55,15 +55,14 @@ impl<'a> Connections<'a> {
         self.known.insert(source, Some(connection));
         answer.responses.into_iter().next()?.partitions.into_iter().next()
     }
+}
 
-    fn request(&self, wanted: FetchPartition) -> Option<FetchRequest> {
-        let mender = ReplicaState::default().with_replica_id(WireBrokerId(MENDER_ID));
-        let partitions = vec![wanted.with_partition(self.id.partition)];
-        let request = FetchRequest::default()
-            .with_replica_state(mender.with_replica_epoch(self.own_epoch?))
-            .with_isolation_level(1)
-            .with_session_epoch(-1)
-            .with_topics(vec![FetchTopic::default().with_topic_id(self.id.topic_id).with_partitions(partitions)]);
-        Some(request)
-    }
+pub fn request(id: TopicIdPartition, own_epoch: i64, wanted: FetchPartition) -> FetchRequest {
+    let mender = ReplicaState::default().with_replica_id(WireBrokerId(MENDER_ID));
+    let partitions = vec![wanted.with_partition(id.partition)];
+    FetchRequest::default()
+        .with_replica_state(mender.with_replica_epoch(own_epoch))
+        .with_isolation_level(1)
+        .with_session_epoch(-1)
+        .with_topics(vec![FetchTopic::default().with_topic_id(id.topic_id).with_partitions(partitions)])
 }

@@ -312,6 +312,9 @@ impl Partition {
         leader_epoch: LeaderEpoch,
     ) -> Result<Offer, ReplicaError> {
         self.check_replica(leader_epoch)?;
+        if self.went_back() {
+            return Err(self.not_leader());
+        }
         if last_epoch >= 0 {
             return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
         }

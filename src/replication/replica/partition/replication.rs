@@ -55,7 +55,8 @@ impl Partition {
         if fetch.last_fetched_epoch >= 0
             && let Some((epoch, end_offset)) = log.diverging_epoch(fetch.last_fetched_epoch, fetch.fetch_offset)?
         {
-            if self.gives_way_to(fetch, epoch, end_offset) {
+            self.note_if_gone_back(fetch);
+            if self.went_back() || self.gives_way_to(fetch, epoch, end_offset) {
                 // The follower removes nothing, and asks again.
                 return Err(LogError::Truncating(self.id()).into());
             }

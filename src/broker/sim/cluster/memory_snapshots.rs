@@ -1,0 +1,103 @@
+//! A machine goes back to a snapshot with its memory: it has the same epochs, but a shorter log.
+
+use super::divergence::{SETTLED, begin_write, check, check_all_have, replica, roles, write};
+use super::*;
+use crate::replica::followers::FollowerFetch;
+
+/// The end of the log at the snapshot.
+const SNAPSHOT_END: i64 = 1;
+
+async fn write_after_snapshot(world: &World) {
+    for _ in 0..8 {
+        write(world, "later", Some("acknowledged")).await;
+    }
+    sleep(SETTLED).await;
+}
+
+/// Followers take it for the end of their connections.
+fn break_connections(world: &World, leader: BrokerId) {
+    world.processes.lock()[&leader].resets.fetch_add(1, Ordering::Relaxed);
+}
+
+/// It takes so many new records before a follower is back.
+fn put_leader_back(world: &World, new_records: usize) -> BrokerId {
+    let [leader, followers @ ..] = roles(world);
+    let partition = replica(world, leader);
+    break_connections(world, leader);
+
+    let truncated = partition.log().truncate(SNAPSHOT_END);
+    world.settle();
+    now(truncated).expect("truncated");
+    for id in followers {
+        let broker_epoch = world.newest_image().expect("metadata").broker(id).expect("a broker").epoch;
+        let fetch = FollowerFetch {
+            replica: id,
+            broker_epoch,
+            fetch_offset: SNAPSHOT_END,
+            last_fetched_epoch: -1,
+            log_start_offset: 0,
+        };
+        partition.locate(&fetch).expect("a follower");
+    }
+
+    (0..new_records).for_each(|_| drop(begin_write(world, "later", Some("failed"))));
+    world.settle();
+    leader
+}
+
+#[test]
+fn a_leader_that_went_back_gives_way_however_much_it_has_written_since() {
+    for new_records in [3, 8, 12] {
+        check(OldBug::EpochsProveEquality, "replicas differ", async |world| {
+            write_after_snapshot(world).await;
+            put_leader_back(world, new_records);
+            sleep(SETTLED).await;
+
+            check_all_have(world, "later", Some("acknowledged")).await;
+            check_equal(world);
+        });
+    }
+}
+
+#[test]
+fn a_leader_that_went_back_drops_its_new_records_after_a_failover() {
+    check(OldBug::EpochsProveEquality, "replicas differ", async |world| {
+        write_after_snapshot(world).await;
+        world.quorum.isolate(roles(world)[0]);
+        let leader = put_leader_back(world, 8);
+        world.kill(leader).await;
+        sleep(SETTLED).await;
+
+        check_all_have(world, "later", Some("acknowledged")).await;
+        check_equal(world);
+    });
+}
+
+#[test]
+fn a_follower_that_went_back_leaves_the_isr_until_it_has_caught_up() {
+    check(OldBug::EpochsProveEquality, "it has stayed", async |world| {
+        write_after_snapshot(world).await;
+        let [leader, follower, _] = roles(world);
+        let partition_epoch = replica(world, leader).leadership().partition_epoch;
+
+        replica(world, follower).log().truncate(SNAPSHOT_END).await.expect("truncated");
+        break_connections(world, leader);
+        sleep(SETTLED).await;
+
+        assert_ne!(replica(world, leader).leadership().partition_epoch, partition_epoch, "it has stayed in the ISR");
+        check_all_have(world, "later", Some("acknowledged")).await;
+    });
+}
+
+fn check_equal(world: &World) {
+    let [first, others @ ..] = BROKERS.map(|id| {
+        let partition = replica(world, id);
+        let end_offset = partition.log().end_offset();
+        let range =
+            ReadRange { from_offset: 0, end_offset, max_bytes: 1 << 30, at_least_one: true, most_bytes: 1 << 30 };
+        now(partition.log().read(&range)).expect("records").pieces.concat()
+    });
+    for other in others {
+        assert_eq!(first, other, "replicas differ");
+    }
+}

@@ -1,0 +1,171 @@
+//! Compares the newest batches of a follower with those of its leader.
+//!
+//! Replication takes records with the same offset and leader epoch for equal (KIP-101). They are not if the leader's
+//! machine went back to a snapshot of its memory, and wrote these offsets again. Such a step breaks its connections. So a
+//! follower compares checksums after a broken connection, and before it joins the ISR. It asks as the mender does, which
+//! does not count as a fetch.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::fetch_request::FetchPartition;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use std::ops::Range;
+
+use super::Partition;
+use super::leaders::{LeaderConnection, LeaderError};
+use super::mender;
+use crate::log::LogError;
+use crate::log::patch::PATCH_BYTES;
+use crate::log::read::ReadRange;
+use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::types::LeaderEpoch;
+use crate::types::limits::RUN_TARGET_BYTES;
+
+/// More than one, because the markers of transactions cannot be compared.
+const COMPARED_OFFSETS: i64 = 4;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Finding {
+    /// The leader epochs show all that differs.
+    Nothing,
+    /// The leader lacks records of their common epoch, none of them below this offset.
+    ForkedAt(i64),
+    AskAgain,
+}
+
+enum Stop {
+    Connection(LeaderError),
+    AskAgain,
+}
+
+impl From<LogError> for Stop {
+    fn from(_: LogError) -> Self {
+        Self::AskAgain
+    }
+}
+
+pub(super) struct Comparison<'a> {
+    pub partition: &'a Partition,
+    pub connection: &'a dyn LeaderConnection,
+    pub leader_epoch: LeaderEpoch,
+    pub broker_epoch: i64,
+}
+
+impl Comparison<'_> {
+    pub async fn run(&self) -> Result<Finding, LeaderError> {
+        match self.find_fork().await {
+            Ok(fork) => Ok(fork.map_or(Finding::Nothing, Finding::ForkedAt)),
+            Err(Stop::AskAgain) => Ok(Finding::AskAgain),
+            Err(Stop::Connection(error)) => Err(error),
+        }
+    }
+
+    async fn find_fork(&self) -> Result<Option<i64>, Stop> {
+        let log = self.partition.log();
+        let end_offset = log.end_offset();
+        let Some(last_epoch) = log.epoch_at(end_offset - 1)? else { return Ok(None) };
+
+        let diverging = self.ask(end_offset, last_epoch).await?.diverging_epoch;
+        let common_end = match diverging.epoch {
+            ..0 => end_offset,
+            epoch => log.diverges_at(epoch, diverging.end_offset)?,
+        };
+
+        // A producer may have sent the uncommitted batches again, to the same offsets.
+        let committed = self.partition.high_watermark().min(common_end);
+        if committed < common_end && self.differs_before(committed).await? {
+            return self.equal_end(committed).await.map(Some);
+        }
+        if self.differs_before(common_end).await? {
+            return self.equal_end(common_end).await.map(Some);
+        }
+
+        let lacks_own_records = last_epoch == self.leader_epoch && common_end < end_offset;
+        Ok(lacks_own_records.then_some(common_end))
+    }
+
+    /// The end of the last batch before the logs differ.
+    async fn equal_end(&self, mut differing_end: i64) -> Result<i64, Stop> {
+        let start_offset = self.partition.log().start_offset();
+        let mut equal_end = start_offset;
+        while equal_end + 1 < differing_end {
+            let middle = equal_end.midpoint(differing_end);
+            if self.differs_before(middle).await? {
+                differing_end = middle;
+            } else {
+                equal_end = middle;
+            }
+        }
+
+        let own = self.own_batches(equal_end..self.partition.log().end_offset()).await?;
+        Ok(own.first().map_or(equal_end, |batch| batch.base_offset.min(equal_end)))
+    }
+
+    /// What either side cannot read does not differ: the mender and the archive deal with that.
+    async fn differs_before(&self, end_offset: i64) -> Result<bool, Stop> {
+        let mut from_offset = (end_offset - COMPARED_OFFSETS).max(self.partition.log().start_offset());
+        while from_offset < end_offset {
+            let own = self.own_batches(from_offset..self.partition.log().end_offset()).await.unwrap_or_default();
+            let of_leader = headers(&self.ask(from_offset, -1).await?.records.unwrap_or_default());
+
+            let mut compared =
+                own.iter().filter(|one| one.last_offset() >= from_offset && one.base_offset < end_offset);
+            if compared.any(|one| of_leader.iter().any(|other| contradict(one, other))) {
+                return Ok(true);
+            }
+
+            let read_until = |batches: &[BatchHeader]| batches.last().map_or(i64::MAX, BatchHeader::last_offset);
+            from_offset = read_until(&own).min(read_until(&of_leader)).max(from_offset).saturating_add(1);
+        }
+        Ok(false)
+    }
+
+    async fn own_batches(&self, offsets: Range<i64>) -> Result<Vec<BatchHeader>, LogError> {
+        let range = ReadRange {
+            from_offset: offsets.start,
+            end_offset: offsets.end,
+            max_bytes: RUN_TARGET_BYTES,
+            at_least_one: true,
+            most_bytes: usize::MAX,
+        };
+        Ok(headers(&self.partition.log().read_once(&range).await?.pieces.concat()))
+    }
+
+    /// See [`Partition::offer`].
+    async fn ask(&self, offset: i64, last_epoch: LeaderEpoch) -> Result<PartitionData, Stop> {
+        let wanted = FetchPartition::default()
+            .with_current_leader_epoch(self.leader_epoch)
+            .with_fetch_offset(offset)
+            .with_last_fetched_epoch(last_epoch)
+            .with_partition_max_bytes(PATCH_BYTES as i32);
+        let request = mender::request(self.partition.id(), self.broker_epoch, wanted);
+        let answer = self.connection.fetch(&request).await.map_err(Stop::Connection)?;
+
+        let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
+        match ResponseError::try_from_code(data.error_code) {
+            Some(
+                ResponseError::NotLeaderOrFollower
+                | ResponseError::FencedLeaderEpoch
+                | ResponseError::UnknownLeaderEpoch
+                | ResponseError::UnknownTopicId
+                | ResponseError::UnknownTopicOrPartition,
+            ) => Err(Stop::AskAgain),
+            _ => Ok(data),
+        }
+    }
+}
+
+fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
+    Batches::new(bytes).map_while(Result::ok).map(|batch| batch.header).collect()
+}
+
+fn contradict(one: &BatchHeader, other: &BatchHeader) -> bool {
+    let overlap = one.base_offset <= other.last_offset() && other.base_offset <= one.last_offset();
+    let are_equal = one.base_offset == other.base_offset && one.crc == other.crc;
+    overlap && one.leader_epoch == other.leader_epoch && is_as_produced(one) && is_as_produced(other) && !are_equal
+}
+
+/// Each replica compacts by itself, and a repair writes markers again.
+fn is_as_produced(batch: &BatchHeader) -> bool {
+    let has_all_records = i64::from(batch.record_count) == i64::from(batch.last_offset_delta) + 1;
+    has_all_records && !batch.attributes.is_control() && !batch.attributes.has_delete_horizon()
+}

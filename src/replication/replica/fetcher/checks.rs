@@ -1,0 +1,127 @@
+//! When a follower compares its log with the leader's ([`crate::replica::comparison`]), and what follows from that.
+
+use kafka_protocol::messages::fetch_response::PartitionData;
+use std::time::Duration;
+use tokio::time::Instant;
+use tracing::error;
+
+use super::{Followed, Session};
+use crate::replica::comparison::{Comparison, Finding};
+use crate::replica::leaders::{LeaderConnection, LeaderError};
+use crate::replica::replicator::Replicator;
+
+/// How long comparisons may delay the next fetch of the other partitions.
+const SLICE: Duration = Duration::from_millis(20);
+
+/// The pause of a partition whose comparison did not fit into the slice.
+pub(super) const NEXT_SLICE: Duration = Duration::from_millis(1);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Check {
+    /// It does not fetch yet.
+    Due,
+    Passed,
+    /// It is in the ISR, and has records that the leader has lost. It takes nothing, and its fetches tell the leader so.
+    LeaderWentBack,
+}
+
+impl Session {
+    /// `is_unbroken`: the leader has just answered in an earlier session.
+    pub(super) fn plan_checks(&mut self, replicator: &Replicator, is_unbroken: bool) {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::EpochsProveEquality.is_back() {
+            return;
+        }
+
+        self.has_checks = true;
+        for followed in self.followed.values_mut() {
+            let partition = &followed.partition;
+            if is_unbroken && partition.is_compared_in(followed.leader_epoch) {
+                continue;
+            }
+
+            // So a failover waits for no comparison.
+            let log = partition.log();
+            let is_of_leader =
+                log.latest_epoch().ok().flatten().is_some_and(|last| last.epoch == followed.leader_epoch);
+            let has_records = log.start_offset() < log.end_offset();
+            let is_due = has_records && (is_of_leader || !followed.is_in_isr(replicator));
+
+            followed.set_check(if is_due { Check::Due } else { Check::Passed });
+            followed.is_first_answer = true;
+        }
+    }
+
+    /// Compares some of the partitions that wait for it.
+    pub(super) async fn check(
+        &mut self,
+        connection: &dyn LeaderConnection,
+        replicator: &Replicator,
+    ) -> Result<(), LeaderError> {
+        if !std::mem::take(&mut self.has_checks) {
+            return Ok(());
+        }
+
+        let deadline = Instant::now() + SLICE;
+        for followed in self.followed.values_mut().filter(|followed| followed.check != Check::Passed) {
+            if followed.check == Check::LeaderWentBack && !followed.is_in_isr(replicator) {
+                followed.set_check(Check::Due);
+            }
+
+            let now = Instant::now();
+            if followed.check == Check::Due && now < deadline && followed.rests_until.is_none_or(|until| until <= now) {
+                followed.compare(connection, replicator).await?;
+            }
+            self.has_checks |= followed.check != Check::Passed;
+        }
+        Ok(())
+    }
+}
+
+impl Followed {
+    fn set_check(&mut self, check: Check) {
+        self.check = check;
+        self.partition.set_compared_in((check == Check::Passed).then_some(self.leader_epoch));
+    }
+
+    fn is_in_isr(&self, replicator: &Replicator) -> bool {
+        let image = replicator.cluster.image();
+        image.partition(&self.partition.id()).is_some_and(|state| state.isr.contains(&replicator.replicas.broker_id()))
+    }
+
+    async fn compare(&mut self, connection: &dyn LeaderConnection, replicator: &Replicator) -> Result<(), LeaderError> {
+        let partition = &*self.partition;
+        let broker_epoch =
+            replicator.cluster.image().broker(replicator.replicas.broker_id()).map_or(-1, |own| own.epoch);
+        let comparison = Comparison { partition, connection, leader_epoch: self.leader_epoch, broker_epoch };
+        let finding = if partition.log().has_queued_records() { Finding::AskAgain } else { comparison.run().await? };
+
+        let check = match finding {
+            Finding::Nothing => Check::Passed,
+            Finding::AskAgain => Check::Due,
+            Finding::ForkedAt(offset) if self.is_in_isr(replicator) => {
+                error!(topic = %partition.topic(), partition = partition.id().partition, offset, "the leader has lost records that it had sent: its machine went back in time, for example to a snapshot. This replica keeps them, and asks to lead");
+                Check::LeaderWentBack
+            }
+            Finding::ForkedAt(offset) => match partition.leave_fork(offset, self.leader_epoch).await {
+                Ok(()) => Check::Passed,
+                Err(error) => {
+                    self.failed(&error);
+                    Check::Due
+                }
+            },
+        };
+
+        self.set_check(check);
+        self.check_pause = (self.check_pause * 2).min(replicator.options.fetch_backoff).max(NEXT_SLICE);
+        Ok(())
+    }
+
+    /// The high watermark never passes a member of the ISR, unless that one went back in time. Then it must not be
+    /// elected before it has caught up.
+    pub(super) fn check_own_end(&self, data: &PartitionData, replicator: &Replicator) {
+        if !self.has_gap && self.asked_from < data.high_watermark && self.is_in_isr(replicator) {
+            replicator.replicas.pending_changes.lost.add(self.partition.id());
+        }
+    }
+}

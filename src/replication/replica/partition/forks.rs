@@ -1,0 +1,75 @@
+//! Two replicas have different records of the same leader epoch ([`crate::replica::comparison`]).
+//!
+//! A follower in the ISR has all that was committed, so it becomes the leader, in the steps of [`super::lost_tail`]. Any
+//! other follower saves its records to a file that only people delete, and copies the leader's.
+
+use std::sync::atomic::Ordering;
+use tracing::error;
+
+use super::{Partition, ReplicaError};
+use crate::replica::followers::{FollowerFetch, LEADER_WENT_BACK};
+use crate::replica::truncated;
+use crate::types::LeaderEpoch;
+
+impl Partition {
+    pub(in crate::replica) fn is_compared_in(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.compared_in.load(Ordering::Acquire) == leader_epoch
+    }
+
+    pub(in crate::replica) fn set_compared_in(&self, leader_epoch: Option<LeaderEpoch>) {
+        self.compared_in.store(leader_epoch.unwrap_or(-1), Ordering::Release);
+    }
+
+    /// Whether a member of the ISR has shown that this leader has lost records. Then nobody may truncate to its log.
+    pub(super) fn went_back(&self) -> bool {
+        self.progress.followers.lock().as_ref().is_some_and(|followers| followers.leader_went_back())
+    }
+
+    /// If the fetch shows that, takes the next step to make the follower the leader.
+    pub(super) fn note_if_gone_back(&self, fetch: &FollowerFetch) {
+        // Older versions do not compare, but they may be further than this log.
+        let is_of_own_epoch = fetch.last_fetched_epoch == self.leadership().leader_epoch;
+        let is_ahead = is_of_own_epoch && fetch.fetch_offset > self.log.next_offset();
+        if !is_ahead && fetch.fetch_offset != LEADER_WENT_BACK {
+            return;
+        }
+
+        let is_absent = self.absent.read().contains(&fetch.replica);
+        self.progress.with_followers(|followers| {
+            if !followers.is_in_sync(fetch.replica) {
+                return;
+            }
+            if !followers.leader_went_back() {
+                error!(topic = %self.topic, partition = self.id().partition, follower = fetch.replica, "a follower has records that this leader has lost: this machine went back in time, for example to a snapshot. The follower takes over");
+            }
+
+            followers.fetched_longer(&FollowerFetch { fetch_offset: LEADER_WENT_BACK, ..*fetch }, is_absent);
+            if followers.is_successor_next() {
+                self.pending_changes.lost.add(self.id());
+            } else {
+                self.pending_changes.change.add(self.id());
+            }
+        });
+    }
+
+    /// Moves the records from `offset` on to a file.
+    pub(in crate::replica) async fn leave_fork(
+        &self,
+        offset: i64,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<(), ReplicaError> {
+        truncated::save_fork(self, offset).await?;
+
+        let truncated = {
+            let _unchanged = self.check_follower(leader_epoch)?;
+            self.log.truncate(offset)
+        };
+        error!(topic = %self.topic, partition = self.id().partition, offset, "this replica and its leader have different records of one leader epoch: a machine went back in time, for example to a snapshot. This replica's records are now in truncated/ of its log directory");
+        if self.is_counted_on.load(Ordering::Acquire) {
+            self.pending_changes.lost.add(self.id());
+        }
+
+        truncated.await?;
+        Ok(self.log.flush().await?)
+    }
+}
