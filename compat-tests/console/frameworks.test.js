@@ -165,6 +165,9 @@ test("a failed task shows everywhere, and is restarted", async () => {
     await visitor.sees("NoSuchFileException");
     await visitor.inspect(`connect-${name}`);
   }
+  await page.getByText("Stack trace of task 0").click();
+  await visitor.sees("find or create file", "pre");
+  await visitor.inspect("connect-trace");
   await visitor.open("flow");
   await visitor.sees("archive", ".flow a.bad");
   await visitor.inspect("connect-flow");

@@ -115,6 +115,9 @@ function Main({ view, name }) {
   useLayoutEffect(() => {
     document.title = `${visible(name || capitalized(view?.path ?? "not found"))} · Ottla`;
     document.querySelector("main")?.focus({ preventScroll: true });
+    // On a narrow screen, the navigation scrolls sideways.
+    const current = document.querySelector(".side [aria-current]");
+    current?.parentElement?.scrollBy(current.getBoundingClientRect().left - innerWidth / 3, 0);
     scrollTo(0, 0);
   }, []);
   const content = view

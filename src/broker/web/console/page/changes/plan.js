@@ -52,10 +52,12 @@ const previewOf = ({ summary, blocked, warnings, effects, read_back: records }) 
         effects.some((effect) => effect.before !== null) && {
           title: "Before",
           cell: (effect) => effect.before ?? UNKNOWN,
+          look: "wrapped",
         },
         effects.some((effect) => effect.after !== null) && {
           title: "After",
           cell: (effect) => html`<strong>${effect.after ?? UNKNOWN}</strong>`,
+          look: "wrapped",
         },
         effects.some((effect) => effect.note) && { title: "Note", cell: (effect) => quiet(effect.note) },
       ],

@@ -14,7 +14,8 @@ import { button, empty, quiet, row } from "./parts.js";
  * @property {(row: Row) => string | number | null | undefined} [value] What the browser sorts by.
  * @property {(row: Row) => Content} [cell] What is shown, if not the value.
  * @property {string} [sort] The name by which the broker sorts.
- * @property {string} [look] Classes: `number`, `mono`, `short`, `whole`, `prose`, `fill` for the width that is left,
+ * @property {string} [look] Classes: `number`, `mono`, `short`, `whole`, `prose`, `wrapped`,
+ *   `fill` for the width that is left,
  *   and `minor` for what phones leave out.
  */
 

@@ -37,6 +37,12 @@ const stateOf = ({ state, failed }) => (failed ? badge("failed", "bad") : badge(
 /** @param {Api.Connector} connector */
 const runningTasks = ({ tasks }) => `${tasks.filter((task) => task.state === "RUNNING").length} of ${tasks.length}`;
 
+/** @param {string | null} cause */
+const withoutPackage = (cause) => cause?.replace(/^([a-z]\w*\.)+(?=[A-Z])/, "");
+
+/** @param {string} text */
+const breakingAtDots = (text) => text.split(/(?<=\.)/).map((part) => html`${part}<wbr />`);
+
 export function Connectors() {
   return [
     heading("Connectors", {
@@ -59,8 +65,8 @@ export function Connectors() {
           { title: "State", cell: stateOf },
           { title: "Kind", value: (one) => one.kind, look: "minor" },
           { title: "Class", value: (one) => one.class?.split(".").at(-1), look: "minor" },
-          { title: "Running tasks", cell: runningTasks, look: "number" },
-          { title: "Error", cell: (one) => one.cause, look: "fill" },
+          { title: "Running tasks", cell: runningTasks, look: "number minor" },
+          { title: "Error", cell: (one) => withoutPackage(one.cause), look: "fill" },
         ],
       }),
     ]),
@@ -106,12 +112,15 @@ function tasksOf({ name, tasks }) {
 /** @param {Record<string, string | null>} config */
 const configOf = (config) =>
   facts(
-    Object.entries(config).map(([key, value]) => [key, value === null ? badge("hidden") : html`<code>${value}</code>`]),
+    Object.entries(config).map(([key, value]) => [
+      breakingAtDots(key),
+      value === null ? badge("hidden") : html`<code>${breakingAtDots(value)}</code>`,
+    ]),
   );
 
 /** @type {(owner: string, trace: string | null) => import("../lib/html.js").Content} */
 const traceOf = (owner, trace) =>
-  trace && html`<details><summary>Stack trace of ${owner}</summary><pre>${trace}</pre></details>`;
+  trace && html`<details><summary>Stack trace of ${owner}</summary><pre class="trace">${trace}</pre></details>`;
 
 /** @param {{name: string}} props */
 export function Connector({ name }) {
@@ -124,7 +133,11 @@ export function Connector({ name }) {
       actions: data && actionsOn(data),
     }),
     loaded(state, (connector) => [
-      connector.cause && notice("bad", "Failed.", [connector.cause]),
+      connector.cause &&
+        notice("bad", "Failed.", [
+          withoutPackage(connector.cause),
+          html`<div>${quiet("Words that could be secrets are hidden. The worker's log has the whole error.")}</div>`,
+        ]),
       traceOf("the connector", connector.trace),
       connector.tasks.map((task) => traceOf(`task ${task.id}`, task.trace)),
       section("Tasks", tasksOf(connector)),
