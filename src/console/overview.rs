@@ -230,3 +230,24 @@ pub async fn flow(visit: &Visit, listing: Listing) -> Result<Flow, Fault> {
 fn cut<T>(rows: &mut Vec<T>, limit: usize) -> usize {
     rows.drain(limit.min(rows.len())..).len()
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn more_members_are_no_advice_for_one_frozen_partition() {
+        for (stuck_partitions, wanted) in [(vec![], "add members"), (vec![2], "look at the next record")] {
+            let group = json!({
+                "name": "shop", "kind": "classic", "state": "Stable", "protocol_type": "consumer", "coordinator": 1,
+                "member_count": 1, "lag": 70, "lag_is_partial": false, "trend": "falling_behind", "stuck": true,
+                "topics": [{ "topic": "orders", "lag": 70, "stuck_partitions": stuck_partitions }],
+            });
+
+            let found = of_group(&serde_json::from_value(group).unwrap()).unwrap();
+            assert!(found.said.advice.starts_with(wanted), "{}", found.said.advice);
+        }
+    }
+}
