@@ -11,7 +11,7 @@ use super::{Cluster, ClusterError, Part};
 const FIRST_NOTICE: Duration = Duration::from_secs(3);
 const NEXT_NOTICE: Duration = Duration::from_secs(30);
 
-fn left_behind() -> String {
+pub(super) fn left_behind() -> String {
     format!(
         "the metadata have two histories: the controllers went back to disk snapshots, or were restored from backups without this node. {FORK_ADVICE}"
     )

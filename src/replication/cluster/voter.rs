@@ -81,9 +81,6 @@ const FOLLOWER_KEPT_MS: i64 = 300_000;
 const CATCH_UP_NOTICE: Duration = Duration::from_secs(20);
 const NEWER_METADATA: &str = "a leader of the quorum, who sends it the newest metadata. Start the other controllers. If the one with the newest metadata is lost, restore the backups of all controllers again";
 
-/// Why a node stops that has metadata of another history than its quorum.
-const LEFT_BEHIND: &str = "the other controllers were restored from backups without this node, and it has metadata that they have lost. What was written since those backups is only in this node's folders. Keep a copy of them if you need that, then start this node with empty folders";
-
 /// What a voter starts with.
 pub struct Start {
     pub network: Network,
@@ -564,7 +561,7 @@ impl Voter {
         }
         match request {
             Request::Append(request) if restored::replaces_applied(&self.raft, &request) => {
-                self.formation.send_replace(Formation::Refused(LEFT_BEHIND.to_owned()));
+                self.formation.send_replace(Formation::Refused(super::forks::left_behind()));
                 Response::Refused(Refusal::OtherMember { member: *member })
             }
             Request::InstallSnapshot(request) if restored::hides_restore(&self.raft, &request.meta) => {
