@@ -426,6 +426,9 @@ impl Session {
             if data.error_code == 0 && std::mem::take(&mut followed.is_first_answer) {
                 followed.check_own_end(&data, replicator);
             }
+            if data.diverging_epoch.epoch >= 0 {
+                self.has_checks |= followed.refuse_truncation(&data, replicator);
+            }
             let mut records = data.records.take().filter(|records| !records.is_empty() && data.error_code == 0);
             if followed.has_gap || followed.check != Check::Passed {
                 records = None;

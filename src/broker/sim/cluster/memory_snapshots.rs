@@ -89,6 +89,25 @@ fn a_follower_that_went_back_leaves_the_isr_until_it_has_caught_up() {
     });
 }
 
+#[test]
+fn a_follower_that_went_back_and_is_elected_at_once_makes_nobody_truncate() {
+    check(OldBug::EpochsProveEquality, "replicas differ", async |world| {
+        write_after_snapshot(world).await;
+        let [leader, ..] = roles(world);
+        let image = world.newest_image().expect("metadata");
+        let state = image.partition(&replica(world, leader).id()).expect("a partition");
+        let next = state.replicas.iter().copied().find(|id| *id != leader).expect("a follower");
+
+        world.kill(leader).await;
+        let truncated = replica(world, next).log().truncate(SNAPSHOT_END);
+        world.settle();
+        now(truncated).expect("truncated");
+        sleep(SETTLED).await;
+
+        check_all_have(world, "later", Some("acknowledged")).await;
+    });
+}
+
 fn check_equal(world: &World) {
     let [first, others @ ..] = BROKERS.map(|id| {
         let partition = replica(world, id);

@@ -100,7 +100,7 @@ impl Followed {
             Finding::Nothing => Check::Passed,
             Finding::AskAgain => Check::Due,
             Finding::ForkedAt(offset) if self.is_in_isr(replicator) => {
-                error!(topic = %partition.topic(), partition = partition.id().partition, offset, "the leader has lost records that it had sent: its machine went back in time, for example to a snapshot. This replica keeps them, and asks to lead");
+                self.log_loss_of_leader(offset);
                 Check::LeaderWentBack
             }
             Finding::ForkedAt(offset) => match partition.leave_fork(offset, self.leader_epoch).await {
@@ -115,6 +115,33 @@ impl Followed {
         self.set_check(check);
         self.check_pause = (self.check_pause * 2).min(replicator.options.fetch_backoff).max(NEXT_SLICE);
         Ok(())
+    }
+
+    /// A member of the ISR never truncates below its high watermark. No unclean election asks for that, because it leaves
+    /// only the leader in the ISR. Returns whether this answer does.
+    pub(super) fn refuse_truncation(&mut self, data: &PartitionData, replicator: &Replicator) -> bool {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::EpochsProveEquality.is_back() {
+            return false;
+        }
+
+        let log = self.partition.log();
+        let Ok(cut) = log.diverges_at(data.diverging_epoch.epoch, data.diverging_epoch.end_offset) else {
+            return false;
+        };
+        let drops_committed = cut.max(log.start_offset()) < self.partition.high_watermark();
+        let has_all_committed = !self.has_gap && data.high_watermark <= cut;
+
+        let refuses = self.check == Check::Passed && drops_committed && has_all_committed && self.is_in_isr(replicator);
+        if refuses {
+            self.log_loss_of_leader(cut);
+            self.set_check(Check::LeaderWentBack);
+        }
+        refuses
+    }
+
+    fn log_loss_of_leader(&self, offset: i64) {
+        error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset, "the leader has lost records: its machine went back in time, for example to a snapshot. This replica keeps them, and asks to lead");
     }
 
     /// The high watermark never passes a member of the ISR, unless that one went back in time. Then it must not be
