@@ -14,7 +14,7 @@ from backups import BACK_UP, RESTORE, PageNode, closed_nodes
 from disks import store
 from founding import makes_topic, topics
 from losses import RECORDS, create, log_dirs, lose_power, read, write
-from nodes import Cluster, Node, eventually, pause, resume, run, tool, until
+from nodes import OTTLA, Cluster, Node, eventually, pause, resume, run, tool, until
 from outcomes import NotRun, require, require_root
 from releases import VERSION_0_2, released
 from replication import in_sync, until_in_sync
@@ -182,6 +182,54 @@ def test_a_controller_from_a_disk_snapshot_gets_its_vote_back() -> None:
         eventually("two are a majority", lambda: makes_topic(second, f"after-{time.monotonic_ns()}"))
         assert "newest" in topics(restored)
         assert "has forgotten votes" not in second.log + third.log
+
+
+def test_both_histories_can_be_read_after_a_snapshot_has_formed_a_majority() -> None:
+    def elect(node: Node) -> bool:
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=node, check=False)
+        return f"Leader: {node.node_id}" in describe(node)
+
+    with Cluster(outside=1) as cluster:
+        restored, old, newer, broker = cluster.nodes.values()
+        create(restored, "records", "1:3:4")
+        write(restored, "records", "common")
+        old.kill()
+        with rolled_back(restored):
+            eventually("two are a majority", lambda: makes_topic(newer, f"after-{time.monotonic_ns()}"))
+            create(newer, "unknown", "4")
+            write(broker, "unknown", "only")
+            until_in_sync(cluster, 3, "records")
+            write(newer, "records", "left")
+            assert broker.stop() == 0
+            newer.kill()
+
+        cluster.until_ready([restored.start(), old.start()])
+        eventually("the snapshot leads", lambda: elect(restored))
+        write(restored, "records", "forked")
+        # So that this history has the higher offsets.
+        options = [f"--config={key}.ms=99999999" for key in ("retention", "segment", "flush", "delete.retention", "file.delete.delay")]
+        for number in range(5):
+            create(restored, f"more-{number}", "1", *options)
+
+        for node in (broker, newer):
+            assert node.start().process.wait(120) != 0 and "two histories" in node.log
+            assert not (log_dirs(node)[0] / "truncated").exists()
+        assert read(restored, "records", "forked") == RECORDS
+
+        files = ",".join(str(path) for path in log_dirs(broker)[0].glob("records/[0-9]*") if path.suffix != ".index")
+        printed = subprocess.check_output([OTTLA, "dump-log", "--print-data-log", "--files", files], text=True)
+        assert all(f"{name}-{number}\n" in printed for name in ("only", "left") for number in range(RECORDS))
+
+        # Back to the first history, as the page says.
+        for node in (restored, old):
+            node.kill()
+            node.empty()
+        run(OTTLA, "store", "backup", str(newer.folder / "backup"), "--config", str(newer.folder / "server.properties"))
+        newer.empty()
+        (newer.folder / "backup").rename(newer.folder / "data")
+        cluster.until_ready([node.start() for node in cluster.nodes.values()])
+        eventually("all have leaders", lambda: elect(newer) or "Leader: none" not in describe(newer))
+        assert [read(newer, "records", "common"), read(newer, "records", "left"), read(newer, "unknown", "only")] == [RECORDS] * 3
 
 
 def test_the_holder_of_an_only_replica_does_not_start_without_its_spool() -> None:
