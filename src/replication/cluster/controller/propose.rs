@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::telemetry::{ClusterMetrics, elect_leaders};
 use crate::cluster::ClusterError;
 use crate::cluster::decide::Decision;
+use crate::cluster::decide::producer_ids;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::MetadataImage;
@@ -223,8 +224,9 @@ impl Proposer {
         }
         if let Some(offset) = self.forgotten_after {
             let (random, ..) = network.incarnation.as_fields();
-            let records = SchemaIds::of(&batch.image).records_for_restore(offset, self.clock.wall_ms(), random);
+            let mut records = SchemaIds::of(&batch.image).records_for_restore(offset, self.clock.wall_ms(), random);
             if !records.is_empty() {
+                records.extend(producer_ids::skip_forgotten(&batch.image, self.clock.wall_ms(), random));
                 batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
             }
         }

@@ -75,6 +75,7 @@ async fn one_unproven_voter_in_an_election_is_enough_even_after_another_restart(
         quorum.up(1).await;
         quorum.up(2).await;
         assert_eq!(next_id(&quorum).await > 1, unproven.is_some(), "{unproven:?}");
+        assert_eq!(quorum.agree().await.next_producer_id() > 0, unproven.is_some(), "producer ids jump too");
     }
 }
 
