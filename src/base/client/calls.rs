@@ -37,6 +37,7 @@ tags! {
     Bucket = 20_030,
     MakeRoom = 20_051,
     OpenTransactions = 20_070,
+    ProducerTraces = 20_071,
     DescribeNodes = 20_080,
     MayRestart = 20_081,
     ChangeNodes = 20_082,

@@ -26,6 +26,13 @@ pub(super) struct Commits(VecDeque<Alike>);
 impl Commits {
     /// Takes the next state of the transactional id. A prepared one does not count: its record may still fail.
     pub(super) fn follow(&mut self, state: &Transaction) {
+        if let Some(lost_from) = state.receipts.lost_from_epoch {
+            // These epochs may have been used twice.
+            for alike in self.0.iter_mut().filter(|alike| alike.producer_id == state.producer.id) {
+                alike.epochs.end = alike.epochs.end.min(lost_from);
+            }
+        }
+
         let Phase::Complete(are_committed) = state.phase else { return };
         // The highest epoch also retires a producer id whose outcome nobody knows.
         if state.version < EPOCH_PER_TRANSACTION || state.producer.epoch == i16::MAX {

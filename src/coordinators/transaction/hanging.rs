@@ -15,18 +15,20 @@ use tokio::time::timeout;
 use tracing::{debug, error, warn};
 
 use super::TransactionCoordinator;
-use super::markers::MarkerError;
+use super::markers::{MarkerError, NoAnswer};
 use super::shard::TransactionShard;
 use super::state::{NO_PRODUCER_EPOCH, Partitions, Phase, Producer, Transaction};
+use super::traces::is_inherited;
 use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
 use crate::cluster::ApiError;
 use crate::coordinator::log::TransactionEnd;
 use crate::coordinator::runtime::Effects;
+use crate::log::last_markers::Position;
 use crate::log::producers::ProducerEntry;
 use crate::protocol::end_marker::EndMarker;
 use crate::replica::{Partition, rows};
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
-use crate::types::{BrokerId, LeaderEpoch};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// The coordinators are asked about a transaction that stays open from one check to the next.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -49,6 +51,9 @@ struct Open {
     /// Whether the log may have lost its end since the transaction began.
     #[serde(default)]
     may_lack_marker: bool,
+    /// Where it begins, if that was in an earlier leader epoch.
+    #[serde(default)]
+    inherited_at: Option<(TopicIdPartition, Position)>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -79,8 +84,10 @@ pub enum Verdict {
     Aborted,
     /// It was committed, and the partition has lost its marker.
     Committed,
-    /// The coordinator will end it, or cannot tell yet.
+    /// The coordinator will end it.
     Pending,
+    /// The coordinator cannot tell before its [`super::survey`] is over.
+    Unready,
 }
 
 impl Verdict {
@@ -93,7 +100,7 @@ impl Verdict {
         match self {
             Self::Committed => Some(true),
             Self::Aborted | Self::Undecided => Some(false),
-            Self::Unknown | Self::InDoubt | Self::Pending => None,
+            Self::Unknown | Self::InDoubt | Self::Pending | Self::Unready => None,
         }
     }
 }
@@ -116,9 +123,14 @@ impl Open {
     }
 
     fn of(partition: &Partition, producer_id: i64, entry: &ProducerEntry) -> Option<Self> {
+        let first_offset = entry.current_txn_first_offset?;
+        let leader_epoch = partition.check_leader(-1).ok()?.leader_epoch;
+        let begin = partition.log().position_at(first_offset).ok()?;
+
         Some(Self {
-            first_offset: entry.current_txn_first_offset?,
-            leader_epoch: partition.check_leader(-1).ok()?.leader_epoch,
+            first_offset,
+            leader_epoch,
+            inherited_at: begin.filter(|begin| begin.leader_epoch < leader_epoch).map(|begin| (partition.id(), begin)),
             topic: Arc::clone(partition.topic()),
             partition: partition.id().partition,
             producer_id,
@@ -132,8 +144,16 @@ impl Open {
         Producer { id: self.producer_id, epoch: self.producer_epoch }
     }
 
+    /// `None` unless the partition has confirmed a marker for it.
+    fn verdict_by_receipt(&self, known: &Transaction) -> Option<Verdict> {
+        let (id, begin) = self.inherited_at?;
+        let has_ended = known.receipts.seen(id).has_ended(begin);
+        has_ended.then(|| known.receipts.is_committed(id, begin).map_or(Verdict::InDoubt, Verdict::of))
+    }
+
     fn was_ongoing_when_retired(&self, shard: &TransactionShard) -> bool {
         let ongoing = shard.retired.get(&self.producer_id).and_then(Option::as_ref);
+        let ongoing = ongoing.filter(|ongoing| self.verdict_by_receipt(ongoing).is_none());
         !self.may_lack_marker && ongoing.is_some_and(|ongoing| self.verdict(ongoing) == Verdict::Pending)
     }
 
@@ -182,8 +202,13 @@ impl Question {
         let judge = |open: &Open| {
             let Some((id, known)) = found.get(&open.producer_id) else { return open.verdict_without_id(shard) };
 
-            let verdict = match shard.is_committed(id, open.producer()) {
-                Some(commits) => Verdict::of(commits),
+            if shard.awaits_survey(id, &[(Arc::clone(&open.topic), [open.partition].into())].into()) {
+                return Verdict::Unready;
+            }
+
+            let by_epoch = shard.is_committed(id, open.producer()).map(Verdict::of);
+            let verdict = match by_epoch.or_else(|| open.verdict_by_receipt(known)) {
+                Some(verdict) => verdict,
                 None if open.was_ongoing_when_retired(shard) => Verdict::Aborted,
                 None if open.verdict(known) == Verdict::Pending => Verdict::Pending,
                 None if open.may_lack_marker => {
@@ -301,17 +326,17 @@ impl TransactionCoordinator {
         let mut verdicts = vec![Verdict::Unknown; open.len()];
         for (broker, shards) in coordinators {
             let answer = self.ask(broker, Question { shards, open: open.clone(), fences }).await;
-            merge(&mut verdicts, answer.filter(|answer| answer.len() == open.len())?);
+            merge(&mut verdicts, answer.ok().filter(|answer| answer.len() == open.len())?);
         }
-        Some(open.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict != Verdict::Pending).collect())
+        Some(open.into_iter().zip(verdicts).filter(|(_, verdict)| *verdict < Verdict::Pending).collect())
     }
 
-    async fn ask(&self, broker: BrokerId, question: Question) -> Option<Vec<Verdict>> {
+    async fn ask(&self, broker: BrokerId, question: Question) -> Result<Vec<Verdict>, NoAnswer> {
         if broker == self.markers.brokers.own_id {
-            return self.judge(question).await.ok();
+            return self.judge(question).await.map_err(|_| NoAnswer::Failed);
         }
 
-        self.markers.brokers.call(broker, &question).await.ok()
+        self.markers.others.verdicts(&self.markers.brokers, broker, question).await
     }
 
     /// Answers another broker's question about its open transactions.
@@ -339,34 +364,50 @@ impl TransactionCoordinator {
     }
 
     /// The coordinator has confirmed a transaction of `producer` in these partitions, so it is done with all earlier
-    /// epochs. Ends what those have left open. Otherwise it would become a part of the new transaction.
+    /// ones. Ends what those have left open. Otherwise it would become a part of the new transaction.
     ///
     /// # Errors
     /// `CoordinatorNotAvailable` if a marker cannot be written now. If nobody knows which one, the producer is fenced.
     pub async fn end_older(&self, id: &str, producer: Producer, partitions: &Partitions) -> Result<(), ResponseError> {
         for (topic, indexes) in partitions {
             for index in indexes {
-                let open = self.find_open(topic, *index, producer.id);
-                if let Some(older) = open.filter(|open| (0..producer.epoch).contains(&open.producer_epoch)) {
-                    let committed =
-                        self.was_committed(id, &older).await.ok_or(ResponseError::CoordinatorNotAvailable)?;
-                    self.end_open(&older, committed).await.map_err(|_| ResponseError::CoordinatorNotAvailable)?;
+                if let Some(open) = self.find_open(topic, *index, producer.id) {
+                    self.end_if_older(id, producer, &open).await.ok_or(ResponseError::CoordinatorNotAvailable)?;
                 }
             }
         }
         Ok(())
     }
 
-    /// `None` if the coordinator of this transactional id does not answer, or does not know.
-    async fn was_committed(&self, id: &str, open: &Open) -> Option<bool> {
-        let image = self.markers.brokers.cluster.image();
-        let index = self.partition_for(id);
-        let state = image.topic(TRANSACTION_STATE_TOPIC)?.partition(index)?;
+    /// `None` if it may be an older one, and is still open.
+    async fn end_if_older(&self, id: &str, producer: Producer, open: &Open) -> Option<()> {
+        let has_older_epoch = (0..producer.epoch).contains(&open.producer_epoch);
+        let partition =
+            open.inherited_at.and_then(|(id, _)| self.markers.replicas.partition(id.topic_id, id.partition));
+        let may_have_ended =
+            partition.is_some_and(|one| is_inherited(&one, producer.id) && self.markers.can_logs_diverge());
+        if !has_older_epoch && !may_have_ended {
+            return Some(());
+        }
 
         // A deposed leader may only have missed the marker.
-        let fences = !self.markers.brokers.cluster.lease().is_over();
+        let fences = has_older_epoch && !self.markers.brokers.cluster.lease().is_over();
+        match self.ask_about(id, open, fences).await {
+            Ok(Verdict::Pending) | Err(NoAnswer::OlderVersion) if !has_older_epoch => Some(()),
+            Ok(verdict) if self.is_still_open(open) => self.end_open(open, verdict.commits()?).await.ok(),
+            Ok(_) | Err(_) => None,
+        }
+    }
+
+    /// Asks the coordinator of this transactional id.
+    async fn ask_about(&self, id: &str, open: &Open, fences: bool) -> Result<Verdict, NoAnswer> {
+        let image = self.markers.brokers.cluster.image();
+        let index = self.partition_for(id);
+        let state =
+            image.topic(TRANSACTION_STATE_TOPIC).and_then(|topic| topic.partition(index)).ok_or(NoAnswer::Failed)?;
+
         let question = Question { shards: vec![(index, state.leader_epoch)], open: vec![open.clone()], fences };
-        self.ask(state.leader, question).await?.first()?.commits()
+        self.ask(state.leader, question).await?.first().copied().ok_or(NoAnswer::Failed)
     }
 
     async fn end_open(&self, open: &Open, committed: bool) -> Result<(), MarkerError> {
@@ -400,6 +441,7 @@ mod tests {
             producer_epoch: 0,
             coordinator_epoch: 0,
             may_lack_marker: false,
+            inherited_at: None,
         };
         let question = Question { shards: Vec::new(), open: vec![open(0), open(1)], fences: true };
         let asked =
@@ -419,7 +461,7 @@ mod tests {
 
         let ending = world.endings.recv().await.unwrap();
         let successor = world.runtime.decide(0, move |shard, effects| {
-            shard.completed(&ending.id, ending.number, effects);
+            shard.completed(&ending.id, ending.number, Arc::default(), effects);
             shard.begin(&ending.id, None, 60_000, Some(8), effects)
         });
         assert_eq!(successor.await.unwrap().id, 8);
@@ -441,6 +483,7 @@ mod tests {
             producer_epoch: 5,
             coordinator_epoch: 0,
             may_lack_marker: false,
+            inherited_at: None,
         };
 
         for (phase, epoch, partition, version, expected) in [

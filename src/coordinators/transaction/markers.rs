@@ -15,8 +15,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
+use super::hanging::{Question, Verdict};
+use super::receipts::{Landed, Receipts, Seen, put_tag, read_tag};
 use super::shard::Ending;
 use super::state::{EPOCH_PER_TRANSACTION, Partitions};
+use super::traces::{TraceRequest, Traces};
+use crate::client::calls::CallError;
 use crate::cluster::MetadataImage;
 use crate::coordinator::log::TransactionEnd;
 use crate::coordinator::replica_log::shares_fate;
@@ -28,8 +32,8 @@ use crate::protocol::end_marker::EndMarker;
 use crate::protocol::newer::TRANSACTION_VERSION;
 use crate::replica::ReplicaManager;
 use crate::replica::partition::{Acks, ReplicaError};
-use crate::types::BrokerId;
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// Pause before the first new try. It doubles with each try.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
@@ -55,6 +59,7 @@ pub enum MarkerError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Done,
+    Landed(Landed),
     Repeat,
     /// There is a newer coordinator.
     Fenced,
@@ -107,6 +112,31 @@ pub struct Unfinished {
 /// Another broker's answer. `None`: there is none, but the broker may have done what was asked.
 pub type Answer<'a, T> = futures_util::future::BoxFuture<'a, Option<T>>;
 
+/// Why one of Ottla's own calls has no answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NoAnswer {
+    OlderVersion,
+    Failed,
+}
+
+impl From<CallError> for NoAnswer {
+    fn from(error: CallError) -> Self {
+        if matches!(error, CallError::Unknown) { Self::OlderVersion } else { Self::Failed }
+    }
+}
+
+pub type Called<'a, T> = futures_util::future::BoxFuture<'a, Result<T, NoAnswer>>;
+
+/// Where the markers of a transaction are, as far as their leaders have said it.
+pub(super) type Answers = BTreeMap<TopicIdPartition, Landed>;
+
+/// What goes with the markers, by topic and partition.
+type AllSeen = BTreeMap<Arc<str>, BTreeMap<i32, Seen>>;
+
+fn seen_in(seen: &AllSeen, topic: &str, partition: i32) -> Option<Seen> {
+    seen.get(topic)?.get(&partition).copied()
+}
+
 /// The way to the leaders of other brokers' partitions. The simulated cluster has its own.
 pub trait OtherBrokers: Send + Sync {
     fn write_markers(&self, broker: BrokerId, request: WriteTxnMarkersRequest) -> Answer<'_, WriteTxnMarkersResponse>;
@@ -115,6 +145,15 @@ pub trait OtherBrokers: Send + Sync {
         broker: BrokerId,
         request: DescribeProducersRequest,
     ) -> Answer<'_, DescribeProducersResponse>;
+
+    /// Calls go `via` other connections than markers, because they may wait for markers.
+    fn traces<'a>(&'a self, via: &'a Brokers, broker: BrokerId, request: TraceRequest) -> Called<'a, Traces> {
+        Box::pin(async move { via.call(broker, &request).await.map_err(NoAnswer::from) })
+    }
+
+    fn verdicts<'a>(&'a self, via: &'a Brokers, broker: BrokerId, question: Question) -> Called<'a, Vec<Verdict>> {
+        Box::pin(async move { via.call(broker, &question).await.map_err(NoAnswer::from) })
+    }
 }
 
 impl OtherBrokers for Brokers {
@@ -198,8 +237,35 @@ impl Markers {
         Ok(written.done().await?)
     }
 
+    /// Empty if the transaction needs no receipts.
+    fn seen_before(&self, image: &MetadataImage, ending: &Ending) -> AllSeen {
+        let mut all = AllSeen::new();
+        if ending.transaction.version >= EPOCH_PER_TRANSACTION || !self.can_logs_diverge() {
+            return all;
+        }
+
+        for (topic, id) in with_ids(image, &ending.transaction.partitions) {
+            let mut seen = ending.transaction.receipts.seen(id);
+            // No transaction can have followed a new decision, so the leader need not look for one.
+            seen.all_since_epoch = seen.all_since_epoch.filter(|_| ending.is_resumed);
+            all.entry(Arc::clone(topic)).or_default().insert(id.partition, seen);
+        }
+        all
+    }
+
+    pub(super) fn receipts_after(&self, ending: &Ending, answers: &Answers) -> Arc<Receipts> {
+        let image = self.brokers.cluster.image();
+        let members = with_ids(&image, &ending.transaction.partitions);
+        let answers: Vec<_> = members.map(|(_, id)| (id, answers.get(&id).copied())).collect();
+
+        let mut receipts = Receipts::clone(&ending.transaction.receipts);
+        receipts.retain_topics(|id| image.topic_by_id(id).is_some());
+        receipts.add(&answers, ending.commit);
+        Arc::new(receipts)
+    }
+
     /// Ends the transaction in all these partitions. Repeats that until all have the marker, and leaves in `missing` those without.
-    pub(super) async fn write_all(&self, ending: &Ending, missing: &mut Partitions) -> Written {
+    pub(super) async fn write_all(&self, ending: &Ending, missing: &mut Partitions, answers: &mut Answers) -> Written {
         let marker = EndMarker {
             producer_id: ending.transaction.producer.id,
             producer_epoch: ending.transaction.producer.epoch,
@@ -218,17 +284,23 @@ impl Markers {
             let image = self.brokers.cluster.image();
             let mut next = Partitions::new();
             let leaders = self.by_leader(missing, &mut next);
+            let seen = &self.seen_before(&image, ending);
             let mut is_fenced = false;
             let written = leaders.into_iter().map(|(leader, partitions)| async move {
                 if leader == self.brokers.own_id {
-                    self.write_own(partitions, end).await
+                    self.write_own(partitions, end, seen).await
                 } else {
-                    self.write_elsewhere(leader, partitions, &marker, version).await
+                    self.write_elsewhere(leader, partitions, &marker, version, seen).await
                 }
             });
             for (topic, partition, fate) in futures_util::future::join_all(written).await.into_iter().flatten() {
                 match fate {
                     Fate::Done => {}
+                    Fate::Landed(landed) => {
+                        answers.extend(
+                            image.topic_id(&topic).map(|topic_id| (TopicIdPartition { topic_id, partition }, landed)),
+                        );
+                    }
                     Fate::Repeat => drop(next.entry(topic).or_default().insert(partition)),
                     Fate::Fenced => {
                         is_fenced = true;
@@ -329,15 +401,20 @@ impl Markers {
         leaders
     }
 
-    async fn write_own(&self, partitions: Partitions, end: TransactionEnd) -> Vec<(Arc<str>, i32, Fate)> {
+    async fn write_own(
+        &self,
+        partitions: Partitions,
+        end: TransactionEnd,
+        seen: &AllSeen,
+    ) -> Vec<(Arc<str>, i32, Fate)> {
         let write = |(topic, partition): (Arc<str>, i32)| async move {
-            let written = self.write_here(&topic, partition, end).await;
+            let written = self.write_checked(&topic, partition, end, seen_in(seen, &topic, partition)).await;
             let fate = written.map_or_else(
                 |error| {
                     tracing::debug!(%topic, partition, %error, "a transaction is not ended yet");
                     error.fate()
                 },
-                |()| Fate::Done,
+                |landed| landed.map_or(Fate::Done, Fate::Landed),
             );
             (topic, partition, fate)
         };
@@ -350,11 +427,17 @@ impl Markers {
         partitions: Partitions,
         marker: &EndMarker,
         version: i16,
+        seen: &AllSeen,
     ) -> Vec<(Arc<str>, i32, Fate)> {
         let topics = partitions.iter().map(|(topic, partitions)| {
-            WritableTxnMarkerTopic::default()
+            let mut wanted = WritableTxnMarkerTopic::default()
                 .with_name(TopicName(StrBytes::from_string(topic.to_string())))
-                .with_partition_indexes(partitions.iter().copied().collect())
+                .with_partition_indexes(partitions.iter().copied().collect());
+            if let Some(seen) = seen.get(topic) {
+                let own: BTreeMap<_, _> = seen.iter().filter(|(index, _)| partitions.contains(*index)).collect();
+                put_tag(&mut wanted.unknown_tagged_fields, &own);
+            }
+            wanted
         });
         let mut wanted = WritableTxnMarker::default()
             .with_producer_id(ProducerId(marker.producer_id))
@@ -370,7 +453,9 @@ impl Markers {
         let mut fates: BTreeMap<(String, i32), Fate> = BTreeMap::new();
         for topic in results {
             for partition in topic.partitions {
-                fates.insert((topic.name.to_string(), partition.partition_index), fate_of(partition.error_code));
+                let fate =
+                    read_tag(&partition.unknown_tagged_fields).map_or(fate_of(partition.error_code), Fate::Landed);
+                fates.insert((topic.name.to_string(), partition.partition_index), fate);
             }
         }
         let found = each(partitions).map(|(topic, partition)| {
@@ -379,6 +464,17 @@ impl Markers {
         });
         found.collect()
     }
+}
+
+/// Leaves out topics that do not exist any more.
+pub(super) fn with_ids<'a>(
+    image: &'a MetadataImage,
+    partitions: &'a Partitions,
+) -> impl Iterator<Item = (&'a Arc<str>, TopicIdPartition)> {
+    let topics = partitions.iter().filter_map(move |(topic, some)| Some((topic, image.topic_id(topic)?, some)));
+    topics.flat_map(|(topic, topic_id, some)| {
+        some.iter().map(move |&partition| (topic, TopicIdPartition { topic_id, partition }))
+    })
 }
 
 fn each(partitions: Partitions) -> impl Iterator<Item = (Arc<str>, i32)> {

@@ -7,14 +7,18 @@ mod commits;
 pub mod hanging;
 mod losses;
 pub mod markers;
+pub mod receipts;
 pub mod records;
 mod sessions;
 pub mod shard;
 pub mod state;
+pub mod survey;
+pub mod traces;
 
 use kafka_protocol::ResponseError;
 use metrics::{Counter, Histogram};
-use std::collections::HashMap;
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -22,7 +26,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use self::markers::{Markers, Written, longer};
+use self::markers::{Answers, Markers, Written, longer};
 use self::shard::{Delay, Ending, Surroundings, TransactionShard};
 use self::state::{End, Partitions, Producer, Transaction};
 use crate::config::BrokerConfig;
@@ -50,6 +54,8 @@ pub struct TransactionCoordinator {
     pub metrics: TransactionMetrics,
     /// See [`Surroundings::lost_records`].
     lost_records: Arc<Notify>,
+    /// The partitions of `__transaction_state` that this process has surveyed, or followed in the ISR.
+    whole_logs: Mutex<HashSet<i32>>,
 }
 
 /// Kafka's `AddPartitionsToTxnManager`: what leaders ask the coordinators of transactions.
@@ -72,11 +78,15 @@ impl TransactionMetrics {
 async fn decide_in_the_end<R: Send + 'static>(
     runtime: &Runtime<TransactionShard>,
     ending: &Ending,
-    decide: Decide<R>,
+    decide: impl Fn(&mut TransactionShard, &Arc<str>, u64, &mut Effects<TransactionShard>) -> Result<R, ResponseError>
+    + Clone
+    + Send
+    + 'static,
 ) -> Option<R> {
     let mut pause = Duration::ZERO;
     loop {
         let (id, number) = (Arc::clone(&ending.id), ending.number);
+        let decide = decide.clone();
         let decided = runtime.decide(ending.partition, move |shard, effects| decide(shard, &id, number, effects));
         match decided.await {
             Ok(answer) => return Some(answer),
@@ -89,9 +99,6 @@ async fn decide_in_the_end<R: Send + 'static>(
         }
     }
 }
-
-/// A decision about the [`Ending`] with this id and number.
-type Decide<R> = fn(&mut TransactionShard, &Arc<str>, u64, &mut Effects<TransactionShard>) -> Result<R, ResponseError>;
 
 impl TransactionCoordinator {
     pub fn new(
@@ -114,6 +121,8 @@ impl TransactionCoordinator {
         };
         let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(1).max(1));
         Arc::new_cyclic(|coordinator: &Weak<Self>| {
+            let asked = Weak::clone(coordinator);
+            let surveyor = Weak::clone(coordinator);
             let coordinator = Weak::clone(coordinator);
             let lost_records = Arc::new(Notify::new());
             let around = Arc::new(Surroundings {
@@ -122,6 +131,12 @@ impl TransactionCoordinator {
                 write_markers: Box::new(move |ending| {
                     if let Some(coordinator) = coordinator.upgrade() {
                         task::spawn(async move { coordinator.write_markers(ending).await });
+                    }
+                }),
+                can_logs_diverge: Box::new(move || asked.upgrade().is_some_and(|one| one.markers.can_logs_diverge())),
+                survey: Box::new(move |survey| {
+                    if let Some(coordinator) = surveyor.upgrade() {
+                        task::spawn(async move { coordinator.survey(survey).await });
                     }
                 }),
                 sweep_interval: millis(config.transaction_abort_timed_out_transaction_cleanup_interval_ms),
@@ -133,7 +148,7 @@ impl TransactionCoordinator {
             let make =
                 move |partition, leader_epoch| TransactionShard::new(partition, leader_epoch, Arc::clone(&around));
             let runtime = Runtime::new(Arc::clone(&log), clock, Compression::None, make);
-            Self { log, runtime, markers, metrics, lost_records }
+            Self { log, runtime, markers, metrics, lost_records, whole_logs: Mutex::default() }
         })
     }
 
@@ -157,6 +172,7 @@ impl TransactionCoordinator {
 
     /// This broker no longer leads a partition of `__transaction_state`, up to `leader_epoch` if it is known.
     pub fn resign(&self, partition: i32, leader_epoch: Option<LeaderEpoch>) {
+        self.note_if_in_sync(partition);
         self.runtime.resign(partition, leader_epoch);
     }
 
@@ -166,24 +182,27 @@ impl TransactionCoordinator {
 
     /// Writes the end markers of a transaction, then completes it.
     async fn write_markers(&self, ending: Ending) {
-        let is_written = self.write_all_markers(&ending).await;
+        let mut answers = Answers::new();
+        let is_written = self.write_all_markers(&ending, &mut answers).await;
         self.markers.unfinished.lock().remove(&ending.number);
         if !is_written {
             return;
         }
+
+        let receipts = self.markers.receipts_after(&ending, &answers);
         // Otherwise another coordinator, or this one after it has loaded the log again, writes the markers once more.
-        let _ = decide_in_the_end(&self.runtime, &ending, |shard, id, number, effects| {
-            shard.completed(id, number, effects);
+        let _ = decide_in_the_end(&self.runtime, &ending, move |shard, id, number, effects| {
+            shard.completed(id, number, Arc::clone(&receipts), effects);
             Ok(())
         })
         .await;
     }
 
     /// `false` if another coordinator has taken over.
-    async fn write_all_markers(&self, ending: &Ending) -> bool {
+    async fn write_all_markers(&self, ending: &Ending, answers: &mut Answers) -> bool {
         let mut missing = ending.transaction.partitions.clone();
         loop {
-            match self.markers.write_all(ending, &mut missing).await {
+            match self.markers.write_all(ending, &mut missing, answers).await {
                 Written::All => return true,
                 Written::TakenOver => return false,
                 Written::Fenced => {}

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
+use super::receipts::Receipts;
 use super::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Partitions, Phase, Producer, Transaction};
 use crate::coordinator::records::{CoordinatorRecord, FormatError, Reader, Writer};
 use crate::protocol::schema::records::TRANSACTION_LOG_VALUE;
@@ -13,6 +14,8 @@ const KEY_VERSION: i16 = 0;
 const TAGGED_VERSION: i16 = 1;
 /// Where the phase stands in a value: after the version, the producer and the time-out.
 const PHASE_AT: usize = 2 + 8 + 2 + 4;
+/// [`Receipts`] follow Kafka's fields, where Kafka and older versions ignore them. Then come their length, and this.
+const RECEIPTS_SUFFIX: &[u8] = b"receipt1";
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -65,7 +68,24 @@ pub fn record(id: &str, transaction: &Transaction, feature_level: i16) -> Result
     };
     let mut value = bytes::BytesMut::from(&version.to_be_bytes()[..]);
     schema::write(definition(), version, &stored, &mut value).map_err(|_| FormatError::Null("a transaction"))?;
+    if *transaction.receipts != Receipts::default() {
+        value.extend_from_slice(&encode_receipts(&transaction.receipts).ok_or(FormatError::Null("receipts"))?);
+    }
     Ok(CoordinatorRecord { key: key(id), value: Some(value.freeze()) })
+}
+
+fn encode_receipts(receipts: &Receipts) -> Option<Vec<u8>> {
+    let mut bytes = postcard::to_stdvec(receipts).ok()?;
+    let length = u32::try_from(bytes.len()).ok()?;
+    bytes.extend(length.to_be_bytes());
+    bytes.extend(RECEIPTS_SUFFIX);
+    Some(bytes)
+}
+
+fn decode_receipts(value: &[u8]) -> Option<Receipts> {
+    let (rest, length) = value.strip_suffix(RECEIPTS_SUFFIX)?.split_last_chunk::<4>()?;
+    let start = rest.len().checked_sub(usize::try_from(u32::from_be_bytes(*length)).ok()?)?;
+    postcard::from_bytes(rest.get(start..)?).ok()
 }
 
 /// The id is forgotten.
@@ -124,6 +144,7 @@ pub fn read(key: &[u8], value: Option<&[u8]>) -> Result<Option<(Arc<str>, Option
         started_ms: stored.transaction_start_timestamp_ms,
         updated_ms: stored.transaction_last_update_timestamp_ms,
         version: stored.client_transaction_version,
+        receipts: Arc::new(decode_receipts(value).unwrap_or_default()),
     };
     Ok(Some((id, Some(transaction))))
 }
@@ -144,6 +165,7 @@ mod tests {
             started_ms: 1_700_000_000_000,
             updated_ms: 1_700_000_000_001,
             version: 2,
+            receipts: Arc::default(),
         }
     }
 
@@ -153,6 +175,7 @@ mod tests {
             let mut stored = transaction(phase);
             if phase == Phase::Empty {
                 stored.partitions.clear();
+                Arc::make_mut(&mut stored.receipts).all_since_epoch = Some(7);
             }
             let written = record("shop-1", &stored, 2).unwrap();
             let read = read(&written.key, written.value.as_deref()).unwrap().unwrap();

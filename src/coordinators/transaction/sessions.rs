@@ -27,6 +27,10 @@ pub(super) struct Sessions {
 impl Sessions {
     /// Takes the next state of the transactional id. A decision counts even if its record fails, which only adds doubt.
     pub(super) fn follow(&mut self, state: &Transaction, gap_end: i64) {
+        if state.receipts.lost_from_epoch.is_some() {
+            self.known.clear();
+        }
+
         match state.phase {
             Phase::Empty if self.known.iter().any(|session| session.producer == state.producer) => {}
             Phase::Empty => {

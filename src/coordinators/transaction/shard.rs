@@ -2,6 +2,8 @@
 //!
 //! Reads no clock and does no IO.
 
+mod surveyed;
+
 use ahash::HashMap;
 use kafka_protocol::ResponseError;
 use std::sync::Arc;
@@ -9,12 +11,15 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 
+use self::surveyed::Standing;
 use super::commits::Commits;
 use super::losses::Losses;
 use super::markers::longer;
+use super::receipts::Receipts;
 use super::records;
 use super::sessions::Sessions;
 use super::state::{Begun, EPOCH_PER_TRANSACTION, End, Ended, Partitions, Phase, Producer, Refusal, Transaction};
+use super::survey::Survey;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
@@ -28,6 +33,10 @@ pub struct Surroundings {
     pub share_fate: Box<dyn Fn(i32, &Partitions) -> bool + Send + Sync>,
     /// Writes the end markers of a transaction whose end is decided, and tells the shard then ([`TransactionShard::completed`]).
     pub write_markers: Box<dyn Fn(Ending) + Send + Sync>,
+    /// See [`super::markers::Markers::can_logs_diverge`].
+    pub can_logs_diverge: Box<dyn Fn() -> bool + Send + Sync>,
+    /// Asks the partitions about the loaded producers, and tells the shard what they know.
+    pub survey: Box<dyn Fn(Survey) + Send + Sync>,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`
     pub sweep_interval: Duration,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`
@@ -50,6 +59,8 @@ pub struct Ending {
     /// For the markers: the leader epoch, or more if a partition knows a higher one.
     pub coordinator_epoch: Arc<AtomicI32>,
     pub commit: bool,
+    /// Whether an earlier coordinator has decided it. The producer may have gone on since.
+    pub is_resumed: bool,
     pub transaction: Arc<Transaction>,
     /// Becomes `false` when another coordinator may have taken over.
     pub is_ours: Arc<AtomicBool>,
@@ -83,6 +94,7 @@ struct Known {
     loaded_offset: Option<i64>,
     commits: Commits,
     sessions: Sessions,
+    standing: Standing,
 }
 
 pub struct TransactionShard {
@@ -92,6 +104,8 @@ pub struct TransactionShard {
     around: Arc<Surroundings>,
     known: HashMap<Arc<str>, Known>,
     is_ours: Arc<AtomicBool>,
+    /// The partitions that have not answered the survey. `None`: all.
+    unheard: Option<Partitions>,
     pub(super) losses: Losses,
     /// Producer ids that [`Self::retire`] has ended, each with its ongoing transaction if that was surely undecided.
     pub(super) retired: HashMap<i64, Option<Arc<Transaction>>>,
@@ -127,6 +141,7 @@ impl TransactionShard {
             around,
             known: HashMap::default(),
             is_ours,
+            unheard: None,
             losses: Losses::default(),
             retired: HashMap::default(),
             undecided_from: HashMap::default(),
@@ -225,6 +240,7 @@ impl TransactionShard {
                     loaded_offset: None,
                     commits,
                     sessions,
+                    standing: Standing::Newest,
                 };
                 self.known.insert(Arc::clone(id), known);
                 None
@@ -245,10 +261,15 @@ impl TransactionShard {
         effects: &mut TransactionEffects,
     ) -> Result<Producer, Delay> {
         self.fence_if_doubtful(id, effects);
+        self.check_surveyed(id, &Partitions::new())?;
         let begun = Transaction::begin(self.get(id), expected, timeout_ms, new_producer_id, effects.now_ms);
         match begun.map_err(|refusal| self.delayed(id, refusal))? {
-            Begun::Ready(next) => {
+            Begun::Ready(mut next) => {
                 let producer = next.producer;
+                let is_new_epoch = self.get(id).is_none_or(|known| known.producer != producer);
+                if is_new_epoch && (self.around.can_logs_diverge)() {
+                    Arc::make_mut(&mut next.receipts).all_since_epoch = Some(producer.epoch);
+                }
                 self.change(id, next, effects)?;
                 Ok(producer)
             }
@@ -272,6 +293,7 @@ impl TransactionShard {
         effects: &mut TransactionEffects,
     ) -> Result<(), Delay> {
         self.fence_if_doubtful(id, effects);
+        self.check_surveyed(id, partitions)?;
         let known = self.get(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         let added = known.add(producer, partitions, version, effects.now_ms);
         if let Some(next) = added.map_err(|refusal| self.delayed(id, refusal))? {
@@ -285,6 +307,7 @@ impl TransactionShard {
     /// # Errors
     /// [`Delay`].
     pub fn verify(&mut self, id: &str, producer: Producer) -> Result<Arc<Transaction>, Delay> {
+        self.check_surveyed(id, &Partitions::new())?;
         let known = self.describe(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         known.verify(producer).map_err(|refusal| self.delayed(id, refusal))?;
         Ok(known)
@@ -302,6 +325,7 @@ impl TransactionShard {
         effects: &mut TransactionEffects,
     ) -> Result<Producer, Delay> {
         self.fence_if_doubtful(id, effects);
+        self.check_surveyed(id, &Partitions::new())?;
         let known = self.get(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         let ended = known.end(end, new_producer_id, effects.now_ms);
         match ended.map_err(|refusal| self.delayed(id, refusal))? {
@@ -325,11 +349,12 @@ impl TransactionShard {
     }
 
     /// All partitions have the end markers of this [`Ending`].
-    pub fn completed(&mut self, id: &Arc<str>, number: u64, effects: &mut TransactionEffects) {
+    pub fn completed(&mut self, id: &Arc<str>, number: u64, receipts: Arc<Receipts>, effects: &mut TransactionEffects) {
         let Some(known) = self.known.get_mut(id).filter(|known| known.ending == Some(number)) else { return };
         known.ending = None;
         let waiting = std::mem::take(&mut known.waiting);
-        if let Some(next) = known.transaction.complete(effects.now_ms)
+        let ended = Transaction { receipts, ..Transaction::clone(&known.transaction) };
+        if let Some(next) = ended.complete(effects.now_ms)
             && let Err(error) = self.change(id, next, effects)
         {
             tracing::error!(%id, %error, "cannot complete a transaction");
@@ -352,6 +377,7 @@ impl TransactionShard {
             partition: self.partition,
             coordinator_epoch: Arc::clone(&self.coordinator_epoch),
             commit,
+            is_resumed: known.loaded_offset.is_some() || matches!(known.standing, Standing::Behind(_)),
             transaction: Arc::clone(&known.transaction),
             is_ours: Arc::clone(&self.is_ours),
         });
@@ -368,6 +394,9 @@ impl TransactionShard {
         let now_ms = effects.now_ms;
         for id in self.some(|transaction| transaction.is_late(now_ms)) {
             self.fence_if_doubtful(&id, effects);
+            if self.awaits_survey(&id, &Partitions::new()) {
+                continue;
+            }
             let Some(late) = self.get(&id).filter(|known| known.is_late(now_ms)) else { continue };
             let next = late.fenced(now_ms);
             tracing::info!(%id, producer_id = next.producer.id, timeout_ms = next.timeout_ms, "a transaction is aborted, because it took longer than its producer allowed (transaction.timeout.ms)");
@@ -401,19 +430,27 @@ impl TransactionShard {
             // Its next state has another producer id, about which nothing is lost.
             if let Some(known) = self.known.get_mut(id) {
                 known.loaded_offset = None;
+                known.standing = Standing::Newest;
             }
             return;
         }
 
         // If the record fails, this state comes back. It cannot be committed.
-        let forgotten = Transaction {
+        let mut forgotten = Transaction {
             producer: Producer { epoch: i16::MAX - 1, ..known.producer },
             phase: Phase::Empty,
             partitions: Partitions::new(),
             ..known.clone()
         };
         let producer_id = known.producer.id;
-        let is_undecided = known.phase == Phase::Ongoing && !self.is_outdated(id);
+        let mut is_undecided = known.phase == Phase::Ongoing && !self.is_outdated(id);
+        if let Some(behind) = self.behind(id) {
+            let was_open = behind.loaded.phase == Phase::Ongoing;
+            is_undecided &= !was_open;
+            let lost_from_epoch = behind.loaded.producer.epoch.saturating_add(i16::from(was_open));
+            Arc::make_mut(&mut forgotten.receipts).lost_from_epoch = Some(lost_from_epoch);
+        }
+
         let before = self.put(id, Arc::new(forgotten));
         // Its markers could also end an older transaction. So each partition asks, and aborts only this one.
         self.retired.entry(producer_id).or_insert(before.filter(|_| is_undecided));
@@ -422,6 +459,7 @@ impl TransactionShard {
 
     /// Also runs before each change of the id, because the log may have refused the record at the load.
     fn fence_if_doubtful(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
+        self.catch_up(id, effects);
         if self.losses.below.is_none() || !self.is_doubtful(id) {
             return;
         }
@@ -541,6 +579,7 @@ impl Shard for TransactionShard {
         );
         prepared.iter().for_each(|id| self.resume(id, effects.now_ms));
         self.fence_doubtful(effects);
+        self.begin_survey();
         effects.set_timer(Due::TimedOut, self.around.sweep_interval);
         effects.set_timer(Due::Expired, self.around.expiry_interval);
     }

@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::receipts::Receipts;
 pub use crate::coordinator::records::Producer;
 
 pub const NO_PRODUCER_ID: i64 = -1;
@@ -134,6 +135,7 @@ pub struct Transaction {
     pub updated_ms: i64,
     /// The protocol's version that the client used last.
     pub version: i16,
+    pub receipts: Arc<Receipts>,
 }
 
 impl Transaction {
@@ -161,6 +163,7 @@ impl Transaction {
                 started_ms: -1,
                 updated_ms: now_ms,
                 version: 0,
+                receipts: Arc::default(),
             }));
         };
         let Producer { id, epoch } = known.producer;
@@ -189,6 +192,7 @@ impl Transaction {
             if epoch >= LAST_CLIENT_EPOCH {
                 next.producer = Producer { id: new_producer_id.ok_or(Refusal::NeedsProducerId)?, epoch: 0 };
                 next.previous_producer_id = id;
+                next.receipts = Arc::default();
             } else {
                 next.producer.epoch = epoch + 1;
             }
@@ -351,6 +355,7 @@ impl Transaction {
         };
         if self.next_producer_id != NO_PRODUCER_ID {
             next.producer = Producer { id: self.next_producer_id, epoch: 0 };
+            next.receipts = Arc::default();
         }
         Some(next)
     }

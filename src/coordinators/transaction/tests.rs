@@ -29,6 +29,8 @@ impl World {
             feature_level: Box::new(|| 2),
             share_fate: Box::new(|_, _| false),
             write_markers: Box::new(move |ending| sender.send(ending).unwrap()),
+            can_logs_diverge: Box::new(|| false),
+            survey: Box::new(drop),
             sweep_interval: HOUR,
             expiry_interval: HOUR,
             expiration_ms: i64::MAX,
@@ -73,8 +75,10 @@ impl World {
     }
 }
 
-const COMPLETE: Decide<()> = |shard, id, number, effects| {
-    shard.completed(id, number, effects);
+type Decide = fn(&mut TransactionShard, &Arc<str>, u64, &mut Effects<TransactionShard>) -> Result<(), ResponseError>;
+
+const COMPLETE: Decide = |shard, id, number, effects| {
+    shard.completed(id, number, Arc::default(), effects);
     Ok(())
 };
 

@@ -11,6 +11,7 @@ pub mod epochs;
 #[cfg(any(test, feature = "testing"))]
 pub mod fixtures;
 mod guards;
+pub mod last_markers;
 pub mod partition_log;
 pub mod patch;
 pub mod producers;

@@ -361,7 +361,7 @@ impl PartitionLog {
         };
         loaded.note_epoch(leader_epoch, base_offset);
         let (next_offset, max_timestamp_ms) = assign_offsets(&mut records, batches, base_offset, leader_epoch)?;
-        let mut rows = changes.begin(self, row.is_some());
+        let mut rows = changes.begin(self, leader_epoch, row.is_some());
         rows.extend(state_rows(loaded.unsaved_epochs.clone()));
         rows.extend(row);
         let unsynced = state.unsynced_records + (next_offset - base_offset);
@@ -581,10 +581,11 @@ impl PartitionLog {
     }
 
     fn delete_producers(&self, state: &mut LogState, ids: &[i64]) -> Result<usize, LogError> {
-        const ROWS_PER_WRITE: usize = 10_000;
+        const PRODUCERS_PER_WRITE: usize = 5000;
 
-        for some in ids.chunks(ROWS_PER_WRITE) {
-            let rows = some.iter().map(|id| producer_row(*id, None)).collect();
+        for some in ids.chunks(PRODUCERS_PER_WRITE) {
+            let rows =
+                some.iter().flat_map(|id| [producer_row(*id, None), super::last_markers::row(*id, None)]).collect();
             let write = Write::State { local_id: self.place.load().local_id, state: rows };
             self.write(state, write, Durability::Written, Box::new(|_| {}))?;
         }

@@ -32,6 +32,8 @@ pub enum OldBug {
     LateEnds,
     /// Markers that were still to be written were forgotten, so their transaction was never complete (as in KAFKA-16352).
     ForgottenMarkers,
+    /// Transaction coordinators and partitions relied on each other's logs, although one had lost its end.
+    LogsNeverCompared,
     /// Records on both the disk and the bucket counted twice for `retention.bytes` (as in KAFKA-20732).
     SizeCountedTwice,
     /// A segment did not name the aborted transactions whose markers came after it (as in Redpanda's issue 7819).

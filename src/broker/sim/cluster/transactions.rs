@@ -23,8 +23,10 @@ use crate::peers::leader::LeaderChannel;
 use crate::peers::link::Links;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::security::dial::Dialer;
-use crate::transaction::markers::{Answer, Markers, OtherBrokers};
+use crate::transaction::hanging::{Question, Verdict};
+use crate::transaction::markers::{Answer, Called, Markers, NoAnswer, OtherBrokers};
 use crate::transaction::state::{EPOCH_PER_TRANSACTION, End, Partitions, Producer};
+use crate::transaction::traces::{TraceRequest, Traces};
 use crate::transaction::{TransactionCoordinator, TransactionMetrics};
 use crate::types::budget::Budget;
 use crate::types::time::SharedClock;
@@ -183,6 +185,24 @@ impl OtherBrokers for Post {
     fn describe_producers(&self, _: BrokerId, _: DescribeProducersRequest) -> Answer<'_, DescribeProducersResponse> {
         // Only needed after a person has written a marker.
         Box::pin(async { None })
+    }
+
+    fn traces<'a>(&'a self, _: &'a Brokers, broker: BrokerId, request: TraceRequest) -> Called<'a, Traces> {
+        Box::pin(async move {
+            let nodes = self.nodes.upgrade().ok_or(NoAnswer::Failed)?;
+            let to = nodes.running(broker).ok_or(NoAnswer::Failed)?;
+            let answer = nodes.send(&self.from, &to, to.coordinator.markers.traces(request)).await;
+            answer.and_then(Result::ok).ok_or(NoAnswer::Failed)
+        })
+    }
+
+    fn verdicts<'a>(&'a self, _: &'a Brokers, broker: BrokerId, question: Question) -> Called<'a, Vec<Verdict>> {
+        Box::pin(async move {
+            let nodes = self.nodes.upgrade().ok_or(NoAnswer::Failed)?;
+            let to = nodes.running(broker).ok_or(NoAnswer::Failed)?;
+            let answer = nodes.send(&self.from, &to, to.coordinator.answer_about_open(question)).await;
+            answer.and_then(Result::ok).ok_or(NoAnswer::Failed)
+        })
     }
 }
 

@@ -4,10 +4,12 @@ use smallvec::SmallVec;
 
 use super::{Loaded, PartitionLog, producer_row};
 use crate::log::append::BatchInfo;
+use crate::log::last_markers::{self, LastMarker, Position};
 use crate::log::producers::{ProducerEntry, Producers};
 use crate::log::transactions::{self, AbortedTransaction};
 use crate::log::unstable::Ended;
 use crate::store::{StateKind, StateRow};
+use crate::types::LeaderEpoch;
 
 #[derive(Default)]
 pub(super) struct Changes {
@@ -18,6 +20,7 @@ pub(super) struct Changes {
 enum Change {
     Begun { first_offset: i64 },
     Ended { transaction: Ended, committed: bool },
+    MarkedInEpoch { producer_id: i64, producer_epoch: i16, offset: i64 },
 }
 
 impl Changes {
@@ -38,6 +41,13 @@ impl Changes {
             let before = self.producer(known, marker.producer_id);
             let open = before.and_then(|entry| entry.current_txn_first_offset);
             let entry = ProducerEntry::after_marker(before, marker, batch.max_timestamp_ms);
+            if before.is_none_or(|before| before.producer_epoch == marker.producer_epoch || open.is_none()) {
+                self.transactions.push(Change::MarkedInEpoch {
+                    producer_id: marker.producer_id,
+                    producer_epoch: marker.producer_epoch,
+                    offset: last_offset,
+                });
+            }
             self.put(marker.producer_id, entry);
             if let Some(first_offset) = open {
                 let transaction = Ended { producer_id: marker.producer_id, first_offset, marker_offset: last_offset };
@@ -62,13 +72,22 @@ impl Changes {
     }
 
     /// Notes the transactions, before a reader can see their markers. Returns the rows to store with the batches. `can_change_leader`: whether another replica could lead, and not have these batches.
-    pub(super) fn begin(&self, log: &PartitionLog, can_change_leader: bool) -> Vec<StateRow> {
+    pub(super) fn begin(
+        &self,
+        log: &PartitionLog,
+        leader_epoch: LeaderEpoch,
+        can_change_leader: bool,
+    ) -> Vec<StateRow> {
         let unstable = log.listener.unstable();
         let mut rows: Vec<StateRow> = Vec::with_capacity(self.producers.len());
         rows.extend(self.producers.iter().map(|(producer_id, entry)| producer_row(*producer_id, Some(entry))));
         for change in &self.transactions {
             match *change {
                 Change::Begun { first_offset } => unstable.begin(first_offset),
+                Change::MarkedInEpoch { producer_id, producer_epoch, offset } => {
+                    let marker = LastMarker { position: Position { leader_epoch, offset }, producer_epoch };
+                    rows.push(last_markers::row(producer_id, Some(marker)));
+                }
                 Change::Ended { transaction, committed } => {
                     let last_stable_offset = unstable.end(transaction);
                     let passed = unstable.take_committed();

@@ -162,7 +162,7 @@ impl PartitionLog {
             let batch = BatchInfo::replicated(*position, header, records);
             changes.add(&loaded.producers, &batch, header.last_offset());
         }
-        let mut rows = changes.begin(self, true);
+        let mut rows = changes.begin(self, first.leader_epoch, true);
         rows.extend(state_rows(loaded.unsaved_epochs.clone()));
         rows.push(row);
         // What is missing may have been a tombstone, a marker or the start of an epoch.

@@ -11,6 +11,7 @@ use crate::protocol::produce_request::{ProduceRequest, TopicData};
 use crate::protocol::record_batch::BatchHeader;
 use crate::replica::Partition;
 use crate::transaction::state::{Partitions, Producer};
+use crate::transaction::traces::is_inherited;
 use crate::types::TopicIdPartition;
 
 /// First version with which the broker adds partitions to the transaction. Before, clients do.
@@ -32,11 +33,12 @@ pub struct Confirmed {
 struct Guarded {
     partition: Arc<Partition>,
     producer: Producer,
-    guard: u64,
+    /// `None` for an open transaction of an earlier leader, which may have lost its marker.
+    guard: Option<u64>,
 }
 
 /// Each log counts its own guards, so a number means nothing without its partition.
-type Permission = (TopicIdPartition, u64);
+type Permission = (TopicIdPartition, Option<u64>);
 
 impl Guarded {
     fn permission(&self) -> Permission {
@@ -57,7 +59,7 @@ impl Confirmed {
     pub fn guard(&self, partition: &Arc<Partition>) -> Result<Option<u64>, ResponseError> {
         match (self.guards.iter().find(|one| Arc::ptr_eq(&one.partition, partition)), self.refused) {
             (Some(_), Some(error)) => Err(error),
-            (Some(one), None) => Ok(Some(one.guard)),
+            (Some(one), None) => Ok(one.guard),
             (None, _) => Ok(None),
         }
     }
@@ -73,7 +75,7 @@ pub async fn confirm(broker: &Broker, api_version: i16, request: &ProduceRequest
 }
 
 async fn ask(broker: &Broker, api_version: i16, request: &ProduceRequest, id: Arc<str>) -> Confirmed {
-    let (mut guards, mut partitions) = begun(broker, request);
+    let (mut guards, mut partitions) = begun(broker, api_version, request);
     for _ in 0..MOST_QUESTIONS {
         let Some(producer) = guards.first().map(|one| one.producer) else { break };
         if guards.iter().any(|one| one.producer != producer) {
@@ -85,7 +87,7 @@ async fn ask(broker: &Broker, api_version: i16, request: &ProduceRequest, id: Ar
         }
         // The end of the transaction before takes the permissions away, because nobody knows which of the two the batches belong to. Then there are new ones.
         let asked: HashSet<Permission> = guards.iter().map(Guarded::permission).collect();
-        (guards, partitions) = begun(broker, request);
+        (guards, partitions) = begun(broker, api_version, request);
         if are_among(&asked, guards.iter().map(Guarded::permission)) {
             return Confirmed { guards, refused: None };
         }
@@ -94,8 +96,8 @@ async fn ask(broker: &Broker, api_version: i16, request: &ProduceRequest, id: Ar
     Confirmed { guards, refused }
 }
 
-/// The partitions in which a transaction would begin, also by name.
-fn begun(broker: &Broker, request: &ProduceRequest) -> (Vec<Guarded>, Partitions) {
+/// The partitions in which a transaction would begin or may have ended, also by name.
+fn begun(broker: &Broker, api_version: i16, request: &ProduceRequest) -> (Vec<Guarded>, Partitions) {
     let image = broker.cluster.image();
     let (mut guards, mut partitions) = (Vec::new(), Partitions::new());
     for topic in &request.topics {
@@ -106,9 +108,16 @@ fn begun(broker: &Broker, request: &ProduceRequest) -> (Vec<Guarded>, Partitions
             let producer = Producer { id: header.producer_id, epoch: header.producer_epoch };
             // The append says what is wrong with other partitions.
             let Ok(partition) = broker.replicas.hosted(topic_id, wanted.index) else { continue };
-            if let Ok(Some(guard)) =
-                partition.log().transaction_guard(producer.id, producer.epoch, header.base_sequence)
-            {
+            let Ok(guard) = partition.log().transaction_guard(producer.id, producer.epoch, header.base_sequence) else {
+                continue;
+            };
+            // Newer clients have another epoch in their next transaction.
+            let may_have_ended = || {
+                api_version < ADDING_VERSION
+                    && broker.transactions.markers.can_logs_diverge()
+                    && is_inherited(&partition, producer.id)
+            };
+            if guard.is_some() || may_have_ended() {
                 partitions.entry(Arc::clone(&name)).or_default().insert(wanted.index);
                 guards.push(Guarded { partition, producer, guard });
             }
@@ -141,7 +150,7 @@ mod tests {
 
     #[test]
     fn a_new_permission_is_not_taken_for_that_of_another_partition() {
-        let of = |partition, guard| (TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition }, guard);
+        let of = |partition, guard| (TopicIdPartition { topic_id: uuid::Uuid::from_u128(7), partition }, Some(guard));
         let asked = HashSet::from([of(0, 5), of(1, 4)]);
         assert!(are_among(&asked, [of(0, 5), of(1, 4)].into_iter()));
         assert!(are_among(&asked, [of(1, 4)].into_iter()), "the other transaction has begun meanwhile");

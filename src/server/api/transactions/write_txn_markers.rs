@@ -6,6 +6,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::api::Broker;
@@ -15,6 +16,7 @@ use crate::coordinator::log::TransactionEnd;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::newer::TRANSACTION_VERSION;
 use crate::transaction::markers::{MarkerError, Markers};
+use crate::transaction::receipts::{Seen, put_tag, read_tag};
 use crate::transaction::state::EPOCH_PER_TRANSACTION;
 
 pub async fn handle(
@@ -46,10 +48,14 @@ async fn write(markers: &Markers, wanted: &WritableTxnMarker) -> WritableTxnMark
         is_manual: version == 0,
     };
     let topics = wanted.topics.iter().map(|topic| async move {
+        let seen = &read_tag::<BTreeMap<i32, Seen>>(&topic.unknown_tagged_fields).unwrap_or_default();
         let partitions = topic.partition_indexes.iter().map(|partition| async move {
-            let written = markers.write_here(&topic.name, *partition, end).await;
-            let code = written.map_or_else(|error| error.code(), |()| NONE);
-            WritableTxnMarkerPartitionResult::default().with_partition_index(*partition).with_error_code(code)
+            let written = markers.write_checked(&topic.name, *partition, end, seen.get(partition).copied()).await;
+            let mut result = WritableTxnMarkerPartitionResult::default().with_partition_index(*partition);
+            if let Ok(Some(landed)) = &written {
+                put_tag(&mut result.unknown_tagged_fields, landed);
+            }
+            result.with_error_code(written.map_or_else(|error| error.code(), |_| NONE))
         });
         WritableTxnMarkerTopicResult::default()
             .with_name(topic.name.clone())

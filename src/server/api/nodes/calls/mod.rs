@@ -37,6 +37,7 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         Tag::Join => call.answer(|asked| join::answer(broker, asked)).await,
         Tag::MakeRoom => call.answer(|wanted| ready(make_room::answer(broker, wanted))).await,
         Tag::OpenTransactions => call.answer(|question| broker.transactions.answer_about_open(question)).await,
+        Tag::ProducerTraces => call.answer(|request| broker.transactions.markers.traces(request)).await,
         Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, context, request)).await,
         Tag::MayRestart => call.answer(|request| nodes::may_restart(broker, context, request)).await,
         Tag::ChangeNodes => call.answer(|request| nodes::change(broker, context, request)).await,

@@ -1,0 +1,122 @@
+//! What loaded transactional ids may do until their [`Survey`] is over, and what follows from it.
+
+use kafka_protocol::ResponseError;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use super::{Delay, TransactionEffects, TransactionShard};
+use crate::transaction::state::{EPOCH_PER_TRANSACTION, Partitions, Phase, Refusal, Transaction};
+use crate::transaction::survey::{Behind, Findings, Survey};
+
+/// Whether the state of an id is known to be its newest.
+pub(super) enum Standing {
+    Newest,
+    /// It was loaded without an undecided transaction. It may use the partitions that have answered.
+    LoadedIdle,
+    /// Any partition may have a marker of its transaction. So it waits for all.
+    LoadedOpen,
+    /// Until its producer id is retired.
+    Behind(Behind),
+}
+
+impl TransactionShard {
+    pub(super) fn begin_survey(&mut self) {
+        if !(self.around.can_logs_diverge)() {
+            return;
+        }
+
+        let mut loaded = BTreeMap::new();
+        for id in self.some(|transaction| transaction.producer.epoch < i16::MAX) {
+            let is_fenced_anyway = self.is_doubtful(&id);
+            let Some(known) = self.known.get_mut(&id).filter(|_| !is_fenced_anyway) else { continue };
+            let is_open = known.transaction.phase == Phase::Ongoing;
+            known.standing = if is_open { Standing::LoadedOpen } else { Standing::LoadedIdle };
+            loaded.insert(known.transaction.producer.id, (id, Arc::clone(&known.transaction)));
+        }
+        (self.around.survey)(Survey { partition: self.partition, loaded, is_ours: Arc::clone(&self.is_ours) });
+    }
+
+    /// Whether the id must wait before it does anything with these partitions.
+    pub(in crate::transaction) fn awaits_survey(&self, id: &str, partitions: &Partitions) -> bool {
+        let has_any = |unheard: &Partitions| {
+            partitions.iter().any(|(topic, some)| unheard.get(topic).is_some_and(|others| !others.is_disjoint(some)))
+        };
+        match self.known.get(id).map(|known| &known.standing) {
+            None | Some(Standing::Newest) => false,
+            Some(Standing::LoadedIdle) => self.unheard.as_ref().is_none_or(has_any),
+            Some(Standing::LoadedOpen | Standing::Behind(_)) => true,
+        }
+    }
+
+    pub(super) fn check_surveyed(&mut self, id: &str, partitions: &Partitions) -> Result<(), Delay> {
+        if self.awaits_survey(id, partitions) { Err(self.delayed(id, Refusal::Completing)) } else { Ok(()) }
+    }
+
+    /// Takes all findings so far. `is_ours` tells this shard's survey from that of an earlier load.
+    pub(in crate::transaction) fn surveyed(
+        &mut self,
+        is_ours: &Arc<AtomicBool>,
+        mut findings: Findings,
+        effects: &mut TransactionEffects,
+    ) -> Result<(), ResponseError> {
+        if !Arc::ptr_eq(is_ours, &self.is_ours) {
+            return Err(ResponseError::NotCoordinator);
+        }
+
+        let is_over = findings.unheard.is_empty();
+        self.unheard = Some(findings.unheard);
+        for id in self.some(|_| true) {
+            let Some(known) = self.known.get_mut(&id) else { continue };
+            let behind =
+                findings.behind.remove(&id).filter(|one| one.loaded.producer.id == known.transaction.producer.id);
+            let has_outcome = behind.as_ref().is_some_and(|behind| behind.is_committed.is_some());
+            // Waiting requests ask again.
+            known.waiting.clear();
+
+            match (&known.standing, behind) {
+                (Standing::Newest | Standing::Behind(_), _) => {}
+                (Standing::LoadedOpen, _) if !is_over && !has_outcome => self.store_wait(&id, effects)?,
+                (_, Some(behind)) => known.standing = Standing::Behind(behind),
+                (_, None) if is_over => known.standing = Standing::Newest,
+                (_, None) => {}
+            }
+            self.catch_up(&id, effects);
+        }
+        Ok(())
+    }
+
+    /// The next coordinator must wait too, although it has all records of this one.
+    fn store_wait(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) -> Result<(), ResponseError> {
+        let Some(mut next) = self.get(id).filter(|known| !known.receipts.awaits_survey).cloned() else { return Ok(()) };
+        Arc::make_mut(&mut next.receipts).awaits_survey = true;
+
+        effects.cut();
+        self.change(id, next, effects)
+    }
+
+    pub(super) fn behind(&self, id: &str) -> Option<&Behind> {
+        match &self.known.get(id)?.standing {
+            Standing::Behind(behind) => Some(behind),
+            Standing::Newest | Standing::LoadedIdle | Standing::LoadedOpen => None,
+        }
+    }
+
+    /// If the id is behind: repeats the decision that a marker shows, and retires the producer id after that.
+    pub(super) fn catch_up(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
+        let Some(behind) = self.behind(id) else { return };
+        let open = self.get(id).filter(|known| known.phase == Phase::Ongoing);
+        let Some((open, commits)) = open.zip(behind.is_committed) else { return self.retire(id, effects) };
+
+        let mut next = Transaction { phase: Phase::Prepared(commits), updated_ms: effects.now_ms, ..open.clone() };
+        if next.version >= EPOCH_PER_TRANSACTION {
+            next.producer.epoch = next.producer.epoch.saturating_add(1);
+        }
+        tracing::warn!(%id, commits, "the lost decision of a transaction is restored from a marker");
+
+        effects.cut();
+        if let Err(error) = self.change(id, next, effects) {
+            tracing::error!(%id, %error, "cannot end a transaction");
+        }
+    }
+}

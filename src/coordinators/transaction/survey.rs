@@ -1,0 +1,218 @@
+//! Compares what a coordinator has loaded with the logs of all partitions. After a power failure or a disk snapshot, its
+//! own log may lack its end, and nothing in it shows that. But a partition then knows more of a producer than it does.
+//!
+//! All partitions are asked, because the lost records may have added any of them to a transaction.
+
+use futures_util::future::join_all;
+use kafka_protocol::ResponseError;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::TransactionCoordinator;
+use super::markers::{NoAnswer, longer, with_ids};
+use super::state::{EPOCH_PER_TRANSACTION, Partitions, Phase, Transaction};
+use super::traces::{Search, Trace, TraceRequest, Traces};
+use crate::cluster::MetadataImage;
+use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
+use crate::types::{BrokerId, TopicIdPartition};
+
+/// How long a silent broker delays a coordinator whose log is known to be whole.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// What a shard has loaded.
+pub struct Survey {
+    pub(super) partition: i32,
+    /// By producer id.
+    pub(super) loaded: BTreeMap<i64, (Arc<str>, Arc<Transaction>)>,
+    pub(super) is_ours: Arc<AtomicBool>,
+}
+
+/// A partition knows more of a producer than its coordinator has loaded.
+#[derive(Clone, Debug)]
+pub(super) struct Behind {
+    pub loaded: Arc<Transaction>,
+    /// What a marker says of the transaction that was loaded as open.
+    pub is_committed: Option<bool>,
+}
+
+/// What the partitions have answered so far.
+#[derive(Clone, Default)]
+pub(super) struct Findings {
+    pub behind: BTreeMap<Arc<str>, Behind>,
+    pub unheard: Partitions,
+}
+
+/// Whether the trace comes from records that followed `loaded` in the coordinator's log.
+fn is_newer(trace: &Trace, loaded: &Transaction, topic: &str, id: TopicIdPartition) -> bool {
+    let seen = loaded.receipts.seen(id);
+    let is_member = loaded.has(topic, id.partition);
+    let is_ending = is_member && matches!(loaded.phase, Phase::Prepared(_));
+
+    let new_marker = trace.last_marker.filter(|marker| seen.misses(*marker));
+    let has_gone_on = new_marker.is_some_and(|marker| !is_ending || Some(marker.position) < trace.open);
+    let is_open = trace.producer_epoch == loaded.producer.epoch && trace.open.is_some_and(|at| !seen.has_ended(at));
+
+    trace.producer_epoch > loaded.producer.epoch || has_gone_on || (is_open && !is_member)
+}
+
+/// How to find the marker of the loaded transaction in this partition, if it can be told from later ones.
+fn search(image: &MetadataImage, loaded: &Transaction, partition: TopicIdPartition) -> Option<Search> {
+    let members: Vec<TopicIdPartition> = with_ids(image, &loaded.partitions).map(|(_, id)| id).collect();
+    let has_receipts = members.iter().all(|id| loaded.receipts.seen(*id).all_since_epoch.is_some());
+    let needs_receipts = loaded.version < EPOCH_PER_TRANSACTION;
+    let is_named = !needs_receipts || (has_receipts && members.contains(&partition));
+
+    (loaded.phase == Phase::Ongoing && is_named).then(|| Search {
+        partition,
+        producer_id: loaded.producer.id,
+        producer_epoch: loaded.producer.epoch,
+        seen: needs_receipts.then(|| loaded.receipts.seen(partition)),
+    })
+}
+
+fn by_name(image: &MetadataImage, ids: &BTreeSet<TopicIdPartition>) -> Partitions {
+    let mut partitions = Partitions::new();
+    for id in ids {
+        if let Some(topic) = image.topic_by_id(&id.topic_id) {
+            partitions.entry(Arc::clone(&topic.name)).or_default().insert(id.partition);
+        }
+    }
+    partitions
+}
+
+impl TransactionCoordinator {
+    /// A running follower in the ISR has all that its leader has committed.
+    pub(super) fn note_if_in_sync(&self, partition: i32) {
+        let image = self.markers.brokers.cluster.image();
+        let own_id = self.markers.brokers.own_id;
+        let state = image.topic(TRANSACTION_STATE_TOPIC).and_then(|topic| topic.partition(partition));
+
+        let follows =
+            state.is_some_and(|state| state.has_leader() && state.leader != own_id && state.isr.contains(&own_id));
+        if follows && self.markers.replicas.may_lead(&image) {
+            self.whole_logs.lock().insert(partition);
+        }
+    }
+
+    /// Asks until all partitions have answered. After a failover it asks only once, so that offline ones stop nothing.
+    pub(super) async fn survey(&self, survey: Survey) {
+        let is_handed_over = survey.loaded.values().any(|(_, loaded)| loaded.receipts.awaits_survey);
+        let is_whole = self.whole_logs.lock().contains(&survey.partition) && !is_handed_over;
+        let mut unheard = if survey.loaded.is_empty() { BTreeSet::new() } else { self.all_partitions() };
+
+        let mut findings = Findings::default();
+        let mut pause = Duration::ZERO;
+        let mut warned_at = Instant::now();
+        while survey.is_ours.load(Ordering::Acquire) {
+            let image = self.markers.brokers.cluster.image();
+            for (id, traces) in self.ask_leaders(&image, &survey, &unheard, is_whole).await {
+                unheard.remove(&id);
+                self.compare(&image, &survey, id, &traces, &mut findings).await;
+            }
+            unheard.retain(|id| !is_whole && image.partition(id).is_some());
+            findings.unheard = by_name(&image, &unheard);
+
+            if self.report(&survey, findings.clone()).await.is_ok() && unheard.is_empty() {
+                self.whole_logs.lock().insert(survey.partition);
+                return;
+            }
+            if warned_at.elapsed() >= WARNING_INTERVAL {
+                warned_at = Instant::now();
+                survey.warn_of_wait(&findings.unheard);
+            }
+            pause = longer(pause);
+            sleep(pause).await;
+        }
+    }
+
+    fn all_partitions(&self) -> BTreeSet<TopicIdPartition> {
+        let image = self.markers.brokers.cluster.image();
+        let topics = image.topics().filter(|topic| &*topic.name != TRANSACTION_STATE_TOPIC);
+        topics.flat_map(|topic| topic.partitions_by_id()).map(|(id, _)| id).collect()
+    }
+
+    async fn report(&self, survey: &Survey, findings: Findings) -> Result<(), ResponseError> {
+        let is_ours = Arc::clone(&survey.is_ours);
+        self.runtime.decide(survey.partition, move |shard, effects| shard.surveyed(&is_ours, findings, effects)).await
+    }
+
+    async fn ask_leaders(
+        &self,
+        image: &MetadataImage,
+        survey: &Survey,
+        unheard: &BTreeSet<TopicIdPartition>,
+        is_whole: bool,
+    ) -> Vec<(TopicIdPartition, Vec<Trace>)> {
+        let mut requests: BTreeMap<BrokerId, TraceRequest> = BTreeMap::new();
+        for id in unheard {
+            if let Some(state) = image.partition(id).filter(|state| state.has_leader()) {
+                requests.entry(state.leader).or_default().partitions.push((*id, state.leader_epoch));
+            }
+        }
+
+        let patience = if is_whole { FAILOVER_TIMEOUT } else { WARNING_INTERVAL };
+        let answers = requests.into_iter().map(|(leader, mut request)| async move {
+            request.producer_ids = survey.loaded.keys().copied().collect();
+            let asked = request.partitions.clone();
+            match timeout(patience, self.ask_for_traces(leader, request)).await {
+                Ok(Ok(traces)) => traces.partitions,
+                Ok(Err(NoAnswer::OlderVersion)) => asked.into_iter().map(|(id, _)| (id, Vec::new())).collect(),
+                Ok(Err(NoAnswer::Failed)) | Err(_) => Vec::new(),
+            }
+        });
+        join_all(answers).await.into_iter().flatten().collect()
+    }
+
+    async fn ask_for_traces(&self, broker: BrokerId, request: TraceRequest) -> Result<Traces, NoAnswer> {
+        if broker == self.markers.brokers.own_id {
+            return self.markers.traces(request).await.map_err(|_| NoAnswer::Failed);
+        }
+        self.markers.others.traces(&self.markers.brokers, broker, request).await
+    }
+
+    async fn compare(
+        &self,
+        image: &MetadataImage,
+        survey: &Survey,
+        partition: TopicIdPartition,
+        traces: &[Trace],
+        findings: &mut Findings,
+    ) {
+        let Some((topic, state)) = image.topic_by_id(&partition.topic_id).zip(image.partition(&partition)) else {
+            return;
+        };
+        for trace in traces {
+            let Some((id, loaded)) = survey.loaded.get(&trace.producer_id) else { continue };
+            if !is_newer(trace, loaded, &topic.name, partition) {
+                continue;
+            }
+
+            tracing::warn!(%id, topic = %topic.name, partition = partition.partition, ?trace, "a partition knows more of a producer than its transaction coordinator, which has lost records");
+            let new = Behind { loaded: Arc::clone(loaded), is_committed: None };
+            let behind = findings.behind.entry(Arc::clone(id)).or_insert(new);
+            let search = search(image, loaded, partition);
+            if behind.is_committed.is_none() && search.is_some() {
+                let found = self.ask_for_traces(state.leader, TraceRequest { search, ..TraceRequest::default() }).await;
+                behind.is_committed = found.ok().and_then(|found| found.is_committed);
+            }
+        }
+    }
+}
+
+impl Survey {
+    fn warn_of_wait(&self, unheard: &Partitions) {
+        let open = self.loaded.values().filter(|(_, loaded)| loaded.phase == Phase::Ongoing).count();
+        if open > 0 && !unheard.is_empty() {
+            let partitions: Vec<_> = unheard.iter().take(10).collect();
+            tracing::warn!(
+                open,
+                ?partitions,
+                "open transactions wait for offline partitions, which may know that they were committed. Start their brokers, elect leaders with `ottla leader-election --election-type unclean`, or delete these topics"
+            );
+        }
+    }
+}
