@@ -9,6 +9,8 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use std::ops::Range;
+use std::time::Duration;
+use tokio::time::timeout;
 
 use super::Partition;
 use super::leaders::{LeaderConnection, LeaderError};
@@ -22,6 +24,9 @@ use crate::types::limits::RUN_TARGET_BYTES;
 
 /// More than one, because the markers of transactions cannot be compared.
 const COMPARED_OFFSETS: i64 = 4;
+
+/// The partitions of other log directories wait meanwhile.
+const READ_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
@@ -48,6 +53,8 @@ pub(super) struct Comparison<'a> {
     pub connection: &'a dyn LeaderConnection,
     pub leader_epoch: LeaderEpoch,
     pub broker_epoch: i64,
+    /// Older versions answer after a restart too, before they have registered. Their log may be short then.
+    pub only_leaders_answer: bool,
 }
 
 impl Comparison<'_> {
@@ -79,7 +86,7 @@ impl Comparison<'_> {
             return self.equal_end(common_end).await.map(Some);
         }
 
-        let lacks_own_records = last_epoch == self.leader_epoch && common_end < end_offset;
+        let lacks_own_records = self.only_leaders_answer && last_epoch == self.leader_epoch && common_end < end_offset;
         Ok(lacks_own_records.then_some(common_end))
     }
 
@@ -96,7 +103,7 @@ impl Comparison<'_> {
             }
         }
 
-        let own = self.own_batches(equal_end..self.partition.log().end_offset()).await?;
+        let own = self.own_batches(equal_end..self.partition.log().end_offset()).await??;
         Ok(own.first().map_or(equal_end, |batch| batch.base_offset.min(equal_end)))
     }
 
@@ -104,7 +111,7 @@ impl Comparison<'_> {
     async fn differs_before(&self, end_offset: i64) -> Result<bool, Stop> {
         let mut from_offset = (end_offset - COMPARED_OFFSETS).max(self.partition.log().start_offset());
         while from_offset < end_offset {
-            let own = self.own_batches(from_offset..self.partition.log().end_offset()).await.unwrap_or_default();
+            let own = self.own_batches(from_offset..self.partition.log().end_offset()).await?.unwrap_or_default();
             let of_leader = headers(&self.ask(from_offset, -1).await?.records.unwrap_or_default());
 
             let mut compared =
@@ -119,7 +126,8 @@ impl Comparison<'_> {
         Ok(false)
     }
 
-    async fn own_batches(&self, offsets: Range<i64>) -> Result<Vec<BatchHeader>, LogError> {
+    /// The outer error is a disk that hangs.
+    async fn own_batches(&self, offsets: Range<i64>) -> Result<Result<Vec<BatchHeader>, LogError>, Stop> {
         let range = ReadRange {
             from_offset: offsets.start,
             end_offset: offsets.end,
@@ -127,7 +135,8 @@ impl Comparison<'_> {
             at_least_one: true,
             most_bytes: usize::MAX,
         };
-        Ok(headers(&self.partition.log().read_once(&range).await?.pieces.concat()))
+        let read = timeout(READ_WITHIN, self.partition.log().read_once(&range)).await.map_err(|_| Stop::AskAgain)?;
+        Ok(read.map(|records| headers(&records.pieces.concat())))
     }
 
     /// See [`Partition::offer`].

@@ -407,7 +407,17 @@ async fn a_disk_snapshot_from_before_the_cluster_grew_stops_and_then_joins() {
 #[tokio::test(start_paused = true)]
 async fn nodes_that_a_majority_of_snapshots_has_left_behind_stop_with_their_metadata() {
     for (changes, elections) in [(1, 1), (80, 1), (8, 12)] {
-        let quorum = with_topic(Quorum::new(3, 1)).await;
+        let mut quorum = Quorum::new(3, 1);
+        quorum.features.insert(metadata::format::FEATURE.into(), 7);
+        for node in [1, 2, 3] {
+            quorum.up(node).await;
+        }
+        let broker = metadata::record::BrokerState {
+            features: decide::features::supported(),
+            ..crate::cluster::tests::broker(101)
+        };
+        let register = move |image: &MetadataImage| decide::brokers::register_own(image, &broker);
+        quorum.leader().await.propose(register).await.unwrap().unwrap();
         quorum.up_outside(9).await;
         quorum.down(2).await;
         let saved = quorum.snapshot_of_disk(1);

@@ -93,8 +93,15 @@ impl Followed {
         let partition = &*self.partition;
         let broker_epoch =
             replicator.cluster.image().broker(replicator.replicas.broker_id()).map_or(-1, |own| own.epoch);
-        let comparison = Comparison { partition, connection, leader_epoch: self.leader_epoch, broker_epoch };
-        let finding = if partition.log().has_queued_records() { Finding::AskAgain } else { comparison.run().await? };
+        let only_leaders_answer = replicator.cluster.image().elects_only_with_proof();
+        let comparison =
+            Comparison { partition, connection, leader_epoch: self.leader_epoch, broker_epoch, only_leaders_answer };
+        let is_stalled = replicator.replicas.pending_changes.stalled.has(partition.log());
+        let finding = if partition.log().has_queued_records() || is_stalled {
+            Finding::AskAgain
+        } else {
+            comparison.run().await?
+        };
 
         let check = match finding {
             Finding::Nothing => Check::Passed,

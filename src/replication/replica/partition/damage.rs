@@ -312,7 +312,9 @@ impl Partition {
         leader_epoch: LeaderEpoch,
     ) -> Result<Offer, ReplicaError> {
         self.check_replica(leader_epoch)?;
-        if self.went_back() {
+        // After a restart, the metadata name this broker as the leader until it has registered. Its log may be short.
+        let only_seems_to_lead = last_epoch >= 0 && leader_epoch >= 0 && self.check_leader(leader_epoch).is_err();
+        if only_seems_to_lead || self.went_back() {
             return Err(self.not_leader());
         }
         if last_epoch >= 0 {
