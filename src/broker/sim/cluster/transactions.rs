@@ -6,6 +6,8 @@
 //! Always: all replicas agree on whether a record is committed, and never change their minds. Afterwards no transaction is open, each is there whole and once or not at
 //! all, and its producer was told the truth.
 
+mod lost_ends;
+
 use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
@@ -63,12 +65,14 @@ impl Drop for Coordinating {
 }
 
 impl Coordinating {
-    async fn follow(self) {
+    async fn follow(self, state_topic: &'static str) {
         let Node { process, coordinator } = &self.0;
         loop {
             let image = process.cluster.image();
             process.cluster.wait_published(image.offset()).await;
-            for (partition, state) in image.topic(TOPIC).into_iter().flat_map(|topic| (0..).zip(&topic.partitions)) {
+            for (partition, state) in
+                image.topic(state_topic).into_iter().flat_map(|topic| (0..).zip(&topic.partitions))
+            {
                 match state.leader == process.cluster.node_id() && process.replicas.may_lead(&image) {
                     true => coordinator.lead(partition, state.leader_epoch),
                     false => coordinator.resign(partition, Some(state.leader_epoch)),
@@ -95,17 +99,33 @@ struct Nodes {
     clocks: BTreeMap<BrokerId, SharedClock>,
     config: Arc<BrokerConfig>,
     topic_id: Uuid,
+    state_topic: &'static str,
     next_value: AtomicI64,
     attempts: Mutex<Vec<Attempt>>,
 }
 
 impl Nodes {
+    fn new(world: &World, state_topic: &'static str) -> Arc<Self> {
+        let running = |clock: &Arc<JumpingClock>| Arc::new(RunningClock(Arc::clone(clock), world.began)) as SharedClock;
+        Arc::new(Self {
+            processes: Arc::clone(&world.processes),
+            known: Mutex::default(),
+            wires: Arc::clone(&world.quorum.wires),
+            clocks: world.clocks.iter().map(|(id, clock)| (*id, running(clock))).collect(),
+            config: Arc::new(BrokerConfig::new(Settings::default()).expect("defaults")),
+            topic_id: world.topic_id,
+            next_value: AtomicI64::new(1),
+            attempts: Mutex::default(),
+            state_topic,
+        })
+    }
+
     /// Gives each new process its coordinator.
     fn start_coordinators(self: &Arc<Self>) {
         let processes = self.processes.lock().clone();
         for (id, process) in processes.into_iter().filter(|(id, _)| self.running(*id).is_none()) {
             let node = Node { coordinator: self.coordinator(&process), process: Arc::clone(&process) };
-            process.tasks.lock().spawn(process.life.run(Coordinating(node.clone()).follow()));
+            process.tasks.lock().spawn(process.life.run(Coordinating(node.clone()).follow(self.state_topic)));
             self.known.lock().insert(id, node);
         }
     }
@@ -115,7 +135,7 @@ impl Nodes {
         let links = Arc::new(Links::new("unused".to_owned(), Arc::clone(&dialer)));
         let channel = Arc::new(LeaderChannel { cluster: Arc::clone(&process.cluster), links, broker_dialer: dialer });
         let log = ReplicaLog {
-            topic: TOPIC,
+            topic: self.state_topic,
             config: Arc::new(ArcSwap::new(Arc::clone(&self.config))),
             quorum_leader: Arc::clone(&channel),
             replicas: Arc::clone(&process.replicas),
@@ -239,6 +259,11 @@ impl Sent {
             nodes.send(&leader.process, &to, self.confirm(&to.coordinator)).await??;
         }
         sleep(delay).await;
+        self.append(&partition, guard).await
+    }
+
+    async fn append(&self, partition: &Partition, guard: Option<u64>) -> Option<()> {
+        let Self { producer: Producer { id, epoch }, sequence, .. } = *self;
         let mut batch = BatchBuilder::default().producer(id, epoch, sequence).transactional(true);
         batch.add(self.value, None, Some(b"value"), &[]);
         let records = batch.build().expect("a batch");
@@ -427,17 +452,7 @@ async fn all_ended(world: &mut World) {
 /// Runs one history. Returns the number of committed transactions.
 async fn run(seed: u64) -> usize {
     let mut world = World::new(seed).await;
-    let running = |clock: &Arc<JumpingClock>| Arc::new(RunningClock(Arc::clone(clock), world.began)) as SharedClock;
-    let nodes = Arc::new(Nodes {
-        processes: Arc::clone(&world.processes),
-        known: Mutex::default(),
-        wires: Arc::clone(&world.quorum.wires),
-        clocks: world.clocks.iter().map(|(id, clock)| (*id, running(clock))).collect(),
-        config: Arc::new(BrokerConfig::new(Settings::default()).expect("defaults")),
-        topic_id: world.topic_id,
-        next_value: AtomicI64::new(1),
-        attempts: Mutex::default(),
-    });
+    let nodes = Nodes::new(&world, TOPIC);
     let start_clients = |transactions| -> JoinSet<()> {
         (0..CLIENTS).map(|number| Client::new(&nodes, seed, number).run(transactions)).collect()
     };

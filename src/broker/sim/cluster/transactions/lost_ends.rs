@@ -1,0 +1,286 @@
+//! Each machine goes back to another moment of two transactions, and the cluster sees only a power failure.
+//! `LOST_END_SEEDS` sets the number of random histories.
+//!
+//! A transaction ends the same way in both partitions, and as it was decided if any log still shows that.
+
+use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+
+use super::*;
+use crate::transaction::state::Producer;
+use crate::transaction::traces::is_inherited;
+use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
+
+/// The moments of the first transaction. Those of the second are `NEXT` later.
+const WRITTEN: usize = 0;
+const DECIDED: usize = 1;
+const COMPLETE: usize = 2;
+const NEXT: usize = 3;
+
+const ID: &str = "shop";
+const TIMEOUT_MS: i32 = 15_000;
+/// Enough for the timeout, and for the checks of hanging transactions.
+const ENDS_WITHIN_SECONDS: usize = 60;
+
+/// The replicas of `__transaction_state`, and of the two partitions.
+type Layout = [&'static [BrokerId]; 3];
+const APART: Layout = [&[1], &[2], &[3]];
+const REPLICATED_RECORDS: Layout = [&[1], &[2, 3], &[1]];
+const REPLICATED_STATE: Layout = [&[1, 2], &[1, 2], &[3]];
+
+/// What the producer does afterwards.
+#[derive(Clone, Copy, Debug)]
+enum Then {
+    Vanishes,
+    Restarts,
+    GoesOn,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Case {
+    layout: Layout,
+    /// Where each broker goes back to.
+    moments: [usize; 3],
+    version: i16,
+    /// Commits and aborts take turns.
+    first_commits: bool,
+    then: Then,
+}
+
+impl Case {
+    fn random(seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        Self {
+            layout: [APART, APART, REPLICATED_RECORDS, REPLICATED_STATE][random.below(4) as usize],
+            moments: BROKERS.map(|_| random.below(2 * NEXT as u64) as usize),
+            version: if random.once_in(3) { EPOCH_PER_TRANSACTION } else { 0 },
+            first_commits: random.once_in(2),
+            then: [Then::Vanishes, Then::Restarts, Then::GoesOn][random.below(3) as usize],
+        }
+    }
+
+    fn commits(&self, number: usize) -> bool {
+        self.first_commits == number.is_multiple_of(2)
+    }
+
+    fn last_moment(&self) -> usize {
+        self.moments.into_iter().max().expect("three")
+    }
+
+    fn keeps_decision(&self, number: usize) -> bool {
+        let has_decision = |id: &BrokerId| self.moments[*id as usize - 1] >= number * NEXT + DECIDED;
+        self.last_moment() >= number * NEXT + COMPLETE || self.layout[0].iter().any(has_decision)
+    }
+}
+
+async fn retry<T>(request: impl AsyncFn() -> Option<T>) -> Option<T> {
+    for _ in 0..50 {
+        if let Ok(Some(answer)) = timeout(REQUEST_TIMEOUT, request()).await {
+            return Some(answer);
+        }
+        sleep(PAUSE).await;
+    }
+    None
+}
+
+async fn create(world: &World, name: &'static str, partitions: &[&[BrokerId]]) -> Uuid {
+    let assignments = (0..).zip(partitions).map(|(index, replicas)| {
+        let brokers = replicas.iter().map(|id| (*id).into()).collect();
+        CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(brokers)
+    });
+    let topic = CreatableTopic::default()
+        .with_name(TopicName(StrBytes::from_static_str(name)))
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_assignments(assignments.collect());
+
+    let config = Arc::new(BrokerConfig::new(Settings::default()).expect("defaults"));
+    let created = retry(async || {
+        let leader = world.quorum.leader().await;
+        let _ = leader.create_topics(vec![topic.clone()], Arc::clone(&config), false, no_quota()).await;
+        leader.image().topic_id(name)
+    });
+    created.await.expect("the topic is not created")
+}
+
+fn leader_of(nodes: &Nodes, topic: &str, partition: i32) -> Option<Node> {
+    let image = nodes.running(1)?.process.cluster.image();
+    nodes.running(image.topic(topic)?.partition(partition)?.leader)
+}
+
+fn coordinator(nodes: &Nodes) -> Option<Arc<TransactionCoordinator>> {
+    Some(leader_of(nodes, TRANSACTION_STATE_TOPIC, 0)?.coordinator)
+}
+
+/// Writes the number of each transaction into both partitions.
+struct Writer {
+    nodes: Arc<Nodes>,
+    version: i16,
+    producer: Producer,
+    sequence: i32,
+}
+
+impl Writer {
+    async fn start(nodes: &Arc<Nodes>, version: i16) -> Self {
+        let producer = retry(async || coordinator(nodes)?.begin(&ID.into(), None, TIMEOUT_MS).await.ok()).await;
+        Self { nodes: Arc::clone(nodes), version, producer: producer.expect("no producer id"), sequence: 0 }
+    }
+
+    async fn produce(&self, index: i32, number: usize) -> Option<()> {
+        let Self { version, producer, sequence, .. } = *self;
+        let sent = Sent { id: ID.into(), version, producer, partition: index, sequence, value: number as i64 };
+        coordinator(&self.nodes)?.add(&sent.id, producer, sent.partitions(), version).await.ok()?;
+
+        let leader = leader_of(&self.nodes, TOPIC, index)?;
+        let partition = leader.process.replicas.hosted(self.nodes.topic_id, index).ok()?;
+        let guard = partition.log().transaction_guard(producer.id, producer.epoch, sequence).ok()?;
+        if guard.is_some() || is_inherited(&partition, producer.id) {
+            leader.coordinator.end_older(ID, producer, &sent.partitions()).await.ok()?;
+        }
+        sent.append(&partition, guard).await
+    }
+
+    async fn write(&mut self, number: usize) -> Option<()> {
+        for index in 0..PARTITIONS {
+            retry(async || self.produce(index, number).await).await?;
+        }
+        self.sequence += 1;
+        Some(())
+    }
+
+    async fn end(&mut self, commit: bool) -> Option<()> {
+        let end = End { producer: self.producer, commit, version: self.version };
+        let next = retry(async || coordinator(&self.nodes)?.end(&ID.into(), end).await.ok()).await?;
+        if std::mem::replace(&mut self.producer, next) != next {
+            self.sequence = 0;
+        }
+        Some(())
+    }
+}
+
+async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
+    let mut disks = BTreeMap::new();
+    for moment in 0..=case.last_moment() {
+        match moment % NEXT {
+            WRITTEN => writer.write(moment / NEXT).await.expect("written"),
+            DECIDED => writer.end(case.commits(moment / NEXT)).await.expect("decided"),
+            _ => sleep(Duration::from_secs(1)).await,
+        }
+        for (id, _) in BROKERS.into_iter().zip(case.moments).filter(|(_, own)| *own == moment) {
+            disks.insert(id, world.machines.lock()[&id].copy_of_running());
+        }
+    }
+
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    *world.machines.lock() = disks;
+    for id in BROKERS {
+        world.start(id).await;
+    }
+
+    writer.nodes.start_coordinators();
+    for Node { process, coordinator } in writer.nodes.known.lock().values() {
+        process.tasks.lock().spawn(process.life.run(Arc::clone(coordinator).end_hanging()));
+    }
+}
+
+fn has_ended(world: &World) -> bool {
+    let hosted = world.hosted();
+    let is_led = |index| hosted.iter().any(|(_, own, one)| *own == index && one.check_leader(-1).is_ok());
+    (0..PARTITIONS).all(is_led) && hosted.iter().all(|(.., one)| one.last_stable_offset() == one.log().end_offset())
+}
+
+fn check(world: &World, case: Case) {
+    let decided = (0..2).filter(|number| case.keeps_decision(*number));
+    let mut outcomes: BTreeMap<i64, bool> = decided.map(|number| (number as i64, case.commits(number))).collect();
+    for (_, index, partition) in world.hosted() {
+        let numbers = values(&partition, i64::MAX);
+        for (offset, read) in stable(&partition) {
+            let expected = *outcomes.entry(numbers[&offset]).or_insert(read.is_some());
+            assert_eq!(read.is_some(), expected, "the outcome at {index}/{offset} is wrong: {case:?}");
+        }
+    }
+}
+
+/// Returns whether all transactions have ended without a person.
+async fn play(case: Case) -> bool {
+    let mut world = World::switched_off(1);
+    for id in BROKERS {
+        world.start(id).await;
+    }
+    sleep(Duration::from_secs(3)).await;
+    world.topic_id = create(&world, TOPIC, &case.layout[1..]).await;
+    create(&world, TRANSACTION_STATE_TOPIC, &case.layout[..1]).await;
+    let nodes = Nodes::new(&world, TRANSACTION_STATE_TOPIC);
+    nodes.start_coordinators();
+
+    let mut writer = Writer::start(&nodes, case.version).await;
+    go_back(&mut world, &mut writer, case).await;
+    let last = case.last_moment() / NEXT;
+    match case.then {
+        Then::Vanishes => {}
+        Then::GoesOn if case.last_moment().is_multiple_of(NEXT) => {
+            writer.end(case.commits(last)).await;
+        }
+        Then::GoesOn | Then::Restarts => {
+            if matches!(case.then, Then::Restarts) {
+                writer = Writer::start(&nodes, case.version).await;
+            }
+            let is_written = writer.write(last + 1).await.is_some();
+            writer.end(is_written && case.commits(last + 1)).await;
+        }
+    }
+
+    for _ in 0..ENDS_WITHIN_SECONDS {
+        sleep(Duration::from_secs(1)).await;
+        if has_ended(&world) {
+            break;
+        }
+    }
+    check(&world, case);
+
+    let has_ended = has_ended(&world);
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    has_ended
+}
+
+/// `None` if a transaction has ended wrongly.
+fn ends_alone(case: Case) -> Option<bool> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+    std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| runtime.expect("runtime").block_on(play(case)))).ok()
+}
+
+#[test]
+fn a_lost_marker_or_decision_is_restored_from_the_other_logs() {
+    for (layout, moments, version, first_commits, then) in [
+        (REPLICATED_RECORDS, [COMPLETE, WRITTEN, WRITTEN], 0, false, Then::GoesOn),
+        (APART, [NEXT, WRITTEN, NEXT], 0, true, Then::Restarts),
+        (APART, [NEXT, WRITTEN, NEXT], 2, false, Then::GoesOn),
+        (REPLICATED_STATE, [WRITTEN, WRITTEN, COMPLETE], 0, true, Then::Restarts),
+        (APART, [WRITTEN, COMPLETE, WRITTEN], 2, true, Then::Vanishes),
+    ] {
+        let case = Case { layout, moments, version, first_commits, then };
+        assert_eq!(ends_alone(case), Some(true), "{case:?}");
+        assert_eq!(OldBug::LogsNeverCompared.put_back(|| ends_alone(case)), None, "{case:?}");
+    }
+}
+
+#[test]
+fn logs_that_lose_nothing_need_no_person() {
+    for (moment, then) in [(NEXT, Then::Restarts), (NEXT + DECIDED, Then::GoesOn)] {
+        let case = Case { layout: APART, moments: [moment; 3], version: 0, first_commits: true, then };
+        assert_eq!(ends_alone(case), Some(true), "{case:?}");
+    }
+}
+
+#[test]
+fn no_transaction_ends_wrongly_wherever_the_logs_end() {
+    let seeds = std::env::var("LOST_END_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(12);
+    let results: Vec<_> = (0..seeds).map(Case::random).map(|case| (case, ends_alone(case))).collect();
+    for (case, _) in results.iter().filter(|(_, result)| *result == Some(false)) {
+        eprintln!("waits for a person: {case:?}");
+    }
+    assert!(results.iter().all(|(_, result)| result.is_some()));
+}
