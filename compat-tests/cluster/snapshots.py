@@ -232,6 +232,22 @@ def test_both_histories_can_be_read_after_a_snapshot_has_formed_a_majority() -> 
         assert [read(newer, "records", "common"), read(newer, "records", "left"), read(newer, "unknown", "only")] == [RECORDS] * 3
 
 
+def test_a_broker_follows_a_controller_that_a_person_has_restored() -> None:
+    with Cluster(voters=1, outside=1, kind=PageNode) as cluster:
+        quorum, broker = cluster.nodes.values()
+        create(quorum, "records", "2")
+        quorum.type(BACK_UP)
+        for name in ("first", "second"):
+            create(quorum, name, "2")
+            write(quorum, "records", name)
+            assert (broker.stop(), quorum.stop()) == (0, 0)
+
+            quorum.type(RESTORE)
+            quorum.forget("before")
+            cluster.until_ready([quorum.start(), broker.start()])
+            assert "They are kept" in broker.new_log and read(broker, "records", name) == RECORDS
+
+
 def test_the_holder_of_an_only_replica_does_not_start_without_its_spool() -> None:
     with Cluster(voters=1, outside=1, kind=PageNode) as cluster:
         quorum, robbed = cluster.nodes.values()

@@ -426,7 +426,7 @@ impl Node {
         let health_checks = health_checks::answer_early(&broker, &dispatcher, &server);
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
-        quorum_note::catch_up(&config, &broker.cluster).await?;
+        let knows_last_run = quorum_note::catch_up(&config, &broker.cluster).await?;
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());
@@ -461,7 +461,6 @@ impl Node {
         );
         tasks.spawn(Replicator { replicas, cluster, leaders, options }.run());
         stalls::watch(&broker, &mut tasks);
-        tasks.spawn(quorum_note::keep_position(Arc::clone(&config), Arc::clone(&broker.cluster)));
         tasks.spawn(controllers_note::keep(Arc::clone(&broker)));
         tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
         if config.is_broker() {
@@ -474,7 +473,11 @@ impl Node {
             tasks.spawn(generation::keep_raising(Arc::clone(&broker)));
             // The registration is committed, so the image contains everything from before it.
             trial.judge(&broker)?;
+            if !knows_last_run {
+                broker.replicas.keep_all_strays();
+            }
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
+            tasks.spawn(quorum_note::keep_position(Arc::clone(&config), Arc::clone(&broker.cluster)));
             progress.takes(Step::MakingDeclaredTopics);
             if let Some(presence) = presence {
                 presence.joined();

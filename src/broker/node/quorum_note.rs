@@ -9,7 +9,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::NodeError;
-use crate::cluster::metadata::lineage::{Position, Writer};
+use crate::cluster::metadata::lineage::Position;
 use crate::cluster::quorum::quorum_id::{self, FILE};
 use crate::cluster::{Cluster, MetadataImage};
 use crate::config::{BrokerConfig, meta_properties};
@@ -35,9 +35,10 @@ pub(super) fn read(config: &BrokerConfig) -> Result<Option<Uuid>, NodeError> {
     Ok(read_note(config)?.map(|note| note.quorum))
 }
 
-/// Before the broker follows the metadata: they must contain all that its last run has followed.
-pub(super) async fn catch_up(config: &BrokerConfig, cluster: &Cluster) -> Result<(), NodeError> {
-    let Some(position) = read_note(config)?.and_then(|note| note.position) else { return Ok(()) };
+/// Before the broker follows the metadata: they must contain all that its last run has followed. Returns
+/// false if a person has restored older ones.
+pub(super) async fn catch_up(config: &BrokerConfig, cluster: &Cluster) -> Result<bool, NodeError> {
+    let Some(position) = read_note(config)?.and_then(|note| note.position) else { return Ok(true) };
     Ok(cluster.reached(position).await?)
 }
 
@@ -72,8 +73,10 @@ fn read_in(directory: &Path) -> io::Result<Option<Note>> {
 fn parse_position(line: &str) -> Option<Position> {
     let mut numbers = line.split(' ');
     let offset = numbers.next()?.parse().ok()?;
-    let writer = Writer { first_offset: numbers.next()?.parse().ok()?, id: numbers.next()?.parse().ok()? };
-    Some(Position { offset, writer })
+    let writer_offset = numbers.next()?.parse().ok()?;
+    let writer_id = numbers.next()?.parse().ok()?;
+    let restored_at_ms = numbers.next()?.parse().ok()?;
+    Some(Position { offset, writer_id, writer_offset, restored_at_ms })
 }
 
 /// Before the broker gets replicas. Without the note, its next start would follow any quorum. On a full disk, the
@@ -128,8 +131,9 @@ pub(super) async fn keep_position(config: Arc<BrokerConfig>, cluster: Arc<Cluste
 }
 
 /// In place and within one sector, so that it works on a full disk and cannot be torn.
-fn write_position(path: &Path, Position { offset, writer }: Position) -> io::Result<()> {
-    let line = format!("{offset:020} {:020} {:020}\n", writer.first_offset, writer.id);
+fn write_position(path: &Path, position: Position) -> io::Result<()> {
+    let Position { offset, writer_id, writer_offset, restored_at_ms } = position;
+    let line = format!("{offset:020} {writer_offset:020} {writer_id:020} {restored_at_ms:020}\n");
     let file = File::options().write(true).open(path)?;
     file.write_all_at(line.as_bytes(), POSITION_AT)?;
     file.sync_data()

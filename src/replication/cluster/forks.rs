@@ -2,7 +2,7 @@
 //! would truncate and delete records that only it may have.
 
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
 use super::metadata::lineage::{Lineage, Position};
 use super::quorum::quorum_id::FORK_ADVICE;
@@ -33,23 +33,32 @@ impl Cluster {
         (forked_voters > 0 && 2 * forked_voters >= voters.len()).then(left_behind)
     }
 
-    /// Waits until the metadata contain all that this broker had followed before its start.
+    /// Waits until the metadata contain all that this broker had followed before its start. Returns false if they may
+    /// never do, because a person has restored older ones.
     ///
     /// # Errors
     /// They have another history.
-    pub async fn reached(&self, position: Position) -> Result<(), ClusterError> {
-        let mut patience = FIRST_NOTICE;
+    pub async fn reached(&self, position: Position) -> Result<bool, ClusterError> {
+        let mut notice_at = Instant::now() + FIRST_NOTICE;
         loop {
-            let has_reached = timeout(patience, self.wait_applied(position.offset)).await.is_ok();
             let image = self.image();
+            if Position::of(&image).is_some_and(|now| now.restored_at_ms > position.restored_at_ms) {
+                tracing::warn!(
+                    "the controllers were restored from backups: this broker follows them, and keeps the replicas that they do not know"
+                );
+                return Ok(false);
+            }
             if Lineage::from(position).contradicts(&image) {
                 return Err(ClusterError::Start(left_behind()));
             }
-            if has_reached {
-                return Ok(());
+            if image.offset() >= position.offset {
+                return Ok(true);
+            }
+            if timeout_at(notice_at, self.wait_applied(image.offset() + 1)).await.is_ok() {
+                continue;
             }
 
-            patience = NEXT_NOTICE;
+            notice_at = Instant::now() + NEXT_NOTICE;
             tracing::warn!(
                 own_offset = position.offset,
                 controller_offset = image.offset(),

@@ -180,6 +180,7 @@ impl Voter {
             commit_latency_ms: commit_latency_ms.clone(),
             inheritance: inheritance.clone(),
             resumed_at,
+            restored_at: forgotten_after,
             forgotten_after,
             unproven_in: None,
             clock_watch: unproven::ClockWatch::new(clock.clone()),

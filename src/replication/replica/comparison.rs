@@ -16,14 +16,16 @@ use super::Partition;
 use super::leaders::{LeaderConnection, LeaderError};
 use super::mender;
 use crate::log::LogError;
-use crate::log::patch::PATCH_BYTES;
 use crate::log::read::ReadRange;
 use crate::protocol::record_batch::{BatchHeader, Batches};
 use crate::types::LeaderEpoch;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 /// More than one, because the markers of transactions cannot be compared.
-const COMPARED_OFFSETS: i64 = 4;
+pub(super) const COMPARED_OFFSETS: i64 = 4;
+
+/// In place of a limit of bytes: only the runs with [`COMPARED_OFFSETS`] are wanted. Older versions send more.
+pub(super) const COMPARES: i32 = 1;
 
 /// The partitions of other log directories wait meanwhile.
 const READ_WITHIN: Duration = Duration::from_secs(2);
@@ -145,7 +147,7 @@ impl Comparison<'_> {
             .with_current_leader_epoch(self.leader_epoch)
             .with_fetch_offset(offset)
             .with_last_fetched_epoch(last_epoch)
-            .with_partition_max_bytes(PATCH_BYTES as i32);
+            .with_partition_max_bytes(COMPARES);
         let request = mender::request(self.partition.id(), self.broker_epoch, wanted);
         let answer = self.connection.fetch(&request).await.map_err(Stop::Connection)?;
 

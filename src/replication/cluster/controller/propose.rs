@@ -58,6 +58,8 @@ pub(crate) struct Proposer {
     pub inheritance: Option<Arc<Inheritance>>,
     /// If the metadata still end at this offset, the cluster goes on from a backup.
     pub resumed_at: Option<i64>,
+    /// As `resumed_at`, also for a cluster without a bucket.
+    pub restored_at: Option<i64>,
     /// The offset of the last backup from which this voter has let the cluster go on.
     pub forgotten_after: Option<i64>,
     /// The last term in which this leader has raised that offset, because an unproven voter had elected it.
@@ -268,13 +270,18 @@ impl Proposer {
     }
 
     async fn commit(&self, mut batch: Batch) {
+        // Brokers with newer metadata wait to hear of a restore.
+        let restored_at_ms = (self.restored_at == Some(batch.base_offset)).then(|| self.clock.wall_ms());
+        if restored_at_ms.is_some() || !batch.records.is_empty() {
+            let (high, low) = self.majority.network.incarnation.as_u64_pair();
+            let id = high ^ low ^ self.caught_up_in.unwrap_or(0);
+            let writer = Writer { first_offset: batch.base_offset + 1, id, restored_at_ms };
+            batch.records.extend(lineage::signature(&batch.image, writer));
+        }
+
         let result = if batch.records.is_empty() {
             Ok(batch.base_offset)
         } else {
-            let (high, low) = self.majority.network.incarnation.as_u64_pair();
-            let id = high ^ low ^ self.caught_up_in.unwrap_or(0);
-            batch.records.extend(lineage::signature(&batch.image, Writer { first_offset: batch.base_offset + 1, id }));
-
             let version = batch.image.format_version();
             self.write(Command { version, base_offset: batch.base_offset, records: Arc::new(batch.records) }).await
         };

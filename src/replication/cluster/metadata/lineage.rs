@@ -18,19 +18,27 @@ pub(crate) const KEPT_WRITERS: usize = 10_000;
 pub struct Writer {
     pub first_offset: i64,
     pub id: u64,
+    /// Set if it goes on from a backup that a person has restored.
+    pub restored_at_ms: Option<i64>,
 }
 
 /// The offset of an image, and who has written it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     pub offset: i64,
-    pub writer: Writer,
+    pub writer_id: u64,
+    pub writer_offset: i64,
+    /// Of the last restore, or 0.
+    pub restored_at_ms: i64,
 }
 
 impl Position {
     /// `None` below format version 7.
     pub fn of(image: &MetadataImage) -> Option<Self> {
-        Some(Self { offset: image.offset(), writer: writer_at(image, image.offset())? })
+        let writers = &image.member_notes().writers;
+        let last = writers.back()?;
+        let restored_at_ms = writers.iter().rev().find_map(|writer| writer.restored_at_ms).unwrap_or(0);
+        Some(Self { offset: image.offset(), writer_id: last.id, writer_offset: last.first_offset, restored_at_ms })
     }
 }
 
@@ -43,7 +51,8 @@ pub(crate) struct Lineage {
 
 impl From<Position> for Lineage {
     fn from(position: Position) -> Self {
-        Self { offset: position.offset, writers: vec![position.writer] }
+        let writer = Writer { first_offset: position.writer_offset, id: position.writer_id, restored_at_ms: None };
+        Self { offset: position.offset, writers: vec![writer] }
     }
 }
 
@@ -58,7 +67,7 @@ impl Lineage {
     pub fn contradicts(&self, image: &MetadataImage) -> bool {
         let common_offset = self.offset.min(image.offset());
         let told = self.writers.iter().find(|writer| writer.first_offset <= common_offset);
-        told.is_some_and(|told| writer_at(image, common_offset).is_some_and(|own| own != *told))
+        told.is_some_and(|told| writer_at(image, common_offset).is_some_and(|own| own.id != told.id))
     }
 }
 

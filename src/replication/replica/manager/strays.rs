@@ -188,6 +188,11 @@ impl ReplicaManager {
         Ok(true)
     }
 
+    /// The metadata are from a backup, so they prove nothing. Call it just before [`Self::set_strays_aside`].
+    pub fn keep_all_strays(&self) {
+        self.recognised.lock().take();
+    }
+
     /// Notes that the metadata contains a partition that a store had at the start.
     pub(super) fn recognise(&self) {
         if let Some(recognised) = &mut *self.recognised.lock() {

@@ -14,6 +14,7 @@ use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::PATCH_RUNS;
+use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
 use crate::store::StoreError;
 use crate::types::LeaderEpoch;
 
@@ -310,6 +311,7 @@ impl Partition {
         from_offset: i64,
         last_epoch: LeaderEpoch,
         leader_epoch: LeaderEpoch,
+        max_bytes: i32,
     ) -> Result<Offer, ReplicaError> {
         self.check_replica(leader_epoch)?;
         // After a restart, the metadata name this broker as the leader until it has registered. Its log may be short.
@@ -329,6 +331,7 @@ impl Partition {
             return Err(LogError::OffsetOutOfRange { offset: from_offset, start, end }.into());
         }
         let has_holes = self.look_at_damage(|damage| damage.has_holes);
+        let end = if max_bytes == COMPARES { end.min(from_offset.max(start) + COMPARED_OFFSETS) } else { end };
         let patch = self.log.begin_patch(from_offset.max(start)..end, PATCH_RUNS).await?;
         if let Some(error) = &patch.damage {
             self.read_failed(error);

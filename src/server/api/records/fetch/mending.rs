@@ -34,7 +34,10 @@ pub(super) async fn handle(
             read_of(&partition, Offer::default())
         }
         Ok(partition) => {
-            match partition.offer(wanted.fetch_offset, wanted.last_fetched_epoch, wanted.current_leader_epoch).await {
+            match partition
+                .offer(wanted.fetch_offset, wanted.last_fetched_epoch, wanted.current_leader_epoch, wanted.max_bytes)
+                .await
+            {
                 Ok(offer) => read_of(&partition, offer),
                 Err(error) => Read { log_start_offset: partition.start_offset(), ..Read::failed(error.error()) },
             }
