@@ -220,6 +220,8 @@ def test_reassigned_replicas_stay_where_they_are(tmp_path: pathlib.Path) -> None
             until("node 3 has dropped it", lambda: "again-0" not in tool(site, "log-dirs", "--describe", "--broker-list", "3"))
             content.write(site.bootstrap, "again", ["by Ottla"])
 
+        # By the metadata from the swap, only node 3 may lead, and it loses the partition now.
+        assert all((node.folders[0] / "in_use_by_ottla").exists() for node in site.nodes[:2])
         for node in site.nodes:
             node.adopt("--back")
         assert (site.nodes[2].folders[0] / HOME / "replaced/again-0").is_dir()

@@ -7,6 +7,7 @@ import socket
 import struct
 
 import content
+import pytest
 from confluent_kafka.admin import AdminClient
 from harness import HOME, LIMIT_S, Site, ottla, until
 from jars import brokers
@@ -26,6 +27,10 @@ def isr(site: Site, topic: str) -> list[int]:
             connection.sendall(struct.pack(">i", len(request)) + request)
             answer = answers.read(int.from_bytes(answers.read(4), "big"))
     return json.loads(answer[20 : 20 + int.from_bytes(answer[16:20], "big")])["isr"]
+
+
+def barred(site: Site) -> list[int]:
+    return [node.number for node in site.nodes if (node.folders[0] / "in_use_by_ottla").exists()]
 
 
 def work(site: Site) -> None:
@@ -52,6 +57,7 @@ def test_records_outlast_a_kafka_that_has_elected_a_skipped_node(tmp_path: pathl
                 replace_disk(site, processes, site.nodes[1], site.expected["cluster_id"])
             expected = content.observe(site.bootstrap)
 
+        assert not barred(site)
         gone = site.nodes[:1] if IS_LONG else site.nodes[:2]
         for node in gone:
             assert "--keep ottla" in node.adopt("--back")
@@ -149,3 +155,66 @@ def test_with_zookeeper_a_skipped_broker_cannot_lead(tmp_path: pathlib.Path) -> 
         else:
             site.nodes[2].adopt("--back")
         assert isr(site, "third") == [3] and isr(site, "again")
+
+
+def test_kafka_cannot_start_on_a_skipped_node_that_was_behind(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        # Kafka had taken this replica out of the ISR.
+        behind = site.node
+        data = behind.folders[0]
+        for file in data.glob("again-0/0*"):
+            file.unlink()
+        (data / f"again-0/{0:020}.log").touch()
+        for file in data.glob("*-checkpoint"):
+            file.write_text(file.read_text().replace("again 0 1", "again 0 0"))
+        files = site.files()
+
+        with site.ottla():
+            work(site)
+            until("the barrier", lambda: barred(site))
+            expected = content.observe(site.bootstrap)
+        assert site.files() == files | {str(data / "in_use_by_ottla"): ""}
+
+        # This start finds no quorum.
+        waiting = behind.spawn_ottla()
+        waiting.wait_for("it has its folders", lambda: "Kafka's files stay as they are" in waiting.log())
+        waiting.kill()
+        assert barred(site) == [behind.number]
+
+        if IS_LONG:
+            kafkas = [node.spawn_kafka() for node in site.nodes]
+            until("Kafka's refusal", lambda: "in_use_by_ottla" in kafkas[behind.number - 1].log())
+            assert kafkas[behind.number - 1].process.wait(LIMIT_S) != 0
+            for process in kafkas:
+                process.kill()
+            for node in site.nodes:
+                node.adopt("--keep", "ottla")
+                node.adopt("--back", "--force")
+
+        with monkeypatch.context() as image:
+            image.setenv("OTTLA_ADOPT_BACK", "true")
+            # A restart policy repeats the start.
+            for node in [*site.nodes, behind]:
+                assert "This node has gone back" in ottla("serve", node.properties())
+        assert not barred(site)
+        check(site, expected)
+
+
+def test_both_histories_outlast_a_kafka_that_has_written_without_the_command(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        # Segments that Kafka compacts are damage to Ottla, like those that it deletes.
+        site.node.changes = {"log.cleaner.enable": "false"}
+        with site.ottla():
+            work(site)
+            expected = content.observe(site.bootstrap)
+        with site.kafka() as [kafka]:
+            content.write(site.bootstrap, "again", ["by Kafka"])
+            kafka.kill()
+
+        assert "two histories" in site.node.refusal()
+        site.node.adopt("--keep", "ottla")
+        check(site, expected)
+
+        site.node.adopt("--keep", "kafka")
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["second life", "by Kafka"]

@@ -163,8 +163,14 @@ def check_three(project: Any, documented: Callable[[str], str]) -> None:
     assert producer.flush(LIMIT_S) == 0, "the record is not acknowledged"
     project.run("stop", "--timeout", "90", *THREE)
 
-    back = documented("back() ").replace("NETWORK", f"{project.name}_default").replace("FOLDER", "/kafka/data")
-    output("sh", "-c", back.replace("CONTAINERS", " ".join(map(project.container, THREE))))
+    check = documented("for node in ").replace("NETWORK", f"{project.name}_default").replace("FOLDER", "/kafka/data")
+    said = output("sh", "-c", check.replace("CONTAINERS", " ".join(map(project.container, THREE))))
+    assert said.count("The way back is free") == len(THREE), said
+
+    project.changed.write_text(project.changed.read_text().replace("image: ottla\n", "image: ottla:back\n"))
+    project.run("up", "--detach")
+    codes = output("timeout", str(LIMIT_S), "docker", "wait", *map(project.container, THREE)).split()
+    assert codes == ["0"] * len(THREE), f"the way back has ended with {codes}"
 
     project.changed.write_text(original)
     start_three(project, client)

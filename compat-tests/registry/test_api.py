@@ -28,6 +28,8 @@ def test_only_a_change_creates_the_topic(tmp_path: pathlib.Path) -> None:
         metrics = Registry(broker.metrics_port).send("GET", "/metrics")[1].decode().splitlines()
         for line in ("subjects 1", 'schemas{type="AVRO"} 1', "leader 1", 'requests_total{method="POST",status="422"} 1'):
             assert f"ottla_registry_{line}" in metrics
+        for name in ["registered_count", "schemas_created", "master_slave_role"]:
+            assert any(line.startswith(f"kafka_schema_registry_{name}") for line in metrics)
 
 
 def test_a_schema_has_one_id_however_it_is_written(registry: Registry, name: str) -> None:
