@@ -104,14 +104,20 @@ impl TransactionCoordinator {
         let is_whole = self.whole_logs.lock().contains(&survey.partition) && !is_handed_over;
         let mut unheard = if survey.loaded.is_empty() { BTreeSet::new() } else { self.all_partitions() };
 
+        let open: Vec<_> =
+            survey.loaded.values().filter(|(_, loaded)| !is_whole && loaded.phase == Phase::Ongoing).cloned().collect();
+
         let mut findings = Findings::default();
         let mut pause = Duration::ZERO;
         let mut warned_at = Instant::now();
         while survey.is_ours.load(Ordering::Acquire) {
             let image = self.markers.brokers.cluster.image();
             for (id, traces) in self.ask_leaders(&image, &survey, &unheard, is_whole).await {
-                unheard.remove(&id);
-                self.compare(&image, &survey, id, &traces, &mut findings).await;
+                let compared = self.compare(&image, &survey, id, &traces, &mut findings).await;
+                let searched = self.search_expired(&image, &open, id, &traces, &mut findings).await;
+                if compared.and(searched).is_ok() {
+                    unheard.remove(&id);
+                }
             }
             unheard.retain(|id| !is_whole && image.partition(id).is_some());
             findings.unheard = by_name(&image, &unheard);
@@ -174,6 +180,37 @@ impl TransactionCoordinator {
         self.markers.others.traces(&self.markers.brokers, broker, request).await
     }
 
+    /// A partition forgets a producer after `producer.id.expiration.ms`, but its log may still have the marker.
+    async fn search_expired(
+        &self,
+        image: &MetadataImage,
+        open: &[(Arc<str>, Arc<Transaction>)],
+        partition: TopicIdPartition,
+        traces: &[Trace],
+        findings: &mut Findings,
+    ) -> Result<(), NoAnswer> {
+        let Some((topic, state)) = image.topic_by_id(&partition.topic_id).zip(image.partition(&partition)) else {
+            return Ok(());
+        };
+        for (id, loaded) in open {
+            let is_unknown = loaded.has(&topic.name, partition.partition)
+                && traces.iter().all(|trace| trace.producer_id != loaded.producer.id);
+            if !is_unknown {
+                continue;
+            }
+
+            let request = TraceRequest { search: search(image, loaded, partition), ..TraceRequest::default() };
+            let is_committed = match self.ask_for_traces(state.leader, request).await {
+                Err(NoAnswer::OlderVersion) => None,
+                found => found?.is_committed,
+            };
+            if is_committed.is_some() {
+                findings.behind.insert(Arc::clone(id), Behind { loaded: Arc::clone(loaded), is_committed });
+            }
+        }
+        Ok(())
+    }
+
     async fn compare(
         &self,
         image: &MetadataImage,
@@ -181,9 +218,9 @@ impl TransactionCoordinator {
         partition: TopicIdPartition,
         traces: &[Trace],
         findings: &mut Findings,
-    ) {
+    ) -> Result<(), NoAnswer> {
         let Some((topic, state)) = image.topic_by_id(&partition.topic_id).zip(image.partition(&partition)) else {
-            return;
+            return Ok(());
         };
         for trace in traces {
             let Some((id, loaded)) = survey.loaded.get(&trace.producer_id) else { continue };
@@ -197,9 +234,10 @@ impl TransactionCoordinator {
             let search = search(image, loaded, partition);
             if behind.is_committed.is_none() && search.is_some() {
                 let found = self.ask_for_traces(state.leader, TraceRequest { search, ..TraceRequest::default() }).await;
-                behind.is_committed = found.ok().and_then(|found| found.is_committed);
+                behind.is_committed = found?.is_committed;
             }
         }
+        Ok(())
     }
 }
 

@@ -24,13 +24,15 @@ const ENDS_WITHIN_SECONDS: usize = 60;
 /// The replicas of `__transaction_state`, and of the two partitions.
 type Layout = [&'static [BrokerId]; 3];
 const APART: Layout = [&[1], &[2], &[3]];
-const REPLICATED_RECORDS: Layout = [&[1], &[2, 3], &[1]];
-const REPLICATED_STATE: Layout = [&[1, 2], &[1, 2], &[3]];
+const REPLICATED_RECORDS: Layout = [&[1], &[2, 3], &[1, 2]];
+const REPLICATED_STATE: Layout = [&[1, 2], &[2], &[3]];
 
 /// What the producer does afterwards.
 #[derive(Clone, Copy, Debug)]
 enum Then {
     Vanishes,
+    /// It has been away for so long that the partitions have forgotten it.
+    Expires,
     Restarts,
     GoesOn,
 }
@@ -165,6 +167,12 @@ async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
             DECIDED => writer.end(case.commits(moment / NEXT)).await.expect("decided"),
             _ => sleep(Duration::from_secs(1)).await,
         }
+        if matches!(case.then, Then::Expires) && moment == case.last_moment() {
+            for (.., partition) in world.hosted() {
+                partition.log().expire_producers(i64::MAX, 0).expect("in memory");
+            }
+            world.settle();
+        }
         for (id, _) in BROKERS.into_iter().zip(case.moments).filter(|(_, own)| *own == moment) {
             disks.insert(id, world.machines.lock()[&id].copy_of_running());
         }
@@ -218,7 +226,7 @@ async fn play(case: Case) -> bool {
     go_back(&mut world, &mut writer, case).await;
     let last = case.last_moment() / NEXT;
     match case.then {
-        Then::Vanishes => {}
+        Then::Vanishes | Then::Expires => {}
         Then::GoesOn if case.last_moment().is_multiple_of(NEXT) => {
             writer.end(case.commits(last)).await;
         }
@@ -260,6 +268,7 @@ fn a_lost_marker_or_decision_is_restored_from_the_other_logs() {
         (APART, [NEXT, WRITTEN, NEXT], 2, false, Then::GoesOn),
         (REPLICATED_STATE, [WRITTEN, WRITTEN, COMPLETE], 0, true, Then::Restarts),
         (APART, [WRITTEN, COMPLETE, WRITTEN], 2, true, Then::Vanishes),
+        (APART, [WRITTEN, COMPLETE, WRITTEN], 0, true, Then::Expires),
     ] {
         let case = Case { layout, moments, version, first_commits, then };
         assert_eq!(ends_alone(case), Some(true), "{case:?}");
