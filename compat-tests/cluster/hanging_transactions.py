@@ -1,5 +1,6 @@
-"""Transactions whose state or marker is lost by a repair, a restore or an unclean election."""
+"""Transactions whose state or marker is lost by a power failure, a repair, a restore or an unclean election."""
 
+import contextlib
 import shutil
 
 from confluent_kafka import KafkaException, Producer
@@ -157,13 +158,13 @@ def test_a_transaction_whose_marker_an_unclean_election_has_lost_does_not_end_li
         create(coordinator, "__transaction_state", "1", "--config", "cleanup.policy=compact")
         create(coordinator, "records", "2:3", "--config", "min.insync.replicas=1")
         until_in_sync(cluster, 2, "records")
-        mixed = begin(coordinator, "mixed", "by hand")
-        steady = begin(coordinator, "steady", "by proof")
+        mixed = begin(coordinator, "mixed", "mixed")
+        steady = begin(coordinator, "steady", "steady")
         until_in_sync(cluster, 2, "records")
         assert behind.stop() == 0
         for producer in (mixed, steady):
             producer.commit_transaction(60)
-        eventually("the leader has the markers", lambda: values(coordinator) == ["by hand", "by proof"])
+        eventually("the leader has the markers", lambda: values(coordinator) == ["mixed", "steady"])
         mixed.begin_transaction()
         mixed.produce("records", "never committed")
         assert mixed.flush(60) == 0
@@ -174,8 +175,8 @@ def test_a_transaction_whose_marker_an_unclean_election_has_lost_does_not_end_li
         wait_for_markers(coordinator, "mixed")
 
         begin(coordinator, "steady", "aborted").abort_transaction(60)
-        commit_by_hand(behind, 0)
-        eventually("both are whole", lambda: values(coordinator) == ["by hand", "by proof"])
+        begin(coordinator, "mixed", "aborted").abort_transaction(60)
+        eventually("both are whole", lambda: values(coordinator) == ["mixed", "steady"])
 
 
 def test_a_restored_coordinator_does_not_abort_what_it_has_committed() -> None:
@@ -209,3 +210,65 @@ def test_a_restored_coordinator_does_not_abort_what_it_has_committed() -> None:
 
         commit_by_hand(away, offsets[0])
         eventually("it is whole", lambda: values(first) == ["before", "committed"])
+
+
+def take_snapshot(node: Node) -> None:
+    """What a power failure would leave if nothing more were synced."""
+    node.kill()
+    folder = log_dirs(node)[0]
+    for name in ("records", "index"):
+        shutil.copytree(folder / name, f"{folder}-synced/{name}")
+    node.start()
+
+
+def lose_power(node: Node) -> None:
+    """Only the records go back, so nothing tells this from a reboot."""
+    node.kill()
+    folder = log_dirs(node)[0]
+    for name in ("records", "index"):
+        shutil.rmtree(folder / name)
+        shutil.copytree(f"{folder}-synced/{name}", folder / name)
+    (folder / "last.run").write_text("an earlier boot\n")
+    node.start()
+
+
+def test_a_commit_survives_if_only_one_partition_has_kept_its_marker() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
+        first, second = cluster.nodes.values()
+        create(first, "__transaction_state", "2", "--config", "cleanup.policy=compact")
+        create(first, "records", "2")
+        create(first, "witness", "1")
+        producer = begin(first, "decides", "committed")
+        producer.produce("witness", "committed")
+        assert producer.flush(60) == 0
+        take_snapshot(second)
+        cluster.until_ready()
+        producer.commit_transaction(120)
+        wait_for_markers(first, "decides")
+
+        lose_power(second)
+        cluster.until_ready()
+        begin(first, "decides", "after").commit_transaction(60)
+        eventually("it is whole", lambda: values(first) == ["committed", "after"])
+
+
+def test_an_aborted_transaction_that_has_lost_its_marker_is_not_committed_with_the_next() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
+        first, second = cluster.nodes.values()
+        create(first, "__transaction_state", "1", "--config", "cleanup.policy=compact")
+        create(first, "records", "2")
+        producer = begin(first, "aborts", "aborted")
+        take_snapshot(second)
+        cluster.until_ready()
+        producer.abort_transaction(120)
+        eventually("it is complete", lambda: "CompleteAbort" in tool("transactions", "list", node=first))
+
+        lose_power(second)
+        cluster.until_ready()
+        # The producer is fenced.
+        with contextlib.suppress(KafkaException, SystemError):
+            producer.begin_transaction()
+            producer.produce("records", "refused")
+            producer.commit_transaction(60)
+        begin(first, "aborts", "after").commit_transaction(60)
+        eventually("only committed records are read", lambda: values(first) == ["after"])
