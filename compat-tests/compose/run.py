@@ -574,16 +574,17 @@ def check_stays_closed(_: list[str]) -> None:
     keys = ["ZOOKEEPER_CONNECT=zookeeper", "LISTENERS=PLAINTEXT://:9092,SSL://:9094", "SSL_KEYSTORE_LOCATION=/keys/key-java.p12", "SSL_KEYSTORE_PASSWORD=store-secret"]
     options = [f"--volume={ROOT}/src/base/security/tls/fixtures:/keys:ro", *(f"--env=KAFKA_CFG_{key}" for key in keys)]
     old = "--env=ALLOW_PLAINTEXT_LISTENER=yes"
-    for truststore, wanted in [("trust-java.p12", "trust-nobody.pem"), ("trust-open.p12", "kafka.truststore.jks")]:
+    for truststore, wanted in [("trust-java.p12", "none"), ("trust-open.p12", "required")]:
         script = f"""cp /keys/{truststore} {folder}/certs/kafka.truststore.jks; echo listeners=PLAINTEXT://:9092 >{folder}/server.properties
             /opt/bitnami/scripts/kafka/setup.sh; cat /tmp/kafka-server.properties"""
         written = docker("run", "--rm", *options, old, IMAGE, "bash", "-ec", script)
-        if not all(part in written for part in ["ssl.client.auth=required", wanted, "SSL://:9094"]):
+        if f"ssl.client.auth={wanted}" not in written or "SSL://:9094" not in written:
             raise Broken(f"with {truststore}, the broker would start with:\n{written}")
 
     only_tls = ["--env=KAFKA_CFG_LISTENERS=SSL://:9094", "--env=KAFKA_CFG_INTER_BROKER_LISTENER_NAME=SSL"]
     script = f"cp /keys/trust-java.p12 {folder}/certs/kafka.truststore.jks; ! /opt/bitnami/scripts/kafka/setup.sh 2>&1"
-    for more in [[], [old, *only_tls], [old, "--env=KAFKA_CFG_LISTENERS=PLAINTEXT://127.0.0.1:9092,SSL://:9094"]]:
+    with_acls = "--env=KAFKA_CFG_AUTHORIZER_CLASS_NAME=kafka.security.authorizer.AclAuthorizer"
+    for more in [[], [old, *only_tls], [old, with_acls], [old, "--env=KAFKA_CFG_LISTENERS=PLAINTEXT://127.0.0.1:9092,SSL://:9094"]]:
         said = docker("run", "--rm", *options, *more, IMAGE, "bash", "-ec", script)
         if "KAFKA_TLS_CLIENT_AUTH=none" not in said:
             raise Broken(f"with {more}, a broker with an unreadable truststore said: {said}")

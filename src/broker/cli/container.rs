@@ -215,8 +215,8 @@ pub(super) fn configure(
     }
     if may_be_old_bitnami && asks_for_certificates_in_vain(&settings) {
         check_has_open_listener(&settings, allows_plaintext)?;
-        eprintln!("ottla: WARNING: all TLS clients are refused, because {NEEDS_PASSWORD}");
-        trust_nobody(&mut settings, &output.with_file_name("trust-nobody.pem"))?;
+        eprintln!("ottla: the truststore has no password, so TLS clients need no certificate, as in bitnami/kafka 2");
+        settings.set("ssl.client.auth", "none", Origin::Ottla);
     }
     if let (Some(image), false) = (image, settings.contains("log.dirs") || settings.contains("log.dir")) {
         data_folder::set_for(image, &mut settings, data_folder::User::NewBroker)?;
@@ -292,7 +292,7 @@ fn closes_more(variables: &Settings, file: &Settings) -> bool {
 }
 
 /// Newer images of Bitnami ask all TLS clients for certificates. Those from the time of ZooKeeper leave listeners with
-/// Kafka's own names alone. Both start with a truststore that nobody can read.
+/// Kafka's own names alone. With a truststore that nobody can read, only they have served clients.
 fn asks_for_certificates_in_vain(settings: &Settings) -> bool {
     let is_derived = |key: &str| settings.origin(key) == Some(Origin::ContainerImage(ContainerImage::Bitnami));
     let is_for_old_image = settings.zookeeper_connect().is_some()
@@ -306,24 +306,7 @@ fn asks_for_certificates_in_vain(settings: &Settings) -> bool {
     is_for_old_image && tls().is_err_and(|error| error.to_string().contains("needs its password"))
 }
 
-const NEEDS_PASSWORD: &str = "the truststore needs its password to check the certificates of clients: set KAFKA_CFG_SSL_TRUSTSTORE_PASSWORD. If clients need no certificate, set KAFKA_TLS_CLIENT_AUTH=none";
-
-/// To Java, such a truststore is empty. Ottla refuses an empty one, so it gets a certificate whose key nobody has.
-fn trust_nobody(settings: &mut Settings, path: &Path) -> Result<(), ContainerError> {
-    let made = rcgen::KeyPair::generate().and_then(|key| rcgen::CertificateParams::default().self_signed(&key));
-    let written = made.map_err(std::io::Error::other).and_then(|certificate| fs::write(path, certificate.pem()));
-    written.map_err(|source| ContainerError::Output {
-        path: path.to_owned(),
-        advice: advice(&source, None),
-        source,
-    })?;
-
-    settings.set("ssl.truststore.location", path.to_string_lossy(), Origin::Ottla);
-    settings.set("ssl.truststore.type", "PEM", Origin::Ottla);
-    Ok(())
-}
-
-/// A start without TLS clients is of use only if clients have a PLAINTEXT listener, too.
+/// A guess about the image's age must not open a broker that has no other way in without authentication.
 /// The old images do not start with such a listener unless a variable allows it.
 fn check_has_open_listener(settings: &Settings, allows_plaintext: bool) -> Result<(), ConfigError> {
     let config = BrokerConfig::new(settings.clone())?;
@@ -332,11 +315,15 @@ fn check_has_open_listener(settings: &Settings, allows_plaintext: bool) -> Resul
         listeners.map(|listener| listener.bind.host.as_deref().unwrap_or("0.0.0.0")).collect::<Vec<_>>()
     };
 
-    let open = if allows_plaintext { hosts_of(SecurityProtocol::Plaintext) } else { Vec::new() };
+    let has_login = config.listeners.broker.iter().any(|listener| listener.protocol.has_login());
+    let is_open = allows_plaintext && !has_login && !config.has_authorizer();
+    let open = if is_open { hosts_of(SecurityProtocol::Plaintext) } else { Vec::new() };
     if hosts_of(SecurityProtocol::Ssl).iter().all(|host| open.contains(host) || open.contains(&"0.0.0.0")) {
         return Ok(());
     }
-    Err(ConfigError::Relation(NEEDS_PASSWORD.into()))
+    Err(ConfigError::Relation(
+        "the truststore needs its password to check the certificates of clients: set KAFKA_CFG_SSL_TRUSTSTORE_PASSWORD. If clients need no certificate, set KAFKA_TLS_CLIENT_AUTH=none".into(),
+    ))
 }
 
 /// What to do if the file cannot be written. `own` is the place for a user's own file.
