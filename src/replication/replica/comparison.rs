@@ -28,7 +28,10 @@ pub(super) const COMPARED_OFFSETS: i64 = 4;
 pub(super) const COMPARES: i32 = 1;
 
 /// The partitions of other log directories wait meanwhile.
-const READ_WITHIN: Duration = Duration::from_secs(2);
+const READ_WITHIN: Duration = Duration::from_secs(5);
+
+/// How often a comparison steps back if it finds nothing to compare.
+const MOST_STEPS: i64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
@@ -81,10 +84,10 @@ impl Comparison<'_> {
 
         // A producer may have sent the uncommitted batches again, to the same offsets.
         let committed = self.partition.high_watermark().min(common_end);
-        if committed < common_end && self.differs_before(committed).await? {
+        if committed < common_end && self.differs_before(committed).await? == Some(true) {
             return self.equal_end(committed).await.map(Some);
         }
-        if self.differs_before(common_end).await? {
+        if self.differs_before(common_end).await? == Some(true) {
             return self.equal_end(common_end).await.map(Some);
         }
 
@@ -98,7 +101,8 @@ impl Comparison<'_> {
         let mut equal_end = start_offset;
         while equal_end + 1 < differing_end {
             let middle = equal_end.midpoint(differing_end);
-            if self.differs_before(middle).await? {
+            // Without proof, more is saved and copied again.
+            if self.differs_before(middle).await?.unwrap_or(true) {
                 differing_end = middle;
             } else {
                 equal_end = middle;
@@ -109,23 +113,33 @@ impl Comparison<'_> {
         Ok(own.first().map_or(equal_end, |batch| batch.base_offset.min(equal_end)))
     }
 
-    /// What either side cannot read does not differ: the mender and the archive deal with that.
-    async fn differs_before(&self, end_offset: i64) -> Result<bool, Stop> {
+    /// `None` if there are only markers, or batches that are compacted, damaged or evicted.
+    async fn differs_before(&self, end_offset: i64) -> Result<Option<bool>, Stop> {
+        for step in 0..MOST_STEPS {
+            let differs = self.differs_just_before(end_offset - step * COMPARED_OFFSETS).await?;
+            if differs.is_some() {
+                return Ok(differs);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn differs_just_before(&self, end_offset: i64) -> Result<Option<bool>, Stop> {
+        let mut differs = None;
         let mut from_offset = (end_offset - COMPARED_OFFSETS).max(self.partition.log().start_offset());
         while from_offset < end_offset {
             let own = self.own_batches(from_offset..self.partition.log().end_offset()).await?.unwrap_or_default();
             let of_leader = headers(&self.ask(from_offset, -1).await?.records.unwrap_or_default());
 
-            let mut compared =
-                own.iter().filter(|one| one.last_offset() >= from_offset && one.base_offset < end_offset);
-            if compared.any(|one| of_leader.iter().any(|other| contradict(one, other))) {
-                return Ok(true);
+            let compared = own.iter().filter(|one| one.last_offset() >= from_offset && one.base_offset < end_offset);
+            for one in compared {
+                differs = differs.max(of_leader.iter().filter_map(|other| contradict(one, other)).max());
             }
 
             let read_until = |batches: &[BatchHeader]| batches.last().map_or(i64::MAX, BatchHeader::last_offset);
             from_offset = read_until(&own).min(read_until(&of_leader)).max(from_offset).saturating_add(1);
         }
-        Ok(false)
+        Ok(differs)
     }
 
     /// The outer error is a disk that hangs.
@@ -149,7 +163,9 @@ impl Comparison<'_> {
             .with_last_fetched_epoch(last_epoch)
             .with_partition_max_bytes(COMPARES);
         let request = mender::request(self.partition.id(), self.broker_epoch, wanted);
-        let answer = self.connection.fetch(&request).await.map_err(Stop::Connection)?;
+        let answer = timeout(READ_WITHIN, self.connection.fetch(&request)).await;
+        let answer =
+            answer.unwrap_or(Err(LeaderError::Refused(ResponseError::RequestTimedOut))).map_err(Stop::Connection)?;
 
         let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next().unwrap_or_default();
         match ResponseError::try_from_code(data.error_code) {
@@ -169,10 +185,12 @@ fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
     Batches::new(bytes).map_while(Result::ok).map(|batch| batch.header).collect()
 }
 
-fn contradict(one: &BatchHeader, other: &BatchHeader) -> bool {
+fn contradict(one: &BatchHeader, other: &BatchHeader) -> Option<bool> {
     let overlap = one.base_offset <= other.last_offset() && other.base_offset <= one.last_offset();
     let are_equal = one.base_offset == other.base_offset && one.crc == other.crc;
-    overlap && one.leader_epoch == other.leader_epoch && is_as_produced(one) && is_as_produced(other) && !are_equal
+    let are_comparable =
+        overlap && one.leader_epoch == other.leader_epoch && is_as_produced(one) && is_as_produced(other);
+    are_comparable.then_some(!are_equal)
 }
 
 /// Each replica compacts by itself, and a repair writes markers again.

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 use self::checks::{Check, NEXT_SLICE};
 use super::followers::LEADER_WENT_BACK;
-use super::leaders::LeaderError;
+use super::leaders::{LeaderConnection, LeaderError};
 use super::partition::{LeaderLog, Location, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::waiters::OffsetWait;
@@ -177,17 +177,26 @@ impl Fetcher {
         sleep(GATHER).await;
         let added = self.following.added.load(Ordering::Acquire);
         let mut session = Session::new(self.following.partitions.lock().values());
-        let is_unbroken = answered_at.is_some_and(|at| at.elapsed() < self.replicator.options.fetch_wait_max + LATE);
+        let patience = self.replicator.options.fetch_wait_max + LATE;
+        let is_unbroken = answered_at.is_some_and(|at| at.elapsed() < patience);
         session.plan_checks(&self.replicator, is_unbroken);
         loop {
-            session.check(&*connection, &self.replicator).await?;
+            session.check(self.leader, &self.replicator).await?;
             let request = session.request(&self.replicator, &self.following);
             if session.followed.is_empty() || !self.is_registered() {
                 return Ok(());
             }
+            let mut fetch = connection.fetch(&request);
             let answer = tokio::select! {
-                answer = connection.fetch(&request) => answer?,
-                () = self.following.more_than(added) => return Ok(()),
+                answer = &mut fetch => answer?,
+                () = self.following.more_than(added) => {
+                    // After a slow write, one more answer spares the next session its comparisons.
+                    let is_in_doubt = answered_at.is_some_and(|at| at.elapsed() >= patience);
+                    if is_in_doubt && matches!(timeout(patience, fetch).await, Ok(Ok(_))) {
+                        *answered_at = Some(Instant::now());
+                    }
+                    return Ok(());
+                }
             };
             match ResponseError::try_from_code(answer.error_code) {
                 None => {}
@@ -231,6 +240,8 @@ struct Session {
     resting: usize,
     /// Whether a partition may not have passed its check.
     has_checks: bool,
+    /// For comparisons, so that one which hangs does not end the session.
+    second_connection: Option<Box<dyn LeaderConnection>>,
     /// Partitions with records above the high watermark.
     uncommitted: HashSet<TopicIdPartition, ahash::RandomState>,
     uncommitted_wait: Duration,
@@ -267,6 +278,7 @@ impl Session {
             forgotten: Vec::new(),
             resting: 0,
             has_checks: true,
+            second_connection: None,
             uncommitted: HashSet::default(),
             uncommitted_wait: FIRST_WAIT,
         }

@@ -252,7 +252,7 @@ pub struct Partition {
     is_counted_on: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
     rewound_in: AtomicI32,
-    /// The leader epoch in which this follower needs no comparison with its leader any more, or -1.
+    /// The leader epoch in which this follower needs no comparison with its leader any more, if not negative.
     compared_in: AtomicI32,
     gap: Gap,
     lost_tail: lost_tail::LostTail,

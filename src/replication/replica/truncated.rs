@@ -5,7 +5,7 @@
 //! Only people delete those that end in [`KEPT`].
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -74,6 +74,13 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
     };
 
     let written = write(partition, offsets.clone(), &path, was_committed).await;
+    if must_stay
+        && written.is_ok()
+        && let Err(error) = may_block(|| remove_earlier_attempts(&path))
+    {
+        warn!(%topic, partition = index, %error, "cannot delete duplicates of saved records");
+    }
+
     let file = path.display();
     match written {
         Ok(()) if was_committed => {
@@ -94,6 +101,28 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
         }
     }
     Ok(())
+}
+
+/// Deletes the files beside `saved` that are a beginning of it. Each truncation that is interrupted leaves one.
+fn remove_earlier_attempts(saved: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(saved.parent().unwrap_or(saved))? {
+        let other = entry?.path();
+        if other != saved && is_kept(&other) && begins_with(saved, &other)? {
+            fs::remove_file(&other)?;
+            info!(file = %other.display(), copy = %saved.display(), "deleted a duplicate of saved records");
+        }
+    }
+    Ok(())
+}
+
+fn begins_with(whole: &Path, part: &Path) -> io::Result<bool> {
+    let mut whole = BufReader::new(File::open(whole)?).bytes();
+    for byte in BufReader::new(File::open(part)?).bytes() {
+        if whole.next().transpose()? != Some(byte?) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// A path that overwrites no records which must stay. `None` if an attempt to save them has just failed.
@@ -126,7 +155,10 @@ async fn write(partition: &Partition, mut offsets: Range<i64>, path: &Path, sync
             at_least_one: true,
             most_bytes: usize::MAX,
         };
-        let records = log.read_once(&range).await.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        let records = log.read_once(&range).await.map_err(|error| {
+            let kind = if error.is_damage() { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
+            io::Error::new(kind, error)
+        })?;
         if records.bytes == 0 {
             break;
         }
@@ -203,6 +235,13 @@ mod tests {
 
         file.write_all(b"records").unwrap();
         assert!(next().is_some_and(|second| second != first && is_kept(&second)));
+
+        let second = next().unwrap();
+        for (content, keeps_first) in [("others", true), ("records and more", false)] {
+            fs::write(&second, content).unwrap();
+            remove_earlier_attempts(&second).unwrap();
+            assert_eq!((first.exists(), second.exists()), (keeps_first, true));
+        }
     }
 
     #[test]

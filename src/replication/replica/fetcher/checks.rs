@@ -3,12 +3,13 @@
 use kafka_protocol::messages::fetch_response::PartitionData;
 use std::time::Duration;
 use tokio::time::Instant;
-use tracing::error;
+use tracing::{debug, error};
 
 use super::{Followed, Session};
 use crate::replica::comparison::{Comparison, Finding};
 use crate::replica::leaders::{LeaderConnection, LeaderError};
 use crate::replica::replicator::Replicator;
+use crate::types::BrokerId;
 
 /// How long comparisons may delay the next fetch of the other partitions.
 const SLICE: Duration = Duration::from_millis(20);
@@ -45,7 +46,8 @@ impl Session {
             let is_of_leader =
                 log.latest_epoch().ok().flatten().is_some_and(|last| last.epoch == followed.leader_epoch);
             let has_records = log.start_offset() < log.end_offset();
-            let is_due = has_records && (is_of_leader || !followed.is_in_isr(replicator));
+            let is_due =
+                has_records && (is_of_leader || partition.owes_comparison() || !followed.is_in_isr(replicator));
 
             followed.set_check(if is_due { Check::Due } else { Check::Passed });
             followed.is_first_answer = true;
@@ -53,11 +55,7 @@ impl Session {
     }
 
     /// Compares some of the partitions that wait for it.
-    pub(super) async fn check(
-        &mut self,
-        connection: &dyn LeaderConnection,
-        replicator: &Replicator,
-    ) -> Result<(), LeaderError> {
+    pub(super) async fn check(&mut self, leader: BrokerId, replicator: &Replicator) -> Result<(), LeaderError> {
         if !std::mem::take(&mut self.has_checks) {
             return Ok(());
         }
@@ -70,9 +68,23 @@ impl Session {
 
             let now = Instant::now();
             if followed.check == Check::Due && now < deadline && followed.rests_until.is_none_or(|until| until <= now) {
-                followed.compare(connection, replicator).await?;
+                let connection = match self.second_connection.take() {
+                    Some(connection) => connection,
+                    None => replicator.leaders.connect(leader).await?,
+                };
+                match followed.compare(&*connection, replicator).await {
+                    Ok(()) => self.second_connection = Some(connection),
+                    Err(error) => {
+                        debug!(leader, %error, "cannot compare a log with the leader's; trying again");
+                        followed.check_pause = replicator.options.fetch_backoff.max(NEXT_SLICE);
+                    }
+                }
             }
             self.has_checks |= followed.check != Check::Passed;
+        }
+
+        if !self.has_checks {
+            self.second_connection = None;
         }
         Ok(())
     }
@@ -154,7 +166,9 @@ impl Followed {
     /// The high watermark never passes a member of the ISR, unless that one went back in time. Then it must not be
     /// elected before it has caught up.
     pub(super) fn check_own_end(&self, data: &PartitionData, replicator: &Replicator) {
-        if !self.has_gap && self.asked_from < data.high_watermark && self.is_in_isr(replicator) {
+        // Without a lease, this broker may not have heard that it has left the ISR.
+        let knows_isr = !replicator.cluster.lease().is_over();
+        if !self.has_gap && self.asked_from < data.high_watermark && knows_isr && self.is_in_isr(replicator) {
             replicator.replicas.pending_changes.lost.add(self.partition.id());
         }
     }

@@ -11,13 +11,20 @@ use crate::replica::followers::{FollowerFetch, LEADER_WENT_BACK};
 use crate::replica::truncated;
 use crate::types::LeaderEpoch;
 
+/// In place of a leader epoch: a comparison was due, and stays so in later epochs.
+const OWED: LeaderEpoch = -2;
+
 impl Partition {
+    pub(in crate::replica) fn owes_comparison(&self) -> bool {
+        self.is_compared_in(OWED)
+    }
+
     pub(in crate::replica) fn is_compared_in(&self, leader_epoch: LeaderEpoch) -> bool {
         self.compared_in.load(Ordering::Acquire) == leader_epoch
     }
 
     pub(in crate::replica) fn set_compared_in(&self, leader_epoch: Option<LeaderEpoch>) {
-        self.compared_in.store(leader_epoch.unwrap_or(-1), Ordering::Release);
+        self.compared_in.store(leader_epoch.unwrap_or(OWED), Ordering::Release);
     }
 
     /// Whether a member of the ISR has shown that this leader has lost records. Then nobody may truncate to its log.
