@@ -272,3 +272,17 @@ def test_an_aborted_transaction_that_has_lost_its_marker_is_not_committed_with_t
             producer.commit_transaction(60)
         begin(first, "aborts", "after").commit_transaction(60)
         eventually("only committed records are read", lambda: values(first) == ["after"])
+
+
+def test_an_offline_partition_delays_no_other_transaction_after_a_restart() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
+        first, away = cluster.nodes.values()
+        create(first, "__transaction_state", "1", "--config", "cleanup.policy=compact")
+        create(first, "records", "1")
+        create(first, "offline", "2")
+        producer = begin(first, "goes on", "committed")
+
+        for node in (away, first):
+            assert node.stop() == 0
+        cluster.restart(first)
+        producer.commit_transaction(120)

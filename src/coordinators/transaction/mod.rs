@@ -56,6 +56,8 @@ pub struct TransactionCoordinator {
     lost_records: Arc<Notify>,
     /// The partitions of `__transaction_state` that this process has surveyed, or followed in the ISR.
     whole_logs: Mutex<HashSet<i32>>,
+    /// Those of which this broker had all committed records before it registered.
+    whole_in_last_run: Mutex<HashSet<i32>>,
 }
 
 /// Kafka's `AddPartitionsToTxnManager`: what leaders ask the coordinators of transactions.
@@ -148,7 +150,15 @@ impl TransactionCoordinator {
             let make =
                 move |partition, leader_epoch| TransactionShard::new(partition, leader_epoch, Arc::clone(&around));
             let runtime = Runtime::new(Arc::clone(&log), clock, Compression::None, make);
-            Self { log, runtime, markers, metrics, lost_records, whole_logs: Mutex::default() }
+            Self {
+                log,
+                runtime,
+                markers,
+                metrics,
+                lost_records,
+                whole_logs: Mutex::default(),
+                whole_in_last_run: Mutex::default(),
+            }
         })
     }
 

@@ -329,6 +329,7 @@ impl TransactionShard {
         let known = self.get(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         let ended = known.end(end, new_producer_id, effects.now_ms);
         match ended.map_err(|refusal| self.delayed(id, refusal))? {
+            Ended::Before(_) if self.may_have_gone_on(id) => Err(self.delayed(id, Refusal::Completing)),
             Ended::Before(producer) => Ok(producer),
             Ended::Now(next, told) => {
                 self.change(id, next, effects)?;

@@ -91,30 +91,45 @@ impl TransactionCoordinator {
         let own_id = self.markers.brokers.own_id;
         let state = image.topic(TRANSACTION_STATE_TOPIC).and_then(|topic| topic.partition(partition));
 
-        let follows =
-            state.is_some_and(|state| state.has_leader() && state.leader != own_id && state.isr.contains(&own_id));
-        if follows && self.markers.replicas.may_lead(&image) {
-            self.whole_logs.lock().insert(partition);
+        let Some(state) = state else { return };
+        let is_in_sync = state.isr.contains(&own_id);
+        let is_eligible = state.rare.iter().any(|rare| rare.eligible_leader_replicas.contains(&own_id));
+
+        if self.markers.replicas.may_lead(&image) {
+            if is_in_sync && state.has_leader() && state.leader != own_id {
+                self.whole_logs.lock().insert(partition);
+            }
+        } else if is_in_sync || is_eligible {
+            self.whole_in_last_run.lock().insert(partition);
+        } else {
+            self.whole_in_last_run.lock().remove(&partition);
         }
     }
 
-    /// Asks until all partitions have answered. After a failover it asks only once, so that offline ones stop nothing.
+    fn is_log_whole(&self, partition: i32) -> bool {
+        let was_whole = self.whole_in_last_run.lock().contains(&partition);
+        let is_kept = was_whole && self.markers.brokers.cluster.has_kept_records();
+        is_kept || self.whole_logs.lock().contains(&partition)
+    }
+
+    /// Asks until all partitions have answered. If the log is known to be whole, offline ones need not.
     pub(super) async fn survey(&self, survey: Survey) {
         let is_handed_over = survey.loaded.values().any(|(_, loaded)| loaded.receipts.awaits_survey);
-        let is_whole = self.whole_logs.lock().contains(&survey.partition) && !is_handed_over;
         let mut unheard = if survey.loaded.is_empty() { BTreeSet::new() } else { self.all_partitions() };
 
         let open: Vec<_> =
-            survey.loaded.values().filter(|(_, loaded)| !is_whole && loaded.phase == Phase::Ongoing).cloned().collect();
+            survey.loaded.values().filter(|(_, loaded)| loaded.phase == Phase::Ongoing).cloned().collect();
 
         let mut findings = Findings::default();
         let mut pause = Duration::ZERO;
         let mut warned_at = Instant::now();
         while survey.is_ours.load(Ordering::Acquire) {
             let image = self.markers.brokers.cluster.image();
+            let is_whole = self.is_log_whole(survey.partition) && !is_handed_over;
+            let open = if is_whole { &open[..0] } else { &open[..] };
             for (id, traces) in self.ask_leaders(&image, &survey, &unheard, is_whole).await {
                 let compared = self.compare(&image, &survey, id, &traces, &mut findings).await;
-                let searched = self.search_expired(&image, &open, id, &traces, &mut findings).await;
+                let searched = self.search_expired(&image, open, id, &traces, &mut findings).await;
                 if compared.and(searched).is_ok() {
                     unheard.remove(&id);
                 }

@@ -336,6 +336,7 @@ impl Cluster {
         heartbeat_interval: Duration,
     ) -> Result<(), ClusterError> {
         let (mut epoch, lacks) = self.register_after_last(broker.clone(), directories, rewind).await?;
+        self.has_kept_records.store(!lacks.is_any() && rewind.is_none(), Ordering::Release);
         if lacks.is_any() {
             let losses = take_stock(&self.image(), lacks.directory);
             if !losses.is_empty() {
@@ -585,6 +586,11 @@ impl Cluster {
                 .map_err(|_| ClusterError::TimedOut { what: "following a change of an archive".into() }),
             other => Err(refusal(other)),
         }
+    }
+
+    /// Whether this broker's registration has shown that it has all records of its last run.
+    pub fn has_kept_records(&self) -> bool {
+        self.has_kept_records.load(Ordering::Acquire)
     }
 
     /// A block of producer ids that no broker ever had.

@@ -237,6 +237,7 @@ pub struct Cluster {
     log_writes: Arc<StallTimer>,
     is_stale: AtomicBool,
     producer_ids: producer_ids::ProducerIds,
+    has_kept_records: AtomicBool,
     /// SCRAM users that the configuration and `kafka-storage format` gave this node.
     first_users: Vec<FirstUser>,
     /// Changes of in-sync replicas that this broker asked for in vain.
@@ -347,6 +348,7 @@ impl Cluster {
             log_writes,
             is_stale: AtomicBool::new(false),
             producer_ids,
+            has_kept_records: AtomicBool::new(false),
             first_users,
             failed_isr_changes: AtomicU64::new(0),
             tasks,

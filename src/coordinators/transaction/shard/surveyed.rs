@@ -49,6 +49,13 @@ impl TransactionShard {
         }
     }
 
+    /// Whether a silent partition may have a later transaction than the loaded one.
+    pub(super) fn may_have_gone_on(&self, id: &str) -> bool {
+        self.known
+            .get(id)
+            .is_some_and(|known| matches!(known.standing, Standing::LoadedIdle) && known.loaded_offset.is_some())
+    }
+
     pub(super) fn check_surveyed(&mut self, id: &str, partitions: &Partitions) -> Result<(), Delay> {
         if self.awaits_survey(id, partitions) { Err(self.delayed(id, Refusal::Completing)) } else { Ok(()) }
     }

@@ -71,6 +71,8 @@ fn known_error(error: ResponseError, version: i16) -> ResponseError {
     match error {
         ResponseError::ProducerFenced => ResponseError::InvalidProducerEpoch,
         ResponseError::TransactionAbortable if version < ABORTABLE_VERSION => ResponseError::InvalidTxnState,
+        // Older clients do not retry this error here.
+        ResponseError::ConcurrentTransactions if version < ADDING_VERSION => ResponseError::CoordinatorLoadInProgress,
         other => other,
     }
 }
