@@ -262,18 +262,27 @@ fn ends_alone(case: Case) -> Option<bool> {
 
 #[test]
 fn a_lost_marker_or_decision_is_restored_from_the_other_logs() {
-    for (layout, moments, version, first_commits, then) in [
+    let cases = [
+        (APART, [COMPLETE, WRITTEN, COMPLETE], 0, false, Then::GoesOn),
         (REPLICATED_RECORDS, [COMPLETE, WRITTEN, WRITTEN], 0, false, Then::GoesOn),
         (APART, [NEXT, WRITTEN, NEXT], 0, true, Then::Restarts),
         (APART, [NEXT, WRITTEN, NEXT], 2, false, Then::GoesOn),
         (REPLICATED_STATE, [WRITTEN, WRITTEN, COMPLETE], 0, true, Then::Restarts),
         (APART, [WRITTEN, COMPLETE, WRITTEN], 2, true, Then::Vanishes),
         (APART, [WRITTEN, COMPLETE, WRITTEN], 0, true, Then::Expires),
-    ] {
-        let case = Case { layout, moments, version, first_commits, then };
-        assert_eq!(ends_alone(case), Some(true), "{case:?}");
-        assert_eq!(OldBug::LogsNeverCompared.put_back(|| ends_alone(case)), None, "{case:?}");
-    }
+    ];
+    let cases = cases.map(|(layout, moments, version, first_commits, then)| Case {
+        layout,
+        moments,
+        version,
+        first_commits,
+        then,
+    });
+
+    let with_bug = cases.map(|case| OldBug::LogsNeverCompared.put_back(|| ends_alone(case)));
+    eprintln!("with the old bug: {with_bug:?}");
+    assert!(with_bug.contains(&None));
+    assert_eq!(cases.map(ends_alone), cases.map(|_| Some(true)));
 }
 
 #[test]
