@@ -29,8 +29,8 @@ def start_zookeeper(site: Site) -> dict[str, str]:
 
     file = site.folder / "zoo.cfg"
     file.write_text("\n".join(lines))
-    command = site.java("-Dzookeeper.jmx.log4j.disable=true", "org.apache.zookeeper.server.ZooKeeperServerMain", str(file))
-    site.spawn("zookeeper", command).wait_for("it listens", lambda: listens(site.zookeeper_port))
+    server = site.java("-Dzookeeper.jmx.log4j.disable=true", "org.apache.zookeeper.server.ZooKeeperServerMain", str(file))
+    site.spawn("zookeeper", server).wait_for("it listens", lambda: listens(site.zookeeper_port))
     return settings
 
 
@@ -43,7 +43,7 @@ def test_brokers_meet_over_tls_or_say_that_they_are_alone(tmp_path: pathlib.Path
         def why() -> str:
             return str(urllib.request.urlopen(f"http://{http}/why", timeout=LIMIT_S).read().decode())
 
-        first.changes = tls | {"broker.id": "102", "metrics.address": http, "zookeeper.connection.timeout.ms": "1"}
+        first.changes = {**tls, "broker.id": "102", "metrics.address": http, "zookeeper.connection.timeout.ms": "1"}
         first.changes["zookeeper.ssl.keystore.password"] = "wrong"
         alone = first.spawn_ottla()
         alone.wait_for("its warning", lambda: brokers.serves(first.port) and "each is a separate cluster" in why())
