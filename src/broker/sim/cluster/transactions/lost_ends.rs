@@ -16,6 +16,8 @@ const DECIDED: usize = 1;
 const COMPLETE: usize = 2;
 const NEXT: usize = 3;
 
+/// The usual topic of the simulation grows to three replicas.
+const ORDERS: &str = "orders";
 const ID: &str = "shop";
 const TIMEOUT_MS: i32 = 15_000;
 /// Enough for the timeout, and for the checks of hanging transactions.
@@ -130,13 +132,14 @@ impl Writer {
     async fn produce(&self, index: i32, number: usize) -> Option<()> {
         let Self { version, producer, sequence, .. } = *self;
         let sent = Sent { id: ID.into(), version, producer, partition: index, sequence, value: number as i64 };
-        coordinator(&self.nodes)?.add(&sent.id, producer, sent.partitions(), version).await.ok()?;
+        let partitions: Partitions = [(ORDERS.into(), [index].into())].into();
+        coordinator(&self.nodes)?.add(&sent.id, producer, partitions.clone(), version).await.ok()?;
 
-        let leader = leader_of(&self.nodes, TOPIC, index)?;
+        let leader = leader_of(&self.nodes, ORDERS, index)?;
         let partition = leader.process.replicas.hosted(self.nodes.topic_id, index).ok()?;
         let guard = partition.log().transaction_guard(producer.id, producer.epoch, sequence).ok()?;
         if guard.is_some() || is_inherited(&partition, producer.id) {
-            leader.coordinator.end_older(ID, producer, &sent.partitions()).await.ok()?;
+            leader.coordinator.end_older(ID, producer, &partitions).await.ok()?;
         }
         sent.append(&partition, guard).await
     }
@@ -217,7 +220,7 @@ async fn play(case: Case) -> bool {
         world.start(id).await;
     }
     sleep(Duration::from_secs(3)).await;
-    world.topic_id = create(&world, TOPIC, &case.layout[1..]).await;
+    world.topic_id = create(&world, ORDERS, &case.layout[1..]).await;
     create(&world, TRANSACTION_STATE_TOPIC, &case.layout[..1]).await;
     let nodes = Nodes::new(&world, TRANSACTION_STATE_TOPIC);
     nodes.start_coordinators();
