@@ -156,7 +156,12 @@ async fn strays(broker: Arc<Broker>) {
         for store in broker.replicas.stores() {
             let log_dir = store.path().to_owned();
             let delay = Duration::from_millis(delay_ms.unsigned_abs());
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, delay)).await {
+            let (replicas, image) = (Arc::clone(&broker.replicas), Arc::clone(&image));
+            let delay_of = move |topic: &str| {
+                replicas.topic_config(&image, topic).map_or(delay, |config| truncated::retention(&config).max(delay))
+            };
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, delay_of)).await
+            {
                 warn!(log_dir = %store.path().display(), %error, "cannot delete old files of truncated records");
             }
         }

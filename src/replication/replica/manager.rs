@@ -293,6 +293,11 @@ impl ReplicaManager {
         }
     }
 
+    /// `None` if the image has no such topic.
+    pub fn topic_config(&self, image: &MetadataImage, topic: &str) -> Option<Arc<TopicConfig>> {
+        image.topic(topic).map(|_| (self.options.resolve_config)(image, topic))
+    }
+
     fn shared(&self, image: &MetadataImage, topic: &Topic) -> TopicShared {
         TopicShared {
             config: (self.options.resolve_config)(image, &topic.name),

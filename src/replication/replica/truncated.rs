@@ -13,6 +13,7 @@ use tracing::{error, info, warn};
 
 use super::Partition;
 use super::partition::{LeaderLog, Location};
+use crate::config::TopicConfig;
 use crate::log::LogError;
 use crate::log::read::ReadRange;
 use crate::store::Health;
@@ -191,11 +192,20 @@ fn is_kept(path: &Path) -> bool {
     path.to_string_lossy().ends_with(KEPT)
 }
 
-/// Deletes the saved files of a log directory that are older than `delay`. Blocks.
+/// How long a topic's settings want its records kept. Even a tail above the high watermark may have been acknowledged.
+pub fn retention(config: &TopicConfig) -> Duration {
+    if config.unclean_leader_election_enable {
+        return Duration::ZERO;
+    }
+    let retention_ms = u64::try_from(config.retention_ms).ok().filter(|_| config.cleanup_delete);
+    retention_ms.map_or(Duration::MAX, Duration::from_millis)
+}
+
+/// Deletes the saved files of a log directory that are older than their topic's delay. Blocks.
 ///
 /// # Errors
 /// A folder cannot be read, or a file cannot be deleted.
-pub fn remove_old(log_dir: &Path, delay: Duration) -> io::Result<()> {
+pub fn remove_old(log_dir: &Path, delay_of: impl Fn(&str) -> Duration) -> io::Result<()> {
     let root = log_dir.join(FOLDER);
     if !root.is_dir() {
         return Ok(());
@@ -203,11 +213,14 @@ pub fn remove_old(log_dir: &Path, delay: Duration) -> io::Result<()> {
 
     for folder in fs::read_dir(root)? {
         let folder = folder?.path();
+        let name = folder.file_name().unwrap_or_default().to_string_lossy();
+        let delay = name.rsplit_once('-').map_or(Duration::MAX, |(topic, _)| delay_of(topic));
+
         for file in fs::read_dir(&folder)? {
             let file = file?;
             if !is_kept(&file.path()) && file.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= delay) {
                 fs::remove_file(file.path())?;
-                info!(file = %file.path().display(), "deleted truncated records after ottla.stray.delete.delay.ms");
+                info!(file = %file.path().display(), "deleted truncated records after their retention");
                 // This fails unless it was the last file.
                 let _ = fs::remove_dir(&folder);
             }
@@ -254,7 +267,10 @@ mod tests {
         let kept = new.join(format!("0.0{KEPT}"));
         create(&kept).unwrap().0.set_modified(SystemTime::now() - 2 * delay).unwrap();
 
-        remove_old(log_dir.path(), delay).unwrap();
+        remove_old(log_dir.path(), |topic| if topic == "old" { 3 * delay } else { delay }).unwrap();
+        assert!(old.exists());
+
+        remove_old(log_dir.path(), |_| delay).unwrap();
         assert!(!old.exists() && new.join("0.0.log").exists() && kept.exists());
     }
 }
