@@ -1,4 +1,4 @@
-"""The commands for backups in docs/disks.md, on an open node, a closed node and a cluster. And closed nodes that lose their disks."""
+"""The commands for backups in docs/backups.md, on an open node, a closed node and a cluster. And closed nodes that lose their disks."""
 
 import contextlib
 import itertools
@@ -21,8 +21,8 @@ from outcomes import require_root
 from replication import in_sync
 from runner import Schedule
 
-SECTION = (ROOT / "docs" / "disks.md").read_text().split("\n## Backups\n")[1].split("\n## ")[0]
-BACK_UP, RESTORE, RESTORE_SEVERAL = re.findall(r"```sh\n(.*?)```", SECTION, re.DOTALL)
+PAGE = (ROOT / "docs" / "backups.md").read_text()
+BACK_UP, RESTORE, RESTORE_SEVERAL = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 
 
 class PageNode(Node):
