@@ -105,7 +105,8 @@ async fn skip_archive(archiver: &Archiver, partition: &Partition) -> Result<(), 
             return Err(awaits_upload(offset));
         }
         let verified =
-            verify_objects(&archiver.replicas, &*archiver.leaders, &archiver.cluster.image(), partition).await;
+            verify_objects(&archiver.replicas, &*archiver.leaders, &archiver.cluster.image(), partition, i64::MAX)
+                .await;
         verified.map_err(|obstacle| ArchiveError::Waits(obstacle.to_string()))?;
         (history, Reason::Evicted { seen_end: to })
     };

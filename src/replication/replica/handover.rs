@@ -2,6 +2,8 @@
 //!
 //! A new replica reads the leader's log, so it only has to check the objects that it skips. Without a new replica, one
 //! that stays also reads its own log and syncs it. Damage that they find is mended while the others still exist.
+//!
+//! A new replica may already have a log, for example as a former replica. Then it verifies that log before it fetches.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
@@ -50,7 +52,7 @@ struct Verifier {
 }
 
 pub(super) async fn keep(replicator: &Arc<Replicator>) {
-    let pending = &replicator.replicas.pending_changes.shrink;
+    let pending = &replicator.replicas.pending_changes.handover;
     let turns = Semaphore::new(PARTITIONS_AT_ONCE);
     let verifier = Arc::new(Verifier { replicator: Arc::clone(replicator), turns, reading: Mutex::new(()) });
     let mut running = HashSet::new();
@@ -67,7 +69,7 @@ pub(super) async fn keep(replicator: &Arc<Replicator>) {
         };
         for id in ids {
             let Some(partition) = replicator.replicas.partition(id.topic_id, id.partition) else { continue };
-            if verifier.is_shrinking(&partition) && running.insert(id) {
+            if verifier.is_needed(&partition) && running.insert(id) {
                 let verifier = Arc::clone(&verifier);
                 tasks.spawn(async move {
                     verifier.run(&partition).await;
@@ -79,16 +81,17 @@ pub(super) async fn keep(replicator: &Arc<Replicator>) {
 }
 
 impl Verifier {
-    fn is_shrinking(&self, partition: &Partition) -> bool {
+    fn is_needed(&self, partition: &Partition) -> bool {
         let image = self.replicator.cluster.image();
-        !partition.is_gone() && image.partition(&partition.id()).is_some_and(|state| state.is_shrinking())
+        let is_shrinking = image.partition(&partition.id()).is_some_and(|state| state.is_shrinking());
+        !partition.is_gone() && (is_shrinking || partition.has_unverified_log())
     }
 
-    /// Returns when the reassignment is complete or cancelled.
+    /// Returns when the reassignment needs nothing more from this replica.
     async fn run(&self, partition: &Partition) {
         let mut read_end = 0;
         let mut has_warned = false;
-        while self.is_shrinking(partition) {
+        while self.is_needed(partition) {
             if let Err(why) = self.try_to_complete(partition, &mut read_end).await
                 && !std::mem::replace(&mut has_warned, true)
             {
@@ -108,24 +111,29 @@ impl Verifier {
         // Once it knows the reassignment, a replica that will be alone syncs each write.
         let partition_epoch = partition.leadership().partition_epoch;
         let is_applied = image.partition(&id).is_some_and(|state| state.partition_epoch == partition_epoch);
-        if !is_applied || verifier(&image, &id) != Some(replicas.broker_id()) {
+        let is_new = partition.has_unverified_log();
+        if !is_applied || !(is_new || verifier(&image, &id) == Some(replicas.broker_id())) {
             return Ok(());
         }
 
-        let end_offset = partition.high_watermark().min(partition.log().end_offset());
-        while (*read_end).max(partition.log().start_offset()) < end_offset {
-            if !self.is_shrinking(partition) {
+        // A new replica does not know the high watermark yet.
+        let log = partition.log();
+        let end_offset = if is_new { log.end_offset() } else { partition.high_watermark() };
+        while (*read_end).max(log.start_offset()) < end_offset.min(log.end_offset()) {
+            if !self.is_needed(partition) {
                 return Ok(());
             }
-            *read_end = self.read_some(partition, *read_end, end_offset).await?;
+            *read_end = self.read_some(partition, *read_end, end_offset.min(log.end_offset())).await?;
         }
-        verify_objects(replicas, &**leaders, &image, partition).await?;
-        partition.log().flush().await?;
+        verify_objects(replicas, &**leaders, &image, partition, log.start_offset()).await?;
+        log.flush().await?;
         if partition.gap().is_some() {
             return Err(Obstacle::Damaged);
         }
 
-        if let Err(error) = cluster.shrink(id, partition_epoch).await {
+        if is_new {
+            partition.note_log_verified();
+        } else if let Err(error) = cluster.shrink(id, partition_epoch).await {
             debug!(partition = %id, %error, "the reassignment is not complete yet");
         }
         Ok(())
@@ -152,11 +160,14 @@ impl Verifier {
 
 /// Downloads the objects whose records are on the disks that the partition's reassignment removes. A damaged one is
 /// reported, so that the leader uploads it again. The other disks prove nothing: they may have damage that nobody has read.
+///
+/// The caller has read its own records from `end_offset` on.
 pub(crate) async fn verify_objects(
     replicas: &ReplicaManager,
     leaders: &dyn Leaders,
     image: &MetadataImage,
     partition: &Partition,
+    end_offset: i64,
 ) -> Result<(), Obstacle> {
     #[cfg(any(test, feature = "testing"))]
     if crate::sim::old_bugs::OldBug::RemovedUnverified.is_back() {
@@ -171,11 +182,12 @@ pub(crate) async fn verify_objects(
     else {
         return Ok(());
     };
+    if end_offset <= archive.start_offset {
+        return Ok(());
+    }
 
     let mut connections = Connections::new(leaders, image, replicas.broker_id(), id);
     let start_offset = start_of_removed(&mut connections, image, state, partition, archive.start_offset).await?;
-    // Without a new replica, this one has read its own log.
-    let end_offset = if state.is_shrinking() { partition.log().start_offset() } else { i64::MAX };
 
     let mut next = partition.handed_over_end().unwrap_or(start_offset).max(archive.start_offset);
     while next < end_offset.min(chain.end_offset()) {

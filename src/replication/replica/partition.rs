@@ -409,8 +409,8 @@ impl Partition {
         let will_be_alone = state.replicas.iter().all(|id| *id == self.broker_id || is_removed(id));
         self.will_be_alone.store(will_be_alone, Ordering::Release);
         self.note_removals(state);
-        if state.is_shrinking() {
-            self.pending_changes.shrink.add(self.id());
+        if state.is_shrinking() || self.has_unverified_log() {
+            self.pending_changes.handover.add(self.id());
         }
         self.is_counted_on.store(is_counted_on(state, self.broker_id), Ordering::Release);
         let (was_alone, is_alone) = (before.replicas == 1, next.replicas == 1);

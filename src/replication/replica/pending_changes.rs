@@ -20,8 +20,8 @@ pub struct PendingChanges {
     pub lost: Gathered<TopicIdPartition>,
     /// Some of their records are damaged here ([`super::mender`]).
     pub mend: Gathered<TopicIdPartition>,
-    /// A reassignment removes some of their replicas, and adds none ([`super::handover`]).
-    pub shrink: Gathered<TopicIdPartition>,
+    /// Partitions whose reassignment waits until a replica has verified its log.
+    pub handover: Gathered<TopicIdPartition>,
     /// Grows when damaged records are found here, or mended. Then the leaders must hear how much this broker has.
     pub gaps: AtomicU64,
 }

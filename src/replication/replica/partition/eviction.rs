@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -132,12 +133,28 @@ impl Partition {
 
     pub(super) fn note_removals(&self, state: &PartitionState) {
         let handover = &mut self.archive.evidence.0.lock().handover;
+        let own = &self.broker_id;
+        let stays = !state.removing().is_empty() && !state.removing().contains(own);
+        let is_new = stays && state.adding().contains(own) && !state.isr.contains(own);
+        if !is_new || handover.is_none() {
+            self.archive.has_unverified_log.store(is_new && self.log.end_offset() > 0, Ordering::Release);
+        }
+
         if state.removing().is_empty() {
             *handover = None;
         } else if handover.is_none() {
             let awaited = state.removing().iter().copied().filter(|broker| state.isr.contains(broker)).collect();
             *handover = Some(Box::new(Handover { checked: i64::MAX..i64::MAX, awaited, began: Instant::now() }));
         }
+    }
+
+    /// Whether this replica is to replace another, with records that it had before and has not read since.
+    pub(in crate::replica) fn has_unverified_log(&self) -> bool {
+        self.archive.has_unverified_log.load(Ordering::Acquire)
+    }
+
+    pub(in crate::replica) fn note_log_verified(&self) {
+        self.archive.has_unverified_log.store(false, Ordering::Release);
     }
 
     pub(super) fn end_handover(&self) {

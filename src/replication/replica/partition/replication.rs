@@ -158,7 +158,8 @@ impl Partition {
 
     /// How long this follower must not fetch, because this broker has fetched too much. Zero if it has all committed records.
     pub fn fetches_after(&self) -> Duration {
-        if self.skips_archive() {
+        // A gap keeps a replica out of the ISR by itself, and its repair needs the fetches.
+        if self.skips_archive() || (self.has_unverified_log() && self.gap().is_none()) {
             return RECOVERY_CHECK;
         }
         if self.pending_changes.stalled.has(&self.log) {

@@ -287,14 +287,28 @@ enum Removed {
     IsOffline,
 }
 
+/// What a broker has when a reassignment gives it a replica again.
+#[derive(Clone, Copy, Debug)]
+enum Added {
+    Empty,
+    WithFormerLog,
+}
+
 /// The reassignment removes the first replica of `before`. The oldest object whose records that one has is damaged.
 /// Sizes and footers are right, so only a download shows it.
-async fn reassign_with_damaged_objects(before: &[BrokerId], after: &[BrokerId], removed: Removed) {
+async fn reassign_with_damaged_objects(before: &[BrokerId], after: &[BrokerId], removed: Removed, added: Added) {
     let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(1) };
     let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
     history.produce(120).await;
     history.calm_down().await;
     history.world.reassign_to(before).await;
+    if matches!(added, Added::Empty) {
+        for id in BROKERS {
+            let process = Arc::clone(&history.world.processes.lock()[&id]);
+            process.replicas.remove_strays(&process.cluster.image(), 0, 1000).await.expect("a disk");
+            assert_eq!(process.replicas.stray_count(), 0);
+        }
+    }
 
     for (_, number, replica) in history.world.hosted().into_iter().filter(|(id, ..)| *id == LARGEST) {
         let objects = history.objects_of(number);
@@ -338,12 +352,14 @@ fn damaged_objects_are_replaced_before_a_reassignment_removes_their_copy() {
         (&[1, LARGEST], &[LARGEST, 3], Removed::IsOffline),
     ];
     for (before, after, removed) in cases {
-        let finding = || finding_in(1, reassign_with_damaged_objects(before, after, removed));
-        assert_eq!(finding(), None, "from {before:?} to {after:?}, {removed:?}");
+        for added in [Added::Empty, Added::WithFormerLog] {
+            let finding = finding_in(1, reassign_with_damaged_objects(before, after, removed, added));
+            assert_eq!(finding, None, "from {before:?} to {after:?}, {removed:?}, {added:?}");
+        }
     }
 
     for (before, after, removed) in [cases[0], cases[4]] {
-        let finding = || finding_in(1, reassign_with_damaged_objects(before, after, removed));
+        let finding = || finding_in(1, reassign_with_damaged_objects(before, after, removed, Added::Empty));
         assert!(OldBug::RemovedUnverified.put_back(finding).is_some(), "from {before:?} to {after:?}");
     }
 }
