@@ -181,7 +181,7 @@ impl Fetcher {
         let is_unbroken = answered_at.is_some_and(|at| at.elapsed() < patience);
         session.plan_checks(&self.replicator, is_unbroken);
         loop {
-            session.check(self.leader, &self.replicator).await?;
+            session.check(self.leader, &self.replicator).await;
             let request = session.request(&self.replicator, &self.following);
             if session.followed.is_empty() || !self.is_registered() {
                 return Ok(());
@@ -241,7 +241,7 @@ struct Session {
     /// Whether a partition may not have passed its check.
     has_checks: bool,
     /// For comparisons, so that one which hangs does not end the session.
-    second_connection: Option<Box<dyn LeaderConnection>>,
+    check_connections: Vec<Box<dyn LeaderConnection>>,
     /// Partitions with records above the high watermark.
     uncommitted: HashSet<TopicIdPartition, ahash::RandomState>,
     uncommitted_wait: Duration,
@@ -278,7 +278,7 @@ impl Session {
             forgotten: Vec::new(),
             resting: 0,
             has_checks: true,
-            second_connection: None,
+            check_connections: Vec::new(),
             uncommitted: HashSet::default(),
             uncommitted_wait: FIRST_WAIT,
         }

@@ -1,5 +1,6 @@
 //! When a follower compares its log with the leader's ([`crate::replica::comparison`]), and what follows from that.
 
+use futures_util::future::join_all;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -13,6 +14,11 @@ use crate::types::BrokerId;
 
 /// How long comparisons may delay the next fetch of the other partitions.
 const SLICE: Duration = Duration::from_millis(20);
+
+/// A comparison waits for the network and for two disks, and a connection serves one request at a time.
+const MOST_CONNECTIONS: usize = 8;
+/// Fewer partitions are not worth another handshake.
+const PARTITIONS_PER_CONNECTION: usize = 64;
 
 /// The pause of a partition whose comparison did not fit into the slice.
 pub(super) const NEXT_SLICE: Duration = Duration::from_millis(1);
@@ -55,39 +61,64 @@ impl Session {
     }
 
     /// Compares some of the partitions that wait for it.
-    pub(super) async fn check(&mut self, leader: BrokerId, replicator: &Replicator) -> Result<(), LeaderError> {
-        if !std::mem::take(&mut self.has_checks) {
-            return Ok(());
+    pub(super) async fn check(&mut self, leader: BrokerId, replicator: &Replicator) {
+        if !self.has_checks {
+            return;
         }
 
-        let deadline = Instant::now() + SLICE;
-        for followed in self.followed.values_mut().filter(|followed| followed.check != Check::Passed) {
+        let now = Instant::now();
+        let mut due = Vec::new();
+        for followed in self.followed.values_mut() {
             if followed.check == Check::LeaderWentBack && !followed.is_in_isr(replicator) {
                 followed.set_check(Check::Due);
             }
-
-            let now = Instant::now();
-            if followed.check == Check::Due && now < deadline && followed.rests_until.is_none_or(|until| until <= now) {
-                let connection = match self.second_connection.take() {
-                    Some(connection) => connection,
-                    None => replicator.leaders.connect(leader).await?,
-                };
-                match followed.compare(&*connection, replicator).await {
-                    Ok(()) => self.second_connection = Some(connection),
-                    Err(error) => {
-                        debug!(leader, %error, "cannot compare a log with the leader's; trying again");
-                        followed.check_pause = replicator.options.fetch_backoff.max(NEXT_SLICE);
-                    }
-                }
+            if followed.check == Check::Due && followed.rests_until.is_none_or(|until| until <= now) {
+                due.push(followed);
             }
-            self.has_checks |= followed.check != Check::Passed;
         }
 
+        let share = due.len().div_ceil(MOST_CONNECTIONS).max(PARTITIONS_PER_CONNECTION);
+        let slices =
+            due.chunks_mut(share).map(|some| compare_some(some, self.check_connections.pop(), leader, replicator));
+        let connections = join_all(slices).await;
+        self.check_connections.extend(connections.into_iter().flatten());
+
+        self.has_checks = self.followed.values().any(|followed| followed.check != Check::Passed);
         if !self.has_checks {
-            self.second_connection = None;
+            self.check_connections.clear();
         }
-        Ok(())
     }
+}
+
+/// Compares until the slice is over. Returns the connection if it still works.
+async fn compare_some(
+    due: &mut [&mut Followed],
+    mut open: Option<Box<dyn LeaderConnection>>,
+    leader: BrokerId,
+    replicator: &Replicator,
+) -> Option<Box<dyn LeaderConnection>> {
+    let deadline = Instant::now() + SLICE;
+    for followed in due {
+        let compared = async {
+            let connection = match open.take() {
+                Some(connection) => connection,
+                None => replicator.leaders.connect(leader).await?,
+            };
+            followed.compare(&*connection, replicator).await.map(|()| connection)
+        };
+        match compared.await {
+            Ok(connection) => open = Some(connection),
+            Err(error) => {
+                debug!(leader, %error, "cannot compare a log with the leader's; trying again");
+                followed.check_pause = replicator.options.fetch_backoff.max(NEXT_SLICE);
+                break;
+            }
+        }
+        if Instant::now() >= deadline {
+            break;
+        }
+    }
+    open
 }
 
 impl Followed {
