@@ -245,3 +245,28 @@ def test_a_reassignment_does_not_remove_the_last_copy(folder):
         site.reassign(topic, [2])
         until_in_sync(topic, {2})
         topic.check(committed)
+
+
+@Schedule(seconds=15)
+def test_a_former_replica_brings_a_lost_object_back_after_restarts(folder):
+    with Site(folder, {"ottla.stray.delete.delay.ms": 0}, outside=1, log_dirs=2) as site:
+        former = site.nodes[2]
+        topic = site.create("letters", WARM, replicas="2")
+        fill(topic, 3)
+        site.reassign(topic, [1, 2])
+        until_in_sync(topic, {1, 2})
+
+        same(former.stop(), 0)
+        until_in_sync(topic, {1})
+        same(topic.offset(EARLIEST_LOCAL), 300)
+        site.reassign(topic, [1])
+        eventually("the replica is removed", lambda: topic.described()["Partitions"][0]["ReplicaNodes"] == [1])
+        folder.delete(topic.segments(folder)[0])
+
+        former.start()
+        site.until_ready()
+        site.start_again()
+        site.reassign(topic, [2])
+        until_in_sync(topic, {2})
+        topic.check(range(300))
+        until_intact(site)
