@@ -445,6 +445,10 @@ impl ReplicaManager {
         partition.set_rewound_in(wanted.rewound_in);
         partition.set_leadership(&wanted.state);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
+        if wanted.state.is_reassigning() {
+            // The verifier finds the partition only now.
+            self.pending_changes.handover.add(row.id);
+        }
         if archive.is_some() {
             // The archiver finds the partition only now.
             self.archiving.to_recover.add(row.id);

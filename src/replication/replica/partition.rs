@@ -499,6 +499,7 @@ impl Partition {
 
     pub(super) fn resume(&self) {
         self.gone.store(false, Ordering::Release);
+        self.pending_changes.handover.add(self.id());
         self.pending_changes.mend.add(self.id());
     }
 
