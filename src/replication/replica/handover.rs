@@ -127,12 +127,12 @@ impl Verifier {
         }
         verify_objects(replicas, &**leaders, &image, partition, log.start_offset()).await?;
         log.flush().await?;
-        if partition.gap().is_some() {
-            return Err(Obstacle::Damaged);
-        }
 
         if is_new {
+            // All damage is known now, and keeps this replica out of the ISR until it is mended.
             partition.note_log_verified();
+        } else if partition.gap().is_some() {
+            return Err(Obstacle::Damaged);
         } else if let Err(error) = cluster.shrink(id, partition_epoch).await {
             debug!(partition = %id, %error, "the reassignment is not complete yet");
         }
@@ -152,7 +152,9 @@ impl Verifier {
         // What no replica has is no reason to keep one.
         if let Some(error) = patch.damage.as_ref().filter(|_| !partition.is_lost(from_offset)) {
             partition.read_failed(error);
-            return Err(Obstacle::Damaged);
+            if !partition.has_unverified_log() {
+                return Err(Obstacle::Damaged);
+            }
         }
         Ok(patch.offsets.end)
     }

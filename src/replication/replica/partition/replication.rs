@@ -158,8 +158,7 @@ impl Partition {
 
     /// How long this follower must not fetch, because this broker has fetched too much. Zero if it has all committed records.
     pub fn fetches_after(&self) -> Duration {
-        // A gap keeps a replica out of the ISR by itself, and its repair needs the fetches.
-        if self.skips_archive() || (self.has_unverified_log() && self.gap().is_none()) {
+        if self.skips_archive() || self.has_unverified_log() {
             return RECOVERY_CHECK;
         }
         if self.pending_changes.stalled.has(&self.log) {
