@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::leaders::Leaders;
@@ -29,11 +29,15 @@ use crate::types::task::JoinSet;
 
 const PARTITIONS_AT_ONCE: usize = 32;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The partitions of other log directories wait meanwhile.
+const READ_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {
     #[error("this replica has damaged records, and copies them from the others")]
     Damaged,
+    #[error("this replica's disk does not answer")]
+    Stalled,
     #[error("the bucket has lost offset {0}, so the leader must first upload it again")]
     LostObject(i64),
     #[error("broker {0} does not say what its disk has")]
@@ -146,8 +150,10 @@ impl Verifier {
             return Ok(end_offset);
         }
         let _alone = self.reading.lock().await;
+        self.replicator.replicas.pending_changes.stalled.check(partition.log())?;
         let from_offset = from_offset.max(partition.log().start_offset());
-        let patch = partition.log().begin_patch(from_offset..end_offset, PATCH_RUNS).await?;
+        let read = partition.log().begin_patch(from_offset..end_offset, PATCH_RUNS);
+        let patch = timeout(READ_WITHIN, read).await.map_err(|_| Obstacle::Stalled)??;
 
         // What no replica has is no reason to keep one.
         if let Some(error) = patch.damage.as_ref().filter(|_| !partition.is_lost(from_offset)) {
