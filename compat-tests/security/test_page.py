@@ -63,7 +63,7 @@ def typed(commands: list[str], folder: pathlib.Path, started: list[subprocess.Po
 
 def test_no_command_is_left_out() -> None:
     """compat-tests/compose/run.py has those for a container."""
-    titles = ("One switch", "In a container", "From an open broker", "The first users", "Delegation tokens", "The HTTP port")
+    titles = ("Secure mode", "In a container", "Add TLS, SASL and ACLs", "The first users", "Delegation tokens", "The HTTP port")
     assert sum(len(blocks(title)) for title in titles) == PAGE.count("```sh")
 
 
@@ -74,8 +74,8 @@ def test_an_open_broker_becomes_a_closed_one(folder: pathlib.Path, started: list
         return re.sub("|".join(ports), lambda found: str(ports[found[0]]), text)
 
     more = "metrics.address=127.0.0.1:9404\ndelegation.token.secret.key=secret\ngroup.initial.rebalance.delay.ms=0\n"
-    (folder / "both.properties").write_text(with_free_ports(blocks("From an open broker", "properties")[0] + more))
-    commands = [*blocks("From an open broker"), *blocks("Delegation tokens"), *blocks("The HTTP port")]
+    (folder / "both.properties").write_text(with_free_ports(blocks("Add TLS, SASL and ACLs", "properties")[0] + more))
+    commands = [*blocks("Add TLS, SASL and ACLs"), *blocks("Delegation tokens"), *blocks("The HTTP port")]
     # A reader types slowly, and types the password when curl asks for it.
     wait = "until curl --silent --fail http://localhost:9404/ready; do sleep 0.1; done\n"
     commands = [re.sub(r"ottla serve .*\n", lambda found: found[0] + wait, block).replace("--user alice", "--fail --user alice:wonderland") for block in commands]
@@ -95,7 +95,7 @@ def test_a_folder_gets_its_first_user(folder: pathlib.Path, started: list[subpro
 def test_one_switch_closes_a_broker_and_a_token_lets_a_second_one_in(folder: pathlib.Path, started: list[subprocess.Popen]) -> None:
     ports = free_ports(4)
     secure = folder / ".local" / "share" / "ottla" / "secure"
-    start, ask, join = blocks("One switch")
+    start, ask, join = blocks("Secure mode")
 
     def serve(name: str, command: str, clients: int, controllers: int, *more: str) -> None:
         settings = [f"listeners=SASL_SSL://:{clients},CONTROLLER://:{controllers}", "metrics.address=", *more]
