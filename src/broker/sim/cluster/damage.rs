@@ -298,6 +298,30 @@ fn the_replica_that_stays_is_mended_and_synced_before_the_others_go() {
     assert_eq!(found.as_deref(), Some("1: the last copy is damaged"));
 }
 
+/// Broker 2 is offline while it loses its replicas and gets them back, so it still has their logs.
+async fn move_to_damaged_former_replica() {
+    let mut world = filled().await;
+    world.stop(2).await;
+    world.spoil(2, Fault::Byte(30), 1);
+    assert!(!world.machines.lock()[&2].is_whole());
+    world.reassign_to(&[1]).await;
+
+    world.begin_reassignment(&[2]).await;
+    world.start(2).await;
+    world.await_reassignment(&[2]).await;
+    sleep(HEALS_WITHIN).await;
+    assert!(world.machines.lock()[&2].disks().iter().all(|disk| disk.broken().is_empty()), "the last copy is damaged");
+    world.check_acknowledged();
+    world.end().await;
+}
+
+#[test]
+fn a_former_replica_is_mended_before_it_replaces_another() {
+    let finding = || archives::finding_in(1, move_to_damaged_former_replica());
+    assert_eq!(finding(), None);
+    assert_eq!(OldBug::RemovedUnverified.put_back(finding).as_deref(), Some("1: the last copy is damaged"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_shortage_is_no_damage() {
     let world = filled().await;

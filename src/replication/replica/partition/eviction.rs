@@ -65,6 +65,8 @@ struct Handover {
     /// The removed replicas that were in sync when the reassignment began, and have not told their local start yet.
     awaited: Vec<BrokerId>,
     began: Instant,
+    /// Whether this replica was new when it began.
+    is_new: bool,
 }
 
 impl Evidence {
@@ -136,15 +138,20 @@ impl Partition {
         let own = &self.broker_id;
         let stays = !state.removing().is_empty() && !state.removing().contains(own);
         let is_new = stays && state.adding().contains(own) && !state.isr.contains(own);
-        if !is_new || handover.is_none() {
-            self.archive.has_unverified_log.store(is_new && self.log.end_offset() > 0, Ordering::Release);
+        if !is_new {
+            self.archive.has_unverified_log.store(false, Ordering::Release);
+        } else if !handover.as_ref().is_some_and(|known| known.is_new) {
+            // A broker that catches up with the metadata may not see the end of the reassignment before.
+            *handover = None;
+            self.archive.has_unverified_log.store(self.log.end_offset() > 0, Ordering::Release);
         }
 
         if state.removing().is_empty() {
             *handover = None;
         } else if handover.is_none() {
             let awaited = state.removing().iter().copied().filter(|broker| state.isr.contains(broker)).collect();
-            *handover = Some(Box::new(Handover { checked: i64::MAX..i64::MAX, awaited, began: Instant::now() }));
+            *handover =
+                Some(Box::new(Handover { checked: i64::MAX..i64::MAX, awaited, began: Instant::now(), is_new }));
         }
     }
 
