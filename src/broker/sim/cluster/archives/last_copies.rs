@@ -302,6 +302,8 @@ async fn reassign_with_damaged_objects(before: &[BrokerId], after: &[BrokerId], 
     history.produce(120).await;
     history.calm_down().await;
     history.world.reassign_to(before).await;
+    // An eviction that is still due would take the records of the damaged object, which it has verified earlier.
+    sleep(Duration::from_secs(10)).await;
     if matches!(added, Added::Empty) {
         for id in BROKERS {
             let process = Arc::clone(&history.world.processes.lock()[&id]);
