@@ -10,7 +10,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 
-from nodes import CLUSTER_ID, OTTLA, Cluster, Node, free_ports, tool, until
+from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, free_ports, tool, until
 from runner import Schedule
 
 
@@ -111,6 +111,7 @@ def test_a_plain_broker_becomes_the_first_of_three() -> None:
         assert voters(made.nodes[2]) == [1, 2, 3]
         made.nodes[1].kill()
         until("the others decide", lambda: makes_topic(made.nodes[2], "later"), 30)
+        eventually("the new topic reaches the other node", lambda: "later" in topics(made.nodes[3]))
         assert topics(made.nodes[3]) == {"kept", "later"}
 
 

@@ -4,9 +4,18 @@ import itertools
 import threading
 import time
 
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from history import Acked, Read, anomalies, contradictions
 from outcomes import TimeLimit
+
+# Kafka's retriable answers to ListOffsets while a leader changes. `KafkaError.retriable` does not know them.
+LEADER_CHANGES = (
+    KafkaError.NOT_LEADER_FOR_PARTITION,
+    KafkaError.LEADER_NOT_AVAILABLE,
+    KafkaError.OFFSET_NOT_AVAILABLE,
+    KafkaError.FENCED_LEADER_EPOCH,
+    KafkaError.UNKNOWN_LEADER_EPOCH,
+)
 
 
 class Writer:
@@ -121,12 +130,26 @@ class Reader:
         self.thread.join()
 
 
+def end_offsets(reader, topic, partitions, within_s):
+    """Asks again while a leader changes. The reader itself can cause that: a leader resigns when a fetch finds damage."""
+    ends, began = [], time.monotonic()
+    while len(ends) < partitions:
+        try:
+            # Not only the time that is left: a last call that times out would give a lasting error a second try.
+            ends.append(reader.get_watermark_offsets(TopicPartition(topic, len(ends)), within_s)[1])
+        except KafkaException as failed:
+            if failed.args[0].code() not in LEADER_CHANGES or time.monotonic() - began > within_s:
+                raise
+            time.sleep(0.1)
+    return ends
+
+
 def read_all(bootstrap, topic, partitions, rack, within_s=90):
     """Everything that the replicas in this rack hold now."""
     reader = consumer(bootstrap, **{"client.rack": rack})
     reader.assign([TopicPartition(topic, partition, 0) for partition in range(partitions)])
     # Their leaders say this. A follower lets clients read up to a high watermark that it gets a little later.
-    ends = [reader.get_watermark_offsets(TopicPartition(topic, partition), within_s)[1] for partition in range(partitions)]
+    ends = end_offsets(reader, topic, partitions, within_s)
     log, ended, began = [], set(), time.monotonic()
     while len(ended) < partitions:
         if time.monotonic() - began > within_s:

@@ -37,12 +37,18 @@ def topics(node: Node) -> set[str]:
     return set(tool("topics", "--list", node=node).split())
 
 
+def until_known(node: Node, made: set[str]) -> None:
+    """Only the node that was asked to make a topic knows it at once."""
+    eventually(f"node {node.node_id} knows {sorted(made)}", lambda: made <= topics(node))
+
+
 def test_three_nodes_are_one_cluster() -> None:
     with Cluster(settings=AT_ONCE) as cluster:
         for node in cluster.nodes.values():
             tool("topics", "--create", "--topic", f"made-on-{node.node_id}", "--partitions", 6, node=node)
         made = {f"made-on-{node_id}" for node_id in cluster.nodes}
         for node in cluster.nodes.values():
+            until_known(node, made)
             assert topics(node) == made, (node.node_id, topics(node))
             assert brokers_seen(node) == [1, 2, 3], brokers_seen(node)
             assert quorum(node)["ClusterId"].strip() == CLUSTER_ID
@@ -78,6 +84,7 @@ def test_quotas_hold_on_every_node() -> None:
         tool("topics", "--create", "--topic", "within", "--partitions", 3, node=second)
         refused = tool("topics", "--create", "--topic", "above", "--partitions", 1, node=third, check=False)
         assert "throttling quota" in refused, refused
+        until_known(first, {"within"})
         assert topics(first) == {"within"}
 
 
@@ -145,6 +152,7 @@ def test_brokers_outside_the_quorum_serve() -> None:
         outside = cluster.nodes[3]
         tool("topics", "--create", "--topic", "wide", "--partitions", 9, node=outside)
         for node in cluster.nodes.values():
+            until_known(node, {"wide"})
             assert brokers_seen(node) == [1, 2, 3]
             assert topics(node) == {"wide"}
         tool("console-producer", "--topic", "wide", node=outside, given="".join(f"{n}\n" for n in range(50)))
