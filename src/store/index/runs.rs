@@ -32,11 +32,7 @@ impl Index {
 
     /// The run with the largest base offset at or below `offset`.
     pub(crate) fn run_before(&self, local_id: LocalId, offset: i64) -> Result<Option<Row>, StoreError> {
-        let mut packs = Packs::of(self, self.families_with(Rows::Runs)?, local_id);
-        match packs.reach(offset)?.iter().rfind(|(base_offset, _)| *base_offset <= offset) {
-            Some(row) => Ok(Some(*row)),
-            None => packs.last_row_before(offset),
-        }
+        Packs::of(self, self.families_with(Rows::Runs)?, local_id).row_before(offset)
     }
 
     /// The runs with a base offset of at least `from`, in order. They end with the first error.
@@ -46,18 +42,23 @@ impl Index {
         from: i64,
     ) -> Result<impl Iterator<Item = Result<Row, StoreError>> + '_, StoreError> {
         let mut packs = Packs::of(self, self.families_with(Rows::Runs)?, local_id);
-        let mut at = packs.reach(from)?.partition_point(|(base_offset, _)| *base_offset < from);
-        Ok(std::iter::from_fn(move || {
-            if at > 0 && at == packs.rows.len() {
-                at = 0;
-                if let Err(error) = packs.next() {
-                    return Some(Err(error));
-                }
-            }
-            let row = packs.rows.get(at)?;
-            at += 1;
-            Some(Ok(*row))
-        }))
+        packs.reach(from)?;
+        Ok(packs.into_rows(from))
+    }
+
+    /// Like [`Self::runs_from`], but they begin with the run that contains `offset`. Both lookups see the same moment:
+    /// in between, the mover could join that run to an earlier one, and a reader would skip it.
+    pub(crate) fn runs_covering(
+        &self,
+        local_id: LocalId,
+        offset: i64,
+    ) -> Result<impl Iterator<Item = Result<Row, StoreError>> + '_, StoreError> {
+        let mut packs = Packs::of(self, self.families_with(Rows::Runs)?, local_id);
+        let first = packs.row_before(offset)?.filter(|(_, run)| run.last_offset >= offset);
+        let from = first.map_or(offset, |(base_offset, _)| base_offset);
+
+        packs.reach(from)?;
+        Ok(packs.into_rows(from))
     }
 
     /// Turns edits into changes of packs. Of two edits of one run, the later one counts. RocksDB must have all earlier changes.
@@ -173,11 +174,33 @@ impl<'a> Packs<'a> {
         self.read()
     }
 
-    /// The last run of the last pack that ends at or below `offset`.
-    fn last_row_before(mut self, offset: i64) -> Result<Option<Row>, StoreError> {
+    /// Goes to the last run that begins at or below `offset`.
+    fn row_before(&mut self, offset: i64) -> Result<Option<Row>, StoreError> {
+        if let Some(row) = self.reach(offset)?.iter().rfind(|(base_offset, _)| *base_offset <= offset) {
+            return Ok(Some(*row));
+        }
+
         self.stored.seek_for_prev(RunKey { local_id: self.local_id, base_offset: offset }.encode());
         self.read()?;
-        Ok(self.rows.pop())
+        // Before the first pack, only a new search leads forward.
+        self.has_begun = !self.rows.is_empty();
+        Ok(self.rows.last().copied())
+    }
+
+    /// The runs of the current pack that begin at `from` or later, and those of all later packs.
+    fn into_rows(mut self, from: i64) -> impl Iterator<Item = Result<Row, StoreError>> + 'a {
+        let mut at = self.rows.partition_point(|(base_offset, _)| *base_offset < from);
+        std::iter::from_fn(move || {
+            if at > 0 && at == self.rows.len() {
+                at = 0;
+                if let Err(error) = self.next() {
+                    return Some(Err(error));
+                }
+            }
+            let row = self.rows.get(at)?;
+            at += 1;
+            Some(Ok(*row))
+        })
     }
 
     fn read(&mut self) -> Result<(), StoreError> {

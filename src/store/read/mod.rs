@@ -242,13 +242,7 @@ impl Reader {
     ) -> Result<(impl Iterator<Item = Result<Row, StoreError>> + '_, i64), StoreError> {
         let value = self.value(local_id)?;
         let from_offset = from_offset.max(value.log_start_offset);
-        let mut rows = self.index.runs_from(local_id, from_offset)?.peekable();
-        // Most readers go on where a run begins.
-        if !matches!(rows.peek(), Some(Ok((base_offset, _))) if *base_offset == from_offset) {
-            let first = self.index.run_before(local_id, from_offset)?.filter(|(_, run)| run.last_offset >= from_offset);
-            rows =
-                self.index.runs_from(local_id, first.map_or(from_offset, |(base_offset, _)| base_offset))?.peekable();
-        }
+        let rows = self.index.runs_covering(local_id, from_offset)?;
         // A new run may be in the index shortly before its group counts as applied.
         let rows = rows
             .take_while(move |row| row.as_ref().map_or(true, |(base_offset, _)| *base_offset < value.log_end_offset));
@@ -644,7 +638,8 @@ impl Reader {
         let mut found = None;
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.index.run_before(local_id, middle)?.filter(|(base_offset, _)| *base_offset >= low) {
+            // A run that the mover has just joined may begin below `low`.
+            match self.index.run_before(local_id, middle)?.filter(|(_, run)| run.last_offset >= low) {
                 Some((base_offset, run)) if run.max_timestamp_so_far_ms >= timestamp_ms => {
                     high = base_offset;
                     found = Some(run.info(base_offset));

@@ -58,8 +58,6 @@ impl Reader {
                         Ok(runs) => segment = Some(runs),
                         Err(error) => return Some(Err(error)),
                     },
-                    // The mover has just put a segment's runs into the index.
-                    Ok((_, run)) if run.last_offset < from_offset => {}
                     row => return Some(row),
                 }
             }

@@ -71,6 +71,12 @@ fn assert_same(index: &Index, local_id: LocalId, wanted: &BTreeMap<i64, RunValue
     let found: Result<Vec<_>, _> = index.runs_from(local_id, offset).expect("runs").collect();
     assert!(found == Ok(wanted.range(offset..).map(copied).collect()), "from {offset}");
     assert_eq!(index.run_before(local_id, offset), Ok(wanted.range(..=offset).next_back().map(copied)));
+
+    let containing = wanted.range(..=offset).next_back().filter(|(_, run)| run.last_offset >= offset);
+    let from = containing.map_or(offset, |(base_offset, _)| *base_offset);
+    let found: Result<Vec<_>, _> = index.runs_covering(local_id, offset).expect("runs").collect();
+    assert!(found == Ok(wanted.range(from..).map(copied).collect()), "covering {offset}");
+
     let offsets = [0, 1, 2, 3, 200, 201, 700].map(|more| offset + more);
     assert_eq!(index.runs_at(local_id, &offsets), Ok(offsets.map(|offset| wanted.get(&offset).copied()).to_vec()));
 }
@@ -152,4 +158,30 @@ fn a_recovery_may_add_runs_that_the_index_has() {
     }
     index.end_recovery().expect("rows");
     assert!(all(&index, LocalId(1)).iter().map(|(base_offset, _)| *base_offset).eq((0..500).step_by(2)));
+}
+
+#[test]
+fn a_reader_finds_its_offset_while_runs_are_joined() {
+    let (_folder, index) = open();
+    let key = |base_offset| RunKey { local_id: PARTITIONS[0], base_offset };
+    let set_joined = |is_joined| {
+        let mut batch = Batch::default();
+        if is_joined {
+            batch.put_run(key(0), RunValue { last_offset: 3, ..run(0, 0) });
+            batch.delete_run(key(2));
+        } else {
+            batch.put_run(key(0), run(0, 0));
+            batch.put_run(key(2), run(2, 0));
+        }
+        index.apply(batch).expect("apply");
+    };
+    set_joined(false);
+
+    std::thread::scope(|scope| {
+        let mover = scope.spawn(|| (0..3000).for_each(|round| set_joined(round % 2 == 0)));
+        while !mover.is_finished() {
+            let first = index.runs_covering(PARTITIONS[0], 3).expect("runs").next();
+            assert_eq!(first.map(|row| row.expect("a row").1.last_offset), Some(3));
+        }
+    });
 }
