@@ -302,27 +302,43 @@ impl<'a> Recovery<'a> {
     }
 
     /// Returns the files with moved runs that the index does not know, and cuts the others to their used length. After a clean stop, that is done already.
-    fn settle_moved_files(&self, file_ids: &BTreeSet<u64>) -> Result<Vec<u64>, StoreError> {
+    fn settle_moved_files(&mut self, file_ids: &BTreeSet<u64>) -> Result<Vec<u64>, StoreError> {
         let mut unknown = Vec::new();
         for file_id in file_ids {
-            let Some(length_bytes) = self.applier.length_bytes(*file_id) else {
-                unknown.push(*file_id);
-                continue;
-            };
-            if self.clean {
-                continue;
+            match self.applier.salt(*file_id).zip(self.applier.length_bytes(*file_id)) {
+                None => unknown.push(*file_id),
+                Some(_) if self.clean => {}
+                Some((salt, indexed_bytes)) => self.cut_moved_file(Seed { file_id: *file_id, salt }, indexed_bytes)?,
             }
-            let settle = || {
-                let name = file_name(*file_id);
-                if self.disk.open(&name)?.len()? <= length_bytes {
-                    return Ok(());
-                }
-                self.disk.unshare(&name)?;
-                self.disk.open(&name)?.set_len(length_bytes)
-            };
-            settle().map_err(|error| failed(*file_id, &error))?;
         }
         Ok(unknown)
+    }
+
+    /// Keeps the groups that the index does not know. If a crash has interrupted a flush, the index's copy knows them.
+    fn cut_moved_file(&mut self, seed: Seed, indexed_bytes: u64) -> Result<(), StoreError> {
+        let name = file_name(seed.file_id);
+        let failed = |error| failed(seed.file_id, &error);
+        let mut walked = Walked::new(self.disk.open(&name).map_err(failed)?, seed)?;
+        if walked.length <= indexed_bytes {
+            return Ok(());
+        }
+
+        let mut used_bytes = indexed_bytes;
+        while used_bytes < walked.length {
+            used_bytes = match walked.group_at(used_bytes) {
+                Ok(Some(group)) => group.end,
+                Ok(None) => break,
+                // No live run is there, so this is no reason to refuse the start.
+                Err(_) => walked.length,
+            };
+        }
+        self.applier.note_length(seed.file_id, used_bytes);
+
+        if used_bytes < walked.length {
+            self.disk.unshare(&name).map_err(failed)?;
+            self.disk.open(&name).and_then(|file| file.set_len(used_bytes)).map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// Cuts the last file after the last complete group. The next group goes to a new file with a new salt.

@@ -3,13 +3,17 @@
 use crate::recovery::backup;
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::conformance::{append_of, block_on, content, create, row, write, write_all};
 use crate::disk::{DiskStore, StoreOptions};
+use crate::folder::take_clean_stop;
+use crate::index::values::FileValue;
+use crate::index::{Batch, Index};
+use crate::io::BLOCK_BYTES;
 use crate::*;
 
 fn options(path: &Path) -> StoreOptions {
@@ -110,6 +114,54 @@ fn a_lost_or_damaged_index_is_made_again() {
             block_on(store.close()).expect("close");
         }
     }
+}
+
+fn files_ending_in(folder: &Path, ending: &str) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path());
+    let paths = paths.filter(|path| path.to_string_lossy().ends_with(ending));
+    paths.map(|path| (path.clone(), fs::read(path).expect("read"))).collect()
+}
+
+fn put_back(folder: &Path, ending: &str, files: &BTreeMap<PathBuf, Vec<u8>>) {
+    files_ending_in(folder, ending).keys().for_each(|path| fs::remove_file(path).expect("remove"));
+    files.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("write"));
+}
+
+#[test]
+fn a_start_keeps_the_moved_runs_that_only_the_copy_knows() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    let open = || DiskStore::open(StoreOptions { spare_waste_bytes: None, ..options(path) }).expect("open");
+    let store = open();
+    let local_id = create(&store, 0);
+    for offset in 0..2 {
+        write(&store, Write::Append(append_of(local_id, offset, 1, 100))).expect("append");
+    }
+    for offset in 0..2 {
+        let replaced = block_on(store.list_runs(local_id, offset, 1)).expect("runs");
+        let batches = content(local_id, offset, 100);
+        let runs = vec![NewRun { base_offset: offset, last_offset: offset, max_timestamp_ms: 0, batches }];
+        assert!(block_on(store.replace(Replacement { local_id, replaced, runs, state: Vec::new() })).expect("replace"));
+    }
+    let before = everything(&store);
+    block_on(store.close()).expect("close");
+    drop(store);
+
+    // A crash has kept the second move out of the index, but not out of its copy.
+    let index = Index::open(&path.join("index"), 0).expect("the index");
+    let (file_id, moved) = index.files().expect("files").pop().expect("a file with moved runs");
+    let mut batch = Batch::default();
+    batch.put_file(file_id, &FileValue { length_bytes: moved.length_bytes - BLOCK_BYTES as u64, ..moved });
+    index.apply(batch).and_then(|()| index.flush(true)).expect("flush");
+    drop(index);
+    assert!(take_clean_stop(path).expect("the mark"));
+
+    // The next start ends before its own copy counts. Then the index is lost.
+    let copies = files_ending_in(&path.join("records"), ".index");
+    drop(open());
+    put_back(&path.join("records"), ".index", &copies);
+    fs::remove_dir_all(path.join("index")).expect("remove");
+    assert!(everything(&open()) == before);
 }
 
 #[test]

@@ -353,6 +353,7 @@ impl Life {
 
 /// Returns how many direct writes overtook another one.
 fn live(seed: u64, rounds: usize) -> u64 {
+    println!("STORE_SEED={seed}");
     let mut life = Life::new(seed);
     let mut store = life.open().expect("a new store");
     for _ in 0..rounds {

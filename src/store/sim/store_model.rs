@@ -151,7 +151,11 @@ fn all_runs(
             return Ok(runs);
         }
         let health = store.health();
-        assert!(Instant::now() < until, "{local_id:?} has {size} bytes, but counts {counted}; the store is {health:?}");
+        assert!(
+            Instant::now() < until,
+            "{local_id:?} has {size} bytes, but counts {counted}; the store is {health:?}, and its check finds {:?}",
+            store.check(|_, _| ())
+        );
         std::thread::sleep(Duration::from_millis(1));
     }
 }
