@@ -11,6 +11,7 @@ mod archive;
 mod damage;
 mod eviction;
 mod forks;
+mod handover;
 mod lease;
 mod listeners;
 mod lost_tail;
@@ -256,6 +257,7 @@ pub struct Partition {
     compared_in: AtomicI32,
     gap: Gap,
     lost_tail: lost_tail::LostTail,
+    handover: handover::HandoverState,
     archive: archive::ArchiveState,
     recovery: recovery::Recovery,
     /// The partition was deleted, or moved to other brokers.
@@ -344,6 +346,7 @@ impl Partition {
             compared_in: AtomicI32::new(-1),
             gap: Gap::default(),
             lost_tail: lost_tail::LostTail::default(),
+            handover: handover::HandoverState::default(),
             archive: archive::ArchiveState::new(row.log_end_offset),
             recovery: recovery::Recovery::default(),
             gone: AtomicBool::new(false),

@@ -32,8 +32,6 @@ pub(super) struct ArchiveState {
     is_known: AtomicBool,
     known: ArcSwapOption<Known>,
     pub evidence: Evidence,
-    /// Outside the lock of the evidence, because each fetch reads it.
-    pub has_unverified_log: AtomicBool,
     chain_lock: RwLock<()>,
 }
 

@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -18,12 +17,10 @@ use super::Partition;
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::Segment;
 use crate::bucket::{Bucket, BucketError};
-use crate::cluster::PartitionState;
 use crate::cluster::metadata::archive::Chain;
 use crate::log::LogError;
 use crate::log::removal::Reason;
 use crate::store::Retention;
-use crate::types::BrokerId;
 
 const SEGMENTS_AT_ONCE: usize = 16;
 const DOWNLOADS_AT_ONCE: usize = 4;
@@ -34,8 +31,6 @@ const SEEN_FOR: Duration = Duration::from_millis(200);
 const MOST_SUSPECTS: usize = 4096;
 /// Enough for a follower to start over after the archive, and to fetch again.
 const CATCH_UP_TIME: Duration = Duration::from_secs(10);
-/// A removed broker that is away for longer counts as dead.
-const RESTART_TIME: Duration = Duration::from_secs(300);
 
 #[derive(Default)]
 pub(super) struct Evidence(Mutex<Findings>);
@@ -49,24 +44,12 @@ struct Findings {
     end_at_start: i64,
     /// The objects below this offset need no download any more.
     verified_end: i64,
-    /// Set while a reassignment removes replicas.
-    handover: Option<Box<Handover>>,
     /// The log belongs on the disk, but does not fit.
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
     seen: Option<(Range<i64>, Instant)>,
     /// When this leader began to wait for a follower that had asked for evicted records.
     awaits_follower_since: Option<Instant>,
-}
-
-struct Handover {
-    /// The offsets whose objects were downloaded. They begin at the lowest local start that a broker has told.
-    checked: Range<i64>,
-    /// The removed replicas that were in sync when the reassignment began, and have not told their local start yet.
-    awaited: Vec<BrokerId>,
-    began: Instant,
-    /// Whether this replica was new when it began.
-    is_new: bool,
 }
 
 impl Evidence {
@@ -133,72 +116,12 @@ impl Partition {
         since.is_some_and(|since| since.elapsed() < CATCH_UP_TIME)
     }
 
-    pub(super) fn note_removals(&self, state: &PartitionState) {
-        let handover = &mut self.archive.evidence.0.lock().handover;
-        let own = &self.broker_id;
-        let stays = !state.removing().is_empty() && !state.removing().contains(own);
-        let is_new = stays && state.adding().contains(own) && !state.isr.contains(own);
-        if !is_new {
-            self.archive.has_unverified_log.store(false, Ordering::Release);
-        } else if !handover.as_ref().is_some_and(|known| known.is_new) {
-            // A broker that catches up with the metadata may not see the end of the reassignment before.
-            *handover = None;
-            self.archive.has_unverified_log.store(self.log.end_offset() > 0, Ordering::Release);
-        }
-
-        if state.removing().is_empty() {
-            *handover = None;
-        } else if handover.is_none() {
-            let awaited = state.removing().iter().copied().filter(|broker| state.isr.contains(broker)).collect();
-            *handover =
-                Some(Box::new(Handover { checked: i64::MAX..i64::MAX, awaited, began: Instant::now(), is_new }));
-        }
-    }
-
-    /// Whether this replica is to replace another, with records that it had before and has not read since.
-    pub(in crate::replica) fn has_unverified_log(&self) -> bool {
-        self.archive.has_unverified_log.load(Ordering::Acquire)
-    }
-
-    pub(in crate::replica) fn note_log_verified(&self) {
-        self.archive.has_unverified_log.store(false, Ordering::Release);
-    }
-
-    pub(super) fn end_handover(&self) {
-        self.archive.evidence.0.lock().handover = None;
-    }
-
-    /// Whether the reassignment waits until this broker has told its local start.
-    pub(in crate::replica) fn awaits_start_of(&self, broker: BrokerId) -> bool {
-        let handover = &self.archive.evidence.0.lock().handover;
-        handover.as_ref().is_some_and(|one| one.awaited.contains(&broker) && one.began.elapsed() < RESTART_TIME)
-    }
-
-    pub(in crate::replica) fn note_start_of(&self, broker: BrokerId, start_offset: i64) {
-        if let Some(handover) = &mut self.archive.evidence.0.lock().handover {
-            handover.awaited.retain(|awaited| *awaited != broker);
-            if start_offset < handover.checked.start {
-                handover.checked = start_offset..start_offset;
-            }
-        }
-    }
-
-    /// The first offset whose object is not checked yet. `None` if this replica knows of no reassignment.
-    pub(in crate::replica) fn handed_over_end(&self) -> Option<i64> {
-        self.archive.evidence.0.lock().handover.as_ref().map(|handover| handover.checked.end)
-    }
-
-    pub(in crate::replica) fn note_handed_over(&self, end_offset: i64) {
-        if let Some(handover) = &mut self.archive.evidence.0.lock().handover {
-            handover.checked.end = end_offset.max(handover.checked.start);
-        }
-    }
-
     fn needs_download(&self, segment: &Segment) -> bool {
         let leadership = self.leadership();
+        let is_handed_over = self.handed_over_end().is_some();
         let findings = self.archive.evidence.0.lock();
         let leader_verifies = leadership.leader != self.broker_id
-            && findings.handover.is_none()
+            && !is_handed_over
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start;
 
