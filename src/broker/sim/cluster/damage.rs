@@ -299,15 +299,30 @@ fn the_replica_that_stays_is_mended_and_synced_before_the_others_go() {
 }
 
 /// Broker 2 is offline while it loses its replicas and gets them back, so it still has their logs.
-async fn move_to_damaged_former_replica() {
+async fn move_to_damaged_former_replica(trouble: Trouble, detour: Detour) {
     let mut world = filled().await;
     world.stop(2).await;
     world.spoil(2, Fault::Byte(30), 1);
     assert!(!world.machines.lock()[&2].is_whole());
     world.reassign_to(&[1]).await;
 
-    world.begin_reassignment(&[2]).await;
-    world.start(2).await;
+    match detour {
+        Detour::None => {
+            world.begin_reassignment(&[2]).await;
+            world.start(2).await;
+        }
+        Detour::JoinsFirst => {
+            world.begin_reassignment(&[1, 2, 3]).await;
+            world.stop(3).await;
+            world.start(2).await;
+            sleep(HEALS_WITHIN).await;
+            world.begin_reassignment(&[2]).await;
+        }
+    }
+    world.set_trouble(2, trouble, true);
+    sleep(Duration::from_secs(10)).await;
+    world.set_trouble(2, trouble, false);
+
     world.await_reassignment(&[2]).await;
     sleep(HEALS_WITHIN).await;
     assert!(world.machines.lock()[&2].disks().iter().all(|disk| disk.broken().is_empty()), "the last copy is damaged");
@@ -315,11 +330,24 @@ async fn move_to_damaged_former_replica() {
     world.end().await;
 }
 
+#[derive(Clone, Copy, Debug)]
+enum Detour {
+    None,
+    /// It joins the ISR during a reassignment that removes nobody, and that waits for a stopped broker.
+    JoinsFirst,
+}
+
 #[test]
 fn a_former_replica_is_mended_before_it_replaces_another() {
-    let finding = || archives::finding_in(1, move_to_damaged_former_replica());
-    assert_eq!(finding(), None);
-    assert_eq!(OldBug::RemovedUnverified.put_back(finding).as_deref(), Some("1: the last copy is damaged"));
+    for detour in [Detour::None, Detour::JoinsFirst] {
+        let finding = |trouble| archives::finding_in(1, move_to_damaged_former_replica(trouble, detour));
+        for trouble in [Trouble::None, Trouble::Full, Trouble::Stalled] {
+            assert_eq!(finding(trouble), None, "{detour:?}, {trouble:?}");
+        }
+
+        let found = OldBug::RemovedUnverified.put_back(|| finding(Trouble::None));
+        assert_eq!(found.as_deref(), Some("1: the last copy is damaged"), "{detour:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -89,6 +89,28 @@ fn running_replicas_go_only_when_one_that_stays_has_verified_its_copy() {
 }
 
 #[test]
+fn a_replica_that_was_only_to_be_added_verifies_its_copy_before_it_replaces_another() {
+    for (has_joined, changes_twice) in [(false, false), (true, false), (true, true)] {
+        let mut image = world(partition(&[1], &[1]));
+        let level = Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 };
+        apply(&mut image, &[level], &mut Delta::default()).unwrap();
+        reassign(&mut image, Some(&[1, 2, 3]), false).unwrap();
+        if has_joined {
+            sync(&mut image, &[1, 2]);
+        }
+        if changes_twice {
+            reassign(&mut image, Some(&[2, 3]), false).unwrap();
+        }
+
+        let epoch = image.partition(&FIRST).unwrap().leader_epoch;
+        reassign(&mut image, Some(&[2]), false).unwrap();
+        assert_eq!(state(&image).3, [1, 3]);
+        assert_eq!(shrinking::verifier(&image, &FIRST), has_joined.then_some(2));
+        assert_eq!(image.partition(&FIRST).unwrap().leader_epoch > epoch, !has_joined);
+    }
+}
+
+#[test]
 fn a_replica_that_was_there_before_is_not_waited_for() {
     let mut image = world(partition(&[1, 2], &[1]));
     reassign(&mut image, Some(&[2, 3]), false).unwrap();

@@ -48,6 +48,7 @@ fn alter_one(image: &MetadataImage, wish: &Reassignment, allowed: &Permissions<'
         .partition(wish.partition)
         .ok_or_else(|| unknown(format!("Unable to find partition {name}:{}.", wish.partition)))?;
     let mut change = PartitionChange::new(partition);
+    let mut needs_new_epoch = false;
     let election = match &wish.replicas {
         None => {
             let is_unclean_allowed = (allowed.unclean)(topic);
@@ -64,13 +65,19 @@ fn alter_one(image: &MetadataImage, wish: &Reassignment, allowed: &Permissions<'
                 change.removing.clear();
             }
             aim(&mut change, target);
+            if image.verifies_drops() && changes_removals(partition, &change) {
+                needs_new_epoch = require_verification(&mut change, target);
+            }
             // A broker that is down can mend nothing.
             change.may_shrink = !change.removing.iter().any(|id| image.is_active(*id));
             Election::Online
         }
     };
     let can_lead = |id| image.is_active(id);
-    let state = change.finish(Conditions::new(image, election, &can_lead, image.elr_below(topic)));
+    let mut state = change.finish(Conditions::new(image, election, &can_lead, image.elr_below(topic)));
+    if let Some(state) = state.as_mut().filter(|_| needs_new_epoch) {
+        state.leader_epoch = partition.leader_epoch + 1;
+    }
 
     let changed = state.map(|state| Record::PartitionChanged { topic_id: topic.id, partition: wish.partition, state });
 
@@ -109,6 +116,23 @@ fn aim(change: &mut PartitionChange<'_>, target: &Replicas) {
     if !adding.is_empty() {
         change.adding = adding;
     }
+}
+
+/// Whether a reassignment that is adding replicas now removes others than before, with an old one among them.
+fn changes_removals(before: &PartitionState, change: &PartitionChange<'_>) -> bool {
+    let removes_old = change.removing.iter().any(|id| !before.adding().contains(id));
+    !before.adding().is_empty() && removes_old && change.removing[..] != *before.removing()
+}
+
+/// A new replica verifies its copy before it joins the ISR, but only if it knows of a removal. If all have joined
+/// already, they count as old ones, which [`super::shrinking`] verifies. Otherwise this returns true: a new leader epoch
+/// must keep them out until they have heard of the removal.
+fn require_verification(change: &mut PartitionChange<'_>, target: &Replicas) -> bool {
+    let is_one_on_its_way = change.adding.iter().any(|id| target.contains(id) && !change.isr.contains(id));
+    if !is_one_on_its_way {
+        change.adding.retain(|id| !target.contains(id));
+    }
+    is_one_on_its_way
 }
 
 /// Goes back to the replicas from before the reassignment.
