@@ -242,6 +242,7 @@ struct Session {
     has_checks: bool,
     /// For comparisons, so that one which hangs does not end the session.
     check_connections: Vec<Box<dyn LeaderConnection>>,
+    checks_fail_since: Option<Instant>,
     /// Partitions with records above the high watermark.
     uncommitted: HashSet<TopicIdPartition, ahash::RandomState>,
     uncommitted_wait: Duration,
@@ -279,6 +280,7 @@ impl Session {
             resting: 0,
             has_checks: true,
             check_connections: Vec::new(),
+            checks_fail_since: None,
             uncommitted: HashSet::default(),
             uncommitted_wait: FIRST_WAIT,
         }

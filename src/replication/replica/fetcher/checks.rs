@@ -4,9 +4,9 @@ use futures_util::future::join_all;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use std::time::Duration;
 use tokio::time::Instant;
-use tracing::{debug, error};
+use tracing::{debug, error, warn};
 
-use super::{Followed, Session};
+use super::{Followed, MISSED_AFTER, Session};
 use crate::replica::comparison::{Comparison, Finding};
 use crate::replica::leaders::{LeaderConnection, LeaderError};
 use crate::replica::replicator::Replicator;
@@ -80,23 +80,38 @@ impl Session {
         let share = due.len().div_ceil(MOST_CONNECTIONS).max(PARTITIONS_PER_CONNECTION);
         let slices =
             due.chunks_mut(share).map(|some| compare_some(some, self.check_connections.pop(), leader, replicator));
-        let connections = join_all(slices).await;
-        self.check_connections.extend(connections.into_iter().flatten());
+        for compared in join_all(slices).await {
+            match compared {
+                Ok(connection) => self.check_connections.extend(connection),
+                Err(error) => self.log_failed_check(leader, &error),
+            }
+        }
 
         self.has_checks = self.followed.values().any(|followed| followed.check != Check::Passed);
         if !self.has_checks {
             self.check_connections.clear();
+            self.checks_fail_since = None;
         }
+    }
+
+    /// One failure is no news: the leader may just have stopped, which ends this session too.
+    fn log_failed_check(&mut self, leader: BrokerId, error: &LeaderError) {
+        if self.checks_fail_since.get_or_insert_with(Instant::now).elapsed() < MISSED_AFTER {
+            debug!(leader, %error, "cannot compare a log with the leader's; trying again");
+            return;
+        }
+        self.checks_fail_since = None;
+        warn!(leader, %error, "some partitions are not copied, because their logs cannot be compared with the leader's. That needs one more connection: check the leader's max.connections and max.connections.per.ip");
     }
 }
 
-/// Compares until the slice is over. Returns the connection if it still works.
+/// Compares until the slice is over. Returns the connection.
 async fn compare_some(
     due: &mut [&mut Followed],
     mut open: Option<Box<dyn LeaderConnection>>,
     leader: BrokerId,
     replicator: &Replicator,
-) -> Option<Box<dyn LeaderConnection>> {
+) -> Result<Option<Box<dyn LeaderConnection>>, LeaderError> {
     let deadline = Instant::now() + SLICE;
     for followed in due {
         let compared = async {
@@ -109,16 +124,15 @@ async fn compare_some(
         match compared.await {
             Ok(connection) => open = Some(connection),
             Err(error) => {
-                debug!(leader, %error, "cannot compare a log with the leader's; trying again");
                 followed.check_pause = replicator.options.fetch_backoff.max(NEXT_SLICE);
-                break;
+                return Err(error);
             }
         }
         if Instant::now() >= deadline {
             break;
         }
     }
-    open
+    Ok(open)
 }
 
 impl Followed {
