@@ -17,8 +17,7 @@ pub mod traces;
 
 use kafka_protocol::ResponseError;
 use metrics::{Counter, Histogram};
-use parking_lot::Mutex;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -54,10 +53,6 @@ pub struct TransactionCoordinator {
     pub metrics: TransactionMetrics,
     /// See [`Surroundings::lost_records`].
     lost_records: Arc<Notify>,
-    /// The partitions of `__transaction_state` that this process has surveyed, or followed in the ISR.
-    whole_logs: Mutex<HashSet<i32>>,
-    /// Those of which this broker had all committed records before it registered.
-    whole_in_last_run: Mutex<HashSet<i32>>,
 }
 
 /// Kafka's `AddPartitionsToTxnManager`: what leaders ask the coordinators of transactions.
@@ -150,15 +145,7 @@ impl TransactionCoordinator {
             let make =
                 move |partition, leader_epoch| TransactionShard::new(partition, leader_epoch, Arc::clone(&around));
             let runtime = Runtime::new(Arc::clone(&log), clock, Compression::None, make);
-            Self {
-                log,
-                runtime,
-                markers,
-                metrics,
-                lost_records,
-                whole_logs: Mutex::default(),
-                whole_in_last_run: Mutex::default(),
-            }
+            Self { log, runtime, markers, metrics, lost_records }
         })
     }
 
@@ -182,7 +169,6 @@ impl TransactionCoordinator {
 
     /// This broker no longer leads a partition of `__transaction_state`, up to `leader_epoch` if it is known.
     pub fn resign(&self, partition: i32, leader_epoch: Option<LeaderEpoch>) {
-        self.note_if_in_sync(partition);
         self.runtime.resign(partition, leader_epoch);
     }
 

@@ -78,8 +78,6 @@ pub struct Receipts {
     topics: BTreeMap<Uuid, BTreeMap<i32, Receipt>>,
     /// Since this producer epoch, each marker has got a receipt.
     pub(super) all_since_epoch: Option<i16>,
-    /// The open transaction waits for some partitions ([`super::survey`]), also after a failover.
-    pub(super) awaits_survey: bool,
     /// Records about this producer epoch and later ones are lost.
     pub(super) lost_from_epoch: Option<i16>,
 }
@@ -103,7 +101,6 @@ impl Receipts {
 
     /// Takes the answers of all partitions of a transaction.
     pub(super) fn add(&mut self, answers: &[(TopicIdPartition, Option<Landed>)], is_committed: bool) {
-        self.awaits_survey = false;
         if self.topics.values().map(BTreeMap::len).sum::<usize>() > MOST_RECEIPTS {
             self.topics.clear();
             self.all_since_epoch = None;

@@ -16,10 +16,11 @@ use super::markers::{NoAnswer, longer, with_ids};
 use super::state::{EPOCH_PER_TRANSACTION, Partitions, Phase, Transaction};
 use super::traces::{Search, Trace, TraceRequest, Traces};
 use crate::cluster::MetadataImage;
+use crate::cluster::metadata::format::REWINDS_SINCE;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
 use crate::types::{BrokerId, TopicIdPartition};
 
-/// How long a silent broker delays a coordinator whose log is known to be whole.
+/// How long a silent broker delays the ids that are not in doubt.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -28,6 +29,8 @@ pub struct Survey {
     pub(super) partition: i32,
     /// By producer id.
     pub(super) loaded: BTreeMap<i64, (Arc<str>, Arc<Transaction>)>,
+    /// Where the last record of each id is.
+    pub(super) offsets: Vec<(Arc<str>, i64)>,
     pub(super) is_ours: Arc<AtomicBool>,
 }
 
@@ -44,6 +47,8 @@ pub(super) struct Behind {
 pub(super) struct Findings {
     pub behind: BTreeMap<Arc<str>, Behind>,
     pub unheard: Partitions,
+    /// The ids whose newer records may be lost. Only they wait for offline partitions.
+    pub doubted: BTreeSet<Arc<str>>,
 }
 
 /// Whether the trace comes from records that followed `loaded` in the coordinator's log.
@@ -85,65 +90,52 @@ fn by_name(image: &MetadataImage, ids: &BTreeSet<TopicIdPartition>) -> Partition
 }
 
 impl TransactionCoordinator {
-    /// A running follower in the ISR has all that its leader has committed.
-    pub(super) fn note_if_in_sync(&self, partition: i32) {
-        let image = self.markers.brokers.cluster.image();
-        let own_id = self.markers.brokers.own_id;
-        let state = image.topic(TRANSACTION_STATE_TOPIC).and_then(|topic| topic.partition(partition));
-
-        let Some(state) = state else { return };
-        let is_in_sync = state.isr.contains(&own_id);
-        let is_eligible = state.rare.iter().any(|rare| rare.eligible_leader_replicas.contains(&own_id));
-
-        if self.markers.replicas.may_lead(&image) {
-            if is_in_sync && state.has_leader() && state.leader != own_id {
-                self.whole_logs.lock().insert(partition);
-            }
-        } else if is_in_sync || is_eligible {
-            self.whole_in_last_run.lock().insert(partition);
-        } else {
-            self.whole_in_last_run.lock().remove(&partition);
+    /// A record below this offset may have had successors that are lost. May block for an index read.
+    fn doubted_below(&self, index: i32) -> i64 {
+        let cluster = &self.markers.brokers.cluster;
+        let image = cluster.image();
+        if image.format_version() < REWINDS_SINCE {
+            return if cluster.has_kept_records() { 0 } else { i64::MAX };
         }
+
+        let Some(topic_id) = image.topic_id(TRANSACTION_STATE_TOPIC) else { return 0 };
+        let Some(leader_epoch) = image.doubted_in(&TopicIdPartition { topic_id, partition: index }) else { return 0 };
+        let replica = self.markers.replicas.partition(topic_id, index);
+        let end = replica.and_then(|replica| replica.log().end_offset_for_epoch(leader_epoch - 1).ok()?);
+        end.map_or(i64::MAX, |(_, offset)| offset)
     }
 
-    fn is_log_whole(&self, partition: i32) -> bool {
-        let was_whole = self.whole_in_last_run.lock().contains(&partition);
-        let is_kept = was_whole && self.markers.brokers.cluster.has_kept_records();
-        is_kept || self.whole_logs.lock().contains(&partition)
-    }
-
-    /// Asks until all partitions have answered. If the log is known to be whole, offline ones need not.
+    /// Asks until all partitions have answered. If no id is in doubt, offline ones need not.
     pub(super) async fn survey(&self, survey: Survey) {
-        let is_handed_over = survey.loaded.values().any(|(_, loaded)| loaded.receipts.awaits_survey);
+        let doubted_below = self.doubted_below(survey.partition);
+        let doubted = survey.offsets.iter().filter(|(_, offset)| *offset < doubted_below);
+        let mut findings = Findings { doubted: doubted.map(|(id, _)| Arc::clone(id)).collect(), ..Findings::default() };
+
+        let open = survey.loaded.values().filter(|(_, loaded)| loaded.phase == Phase::Ongoing);
+        let open: Vec<_> = open.filter(|(id, _)| findings.doubted.contains(id)).cloned().collect();
+
         let mut unheard = if survey.loaded.is_empty() { BTreeSet::new() } else { self.all_partitions() };
-
-        let open: Vec<_> =
-            survey.loaded.values().filter(|(_, loaded)| loaded.phase == Phase::Ongoing).cloned().collect();
-
-        let mut findings = Findings::default();
         let mut pause = Duration::ZERO;
         let mut warned_at = Instant::now();
         while survey.is_ours.load(Ordering::Acquire) {
             let image = self.markers.brokers.cluster.image();
-            let is_whole = self.is_log_whole(survey.partition) && !is_handed_over;
-            let open = if is_whole { &open[..0] } else { &open[..] };
-            for (id, traces) in self.ask_leaders(&image, &survey, &unheard, is_whole).await {
+            let patience = if pause.is_zero() { FAILOVER_TIMEOUT } else { WARNING_INTERVAL };
+            for (id, traces) in self.ask_leaders(&image, &survey, &unheard, patience).await {
                 let compared = self.compare(&image, &survey, id, &traces, &mut findings).await;
-                let searched = self.search_expired(&image, open, id, &traces, &mut findings).await;
+                let searched = self.search_expired(&image, &open, id, &traces, &mut findings).await;
                 if compared.and(searched).is_ok() {
                     unheard.remove(&id);
                 }
             }
-            unheard.retain(|id| !is_whole && image.partition(id).is_some());
+            unheard.retain(|id| !findings.doubted.is_empty() && image.partition(id).is_some());
             findings.unheard = by_name(&image, &unheard);
 
             if self.report(&survey, findings.clone()).await.is_ok() && unheard.is_empty() {
-                self.whole_logs.lock().insert(survey.partition);
                 return;
             }
             if warned_at.elapsed() >= WARNING_INTERVAL {
                 warned_at = Instant::now();
-                survey.warn_of_wait(&findings.unheard);
+                warn_of_wait(open.len(), &findings.unheard);
             }
             pause = longer(pause);
             sleep(pause).await;
@@ -166,7 +158,7 @@ impl TransactionCoordinator {
         image: &MetadataImage,
         survey: &Survey,
         unheard: &BTreeSet<TopicIdPartition>,
-        is_whole: bool,
+        patience: Duration,
     ) -> Vec<(TopicIdPartition, Vec<Trace>)> {
         let mut requests: BTreeMap<BrokerId, TraceRequest> = BTreeMap::new();
         for id in unheard {
@@ -175,7 +167,6 @@ impl TransactionCoordinator {
             }
         }
 
-        let patience = if is_whole { FAILOVER_TIMEOUT } else { WARNING_INTERVAL };
         let answers = requests.into_iter().map(|(leader, mut request)| async move {
             request.producer_ids = survey.loaded.keys().copied().collect();
             let asked = request.partitions.clone();
@@ -256,16 +247,13 @@ impl TransactionCoordinator {
     }
 }
 
-impl Survey {
-    fn warn_of_wait(&self, unheard: &Partitions) {
-        let open = self.loaded.values().filter(|(_, loaded)| loaded.phase == Phase::Ongoing).count();
-        if open > 0 && !unheard.is_empty() {
-            let partitions: Vec<_> = unheard.iter().take(10).collect();
-            tracing::warn!(
-                open,
-                ?partitions,
-                "open transactions wait for offline partitions, which may know that they were committed. Start their brokers, elect leaders with `ottla leader-election --election-type unclean`, or delete these topics"
-            );
-        }
+fn warn_of_wait(open: usize, unheard: &Partitions) {
+    if open > 0 && !unheard.is_empty() {
+        let partitions: Vec<_> = unheard.iter().take(10).collect();
+        tracing::warn!(
+            open,
+            ?partitions,
+            "open transactions wait for offline partitions, which may know that they were committed. Start their brokers, elect leaders with `ottla leader-election --election-type unclean`, or delete these topics"
+        );
     }
 }

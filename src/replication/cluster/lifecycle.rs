@@ -207,6 +207,9 @@ impl Voter {
             if let Some(rewind) = rewind.filter(|_| reply.is_ok()) {
                 records.extend(rewinds::after_registration(image, &records, id, rewind));
             }
+            if lacks.records && reply.is_ok() {
+                records.extend(rewinds::doubts_after_registration(image, &records, id));
+            }
             Decision { records, reply: reply.map(|epoch| (epoch, lacks)) }
         };
         let (admitted, offset) = self.propose(decide).await?;
@@ -336,7 +339,7 @@ impl Cluster {
         heartbeat_interval: Duration,
     ) -> Result<(), ClusterError> {
         let (mut epoch, lacks) = self.register_after_last(broker.clone(), directories, rewind).await?;
-        self.has_kept_records.store(!lacks.is_any() && rewind.is_none(), Ordering::Release);
+        self.has_kept_records.store(!lacks.records && rewind.is_none(), Ordering::Release);
         if lacks.is_any() {
             let losses = take_stock(&self.image(), lacks.directory);
             if !losses.is_empty() {

@@ -27,14 +27,16 @@ impl TransactionShard {
         }
 
         let mut loaded = BTreeMap::new();
+        let mut offsets = Vec::new();
         for id in self.some(|transaction| transaction.producer.epoch < i16::MAX) {
             let is_fenced_anyway = self.is_doubtful(&id);
             let Some(known) = self.known.get_mut(&id).filter(|_| !is_fenced_anyway) else { continue };
             let is_open = known.transaction.phase == Phase::Ongoing;
             known.standing = if is_open { Standing::LoadedOpen } else { Standing::LoadedIdle };
+            offsets.push((Arc::clone(&id), known.loaded_offset.unwrap_or(0)));
             loaded.insert(known.transaction.producer.id, (id, Arc::clone(&known.transaction)));
         }
-        (self.around.survey)(Survey { partition: self.partition, loaded, is_ours: Arc::clone(&self.is_ours) });
+        (self.around.survey)(Survey { partition: self.partition, loaded, offsets, is_ours: Arc::clone(&self.is_ours) });
     }
 
     /// Whether the id must wait before it does anything with these partitions.
@@ -71,19 +73,20 @@ impl TransactionShard {
             return Err(ResponseError::NotCoordinator);
         }
 
-        let is_over = findings.unheard.is_empty();
+        let have_all_answered = findings.unheard.is_empty();
         self.unheard = Some(findings.unheard);
         for id in self.some(|_| true) {
             let Some(known) = self.known.get_mut(&id) else { continue };
             let behind =
                 findings.behind.remove(&id).filter(|one| one.loaded.producer.id == known.transaction.producer.id);
             let has_outcome = behind.as_ref().is_some_and(|behind| behind.is_committed.is_some());
+            let is_over = have_all_answered || !findings.doubted.contains(&id);
             // Waiting requests ask again.
             known.waiting.clear();
 
             match (&known.standing, behind) {
                 (Standing::Newest | Standing::Behind(_), _) => {}
-                (Standing::LoadedOpen, _) if !is_over && !has_outcome => self.store_wait(&id, effects)?,
+                (Standing::LoadedOpen, _) if !is_over && !has_outcome => {}
                 (_, Some(behind)) => known.standing = Standing::Behind(behind),
                 (_, None) if is_over => known.standing = Standing::Newest,
                 (_, None) => {}
@@ -91,15 +94,6 @@ impl TransactionShard {
             self.catch_up(&id, effects);
         }
         Ok(())
-    }
-
-    /// The next coordinator must wait too, although it has all records of this one.
-    fn store_wait(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) -> Result<(), ResponseError> {
-        let Some(mut next) = self.get(id).filter(|known| !known.receipts.awaits_survey).cloned() else { return Ok(()) };
-        Arc::make_mut(&mut next.receipts).awaits_survey = true;
-
-        effects.cut();
-        self.change(id, next, effects)
     }
 
     pub(super) fn behind(&self, id: &str) -> Option<&Behind> {

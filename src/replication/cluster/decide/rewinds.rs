@@ -2,7 +2,8 @@
 //! a repair. A marker or a decision of a transaction may be among these. The metadata remember it, because every later
 //! leader must know.
 //!
-//! A failover, a kill or a power failure alone rewinds nothing.
+//! A failover, a kill or a power failure alone rewinds nothing. But after a power failure of all its replicas, a log is
+//! **doubted**: only other logs can show whether it has lost anything (`transaction/survey.rs`).
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -99,6 +100,20 @@ pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerI
     record(partitions.filter(|(_, state)| is_rewound(state)).map(|(partition, _)| partition).collect())
 }
 
+/// The record that follows the registration of a broker that may lack records.
+pub fn doubts_after_registration(image: &MetadataImage, records: &[Record], id: BrokerId) -> Option<Record> {
+    if !are_noted(image) {
+        return None;
+    }
+
+    let mut after = image.clone();
+    apply(&mut after, records, &mut Delta::default()).ok()?;
+    let all = after.topic(TRANSACTION_STATE_TOPIC)?.partitions_by_id();
+    let doubted = all.filter(|(_, state)| state.replicas.contains(&id) && complete(state).all(|one| *one == id));
+    let partitions: Vec<_> = doubted.map(|(partition, _)| partition).collect();
+    (!partitions.is_empty()).then_some(Record::LogsDoubted { partitions })
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::brokers;
@@ -143,6 +158,18 @@ mod tests {
     fn a_restore_rewinds_only_what_no_other_broker_has() {
         assert_eq!(after_registration(&after_failure(&[1, 2]), &[], 1, Rewind::Whole), None);
         assert_eq!(after_registration(&after_failure(&[1]), &[], 1, Rewind::Whole), record(vec![FIRST]));
+    }
+
+    #[test]
+    fn a_snapshot_keeps_the_doubt_about_a_coordinators_log() {
+        let mut image = after_failure(&[1]);
+        assert_eq!(doubts_after_registration(&image, &[], 1), None);
+        let doubted = doubts_after_registration(&image, &[], 3).unwrap();
+        take(&mut image, &[doubted]);
+
+        let image = MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap();
+        let id = TopicIdPartition { topic_id: Uuid::from_u128(8), partition: 0 };
+        assert_eq!(image.doubted_in(&id), Some(image.partition(&id).unwrap().leader_epoch));
     }
 
     #[test]

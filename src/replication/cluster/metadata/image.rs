@@ -78,6 +78,7 @@ pub struct MetadataImage {
     pub(crate) refuses_when_full: bool,
     pub(crate) balance: Balance,
     pub(crate) rewinds: OrdMap<TopicIdPartition, LeaderEpoch>,
+    pub(crate) doubts: OrdMap<TopicIdPartition, LeaderEpoch>,
     pub(crate) deleted_topics: DeletedTopics,
 }
 
@@ -103,6 +104,7 @@ impl Default for MetadataImage {
             refuses_when_full: false,
             balance: Balance::default(),
             rewinds: OrdMap::new(),
+            doubts: OrdMap::new(),
             deleted_topics: DeletedTopics::default(),
         }
     }
@@ -142,6 +144,11 @@ impl MetadataImage {
     /// The partition may have lost committed records of the leader epochs below this one (`decide/rewinds.rs`).
     pub fn rewound_in(&self, id: &TopicIdPartition) -> Option<LeaderEpoch> {
         self.rewinds.get(id).copied()
+    }
+
+    /// Below this leader epoch, all replicas of a partition of `__transaction_state` may have lost records unnoticed.
+    pub fn doubted_in(&self, id: &TopicIdPartition) -> Option<LeaderEpoch> {
+        self.doubts.get(id).copied()
     }
 
     /// All topics in the order of their names.
@@ -274,7 +281,7 @@ type StoredAcls = Vec<Acl>;
 type StoredCredentials = Vec<((Arc<str>, ScramHash), Arc<ScramCredential>)>;
 type StoredTokens = Vec<Arc<DelegationToken>>;
 type StoredArchives = Vec<(TopicIdPartition, Arc<Archive>)>;
-type StoredRewinds = Vec<(TopicIdPartition, LeaderEpoch)>;
+type StoredEpochs = Vec<(TopicIdPartition, LeaderEpoch)>;
 
 /// Takes the next part of a snapshot. It is empty if the snapshot is older.
 fn next_part<T: DeserializeOwned + Default>(what: &'static str, rest: &mut &[u8]) -> Result<T, FormatError> {
@@ -320,9 +327,13 @@ impl MetadataImage {
             self.scram_credentials.iter().map(|(key, credential)| (key.clone(), credential.clone())).collect();
         let tokens: StoredTokens = self.delegation_tokens().cloned().collect();
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
-        let rewinds: StoredRewinds = self.rewinds.iter().map(|(id, epoch)| (*id, *epoch)).collect();
+        let rewinds: StoredEpochs = self.rewinds.iter().map(|(id, epoch)| (*id, *epoch)).collect();
+        let doubts: StoredEpochs = self.doubts.iter().map(|(id, epoch)| (*id, *epoch)).collect();
         let parts = (image, quotas, acls, credentials, tokens, archives, &self.owner, self.refuses_when_full);
-        encode_as(self.format_version(), &(parts, self.balance.to_changes(), rewinds, self.deleted_topics.to_vec()))
+        encode_as(
+            self.format_version(),
+            &(parts, self.balance.to_changes(), rewinds, self.deleted_topics.to_vec(), doubts),
+        )
     }
 
     /// # Errors
@@ -343,8 +354,9 @@ impl MetadataImage {
         let owner: Arc<Owner> = next_part(what, &mut rest)?;
         let refuses_when_full: bool = next_part(what, &mut rest)?;
         let balance: Vec<BalanceChange> = next_part(what, &mut rest)?;
-        let rewinds: StoredRewinds = next_part(what, &mut rest)?;
+        let rewinds: StoredEpochs = next_part(what, &mut rest)?;
         let deleted_topics: Vec<Uuid> = next_part(what, &mut rest)?;
+        let doubts: StoredEpochs = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -360,6 +372,7 @@ impl MetadataImage {
             owner,
             refuses_when_full,
             rewinds: rewinds.into_iter().collect(),
+            doubts: doubts.into_iter().collect(),
             ..Self::default()
         };
         for topic in stored.topics {
@@ -393,6 +406,7 @@ impl MetadataImage {
         self.balance.forget_topic(&topic);
         for partition in 0..topic.partition_count() {
             self.rewinds.remove(&TopicIdPartition { topic_id: *id, partition });
+            self.doubts.remove(&TopicIdPartition { topic_id: *id, partition });
             self.archives.remove(&TopicIdPartition { topic_id: *id, partition });
         }
         if has_similar_characters(&topic.name) {
@@ -429,6 +443,7 @@ impl PartialEq for MetadataImage {
             && self.refuses_when_full == other.refuses_when_full
             && self.balance == other.balance
             && self.rewinds == other.rewinds
+            && self.doubts == other.doubts
             && self.deleted_topics == other.deleted_topics
     }
 }

@@ -306,6 +306,10 @@ pub enum Record {
     LogsRewound {
         partitions: Vec<TopicIdPartition>,
     },
+    /// The same may hold for these partitions of `__transaction_state`, but nothing shows it (`decide/rewinds.rs`).
+    LogsDoubted {
+        partitions: Vec<TopicIdPartition>,
+    },
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -329,7 +333,7 @@ impl Record {
             // Stored earlier, the switch would take effect by surprise, when the upgrade is finalised.
             Self::ConfigChanged { key, value: Some(_), .. } if **key == *BALANCE_ENABLE => BALANCE_SINCE,
             Self::BalanceChanged(_) => BALANCE_SINCE,
-            Self::LogsRewound { .. } => REWINDS_SINCE,
+            Self::LogsRewound { .. } | Self::LogsDoubted { .. } => REWINDS_SINCE,
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }

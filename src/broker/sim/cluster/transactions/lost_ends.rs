@@ -35,6 +35,8 @@ enum Then {
     Vanishes,
     /// It has been away for so long that the partitions have forgotten it.
     Expires,
+    /// It vanishes. Brokers 1 and 2 restart before any survey, and broker 3 comes back after the timeout.
+    OutlastsRestarts,
     Restarts,
     GoesOn,
 }
@@ -185,6 +187,9 @@ async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
         world.kill(id).await;
     }
     *world.machines.lock() = disks;
+    if matches!(case.then, Then::OutlastsRestarts) {
+        restart_without_third(world, &writer.nodes).await;
+    }
     for id in BROKERS {
         world.start(id).await;
     }
@@ -193,6 +198,20 @@ async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
     for Node { process, coordinator } in writer.nodes.known.lock().values() {
         process.tasks.lock().spawn(process.life.run(Arc::clone(coordinator).end_hanging()));
     }
+}
+
+async fn restart_without_third(world: &mut World, nodes: &Arc<Nodes>) {
+    world.start(1).await;
+    world.start(2).await;
+    for id in [1, 2] {
+        sleep(HEALS_WITHIN).await;
+        world.stop(id).await;
+        world.start(id).await;
+    }
+
+    nodes.start_coordinators();
+    sleep(2 * HEALS_WITHIN).await;
+    assert!(coordinator(nodes).is_some(), "nobody could have aborted the transaction");
 }
 
 fn has_ended(world: &World) -> bool {
@@ -229,7 +248,7 @@ async fn play(case: Case) -> bool {
     go_back(&mut world, &mut writer, case).await;
     let last = case.last_moment() / NEXT;
     match case.then {
-        Then::Vanishes | Then::Expires => {}
+        Then::Vanishes | Then::Expires | Then::OutlastsRestarts => {}
         Then::GoesOn if case.last_moment().is_multiple_of(NEXT) => {
             writer.end(case.commits(last)).await;
         }
@@ -273,6 +292,7 @@ fn a_lost_marker_or_decision_is_restored_from_the_other_logs() {
         (REPLICATED_STATE, [WRITTEN, WRITTEN, COMPLETE], 0, true, Then::Restarts),
         (APART, [WRITTEN, COMPLETE, WRITTEN], 2, true, Then::Vanishes),
         (APART, [WRITTEN, COMPLETE, WRITTEN], 0, true, Then::Expires),
+        (REPLICATED_STATE, [WRITTEN, WRITTEN, COMPLETE], 0, true, Then::OutlastsRestarts),
     ];
     let cases = cases.map(|(layout, moments, version, first_commits, then)| Case {
         layout,
