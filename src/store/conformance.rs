@@ -25,7 +25,8 @@ macro_rules! conformance_suite {
             truncation_below_the_start_empties, the_start_moves_up_only, the_start_passes_the_end, a_deleted_partition_is_gone,
             partitions_keep_apart, state_rows_change_with_their_write, state_rows_come_in_key_order, many_writes_go_in_together,
             a_refused_write_of_many_leaves_nothing, timestamps_are_found, timestamps_in_any_order_are_found, retention_says_where_to_start, local_ids_never_come_again, wrong_writes_are_refused, close_refuses_later_writes,
-            a_large_append_is_one_run, appends_may_leave_gaps, replaced_runs_are_read_back, random_histories_match_a_model);
+            a_large_append_is_one_run, appends_may_leave_gaps, replaced_runs_are_read_back, retention_deletes_no_more_while_the_start_moves,
+            random_histories_match_a_model);
     };
     ($make:expr; $($case:ident),+) => {
         $(#[test] fn $case() { $crate::conformance::$case(&mut $make); })+
@@ -212,6 +213,26 @@ pub(crate) fn reads_end_where_asked(subject: &mut dyn Subject) {
         drop(store);
         subject.restart();
     }
+}
+
+pub(crate) fn retention_deletes_no_more_while_the_start_moves(subject: &mut dyn Subject) {
+    let store = subject.store();
+    let local_id = create(&*store, 0);
+    (0..400).for_each(|offset| append(&*store, local_id, offset, 1));
+    let retention =
+        Retention { older_than_ms: None, keep_bytes: Some(store.size_bytes(local_id) / 4), end_offset: 400 };
+
+    std::thread::scope(|scope| {
+        let deleter = scope.spawn(|| {
+            for log_start_offset in 1..=300 {
+                write(&*store, Write::SetLogStart { local_id, log_start_offset, state: Vec::new() }).expect("start");
+            }
+        });
+        while !deleter.is_finished() {
+            let start = block_on(store.retained_from(local_id, retention)).expect("a start");
+            assert!(start <= 300, "{start}");
+        }
+    });
 }
 
 pub(crate) fn a_gap_is_refused_at_submission(subject: &mut dyn Subject) {

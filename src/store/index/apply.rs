@@ -247,12 +247,25 @@ impl Applier {
                             }
                         }
                     }
+                    if matches!(change, Change::Truncate(_) | Change::SetLogStart(_)) {
+                        self.publish_removal(local_id, &value);
+                    }
                     self.staged.insert(local_id, Some(value));
                     entry.rows.iter().for_each(|row| families.put_state(&mut batch, local_id, row));
                 }
             }
         }
         self.write(batch)
+    }
+
+    /// Readers must see the new start and size before the rows go. Otherwise a read could skip runs unnoticed, and
+    /// retention would take the partition for larger than its rows, and delete too much.
+    fn publish_removal(&self, local_id: LocalId, after: &PartitionValue) {
+        let Some(slot) = self.table.slot(local_id) else { return };
+        let value = &mut slot.lock().value;
+        value.size_bytes = value.size_bytes.min(after.size_bytes);
+        value.log_start_offset = value.log_start_offset.max(after.log_start_offset);
+        value.log_end_offset = value.log_end_offset.max(value.log_start_offset);
     }
 
     /// The cheaper way for a group that only adds rows.

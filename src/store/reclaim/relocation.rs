@@ -84,7 +84,7 @@ impl Applier {
             if relocation.changes_content && !relocation.has_room(&index, log_end_offset)? {
                 continue;
             }
-            let (mut old_bytes, mut new_bytes) = (0, 0);
+            let (mut old_bytes, mut new_bytes) = (0_u64, 0_u64);
             for (base_offset, run) in &relocation.old {
                 batch.delete_run(RunKey { local_id, base_offset: *base_offset });
                 old_bytes += u64::from(run.length_bytes);
@@ -96,12 +96,17 @@ impl Applier {
                 self.run_lives(run);
             }
             relocation.state.iter().for_each(|row| families.put_state(&mut batch, local_id, row));
-            happened.push((slot, relocation, old_bytes, new_bytes));
+
+            // The size never counts more than the rows have, or retention would delete too much.
+            let mut locked = slot.lock();
+            locked.value.size_bytes = locked.value.size_bytes.saturating_sub(old_bytes.saturating_sub(new_bytes));
+            drop(locked);
+            happened.push((slot, relocation, new_bytes.saturating_sub(old_bytes)));
         }
         self.write(batch)?;
-        for (slot, relocation, old_bytes, new_bytes) in &happened {
+        for (slot, relocation, added_bytes) in &happened {
             let mut slot = slot.lock();
-            slot.value.size_bytes = slot.value.size_bytes.saturating_sub(*old_bytes) + new_bytes;
+            slot.value.size_bytes += added_bytes;
             if let Some((base_offset, _)) = relocation.new.first() {
                 // A run in a gap at the beginning of the log must be found when it dies.
                 slot.value.reaped_offset = slot.value.reaped_offset.min(*base_offset);
