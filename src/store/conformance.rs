@@ -26,7 +26,7 @@ macro_rules! conformance_suite {
             partitions_keep_apart, state_rows_change_with_their_write, state_rows_come_in_key_order, many_writes_go_in_together,
             a_refused_write_of_many_leaves_nothing, timestamps_are_found, timestamps_in_any_order_are_found, retention_says_where_to_start, local_ids_never_come_again, wrong_writes_are_refused, close_refuses_later_writes,
             a_large_append_is_one_run, appends_may_leave_gaps, replaced_runs_are_read_back, retention_deletes_no_more_while_the_start_moves,
-            random_histories_match_a_model);
+            a_filled_gap_is_read_back, random_histories_match_a_model);
     };
     ($make:expr; $($case:ident),+) => {
         $(#[test] fn $case() { $crate::conformance::$case(&mut $make); })+
@@ -233,6 +233,18 @@ pub(crate) fn retention_deletes_no_more_while_the_start_moves(subject: &mut dyn 
             assert!(start <= 300, "{start}");
         }
     });
+}
+
+pub(crate) fn a_filled_gap_is_read_back(subject: &mut dyn Subject) {
+    let store = subject.store();
+    let local_id = create(&*store, 0);
+    append(&*store, local_id, 0, 1);
+    write(&*store, Write::Append(Append { may_leave_gap: true, ..append_of(local_id, 10, 1, 100) })).expect("append");
+
+    let runs = vec![NewRun { base_offset: 5, last_offset: 5, max_timestamp_ms: 0, batches: content(local_id, 5, 100) }];
+    let filling = Replacement { local_id, replaced: Vec::new(), runs, state: Vec::new() };
+    assert!(block_on(store.replace(filling)).expect("replace"));
+    assert_eq!(offsets(&read(&*store, local_id, 0)), [(0, 0), (5, 5), (10, 10)]);
 }
 
 pub(crate) fn a_gap_is_refused_at_submission(subject: &mut dyn Subject) {

@@ -111,8 +111,9 @@ impl Applier {
                 // A run in a gap at the beginning of the log must be found when it dies.
                 slot.value.reaped_offset = slot.value.reaped_offset.min(*base_offset);
             }
-            if let Some((_, last)) = relocation.old.last().filter(|_| relocation.changes_content) {
-                slot.drop_tail_through(last.last_offset);
+            let last_offset = relocation.old.iter().chain(&relocation.new).map(|(_, run)| run.last_offset).max();
+            if let Some(last_offset) = last_offset.filter(|_| relocation.changes_content) {
+                slot.drop_tail_through(last_offset);
             }
             self.dirty_partitions.insert(relocation.local_id);
         }
