@@ -80,7 +80,10 @@ impl<'a> Recovery<'a> {
             let what = "the index is lost, there is no copy of it, and only it knew the segments that were adopted from Kafka. Nothing is removed. Restore the folder from a backup, or go back to Kafka".into();
             return Err(StoreError::Io { file: "index".into(), what });
         }
-        let next_moved_file_id = moved_file_ids.last().map_or(FileKind::Moved.first_id(), |file_id| *file_id + 1);
+        // The index keeps the salt of a missing file, so a new one must not take its id.
+        let indexed_ids = self.applier.files.keys().filter(|file_id| FileKind::of(**file_id) == FileKind::Moved);
+        let next_moved_file_id =
+            indexed_ids.chain(&moved_file_ids).max().map_or(FileKind::Moved.first_id(), |file_id| *file_id + 1);
         let highest = file_ids.last().copied().unwrap_or(0).max(self.applier.highest_log_file_id());
         let mut cursor = match indexed {
             Some(at) => {

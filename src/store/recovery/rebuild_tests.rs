@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::conformance::{append_of, block_on, content, create, row, write, write_all};
+use crate::conformance::{append_of, block_on, content, create, read, row, write, write_all};
 use crate::disk::{DiskStore, StoreOptions};
 use crate::folder::take_clean_stop;
 use crate::index::values::FileValue;
@@ -127,22 +127,46 @@ fn put_back(folder: &Path, ending: &str, files: &BTreeMap<PathBuf, Vec<u8>>) {
     files.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("write"));
 }
 
+fn open_with_idle_mover(path: &Path) -> DiskStore {
+    DiskStore::open(StoreOptions { spare_waste_bytes: Some(1 << 30), ..options(path) }).expect("open")
+}
+
+fn append_and_move(store: &DiskStore, local_id: LocalId, offset: i64) {
+    write(store, Write::Append(append_of(local_id, offset, 1, 100))).expect("append");
+
+    let replaced = block_on(store.list_runs(local_id, offset, 1)).expect("runs");
+    let batches = content(local_id, offset, 100);
+    let runs = vec![NewRun { base_offset: offset, last_offset: offset, max_timestamp_ms: 0, batches }];
+    assert!(block_on(store.replace(Replacement { local_id, replaced, runs, state: Vec::new() })).expect("replace"));
+}
+
+#[test]
+fn a_missing_file_with_moved_runs_harms_no_other_partition() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    let fill_partition = |partition| {
+        let store = open_with_idle_mover(path);
+        let local_id = create(&store, partition);
+        append_and_move(&store, local_id, 0);
+        block_on(store.close()).expect("close");
+        local_id
+    };
+
+    fill_partition(0);
+    let (moved, _) = files_ending_in(&path.join("records"), ".moved").pop_first().expect("a file");
+    fs::remove_file(moved).expect("remove");
+    let other = fill_partition(1);
+    assert_eq!(read(&open_with_idle_mover(path), other, 0).len(), 1);
+}
+
 #[test]
 fn a_start_keeps_the_moved_runs_that_only_the_copy_knows() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path();
-    let open = || DiskStore::open(StoreOptions { spare_waste_bytes: None, ..options(path) }).expect("open");
-    let store = open();
+    let store = open_with_idle_mover(path);
     let local_id = create(&store, 0);
-    for offset in 0..2 {
-        write(&store, Write::Append(append_of(local_id, offset, 1, 100))).expect("append");
-    }
-    for offset in 0..2 {
-        let replaced = block_on(store.list_runs(local_id, offset, 1)).expect("runs");
-        let batches = content(local_id, offset, 100);
-        let runs = vec![NewRun { base_offset: offset, last_offset: offset, max_timestamp_ms: 0, batches }];
-        assert!(block_on(store.replace(Replacement { local_id, replaced, runs, state: Vec::new() })).expect("replace"));
-    }
+    append_and_move(&store, local_id, 0);
+    append_and_move(&store, local_id, 1);
     let before = everything(&store);
     block_on(store.close()).expect("close");
     drop(store);
@@ -158,10 +182,10 @@ fn a_start_keeps_the_moved_runs_that_only_the_copy_knows() {
 
     // The next start ends before its own copy counts. Then the index is lost.
     let copies = files_ending_in(&path.join("records"), ".index");
-    drop(open());
+    drop(open_with_idle_mover(path));
     put_back(&path.join("records"), ".index", &copies);
     fs::remove_dir_all(path.join("index")).expect("remove");
-    assert!(everything(&open()) == before);
+    assert!(everything(&open_with_idle_mover(path)) == before);
 }
 
 #[test]
