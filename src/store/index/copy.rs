@@ -13,7 +13,7 @@
 //! A thread of its own writes the copy. If that fails, the copy is removed and the store goes on without it: no copy is better than one that misses a change.
 
 use parking_lot::Mutex;
-use rocksdb::{DB, IteratorMode, ReadOptions, WriteBatch};
+use rocksdb::{ColumnFamily, DB, DBIterator, IteratorMode, ReadOptions, WriteBatch};
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
@@ -313,6 +313,9 @@ impl Copier {
                 Message::Mark => self.mark(),
                 Message::Settle => {
                     self.is_settled = true;
+                    if self.failed.is_some() {
+                        self.remove_outdated();
+                    }
                     self.replace_older()
                 }
                 Message::Then(then) => self.then(then),
@@ -341,12 +344,29 @@ impl Copier {
             options.fill_cache(false);
             options
         };
-        let rows: Vec<_> = families
+        let mut rows: Vec<_> = families
             .iter()
             .map(|family| (*family, self.db.iterator_cf_opt(*family, options(), IteratorMode::Start)))
             .collect();
         let _ = begun.send(());
+
         let number = copies(&self.folder)?.first().map_or(1, |newest| newest + 1);
+        let written = self.write_rows(number, &mut rows);
+        if written.is_err() {
+            // It may have filled the disk.
+            let _ = fs::remove_file(self.path(number, UNFINISHED));
+        }
+        // Older copies go after a failed write. So the index must be intact.
+        if matches!(written, Err(Unmade::Failed(_)))
+            && let Some(error) = rows.into_iter().flat_map(|(_, rest)| rest).find_map(Result::err)
+        {
+            return Err(Unmade::Damaged(error.into_string()));
+        }
+        self.current = Some(written?);
+        Ok(())
+    }
+
+    fn write_rows(&self, number: u64, rows: &mut [(&ColumnFamily, DBIterator<'_>)]) -> Result<Current, Unmade> {
         let file = patiently(|| File::create(self.path(number, UNFINISHED)))?;
         let mut new = Current { file, number, buffer: Vec::new(), rows_bytes: 0, bytes: 0, is_synced: false };
         new.put(Kind::Begin, &[&FORMAT.to_le_bytes()[..], self.store_id.as_bytes()].concat())?;
@@ -355,7 +375,7 @@ impl Copier {
         for (family, rows) in rows {
             for row in rows {
                 let (key, value) = row.map_err(|error| Unmade::Damaged(error.into_string()))?;
-                batch.put_cf(family, key, value);
+                batch.put_cf(*family, key, value);
                 if batch.size_in_bytes() >= BUFFER_BYTES {
                     new.put(Kind::Changes, batch.data())?;
                     batch.clear();
@@ -371,8 +391,7 @@ impl Copier {
         new.put(Kind::Mark, &[])?;
         new.write()?;
         new.rows_bytes = new.bytes;
-        self.current = Some(new);
-        Ok(())
+        Ok(new)
     }
 
     /// Gives the new copy its name, and removes all others.
@@ -432,8 +451,17 @@ impl Copier {
     fn give_up(&mut self, error: &io::Error) {
         tracing::warn!(path = %self.folder.display(), %error, "cannot keep a copy of the index; if the index is lost before the next try, records may be lost with it");
         self.shared.is_off.store(true, Ordering::Relaxed);
-        self.current = None;
+        if let Some(current) = self.current.take() {
+            let _ = fs::remove_file(self.path(current.number, UNFINISHED));
+        }
         self.failed = Some(Instant::now());
+        // Until the store is open, it may still find that it needs the older copy.
+        if self.is_settled {
+            self.remove_outdated();
+        }
+    }
+
+    fn remove_outdated(&self) {
         if let Err(error) = self.remove_all_but(None) {
             tracing::warn!(path = %self.folder.display(), %error, "cannot remove an old copy of the index (*.index); remove it before you restore the index from it");
         }

@@ -189,6 +189,24 @@ fn a_start_keeps_the_moved_runs_that_only_the_copy_knows() {
 }
 
 #[test]
+fn an_outdated_index_is_made_again_although_no_new_copy_can_be_written() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    let store = open(path);
+    create(&store, 9);
+    block_on(store.close()).expect("close");
+    drop(store);
+    let outdated = files_ending_in(&path.join("index"), "");
+    let before = used(path);
+
+    put_back(&path.join("index"), "", &outdated);
+    for number in 1..10 {
+        std::os::unix::fs::symlink("/dev/full", path.join(format!("records/{number}.index.new"))).expect("a link");
+    }
+    assert!(everything(&open(path)) == before);
+}
+
+#[test]
 fn without_a_copy_nothing_is_removed() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path();
