@@ -15,15 +15,15 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::moment;
-use crate::WrittenEnd;
 use crate::folder::{OpenError, PROPERTIES, lock, read_or_make_properties};
-use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, file_id_of, file_name, owner_of};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, owner_of};
 use crate::format::walk::{Cursor, Walked};
 use crate::index::copy;
 use crate::io::borrowed::{self, Paths};
 use crate::io::{Disk, Folder, Through, sync_folder};
 use crate::reclaim::spare;
 use crate::write::spool::replay;
+use crate::{StoreError, WrittenEnd};
 
 /// How often to begin again because the broker has removed a file.
 const ATTEMPTS: usize = 100;
@@ -259,7 +259,9 @@ impl<'a> Records<'a> {
         let disk = Folder::new(&self.linked(), true)?;
         for file_id in log_files(&self.linked())?.into_iter().rev() {
             let end = written_end(&disk, file_id)?;
-            if end > FILE_HEADER_BYTES as u64 {
+            // A recovery has cut off its first group. The index may have its position there.
+            let is_cut = end > 0 && fs::metadata(self.linked().join(file_name(file_id)))?.len() == end;
+            if end > FILE_HEADER_BYTES as u64 || is_cut {
                 return Ok((file_id, end));
             }
         }
@@ -496,25 +498,15 @@ fn written_end(disk: &Folder, file_id: u64) -> io::Result<u64> {
     let mut ended_at = None;
     loop {
         let file = disk.open_for_read(&name, Through::Device)?;
-        let Ok(header) = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?) else { return Ok(0) };
-        let mut walked = Walked::new(file, header.seed).map_err(io::Error::other)?;
-        let start = FILE_HEADER_BYTES as u64;
-        let (mut position, mut synced_through) = (start, 0);
-        while let Some(group) = walked.group_at(position).map_err(io::Error::other)? {
-            synced_through = synced_through.max(group.header.synced_through);
-            position = group.end;
-        }
-        let mut end = start;
-        let mut next = None;
-        while let Some((header, _)) = walked.header(end).map_err(io::Error::other)? {
-            let cursor = Cursor { file_id, position: end, sequence: header.sequence, group_crc: header.previous_crc };
-            next = Some(header.sequence);
-            let Some(group) = walked.group(&cursor, synced_through).map_err(io::Error::other)? else { break };
-            (end, next) = (group.end, Some(header.sequence + 1));
-        }
-        let Some(next) = next else { return Ok(end) };
-        let is_damaged = walked.any_block(end, |header| header.is_some_and(|header| header.synced_through >= next));
-        if !is_damaged.map_err(io::Error::other)? {
+        let header = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?);
+        let seed = header.as_ref().map_or(Seed { file_id, salt: 0 }, |header| header.seed);
+        let found = Walked::new(file, seed).and_then(|mut walked| match header {
+            Ok(_) => end_of_groups(&mut walked),
+            Err(_) => Ok((0, walked.holds_anything(FILE_HEADER_BYTES as u64)?)),
+        });
+
+        let (end, is_damaged) = found.map_err(io::Error::other)?;
+        if !is_damaged {
             return Ok(end);
         }
         if ended_at == Some(end) {
@@ -523,6 +515,32 @@ fn written_end(disk: &Folder, file_id: u64) -> io::Result<u64> {
         // The broker may have written more meanwhile.
         ended_at = Some(end);
     }
+}
+
+/// Also returns whether a later group says that the first broken one was synced.
+fn end_of_groups(walked: &mut Walked) -> Result<(u64, bool), StoreError> {
+    let start = FILE_HEADER_BYTES as u64;
+    let (mut position, mut synced_through) = (start, 0);
+    while let Some(group) = walked.group_at(position)? {
+        synced_through = synced_through.max(group.header.synced_through);
+        position = group.end;
+    }
+
+    let file_id = walked.seed.file_id;
+    let mut end = start;
+    let mut next = None;
+    while let Some((header, _)) = walked.header(end)? {
+        let cursor = Cursor { file_id, position: end, sequence: header.sequence, group_crc: header.previous_crc };
+        next = Some(header.sequence);
+        let Some(group) = walked.group(&cursor, synced_through)? else { break };
+        (end, next) = (group.end, Some(header.sequence + 1));
+    }
+
+    // If the file's first header is broken, only the one after it tells a missing sequence number.
+    let is_damaged = walked.any_block(end, |header| {
+        header.is_some_and(|header| header.synced_through >= *next.get_or_insert(header.sequence.saturating_sub(1)))
+    })?;
+    Ok((end, is_damaged))
 }
 
 /// Copies the metadata, and marks them as a backup. Their database may be open: while no file appears or goes, it only adds to the ends of files.

@@ -275,3 +275,22 @@ fn a_backup_of_a_store_in_use_has_everything_from_before_it() {
     writer.join().expect("the writer");
     assert!(store.check(|_, _| ()).expect("check").is_empty());
 }
+
+#[test]
+fn a_backup_fails_if_the_beginning_of_the_newest_file_is_damaged() {
+    for position in [10, BLOCK_BYTES + 10] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("log");
+        for partition in 0..2 {
+            let store = open(&path);
+            create(&store, partition);
+            block_on(store.close()).expect("close");
+        }
+
+        let mut bytes = fs::read(path.join("records/1.rec")).expect("read");
+        bytes[position] ^= 1;
+        fs::write(path.join("records/1.rec"), bytes).expect("write");
+        let error = backup::back_up(&path, &folder.path().join("backup"), &[], &[]).expect_err("refused");
+        assert!(error.to_string().contains("1.rec is damaged"), "{error}");
+    }
+}
