@@ -278,6 +278,10 @@ impl LogStore for InstantStore {
         Ok(Vec::new())
     }
 
+    fn start_offset(&self, _: LocalId) -> i64 {
+        0
+    }
+
     fn size_bytes(&self, _: LocalId) -> u64 {
         0
     }

@@ -137,6 +137,9 @@ pub trait LogStore: StoreStatus {
 
     /// The current [`PartitionRow::size_bytes`]; zero for an unknown partition.
     fn size_bytes(&self, local_id: LocalId) -> u64;
+
+    /// The current [`PartitionRow::log_start_offset`]; zero for an unknown partition. It rises before reads skip anything.
+    fn start_offset(&self, local_id: LocalId) -> i64;
 }
 
 /// How much space records take and may take: what the disk budget and the metrics need.

@@ -425,6 +425,10 @@ impl LogStore for DiskStore {
         self.shared.index.state(local_id, kind, from_key, limit)
     }
 
+    fn start_offset(&self, local_id: LocalId) -> i64 {
+        self.shared.table.value(local_id).map_or(0, |value| value.log_start_offset)
+    }
+
     fn size_bytes(&self, local_id: LocalId) -> u64 {
         self.shared.table.value(local_id).map_or(0, |value| value.size_bytes)
     }

@@ -101,6 +101,10 @@ impl LogStore for OfflineStore {
         Err(self.error())
     }
 
+    fn start_offset(&self, _: LocalId) -> i64 {
+        0
+    }
+
     fn size_bytes(&self, _: LocalId) -> u64 {
         0
     }

@@ -88,7 +88,7 @@ pub enum Reading {
         /// What [`Records`] says besides the pieces.
         seen: Arc<Seen>,
         place: Arc<Place>,
-        from_offset: i64,
+        range: ReadRange,
     },
 }
 
@@ -96,6 +96,17 @@ pub enum Reading {
 pub struct Seen {
     more: AtomicBool,
     end_offset: AtomicI64,
+    /// As [`Selected::NothingBefore`], or 0.
+    nothing_before: AtomicI64,
+}
+
+type ReadFromDisk = fn(&Place, ReadRequest) -> BoxFuture<Result<Vec<Run>, StoreError>>;
+
+enum Selected {
+    Records(Records),
+    /// The runs had no wanted batch, and others follow: a truncation has let a run end within a gap. The read must go on
+    /// here, because callers take an empty answer for a gap up to the end.
+    NothingBefore(i64),
 }
 
 impl PartitionLog {
@@ -113,27 +124,36 @@ impl PartitionLog {
         }
         let place = self.place();
         let runs = place.store.read_cached(&request(place.local_id, range))?;
-        Some(self.select(&runs, range, most_pinned))
+        match self.select(&place, &runs, range, most_pinned) {
+            Ok(Selected::Records(records)) => Some(Ok(records)),
+            Ok(Selected::NothingBefore(_)) => None,
+            Err(error) => Some(Err(error)),
+        }
     }
 
     /// Reads from memory or disk, into memory.
     pub async fn read(&self, range: &ReadRange) -> Result<Records, LogError> {
-        match self.try_read(range) {
-            Some(done) => done,
-            None => {
-                let place = self.place();
-                self.select(&place.store.read(request(place.local_id, range)).await?, range, MOST_PINNED)
-            }
-        }
+        self.read_by(*range, |place, request| place.store.read(request)).await
     }
 
     /// Like [`Self::read`], for those who pass over much of the log once. It spares the page cache.
     pub async fn read_once(&self, range: &ReadRange) -> Result<Records, LogError> {
-        if let Some(done) = self.try_read(range) {
-            return done;
+        self.read_by(*range, |place, request| place.store.read_once(request)).await
+    }
+
+    async fn read_by(&self, mut range: ReadRange, from_disk: ReadFromDisk) -> Result<Records, LogError> {
+        loop {
+            if let Some(done) = self.try_read(&range) {
+                return done;
+            }
+
+            let place = self.place();
+            let runs = from_disk(&place, request(place.local_id, &range)).await?;
+            match self.select(&place, &runs, &range, MOST_PINNED)? {
+                Selected::Records(records) => return Ok(records),
+                Selected::NothingBefore(offset) => range.from_offset = offset,
+            }
         }
-        let place = self.place();
-        self.select(&place.store.read_once(request(place.local_id, range)).await?, range, MOST_PINNED)
     }
 
     /// Reads from memory, or queues a read in the store, so that several reads run at the same time. Pass the result to
@@ -148,24 +168,38 @@ impl PartitionLog {
                 let wanted = Wanted { range: *range, bytes: 0, seen: Arc::clone(&seen) };
                 let place = self.place();
                 let parts = place.store.read_parts(request(place.local_id, range), Box::new(wanted));
-                Reading::Begun { parts, seen, place, from_offset: range.from_offset }
+                Reading::Begun { parts, seen, place, range: *range }
             }
         }
     }
 
     /// Waits for a read.
-    pub async fn finish_read(&self, reading: Reading) -> Result<Records<Piece>, LogError> {
-        match reading {
-            Reading::Done(done) => done,
-            Reading::Begun { parts, seen, place: _held, from_offset } => {
-                let pieces = parts.await;
-                self.check_not_evicted(from_offset)?;
-                let pieces = pieces?;
-                let bytes = pieces.iter().map(Piece::len).sum();
+    pub async fn finish_read(&self, mut reading: Reading) -> Result<Records<Piece>, LogError> {
+        loop {
+            let (pieces, seen, place, range) = match reading {
+                Reading::Done(done) => return done,
+                Reading::Begun { parts, seen, place, range } => (parts.await, seen, place, range),
+            };
+            self.check_not_removed(&place, range.from_offset)?;
+            let pieces = pieces?;
+
+            let bytes = pieces.iter().map(Piece::len).sum();
+            let from_offset = seen.nothing_before.load(Ordering::Acquire);
+            if bytes > 0 || from_offset <= range.from_offset {
                 let more = seen.more.load(Ordering::Acquire);
-                Ok(Records { pieces, bytes, more, end_offset: seen.end_offset.load(Ordering::Acquire) })
+                return Ok(Records { pieces, bytes, more, end_offset: seen.end_offset.load(Ordering::Acquire) });
             }
+            reading = self.begin_read(&ReadRange { from_offset, ..range });
         }
+    }
+
+    /// For the end of a read. The store skips runs that were deleted or evicted meanwhile, but a reader must not.
+    fn check_not_removed(&self, place: &Place, offset: i64) -> Result<(), LogError> {
+        let start = place.store.start_offset(place.local_id).max(self.start_offset());
+        if offset < start {
+            return Err(LogError::OffsetOutOfRange { offset, start, end: self.end_offset() });
+        }
+        Ok(())
     }
 
     /// The first record at or after `timestamp_ms` and below `end_offset`.
@@ -245,8 +279,13 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn select(&self, runs: &[Run], range: &ReadRange, most_pinned: usize) -> Result<Records, LogError> {
-        self.check_not_evicted(range.from_offset)?;
+    fn select(&self, place: &Place, runs: &[Run], range: &ReadRange, most_pinned: usize) -> Result<Selected, LogError> {
+        // Only in doubt, because it takes the store's lock.
+        let begins_later = runs.first().is_none_or(|first| first.info.base_offset > range.from_offset);
+        if begins_later || range.from_offset < self.start_offset() {
+            self.check_not_removed(place, range.from_offset)?;
+        }
+
         let mut selected = Records::default();
         for run in runs {
             for piece in &run.pieces {
@@ -265,11 +304,14 @@ impl PartitionLog {
                     selected.pieces.push(if copy { Bytes::copy_from_slice(&slice) } else { slice });
                 }
                 if cut.full {
-                    return Ok(selected);
+                    return Ok(Selected::Records(selected));
                 }
             }
         }
-        Ok(selected)
+        Ok(match runs.last().filter(|_| selected.bytes == 0 && selected.more) {
+            Some(last) => Selected::NothingBefore(last.info.last_offset + 1),
+            None => Selected::Records(selected),
+        })
     }
 
     fn damaged(&self, offset: i64, error: &dyn std::fmt::Display) -> LogError {
@@ -364,6 +406,8 @@ impl Select for Wanted {
         if let Some(range) = &cut.range {
             self.bytes += range.len();
             self.seen.end_offset.store(end_offset, Ordering::Release);
+        } else if !cut.full && self.range.goes_on_after(run) {
+            self.seen.nothing_before.store(run.last_offset + 1, Ordering::Release);
         }
         Ok(cut)
     }

@@ -18,7 +18,7 @@ use super::{LogError, LogListener, PartitionLog};
 use crate::log::removal::Reason;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
-use crate::protocol::record_batch::{BatchView, Batches};
+use crate::protocol::record_batch::{BatchView, Batches, stamp};
 use crate::sim::memory_store::MemoryStore;
 use crate::store::{Durability, LogStore, StateKind, StateRow, StoreError, Write};
 use crate::types::TopicIdPartition;
@@ -380,5 +380,49 @@ async fn a_follower_copies_a_log_that_starts_in_the_middle_of_a_batch() {
     for log in [log, reopened(store).log] {
         assert_eq!((log.start_offset(), log.end_offset()), (3, 5));
         assert_eq!(offsets_read(&log, 3, 1 << 20).await, Ok(vec![(0, 3), (4, 4)]));
+    }
+}
+
+fn first_batch_from(log: &PartitionLog, from_offset: i64) -> ReadRange {
+    ReadRange { from_offset, end_offset: log.end_offset(), max_bytes: 1, at_least_one: true, most_bytes: usize::MAX }
+}
+
+/// One run with a batch for each offset and timestamp.
+fn replicate_run(log: &Arc<PartitionLog>, batches: &[(i64, i64)]) {
+    let mut run = BytesMut::new();
+    for (offset, timestamp_ms) in batches {
+        let mut batch = build(&plain(&[*timestamp_ms]));
+        stamp(&mut batch, *offset, 0, crate::protocol::record_batch::TimestampType::CreateTime, None).expect("stamped");
+        run.extend_from_slice(&batch);
+    }
+
+    let row = StateRow { kind: StateKind::Partition, key: "unused".into(), value: None };
+    log.append_replicated(&run.freeze(), row, i64::MAX).expect("appended");
+    settle(&*log.place().store);
+}
+
+#[tokio::test]
+async fn a_read_that_retention_overtakes_is_out_of_range() {
+    let Fixture { store, log, .. } = fixture();
+    (0..3).for_each(|_| append_plain(&log));
+    store.set_cold(true);
+
+    let reading = log.begin_read(&first_batch_from(&log, 0));
+    log.advance_start_offset(2, Reason::Retention).await.expect("deleted");
+    assert_eq!(log.finish_read(reading).await.err(), Some(LogError::OffsetOutOfRange { offset: 0, start: 2, end: 3 }));
+}
+
+#[tokio::test]
+async fn a_read_goes_on_after_a_run_that_ends_within_a_gap() {
+    let Fixture { store, log, .. } = fixture();
+    replicate_run(&log, &[(0, 1), (10, 1)]);
+    log.truncate(10).await.expect("truncated");
+    append_plain(&log);
+
+    for is_cold in [false, true] {
+        store.set_cold(is_cold);
+        assert_eq!(offsets_read(&log, 5, 1).await, Ok(vec![(10, 10)]));
+        let reading = log.begin_read(&first_batch_from(&log, 5));
+        assert_eq!(log.finish_read(reading).await.expect("records").end_offset, 11);
     }
 }

@@ -642,6 +642,10 @@ impl LogStore for MemoryStore {
         })
     }
 
+    fn start_offset(&self, local_id: LocalId) -> i64 {
+        self.shared.partitions.read().get(&local_id).map_or(0, |partition| partition.log_start_offset)
+    }
+
     fn size_bytes(&self, local_id: LocalId) -> u64 {
         self.shared.partitions.read().get(&local_id).map_or(0, Partition::size_bytes)
     }

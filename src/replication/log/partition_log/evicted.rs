@@ -106,15 +106,6 @@ impl PartitionLog {
         evicted_from.map(|from| row(from..offset))
     }
 
-    /// For the end of a read. The store skips runs that were evicted meanwhile, but a reader must not.
-    pub(in crate::log) fn check_not_evicted(&self, offset: i64) -> Result<(), LogError> {
-        let start = self.start_offset();
-        if offset < start && self.is_tiered() {
-            return Err(LogError::OffsetOutOfRange { offset, start, end: self.end_offset() });
-        }
-        Ok(())
-    }
-
     /// For a log that has got all its records from the bucket. Compacted batches do not show where each epoch began,
     /// and followers would keep records there that were never committed.
     pub fn replace_epochs(&self, epochs: Epochs) -> Result<(), LogError> {

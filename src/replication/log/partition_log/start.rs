@@ -69,7 +69,7 @@ impl PartitionLog {
 
         let evicted_row = self.note_local_start(offset, reason);
         if reason.is_local() {
-            // Before the store drops anything, for `check_not_evicted`.
+            // Before the store drops anything, so that readers turn to the bucket.
             self.start_offset.fetch_max(offset, Ordering::AcqRel);
         }
         let mut rows = state_rows(epochs.trim_start(self.epochs_from(offset)));
