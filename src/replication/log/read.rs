@@ -217,7 +217,7 @@ impl PartitionLog {
             }
             let (pieces, _paid) = whole_run(&place, &run, memory).await?;
             for piece in pieces {
-                for batch in Batches::new(&piece) {
+                for batch in live_batches(&piece, &run) {
                     let batch = batch.map_err(|e| self.damaged(run.base_offset, &e))?;
                     if batch.header.max_timestamp_ms < timestamp_ms {
                         continue;
@@ -243,7 +243,7 @@ impl PartitionLog {
         let mut best: Option<TimestampOffset> = None;
         let (pieces, paid) = whole_run(&place, &run, memory).await?;
         for piece in pieces {
-            for batch in Batches::new(&piece) {
+            for batch in live_batches(&piece, &run) {
                 let batch = batch.map_err(|e| self.damaged(run.base_offset, &e))?;
                 if best.is_some_and(|best| best.timestamp_ms >= batch.header.max_timestamp_ms) {
                     continue;
@@ -328,6 +328,11 @@ fn request(local_id: LocalId, range: &ReadRange) -> ReadRequest {
         max_bytes: range.max_bytes.max(1),
         most_bytes: range.most_bytes,
     }
+}
+
+/// A truncation leaves dead batches in a run.
+fn live_batches<'a>(piece: &'a [u8], run: &RunInfo) -> impl Iterator<Item = Result<BatchView<'a>, BatchError>> {
+    Batches::new(piece).take_while(|batch| !batch.as_ref().is_ok_and(|one| one.header.base_offset > run.last_offset))
 }
 
 async fn whole_run(

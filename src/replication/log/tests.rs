@@ -18,7 +18,7 @@ use super::{LogError, LogListener, PartitionLog};
 use crate::log::removal::Reason;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
-use crate::protocol::record_batch::{BatchView, Batches, stamp};
+use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::sim::memory_store::MemoryStore;
 use crate::store::{Durability, LogStore, StateKind, StateRow, StoreError, Write};
 use crate::types::TopicIdPartition;
@@ -392,7 +392,7 @@ fn replicate_run(log: &Arc<PartitionLog>, batches: &[(i64, i64)]) {
     let mut run = BytesMut::new();
     for (offset, timestamp_ms) in batches {
         let mut batch = build(&plain(&[*timestamp_ms]));
-        stamp(&mut batch, *offset, 0, crate::protocol::record_batch::TimestampType::CreateTime, None).expect("stamped");
+        stamp(&mut batch, *offset, 0, TimestampType::CreateTime, *timestamp_ms).expect("stamped");
         run.extend_from_slice(&batch);
     }
 
@@ -425,4 +425,16 @@ async fn a_read_goes_on_after_a_run_that_ends_within_a_gap() {
         let reading = log.begin_read(&first_batch_from(&log, 5));
         assert_eq!(log.finish_read(reading).await.expect("records").end_offset, 11);
     }
+}
+
+#[tokio::test]
+async fn no_timestamp_is_found_in_a_truncated_batch() {
+    let Fixture { log, .. } = fixture();
+    replicate_run(&log, &[(0, 10), (1, 20), (2, 30)]);
+    log.truncate(1).await.expect("truncated");
+    append(&log, &plain(&[40, 50, 60])).expect("appended");
+
+    let budget = Budget::new(1 << 20);
+    let found = log.offset_for_timestamp(25, 4, &SearchMemory { runs: &budget, opened: &budget }).await;
+    assert_eq!(found.expect("searched").map(|found| (found.offset, found.timestamp_ms)), Some((1, 40)));
 }
