@@ -126,9 +126,11 @@ impl FutureLog {
     }
 
     /// Waits for the end of a compaction. Then [`Self::copy_some`] may begin.
-    pub async fn begin(&self, memory: &Budget) -> Result<Content, LogError> {
+    pub async fn begin(&self) -> Result<Content, LogError> {
         let content = Content(Arc::clone(&self.log.content).lock_owned().await);
-        self.check_copied(memory).await?;
+        // What was copied before a restart may be compacted otherwise than the log is now. The log's rows of aborted
+        // transactions would not fit it, and it could have keys whose tombstones are gone.
+        self.truncate(0).await?;
         Ok(content)
     }
 
@@ -165,29 +167,6 @@ impl FutureLog {
         hold.move_to(&self.place, self.prefix.as_ref())
     }
 
-    /// Makes sure that the log still has what was copied before a restart. A power failure can take records from one of the two log directories.
-    async fn check_copied(&self, memory: &Budget) -> Result<(), LogError> {
-        let end_offset = self.end_offset().min(self.log.end_offset());
-        if end_offset == 0 {
-            return self.truncate(0).await;
-        }
-        self.truncate(end_offset).await?;
-        let row = PartitionRow {
-            local_id: self.place.local_id,
-            id: self.log.id,
-            log_start_offset: self.start_offset.load(Ordering::Acquire),
-            log_end_offset: end_offset,
-            size_bytes: 0,
-        };
-        let copy = PartitionLog::open(Arc::clone(&self.place.store), &row, Arc::new(Unheard::default()));
-        // Equal batches of the same leader epoch have the same records before them.
-        if last_batch(&self.log, end_offset, memory).await? != last_batch(&copy, end_offset, memory).await? {
-            tracing::info!(partition = %self.log.id, end_offset, "the copy in another log directory is not a part of the log any more; starting over");
-            self.truncate(0).await?;
-        }
-        Ok(())
-    }
-
     /// Copies the next records.
     pub async fn copy_some(&self, memory: &Budget) -> Result<Copied, LogError> {
         loop {
@@ -198,8 +177,11 @@ impl FutureLog {
                 return Ok(Copied { bytes: 0, more: false });
             }
             let (mut records, _paid) = match read(&self.log, from_offset, log_end_offset, memory).await {
-                // The log has changed since the check.
-                Err(LogError::OffsetOutOfRange { .. }) => continue,
+                // The log has changed since the check. That change may still be on its way, or may have failed.
+                Err(LogError::OffsetOutOfRange { .. }) => {
+                    submit(&self.log.place().store, vec![Write::Barrier], Durability::Written).await?;
+                    continue;
+                }
                 read => read?,
             };
             if records.pieces.is_empty() {
@@ -445,7 +427,7 @@ mod tests {
         let (future, memory) =
             (FutureLog::create(Arc::clone(log), Arc::clone(to)).await.unwrap(), Budget::new(1 << 30));
         assert!(log.keep_content().is_none(), "a compaction could begin");
-        let content = future.begin(&memory).await.unwrap();
+        let content = future.begin().await.unwrap();
         while future.copy_some(&memory).await.unwrap().more {}
         future.take_over(content, &memory).await.unwrap();
         assert!(log.is_in(to));
@@ -469,6 +451,25 @@ mod tests {
         let last = records.pieces.last().and_then(|piece| parts(piece).unwrap().last().map(|part| part.headers.len()));
         assert_eq!((log.end_offset(), last), (4, Some(1)));
         assert!(log.keep_content().is_some());
+    }
+
+    #[tokio::test]
+    async fn a_copy_from_before_a_restart_brings_no_compacted_record_back() {
+        let (log, to) = two_stores().await;
+        let memory = Budget::new(1 << 30);
+        (0..2).for_each(|_| append_plain(&log));
+        FutureLog::create(Arc::clone(&log), Arc::clone(&to)).await.unwrap().copy_some(&memory).await.unwrap();
+
+        let place = log.place();
+        let replaced = place.store.list_runs(place.local_id, 0, 1).await.unwrap();
+        let nothing = Replacement { local_id: place.local_id, replaced, runs: Vec::new(), state: Vec::new() };
+        assert!(place.store.replace(nothing).await.unwrap());
+        let compacted_bytes = log.size_bytes();
+
+        let future = FutureLog::open(Arc::clone(&log), Arc::clone(&to), &to.partitions().unwrap()[0]);
+        future.take_over(future.begin().await.unwrap(), &memory).await.unwrap();
+        assert!(log.is_in(&to));
+        assert_eq!(log.size_bytes(), compacted_bytes);
     }
 
     #[tokio::test]

@@ -164,7 +164,7 @@ impl Shared {
     async fn copy(&self, moving: &Move) -> Result<(Content, SemaphorePermit<'_>), LogError> {
         let future = &moving.future;
         let worker = self.workers.acquire().await.map_err(|_| StoreError::Closed)?;
-        let content = future.begin(&self.memory).await?;
+        let content = future.begin().await?;
         let mut copied_bytes = 0;
         let mut is_synced = false;
         loop {
