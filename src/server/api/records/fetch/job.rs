@@ -215,6 +215,12 @@ impl Job<'_> {
             Ok(Begun { read, reading: None }) => Ok(read),
             Err(error) => Err(error),
         };
+        // A leader that was deposed during the read may have got these records from its successor. Their epoch would
+        // hide from the follower that its own log diverges before them.
+        let outcome = outcome.and_then(|read| match self.params.follower {
+            Some(_) => self.params.check(partition, wanted.current_leader_epoch).map(|()| read),
+            None => Ok(read),
+        });
         match outcome {
             Ok(read) => {
                 self.count(partition, &read);
