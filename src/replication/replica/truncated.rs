@@ -14,8 +14,8 @@ use tracing::{error, info, warn};
 use super::Partition;
 use super::partition::{LeaderLog, Location};
 use crate::config::TopicConfig;
-use crate::log::LogError;
-use crate::log::read::ReadRange;
+use crate::log::read::{ReadRange, Records};
+use crate::log::{LogError, PartitionLog};
 use crate::store::Health;
 use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -74,7 +74,7 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
         return Err(LogError::Truncating(partition.id()));
     };
 
-    let written = write(partition, offsets.clone(), &path, was_committed).await;
+    let written = write(log, offsets.clone(), &path, was_committed).await;
     if must_stay
         && written.is_ok()
         && let Err(error) = may_block(|| remove_earlier_attempts(&path))
@@ -145,8 +145,7 @@ fn free_path(log_dir: &Path, name: &str, ending: &str) -> Option<PathBuf> {
 }
 
 /// `syncs` is false for what every failover leaves: an fsync for each partition would delay the broker's return.
-async fn write(partition: &Partition, mut offsets: Range<i64>, path: &Path, syncs: bool) -> io::Result<()> {
-    let log = partition.log();
+pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Path, syncs: bool) -> io::Result<()> {
     let (mut file, mut room_bytes) = may_block(|| create(path))?;
     while !offsets.is_empty() {
         let range = ReadRange {
@@ -156,11 +155,15 @@ async fn write(partition: &Partition, mut offsets: Range<i64>, path: &Path, sync
             at_least_one: true,
             most_bytes: usize::MAX,
         };
-        let records = log.read_once(&range).await.map_err(|error| {
-            let kind = if error.is_damage() { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
-            io::Error::new(kind, error)
-        })?;
-        if records.bytes == 0 {
+        let records = match log.read_once(&range).await {
+            Ok(records) => records,
+            Err(error) if error.is_damage() => {
+                warn!(partition = %log.id(), %error, "cannot save damaged records; going on after them");
+                intact_batches(log, offsets.clone()).await.map_err(io_error)?
+            }
+            Err(error) => return Err(io_error(error)),
+        };
+        if records.end_offset <= offsets.start {
             break;
         }
 
@@ -176,6 +179,19 @@ async fn write(partition: &Partition, mut offsets: Range<i64>, path: &Path, sync
         may_block(|| path.ancestors().take(4).try_for_each(|path| File::open(path)?.sync_all()))?;
     }
     Ok(())
+}
+
+/// What can be read of the first run with these offsets.
+async fn intact_batches(log: &PartitionLog, offsets: Range<i64>) -> Result<Records, LogError> {
+    let patch = log.begin_patch(offsets, 1).await?;
+    let end_offset = patch.offsets.end;
+    let (pieces, _) = patch.offer(log)?;
+    Ok(Records { bytes: pieces.iter().map(|piece| piece.len()).sum(), pieces, more: true, end_offset })
+}
+
+fn io_error(error: LogError) -> io::Error {
+    let kind = if error.is_damage() { io::ErrorKind::InvalidData } else { io::ErrorKind::Other };
+    io::Error::new(kind, error)
 }
 
 /// Also returns how many bytes the file may take.

@@ -4,9 +4,10 @@ use crate::config::Settings;
 use crate::config::broker::BrokerConfig;
 use crate::log::fixtures::{build, plain, settle};
 use crate::metrics::Registry;
-use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
+use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::replica::followers::FollowerFetch;
-use crate::sim::memory_store::MemoryStore;
+use crate::replica::truncated;
+use crate::sim::memory_store::{Fault, MemoryStore};
 use crate::store::{LocalId, Write};
 use std::sync::atomic::AtomicI32;
 
@@ -182,4 +183,20 @@ async fn what_only_this_broker_will_have_is_synced_while_it_is_copied() {
     partition.set_leadership(&state);
     partition.append_replicated(&batch(1), 0).unwrap().done().await.unwrap();
     assert_eq!(end_after_power_failure(), 2);
+}
+
+#[tokio::test]
+async fn the_records_after_a_damaged_one_are_saved_before_a_truncation() {
+    let (store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 1, 1));
+    for _ in 0..3 {
+        append(&partition).unwrap().done().await.unwrap();
+    }
+    store.spoil(LocalId(1), 1, Fault::Byte(30));
+
+    let file = tempfile::NamedTempFile::new().unwrap();
+    truncated::write(partition.log(), 0..3, file.path(), false).await.unwrap();
+    let saved = std::fs::read(file.path()).unwrap();
+    let headers = Batches::new(&saved).map(|batch| batch.unwrap().header);
+    assert_eq!(headers.filter(|one| one.record_count > 0).map(|one| one.base_offset).collect::<Vec<_>>(), [0, 2]);
 }
