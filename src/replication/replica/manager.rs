@@ -436,9 +436,9 @@ impl ReplicaManager {
                 partition.skip_archive();
             }
         }
-        if archive.is_some()
-            && partition.stays_whole()
-            && let Err(error) = partition.resume_following_archive()
+        if (partition.config().cleanup_compact || partition.stays_whole())
+            && row.log_end_offset > 0
+            && let Err(error) = partition.resume_following()
         {
             warn!(partition = %row.id, %error, "cannot read whether records were being mended");
         }

@@ -160,6 +160,8 @@ struct Attempt<'a> {
     is_compacted: bool,
     /// Below this offset, each run gets a patch of its own, so that a lost run holds up no other.
     singly_below: i64,
+    /// The replicas that have given the current patch old values.
+    to_follow: Vec<BrokerId>,
 }
 
 impl<'a> Attempt<'a> {
@@ -175,7 +177,17 @@ impl<'a> Attempt<'a> {
             Connections::new(&*replicator.leaders, &image, replicator.replicas.broker_id(), partition.id());
         let is_compacted = partition.config().cleanup_compact;
         let (follows_leader, singly_below) = (false, 0);
-        Some(Self { replicator, partition, state, others, connections, follows_leader, is_compacted, singly_below })
+        Some(Self {
+            replicator,
+            partition,
+            state,
+            others,
+            connections,
+            follows_leader,
+            is_compacted,
+            singly_below,
+            to_follow: Vec::new(),
+        })
     }
 
     async fn run(mut self) -> Result<(), ReplicaError> {
@@ -233,6 +245,7 @@ impl<'a> Attempt<'a> {
         }
         let most_runs = if live.start < self.singly_below { 1 } else { PATCH_RUNS };
         let mut patch = log.begin_patch(live, most_runs).await?;
+        self.to_follow.clear();
         let outcome = self.fill(&mut patch).await?;
         let (end, damage) = (patch.offsets.end, patch.damage.clone());
         if outcome != Outcome::Done && damage.is_some() {
@@ -241,7 +254,7 @@ impl<'a> Attempt<'a> {
                 self.singly_below = end;
                 return Ok(Some(offsets.start));
             }
-        } else if !patch.apply(log).await? {
+        } else if !self.apply(patch).await? {
             return Ok(None);
         }
         if partition.note_mended(offsets.start..end, outcome) {
@@ -251,7 +264,7 @@ impl<'a> Attempt<'a> {
                     error!(%topic, partition = index, from, to, %error, "no replica has these damaged records; to go on without them, stop one of the brokers and run `ottla store repair`");
                 }
                 (Outcome::Hole, _) => {
-                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "a repair has removed records, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "records are missing, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
                 }
                 (Outcome::Awaited, _) => {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer");
@@ -262,6 +275,18 @@ impl<'a> Attempt<'a> {
         Ok(Some(end))
     }
 
+    /// First notes from which replicas the tombstones must follow.
+    async fn apply(&self, patch: Patch) -> Result<bool, LogError> {
+        for source in &self.to_follow {
+            if !self.partition.damage().follows_replicas.contains(source) {
+                let first = self.partition.gap().unwrap_or(i64::MAX).min(patch.offsets.start);
+                self.store_rows(vec![rows::follows_replica(*source, Some(first))]).await?;
+            }
+            self.partition.follow_replica_from(*source, patch.offsets.end);
+        }
+        patch.apply(self.partition.log()).await
+    }
+
     /// Asks the other replicas for what the patch lacks.
     async fn fill(&mut self, patch: &mut Patch) -> Result<Outcome, ReplicaError> {
         let (is_damaged, has_holes) = (patch.damage.is_some(), self.partition.damage().has_holes);
@@ -269,12 +294,9 @@ impl<'a> Attempt<'a> {
         if !is_damaged && !has_holes && !self.is_compacted {
             return Ok(Outcome::Done);
         }
-        let mut answers = Vec::new();
-        for source in self.others.clone() {
-            if patch.first_missing(patch.offsets.start).is_some() || (self.is_compacted && answers.is_empty()) {
-                answers.push((source, self.copy(source, patch).await?));
-            }
-        }
+        let Some(answers) = self.ask_replicas(patch).await? else {
+            return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole });
+        };
         // Of a compacted log, the archive has more old values than a replica. So it comes last.
         let lacks_records = (is_damaged || has_holes) && patch.first_missing(patch.offsets.start).is_some();
         let is_complete = self.is_compacted && answers.iter().any(|(_, answer)| *answer == Answer::Whole);
@@ -326,6 +348,35 @@ impl<'a> Attempt<'a> {
             }
         }
         Ok(outcome)
+    }
+
+    /// `None` if one is silent that has brought old values back: perhaps only it has their tombstones.
+    async fn ask_replicas(&mut self, patch: &mut Patch) -> Result<Option<Vec<(BrokerId, Answer)>>, ReplicaError> {
+        let lacks_tombstones = self.is_compacted && patch.offsets.start < self.partition.log().purged_end()?;
+        #[cfg(any(test, feature = "testing"))]
+        let lacks_tombstones = lacks_tombstones && !crate::sim::old_bugs::OldBug::MissedTombstones.is_back();
+
+        let mut answers = Vec::new();
+        for source in self.others.clone() {
+            let is_followed = lacks_tombstones && self.partition.damage().follows_replicas.contains(&source);
+            let lacks_offsets = patch.first_missing(patch.offsets.start).is_some();
+            if !(is_followed || lacks_offsets || (self.is_compacted && answers.is_empty())) {
+                continue;
+            }
+
+            let bytes_before = patch.added_bytes();
+            let answer = self.copy(source, patch).await?;
+            let has_added = lacks_tombstones && patch.added_bytes() > bytes_before;
+            if has_added {
+                self.to_follow.push(source);
+            }
+
+            if answer == Answer::Silent && (is_followed || has_added) {
+                return Ok(None);
+            }
+            answers.push((source, answer));
+        }
+        Ok(Some(answers))
     }
 
     /// Tells the transaction coordinator that records below this offset are lost for good.
@@ -408,6 +459,10 @@ impl<'a> Attempt<'a> {
         }
         if damage.follows_archive && damage.awaited.is_empty() {
             self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, None)]).await?;
+        }
+        if !damage.follows_replicas.is_empty() && damage.awaited.is_empty() {
+            self.store_rows(damage.follows_replicas.iter().map(|id| rows::follows_replica(*id, None)).collect())
+                .await?;
         }
         self.partition.note_checked(end_offset);
         Ok(())

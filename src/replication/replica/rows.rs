@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use crate::store::{LocalId, LogStore, StateKind, StateRow, StoreError};
+use crate::types::BrokerId;
 
 /// The metadata offset at which the partition was created.
 pub const CREATED_AT: &[u8] = b"created-at";
@@ -26,11 +27,18 @@ pub const SETTLED_BELOW: &[u8] = b"settled-below";
 pub const LOST_DECISIONS: &[u8] = b"lost-decisions";
 /// From here on, a compacted log has taken old values from its archive, and may not have all their tombstones yet.
 pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
+/// The same for old values from another replica. Its broker id follows.
+const FOLLOWS_REPLICA: &[u8] = b"follows-replica";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {
     let value = number.map(|number| Bytes::copy_from_slice(&number.to_be_bytes()));
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(name), value }
+}
+
+/// `None` deletes the row.
+pub fn follows_replica(broker: BrokerId, from_offset: Option<i64>) -> StateRow {
+    StateRow { key: [FOLLOWS_REPLICA, &broker.to_be_bytes()].concat().into(), ..row(FOLLOWS_REPLICA, from_offset) }
 }
 
 pub struct Rows(Vec<(Bytes, Bytes)>);
@@ -41,6 +49,14 @@ pub fn read(store: &dyn LogStore, local_id: LocalId) -> Result<Rows, StoreError>
 }
 
 impl Rows {
+    /// What [`follows_replica`] has stored.
+    pub fn followed_replicas(&self) -> impl Iterator<Item = (BrokerId, i64)> {
+        self.0.iter().filter_map(|(key, _)| {
+            let broker = BrokerId::from_be_bytes(key.strip_prefix(FOLLOWS_REPLICA)?.try_into().ok()?);
+            Some((broker, self.number(key)?))
+        })
+    }
+
     pub fn number(&self, name: &[u8]) -> Option<i64> {
         let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
         value.as_ref().try_into().ok().map(i64::from_be_bytes)

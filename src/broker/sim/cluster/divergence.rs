@@ -9,7 +9,9 @@ use crate::log::removal::Reason;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::records::RecordReader;
 use crate::replica::waiters::OffsetWait;
+use crate::sim::memory_store::Fault;
 use crate::types::budget::Budget;
+use crate::types::limits::RUN_TARGET_BYTES;
 
 /// After this time, the quorum has fenced dead brokers, and the others have caught up.
 pub(super) const SETTLED: Duration = Duration::from_secs(20);
@@ -202,6 +204,36 @@ fn a_replica_from_a_backup_that_has_missed_tombstones_is_copied_anew() {
         world.machines.lock().insert(restored, backup);
         check_all_have(world, "key", None).await;
         check_all_have(world, "0", Some("stays")).await;
+    });
+}
+
+#[test]
+fn a_mended_replica_gets_the_tombstones_of_the_values_that_came_back() {
+    check(OldBug::MissedTombstones, "replicas differ", async |world| {
+        write(world, "gone", Some("old")).await;
+        // So that the value and its tombstone stay in different runs.
+        for number in 0..4 {
+            write(world, &number.to_string(), Some(&"x".repeat(RUN_TARGET_BYTES / 2))).await;
+        }
+        write(world, "gone", None).await;
+        compact_leader(world).await;
+
+        let [damaged, ..] = roles(world);
+        let partition = replica(world, damaged);
+        let disks = world.machines.lock()[&damaged].disks();
+        let disk = disks.iter().find(|disk| partition.log().is_in(disk)).expect("its disk");
+        disk.spoil(partition.log().place().local_id, 0, Fault::Byte(30));
+        world.quorum.noise(0, 20);
+        partition.offer(0, -1, -1, 1 << 20).await.expect("what is intact");
+        while !disk.broken().is_empty() || newest(&partition, "gone").is_none() {
+            assert!(partition.gap().is_some(), "the mender has ended too early");
+            sleep(Duration::from_millis(1)).await;
+        }
+
+        world.quorum.isolate(damaged);
+        assert!(newest(&partition, "gone").flatten().is_some(), "the old value is not back");
+        sleep(3 * SETTLED).await;
+        check_all_have(world, "gone", None).await;
     });
 }
 

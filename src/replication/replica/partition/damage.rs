@@ -16,7 +16,7 @@ use crate::log::LogError;
 use crate::log::patch::PATCH_RUNS;
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
 use crate::store::StoreError;
-use crate::types::LeaderEpoch;
+use crate::types::{BrokerId, LeaderEpoch};
 
 const NONE: i64 = i64::MAX;
 
@@ -45,6 +45,8 @@ pub struct Damage {
     pub has_holes: bool,
     /// Whether the archive has given records to this log. If it is compacted, their tombstones must follow from there.
     pub follows_archive: bool,
+    /// The replicas that have given it records whose tombstones it may have removed already.
+    pub follows_replicas: Vec<BrokerId>,
     was_repaired: bool,
     /// Whether a reader has met lost records since the last attempt to get them.
     wants_lost: bool,
@@ -221,7 +223,8 @@ impl Partition {
         }
 
         let first_doubtful = self.look_at_damage(|damage| {
-            let unchecked_from = damage.unchecked_from.filter(|_| damage.has_holes || damage.follows_archive);
+            let may_lack_tombstones = damage.follows_archive || !damage.follows_replicas.is_empty();
+            let unchecked_from = damage.unchecked_from.filter(|_| damage.has_holes || may_lack_tombstones);
             #[cfg(any(test, feature = "testing"))]
             if crate::sim::old_bugs::OldBug::SkippedHoles.is_back() {
                 return unchecked_from;
@@ -254,11 +257,28 @@ impl Partition {
         });
     }
 
-    /// Goes on with that after a restart. Blocks.
-    pub(in crate::replica) fn resume_following_archive(&self) -> Result<(), StoreError> {
+    /// The same for records from another replica.
+    pub(in crate::replica) fn follow_replica_from(&self, broker: BrokerId, offset: i64) {
+        self.change_damage(|damage| {
+            if !damage.follows_replicas.contains(&broker) {
+                damage.follows_replicas.push(broker);
+            }
+            damage.check_from(offset);
+        });
+    }
+
+    /// Goes on with both after a restart. Blocks.
+    pub(in crate::replica) fn resume_following(&self) -> Result<(), StoreError> {
         let place = self.log.place();
-        if let Some(offset) = rows::read(&*place.store, place.local_id)?.number(rows::FOLLOWS_ARCHIVE) {
+        let rows = rows::read(&*place.store, place.local_id)?;
+        if let Some(offset) = rows.number(rows::FOLLOWS_ARCHIVE) {
             self.follow_archive_from(offset);
+        }
+        for (broker, offset) in rows.followed_replicas() {
+            self.follow_replica_from(broker, offset);
+        }
+
+        if self.gap().is_some() {
             self.pending_changes.mend.add(self.id());
         }
         Ok(())
@@ -301,6 +321,9 @@ impl Partition {
             damage.unchecked_from = damage.unchecked_from.filter(|offset| *offset < end_offset);
             damage.has_holes &= damage.gap().is_some();
             damage.follows_archive &= damage.gap().is_some();
+            if damage.gap().is_none() {
+                damage.follows_replicas.clear();
+            }
         });
     }
 
