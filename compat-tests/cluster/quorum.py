@@ -161,7 +161,7 @@ def test_brokers_outside_the_quorum_serve() -> None:
         assert outside.stop() == 0
         until("it is gone", lambda: brokers_seen(cluster.nodes[1]) == [1, 2])
         registered = lambda: tool("cluster", "list-endpoints", "--include-fenced-brokers", node=cluster.nodes[2])  # noqa: E731
-        assert "fenced" in registered()
+        until("it is listed as fenced", lambda: "fenced" in registered().split())
         # One of them passes the request on to the quorum's leader.
         for asked in (1, 2):
             said = tool("cluster", "unregister", "--id", 3, node=cluster.nodes[asked], check=False)
