@@ -153,3 +153,37 @@ fn cordoned_directories_get_no_replicas() {
     move_to(&mut client, &format!("{other}/"));
     eventually("the replica has moved", || (places(&mut client) == [(other.clone(), false)]).then_some(()));
 }
+
+#[test]
+fn the_cordon_of_a_removed_directory_leaves_the_dynamic_retention_in_force() {
+    let folder = tempfile::tempdir().unwrap();
+    let [kept, removed] = ["a", "b"].map(|name| folder.path().join(name).display().to_string());
+    let start = |log_dirs: &str| {
+        let settings = [
+            ("log.dirs", log_dirs),
+            ("log.retention.ms", "1"),
+            ("log.initial.task.delay.ms", "1"),
+            ("log.retention.check.interval.ms", "20"),
+        ];
+        Process::start(folder.path(), &settings)
+    };
+
+    let broker = start(&format!("{kept},{removed}"));
+    let mut client = broker.client();
+    configure(&mut client, "log.retention.ms", Some("-1"));
+    configure(&mut client, "cordoned.log.dirs", Some(&removed));
+    client.create_topic("moved", 1, &[]);
+    client.create_topic("short", 1, &[("retention.ms", "1")]);
+    client.append("moved", 0, batch(PLAIN, &["stays"]));
+    broker.kill();
+
+    let broker = start(&kept);
+    let mut client = broker.client();
+    // These records show that retention has run twice.
+    for end_offset in 1..=2 {
+        client.append("short", 0, batch(PLAIN, &["goes"]));
+        eventually("retention runs", || (client.list_offset("short", 0, -2).offset == end_offset).then_some(()));
+    }
+    assert_eq!(client.list_offset("moved", 0, -2).offset, 0);
+    assert!(broker.output().contains("must be one of log.dirs"), "{}", broker.output());
+}

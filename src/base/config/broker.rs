@@ -346,6 +346,50 @@ impl BrokerConfig {
         Self::build(self.settings.clone(), Arc::new(all), Arc::new(own))
     }
 
+    /// As [`Self::with_dynamic`], but leaves out the keys that do not fit, and returns why. The file may have changed since
+    /// they were stored, and the other keys may be what keeps retention from deleting records.
+    ///
+    /// # Errors
+    /// [`ConfigError`] if the static settings alone are invalid.
+    pub fn with_fitting_dynamic(
+        &self,
+        cluster_default: &BTreeMap<String, String>,
+        broker: &BTreeMap<String, String>,
+    ) -> Result<(Self, Vec<(String, ConfigError)>), ConfigError> {
+        if let Ok(config) = self.with_dynamic(cluster_default, broker) {
+            return Ok((config, Vec::new()));
+        }
+
+        let mut config = self.with_dynamic(&BTreeMap::new(), &BTreeMap::new())?;
+        let of_cluster = cluster_default.iter().map(|pair| (false, pair));
+        let mut left: Vec<_> = of_cluster.chain(broker.iter().map(|pair| (true, pair))).collect();
+        // A key may fit only after another one.
+        loop {
+            let count_before = left.len();
+            let mut errors = Vec::new();
+            for (per_broker, (name, value)) in std::mem::take(&mut left) {
+                match config.with_one_more(name, value, per_broker) {
+                    Ok(next) => config = next,
+                    Err(error) => {
+                        left.push((per_broker, (name, value)));
+                        errors.push((name.clone(), error));
+                    }
+                }
+            }
+            if left.len() == count_before {
+                return Ok((config, errors));
+            }
+        }
+    }
+
+    fn with_one_more(&self, name: &str, value: &str, per_broker: bool) -> Result<Self, ConfigError> {
+        let mut all = self.dynamic_default().clone();
+        let mut own = self.dynamic_broker().clone();
+        let layer = if per_broker { &mut own } else { &mut all };
+        layer.insert(name.to_owned(), value.to_owned());
+        self.with_dynamic(&all, &own)
+    }
+
     fn build(
         settings: Arc<Settings>,
         dynamic_default: Arc<BTreeMap<String, String>>,

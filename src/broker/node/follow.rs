@@ -145,8 +145,10 @@ pub(super) fn resolver(config: Arc<ArcSwap<BrokerConfig>>) -> ResolveConfig {
         let config = config.load_full();
         let overrides = overrides(image, &ConfigResource::topic(topic));
         let mut resolved = TopicConfig::resolve(&config, &overrides).unwrap_or_else(|error| {
-            warn!(topic, %error, "the topic's configuration is invalid; using the broker's defaults");
-            Arc::clone(&config.topic_defaults)
+            warn!(topic, %error, "the topic's configuration is invalid; using the broker's defaults, without retention and compaction");
+            let mut defaults = TopicConfig::clone(&config.topic_defaults);
+            (defaults.cleanup_delete, defaults.cleanup_compact) = (false, false);
+            Arc::new(defaults)
         });
 
         // People and tools create this topic with the default policy, which would delete the schemas after a week.
@@ -171,8 +173,11 @@ fn changes_brokers(delta: &Delta) -> bool {
 fn follow_configuration(broker: &Broker, image: &MetadataImage) {
     let all = overrides(image, &ConfigResource::all_brokers());
     let own = overrides(image, &ConfigResource::broker(broker.id));
-    match broker.config().with_dynamic(&all, &own) {
-        Ok(config) => {
+    match broker.config().with_fitting_dynamic(&all, &own) {
+        Ok((config, left_out)) => {
+            for (key, error) in left_out {
+                error!(key, %error, "a dynamic setting does not fit this node's configuration, and has no effect here. Change or delete it with `ottla configs`");
+            }
             broker.groups.environment().set_config(GroupConfig::from(&config));
             broker.set_config(Arc::new(config));
         }
