@@ -96,7 +96,7 @@ pub struct Followers {
     /// Of the metadata that `isr` is from.
     partition_epoch: i32,
     /// The in-sync replicas that the quorum was asked for. Until the answer is known, the high watermark waits for the members of both (KIP-497).
-    asked: Option<Replicas>,
+    asked: Option<Vec<(BrokerId, i64)>>,
     /// The high watermark does not move while fewer replicas are in sync (KIP-966).
     min_in_sync: usize,
     /// `replica.lag.time.max.ms`
@@ -312,7 +312,7 @@ impl Followers {
         }
         let mut high_watermark = end_offset;
         for follower in self.followers.iter().filter(|follower| follower.end_offset < end_offset) {
-            let is_asked = self.asked.as_ref().is_some_and(|asked| asked.contains(&follower.id));
+            let is_asked = self.asked.as_ref().is_some_and(|asked| asked.iter().any(|(id, _)| *id == follower.id));
             // Without the last rule, a replica could never reach the high watermark of a busy partition.
             if is_asked || self.isr.contains(&follower.id) || self.is_recent(follower) {
                 high_watermark = high_watermark.min(follower.end_offset);
@@ -361,36 +361,37 @@ impl Followers {
         (end_offset, high_watermark): (i64, i64),
         is_eligible: impl Fn(BrokerId, i64) -> bool,
     ) -> Option<Vec<(BrokerId, i64)>> {
-        let asked = self.asked.clone().unwrap_or_else(|| {
-            let is_late = |id: &BrokerId| {
-                let follower = self.followers.iter().find(|follower| follower.id == *id);
-                follower.is_some_and(|follower| follower.end_offset != end_offset && !self.is_recent(follower))
-            };
-            let joins = |follower: &&Follower| {
-                self.is_newcomer(follower, high_watermark) && is_eligible(follower.id, follower.broker_epoch)
-            };
-            // Without eligible leader replicas, brokers that died together are still in the list.
-            let is_there = |id: &BrokerId| *id == own.0 || is_eligible(*id, -1);
-            let stay = self.isr.iter().copied().filter(|id| !is_late(id) && is_there(id));
-            let mut wanted: Replicas =
-                stay.chain(self.followers.iter().filter(joins).map(|follower| follower.id)).collect();
+        if self.asked.is_some() {
+            // With the old broker epochs: a newcomer that has restarted since may have lost records (KIP-903).
+            return self.asked.clone();
+        }
 
-            // Any other member could win the election, and make the successor truncate.
-            if let Some(successor) = self.successor().filter(|id| wanted.contains(id)) {
-                wanted.retain(|id| *id == own.0 || *id == successor);
-            }
-            wanted
-        });
-        if asked.len() == self.isr.len() && asked.iter().all(|id| self.isr.contains(id)) {
+        let is_late = |id: &BrokerId| {
+            let follower = self.followers.iter().find(|follower| follower.id == *id);
+            follower.is_some_and(|follower| follower.end_offset != end_offset && !self.is_recent(follower))
+        };
+        let joins = |follower: &&Follower| {
+            self.is_newcomer(follower, high_watermark) && is_eligible(follower.id, follower.broker_epoch)
+        };
+        // Without eligible leader replicas, brokers that died together are still in the list.
+        let is_there = |id: &BrokerId| *id == own.0 || is_eligible(*id, -1);
+        let stay = self.isr.iter().copied().filter(|id| !is_late(id) && is_there(id));
+        let mut wanted: Replicas =
+            stay.chain(self.followers.iter().filter(joins).map(|follower| follower.id)).collect();
+
+        // Any other member could win the election, and make the successor truncate.
+        if let Some(successor) = self.successor().filter(|id| wanted.contains(id)) {
+            wanted.retain(|id| *id == own.0 || *id == successor);
+        }
+        if wanted.len() == self.isr.len() && wanted.iter().all(|id| self.isr.contains(id)) {
             return None;
         }
         let epoch_of = |id: BrokerId| {
             let follower = self.followers.iter().find(|follower| follower.id == id);
             follower.map_or(own.1, |follower| follower.broker_epoch)
         };
-        let with_epochs = asked.iter().map(|id| (*id, epoch_of(*id))).collect();
-        self.asked = Some(asked);
-        Some(with_epochs)
+        self.asked = Some(wanted.iter().map(|id| (*id, epoch_of(*id))).collect());
+        self.asked.clone()
     }
 
     /// The quorum has refused the question, and nothing changed.
@@ -456,6 +457,18 @@ mod tests {
         assert_eq!(followers.ask((ME, 9), (10, 8), everybody), None, "2 is silent, but has everything");
         assert_eq!(followers.ask((ME, 9), (11, 8), everybody), Some(vec![(1, 9), (3, 7)]));
         assert_eq!(followers.high_watermark(11), Some(10), "a replica counts until it has left");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_repeated_request_does_not_vouch_for_a_replica_that_has_restarted() {
+        let mut followers = Followers::new(ME, &state(&[1]), LAG, 0);
+        followers.fetched(&fetch(3, 10), 10, false);
+        followers.ask((ME, 9), (10, 10), |_, _| true);
+
+        followers.fetched(&FollowerFetch { broker_epoch: 8, ..fetch(3, 4) }, 10, false);
+        assert_eq!(followers.ask((ME, 9), (10, 10), |_, _| true), Some(vec![(1, 9), (3, 7)]));
+        followers.refused();
+        assert_eq!(followers.ask((ME, 9), (10, 10), |_, _| true), None);
     }
 
     #[tokio::test(start_paused = true)]
