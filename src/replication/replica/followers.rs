@@ -105,8 +105,6 @@ pub struct Followers {
     epoch_start_offset: i64,
     /// The end of this leader's log.
     end_offset: i64,
-    /// Set while earlier writes are being synced, because no other replica is in sync any more. The high watermark does not move meanwhile.
-    is_syncing: bool,
     /// End offset and bytes of the appends above the high watermark.
     uncommitted: VecDeque<(i64, usize)>,
 }
@@ -126,7 +124,6 @@ impl Followers {
             lag_time_max,
             epoch_start_offset,
             end_offset: epoch_start_offset,
-            is_syncing: false,
             uncommitted: VecDeque::new(),
         }
     }
@@ -167,10 +164,6 @@ impl Followers {
 
     pub fn set_min_in_sync(&mut self, min_in_sync: usize) {
         self.min_in_sync = min_in_sync.clamp(1, self.followers.len() + 1);
-    }
-
-    pub fn set_syncing(&mut self, is_syncing: bool) {
-        self.is_syncing = is_syncing;
     }
 
     /// The broker has left the in-sync replicas, or does not work. The high watermark waits for it only after its next fetch (KAFKA-15021). What its last fetch said stays
@@ -307,7 +300,7 @@ impl Followers {
 
     /// Up to where every replica has the records that must have them. `None` if it cannot move now.
     pub fn high_watermark(&self, end_offset: i64) -> Option<i64> {
-        if self.is_syncing || self.isr.len() < self.min_in_sync {
+        if self.isr.len() < self.min_in_sync {
             return None;
         }
         let mut high_watermark = end_offset;
@@ -323,9 +316,6 @@ impl Followers {
 
     /// What keeps the high watermark below `end_offset`, for people.
     pub fn awaited(&self, end_offset: i64) -> Option<Awaited> {
-        if self.is_syncing {
-            return Some(Awaited::Sync);
-        }
         if self.isr.len() < self.min_in_sync {
             return Some(Awaited::Replicas { in_sync: self.isr.len(), needed: self.min_in_sync });
         }

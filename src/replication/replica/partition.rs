@@ -33,7 +33,7 @@ use metrics::Counter;
 use parking_lot::{Mutex, RwLock};
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 use thiserror::Error;
 use tokio::sync::Notify;
@@ -126,6 +126,8 @@ pub enum Acks {
 struct Progress {
     /// Whether this broker has the only replica. Then its log alone decides the high watermark. Changes only within `written.with_reached`.
     is_only_replica: AtomicBool,
+    /// Syncs of earlier writes, because no other replica is in sync any more. A leader commits nothing until all have succeeded.
+    pending_syncs: AtomicU32,
     /// Set while this broker leads a partition with several replicas. Locked after `written`, before `committed`.
     followers: Mutex<Option<Box<Followers>>>,
     /// The end of the log.
@@ -157,11 +159,41 @@ impl Progress {
     fn commit_replicated(&self, followers: &mut Followers, end_offset: i64) {
         if let Some(high_watermark) = followers.high_watermark(end_offset)
             && high_watermark > self.committed.reached()
+            && !self.is_syncing()
         {
             debug_assert!(high_watermark <= end_offset, "nothing is committed that is not written here: {followers:?}");
             self.commit(high_watermark, followers.take_committed(high_watermark));
             self.subscribers.note();
         }
+    }
+
+    /// The same for the only replica.
+    fn commit_alone(&self, end_offset: i64, bytes: usize) {
+        if !self.is_syncing() {
+            self.commit(end_offset, bytes);
+        }
+    }
+
+    fn is_syncing(&self) -> bool {
+        self.pending_syncs.load(Ordering::Acquire) > 0
+    }
+
+    fn sync_ended(&self, result: Result<(), StoreError>) {
+        // The start has synced a log that was not written since. So a read-only store can serve all of that.
+        if let Err(error) = result
+            && self.written_bytes.load(Ordering::Relaxed) > 0
+        {
+            return self.failed(&error);
+        }
+
+        self.pending_syncs.fetch_sub(1, Ordering::AcqRel);
+        self.with_followers(|_| {});
+        self.written.with_reached(|end_offset| {
+            if self.is_only_replica.load(Ordering::Acquire) {
+                self.commit_alone(end_offset, 0);
+                self.fetches.interrupt();
+            }
+        });
     }
 
     /// Changes what is known about the followers. This can move the high watermark.
@@ -193,7 +225,7 @@ impl LogListener for Progress {
         self.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.written.advance(end_offset, || {
             if self.is_only_replica.load(Ordering::Acquire) {
-                return self.commit(end_offset, bytes);
+                return self.commit_alone(end_offset, bytes);
             }
             if let Some(followers) = self.followers.lock().as_mut() {
                 followers.appended(end_offset, bytes);
@@ -304,6 +336,7 @@ impl Partition {
         } = parts;
         let progress = Arc::new(Progress {
             is_only_replica: AtomicBool::new(false),
+            pending_syncs: AtomicU32::new(0),
             followers: Mutex::default(),
             written: OffsetWaiters::starting_at(row.log_end_offset),
             written_bytes: AtomicU64::new(0),
@@ -421,6 +454,10 @@ impl Partition {
             // Either the other replicas delete their records now. Or they come, and partitions of this store no longer share their fate.
             let _ = self.log.begin_flush(Box::new(|_| {}));
         }
+        let is_left_alone = leads && next.in_sync == 1 && !(led && before.in_sync == 1);
+        if is_left_alone && before.replicas.max(next.replicas) > 1 && self.sync_sole_replica {
+            self.sync_written();
+        }
         let is_new_epoch = before.leader_epoch < next.leader_epoch || has_waited;
         if leads && is_new_epoch {
             self.lead_with_gap(state);
@@ -446,7 +483,7 @@ impl Partition {
             if is_only_replica {
                 *followers = None;
                 // Everything written so far is now committed, because no other replica needs it.
-                return self.progress.commit(end_offset, 0);
+                return self.progress.commit_alone(end_offset, 0);
             }
             match followers.as_mut().filter(|_| leads && !is_new_epoch) {
                 Some(followers) => followers.update(self.broker_id, state),
@@ -457,9 +494,6 @@ impl Partition {
             }
             if let Some(followers) = followers.as_mut() {
                 followers.set_min_in_sync(self.min_in_sync());
-                if next.in_sync == 1 && !(led && before.in_sync == 1) && self.sync_sole_replica {
-                    followers.set_syncing(self.sync_written());
-                }
                 self.progress.commit_replicated(followers, end_offset);
             }
         });
@@ -474,12 +508,12 @@ impl Partition {
     }
 
     /// Starts to sync everything that is written. Records that only this replica has must survive a power failure before they are acknowledged.
-    fn sync_written(&self) -> bool {
+    fn sync_written(&self) {
         let progress = Arc::clone(&self.progress);
-        let done = move |_| {
-            progress.with_followers(|followers| followers.set_syncing(false));
-        };
-        self.log.begin_flush(Box::new(done)).is_ok()
+        progress.pending_syncs.fetch_add(1, Ordering::AcqRel);
+        if let Err(error) = self.log.begin_flush(Box::new(move |result| progress.sync_ended(result))) {
+            self.progress.sync_ended(Err(error));
+        }
     }
 
     /// The partition is deleted or moved. Waiting requests get an error.

@@ -133,7 +133,8 @@ impl Partition {
     pub fn awaited(&self) -> Option<Awaited> {
         let end_offset = self.progress.written.reached();
         let followers = self.progress.followers.lock();
-        followers.as_ref().filter(|_| self.high_watermark() < end_offset)?.awaited(end_offset)
+        let followers = followers.as_ref().filter(|_| self.high_watermark() < end_offset)?;
+        if self.progress.is_syncing() { Some(Awaited::Sync) } else { followers.awaited(end_offset) }
     }
 
     /// Counts bytes that a follower gets from this leader.

@@ -200,3 +200,38 @@ async fn the_records_after_a_damaged_one_are_saved_before_a_truncation() {
     let headers = Batches::new(&saved).map(|batch| batch.unwrap().header);
     assert_eq!(headers.filter(|one| one.record_count > 0).map(|one| one.base_offset).collect::<Vec<_>>(), [0, 2]);
 }
+
+/// A leader with a record that waits for its follower.
+fn with_unsynced_record() -> (Arc<MemoryStore>, Partition, OffsetWait) {
+    let (store, partition) = fixture();
+    partition.set_leadership(&led_by(ME, 0, 2, 2));
+    let wait = append(&partition).unwrap();
+    settle(&*store);
+    (store, partition, wait)
+}
+
+#[tokio::test]
+async fn a_leader_that_is_left_alone_acknowledges_nothing_that_it_cannot_sync() {
+    let (store, partition, wait) = with_unsynced_record();
+    store.fail_writes("the disk is broken");
+    partition.set_leadership(&led_by(ME, 0, 2, 1));
+    assert!(wait.done().await.is_err());
+    assert_eq!(partition.high_watermark(), 0);
+}
+
+#[tokio::test]
+async fn a_leader_that_is_left_alone_syncs_first_whatever_else_changes() {
+    // Leader epochs and numbers of replicas.
+    for changes in [&[(1, 1)][..], &[(0, 2), (1, 2)], &[(0, 2), (1, 1)]] {
+        let (store, partition, wait) = with_unsynced_record();
+        store.hold();
+        for (leader_epoch, replicas) in changes {
+            partition.set_leadership(&led_by(ME, *leader_epoch, *replicas, 1));
+        }
+        let before_sync = partition.high_watermark();
+
+        store.release();
+        wait.done().await.unwrap();
+        assert_eq!(before_sync, 0, "{changes:?}");
+    }
+}
