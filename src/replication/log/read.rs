@@ -4,6 +4,7 @@
 //! skip records below their offset.
 
 use bytes::Bytes;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -202,17 +203,17 @@ impl PartitionLog {
         Ok(())
     }
 
-    /// The first record at or after `timestamp_ms` and below `end_offset`.
+    /// The first record at or after `timestamp_ms` within these offsets.
     pub async fn offset_for_timestamp(
         &self,
         timestamp_ms: i64,
-        end_offset: i64,
+        offsets: Range<i64>,
         memory: &SearchMemory<'_>,
     ) -> Result<Option<TimestampOffset>, LogError> {
         let place = self.place();
-        let mut from_offset = self.start_offset();
+        let mut from_offset = offsets.start;
         while let Some(run) = place.store.find_timestamp(place.local_id, timestamp_ms, from_offset).await? {
-            if run.base_offset >= end_offset {
+            if run.base_offset >= offsets.end {
                 return Ok(None);
             }
             let (pieces, _paid) = whole_run(&place, &run, memory).await?;
@@ -222,9 +223,9 @@ impl PartitionLog {
                     if batch.header.max_timestamp_ms < timestamp_ms {
                         continue;
                     }
-                    let found = self.first_at_or_after(&batch, timestamp_ms, memory).await?;
+                    let found = self.first_at_or_after(&batch, timestamp_ms, offsets.start, memory).await?;
                     if let Some(found) = found {
-                        return Ok((found.offset < end_offset).then_some(found));
+                        return Ok((found.offset < offsets.end).then_some(found));
                     }
                 }
             }
@@ -236,6 +237,7 @@ impl PartitionLog {
     /// The first record with the largest timestamp, for timestamp -3 in ListOffsets (KIP-734).
     pub async fn offset_of_max_timestamp(
         &self,
+        start_offset: i64,
         memory: &SearchMemory<'_>,
     ) -> Result<Option<TimestampOffset>, LogError> {
         let place = self.place();
@@ -248,14 +250,15 @@ impl PartitionLog {
                 if best.is_some_and(|best| best.timestamp_ms >= batch.header.max_timestamp_ms) {
                     continue;
                 }
-                let found = self.first_at_or_after(&batch, batch.header.max_timestamp_ms, memory).await?;
+                let found = self.first_at_or_after(&batch, batch.header.max_timestamp_ms, start_offset, memory).await?;
                 best = found.or(best);
             }
         }
         if run.max_timestamp_ms >= 0 && best.is_none_or(|best| best.timestamp_ms < run.max_timestamp_ms) {
             // A run in one of Kafka's segments may have the timestamp of a later one.
             drop(paid);
-            return Ok(self.offset_for_timestamp(run.max_timestamp_ms, self.end_offset(), memory).await?.or(best));
+            let offsets = start_offset..self.end_offset();
+            return Ok(self.offset_for_timestamp(run.max_timestamp_ms, offsets, memory).await?.or(best));
         }
         Ok(best)
     }
@@ -265,9 +268,11 @@ impl PartitionLog {
         &self,
         batch: &BatchView<'_>,
         timestamp_ms: i64,
+        start_offset: i64,
         memory: &SearchMemory<'_>,
     ) -> Result<Option<TimestampOffset>, LogError> {
-        let find = |most_bytes| records::first_at_or_after(batch, timestamp_ms, self.start_offset(), most_bytes);
+        let start_offset = start_offset.max(self.start_offset());
+        let find = |most_bytes| records::first_at_or_after(batch, timestamp_ms, start_offset, most_bytes);
         open(batch, memory.opened, find).await.map_err(|e| self.damaged(batch.header.base_offset, &e))
     }
 

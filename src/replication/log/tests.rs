@@ -235,7 +235,7 @@ async fn timestamps_are_found_to_the_record() {
     let (runs, opened) = (Budget::new(10), Budget::new(1 << 20));
     let memory = SearchMemory { runs: &runs, opened: &opened };
     let find = async |timestamp| {
-        log.offset_for_timestamp(timestamp, log.end_offset(), &memory)
+        log.offset_for_timestamp(timestamp, 0..log.end_offset(), &memory)
             .await
             .expect("found")
             .map(|f| (f.offset, f.timestamp_ms))
@@ -246,7 +246,9 @@ async fn timestamps_are_found_to_the_record() {
     assert_eq!(find(301).await, Some((3, 400)));
     assert_eq!(find(451).await, Some((4, 500)));
     assert_eq!(find(501).await, None);
-    let largest = log.offset_of_max_timestamp(&memory).await.expect("found").map(|f| (f.offset, f.timestamp_ms));
+    let after_start = log.offset_for_timestamp(0, 2..6, &memory).await.expect("found");
+    assert_eq!(after_start.map(|found| found.offset), Some(2));
+    let largest = log.offset_of_max_timestamp(0, &memory).await.expect("found").map(|f| (f.offset, f.timestamp_ms));
     assert_eq!(largest, Some((4, 500)));
 }
 
@@ -262,7 +264,7 @@ async fn the_start_offset_moves_up_only_and_stays_after_a_restart() {
     assert_eq!(log.start_offset(), 3);
     let (runs, opened) = (Budget::new(1 << 20), Budget::new(1 << 20));
     let memory = SearchMemory { runs: &runs, opened: &opened };
-    assert_eq!(log.offset_for_timestamp(0, 4, &memory).await.expect("found").map(|f| f.offset), Some(3));
+    assert_eq!(log.offset_for_timestamp(0, 0..4, &memory).await.expect("found").map(|f| f.offset), Some(3));
 }
 
 #[tokio::test]
@@ -435,6 +437,6 @@ async fn no_timestamp_is_found_in_a_truncated_batch() {
     append(&log, &plain(&[40, 50, 60])).expect("appended");
 
     let budget = Budget::new(1 << 20);
-    let found = log.offset_for_timestamp(25, 4, &SearchMemory { runs: &budget, opened: &budget }).await;
+    let found = log.offset_for_timestamp(25, 0..4, &SearchMemory { runs: &budget, opened: &budget }).await;
     assert_eq!(found.expect("searched").map(|found| (found.offset, found.timestamp_ms)), Some((1, 40)));
 }

@@ -217,7 +217,7 @@ impl Partition {
         memory: &SearchMemory<'_>,
     ) -> Result<Option<TimestampOffset>, LogError> {
         // The disk comes first, so that the second search has what is evicted meanwhile.
-        let local = self.log.offset_for_timestamp(timestamp_ms, end_offset, memory).await?;
+        let local = self.log.offset_for_timestamp(timestamp_ms, self.start_offset()..end_offset, memory).await?;
         if let Some(archived) = self.archived_log(timestamp_ms)?
             && let Some(found) = Box::pin(archived.offset_for_timestamp(timestamp_ms, memory)).await?
             && found.offset < end_offset
@@ -237,7 +237,7 @@ impl Partition {
         &self,
         memory: &SearchMemory<'_>,
     ) -> Result<Option<TimestampOffset>, LogError> {
-        let local = self.log.offset_of_max_timestamp(memory).await?;
+        let local = self.log.offset_of_max_timestamp(self.start_offset(), memory).await?;
         let local_ms = local.map_or(0, |local| local.timestamp_ms);
         let Some(archived) = self.archived_log(local_ms)? else { return Ok(local) };
         let max_ms = Box::pin(archived.max_timestamp_ms()).await?.max(local_ms);
