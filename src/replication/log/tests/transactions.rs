@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::log::append::TransactionEnd;
+use crate::log::partition_log::Backfill;
 use crate::log::producers::ProducerEntry;
 use crate::log::removal::Reason;
 use crate::log::transactions::AbortedTransaction;
@@ -164,4 +165,21 @@ async fn a_restart_knows_the_last_of_very_many_markers_that_are_not_committed() 
     }
     copy(&leader.log, &follower.log).await;
     assert_eq!(reopened(follower.store).log.last_stable_offset(3002), Ok(3000));
+}
+
+#[tokio::test]
+async fn a_backfilled_transaction_is_found_behind_one_that_was_aborted_within_it() {
+    let leader = fixture().log;
+    assert_eq!((produce(&leader, 7, 0, 0), produce(&leader, 8, 0, 0)), (0, 2));
+    assert_eq!((end(&leader, 8, 1, false), end(&leader, 7, 1, false)), (4, 5));
+    let follower = fixture().log;
+    follower.start_over_at(2).await.expect("started over");
+    copy(&leader, &follower).await;
+
+    let prefix = leader.read(&first_batch_from(&leader, 0)).await.expect("records").pieces.concat();
+    let aborted = leader.aborted_between(0, 2).expect("rows");
+    let mut backfill = Backfill::begin(&follower, 0).await.expect("a copy").expect("nothing else runs");
+    backfill.append(&prefix.into(), &aborted).await.expect("appended");
+    backfill.finish(&Budget::new(1 << 30)).await.expect("finished");
+    assert_eq!((aborted.len(), follower.aborted_in_read(0, 2)), (1, Ok(aborted)));
 }

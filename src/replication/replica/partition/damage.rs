@@ -345,9 +345,10 @@ impl Partition {
         if last_epoch >= 0 {
             return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
         }
+        // Not "out of range": the other replica may not know of the segment yet, and would give the records up.
+        let evicted = || Offer { evicted_below: Some(self.log.start_offset()), ..Offer::default() };
         if self.is_evicted(from_offset) {
-            // Not "out of range": the other replica may not know of the segment yet, and would give the records up.
-            return Ok(Offer { evicted_below: Some(self.log.start_offset()), ..Offer::default() });
+            return Ok(evicted());
         }
         let (start, end) = (self.log.start_offset(), self.log.end_offset());
         if from_offset.max(start) >= end {
@@ -356,6 +357,10 @@ impl Partition {
         let has_holes = self.look_at_damage(|damage| damage.has_holes);
         let end = if max_bytes == COMPARES { end.min(from_offset.max(start) + COMPARED_OFFSETS) } else { end };
         let patch = self.log.begin_patch(from_offset.max(start)..end, PATCH_RUNS).await?;
+        if self.is_evicted(from_offset) {
+            // The patch may lack their aborted transactions.
+            return Ok(evicted());
+        }
         if let Some(error) = &patch.damage {
             self.read_failed(error);
         }

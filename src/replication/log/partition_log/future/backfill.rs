@@ -44,6 +44,25 @@ pub fn abort_markers(batches: &[u8]) -> impl Iterator<Item = (i64, i64)> {
     })
 }
 
+/// The aborted transactions up to the last one of the prefix. A replica that began within a transaction has noted too
+/// high a stable offset with the others, and a search for aborted ones would end there.
+fn merged(
+    mut all: BTreeMap<i64, AbortedTransaction>,
+    own: Vec<AbortedTransaction>,
+) -> BTreeMap<i64, AbortedTransaction> {
+    let last_marker = all.keys().next_back().copied();
+    for transaction in own.into_iter().filter(|one| Some(one.last_offset) < last_marker) {
+        all.entry(transaction.last_offset).or_insert(transaction);
+    }
+
+    let mut open_from = i64::MAX;
+    for transaction in all.values_mut().rev() {
+        transaction.last_stable_offset = transaction.last_stable_offset.min(open_from);
+        open_from = open_from.min(transaction.first_offset);
+    }
+    all
+}
+
 impl Backfill {
     /// `None` while the log is being moved, mended or uploaded.
     pub async fn begin(log: &Arc<PartitionLog>, start_offset: i64) -> Result<Option<Self>, LogError> {
@@ -84,7 +103,8 @@ impl Backfill {
         self.check_markers(memory).await?;
         let Self { mut copy, unchanged, mut prefix, aborted, .. } = self;
 
-        for transaction in aborted.values() {
+        let own = copy.log.aborted_transactions(&copy.log.place())?;
+        for transaction in merged(aborted, own).values() {
             copy.log.last_aborted.append(transaction.last_offset);
             let (key, value) = transaction.row();
             prefix.rows.push(StateRow { kind: StateKind::AbortedTransaction, key, value: Some(value) });
