@@ -21,6 +21,7 @@ use super::{Partition, ReplicaManager};
 use crate::bucket::BucketError;
 use crate::cluster::decide::shrinking::verifier;
 use crate::cluster::{MetadataImage, PartitionState};
+use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS};
 use crate::protocol::record_batch::BatchView;
@@ -40,6 +41,8 @@ pub(crate) enum Obstacle {
     Stalled,
     #[error("the bucket has lost offset {0}, so the leader must first upload it again")]
     LostObject(i64),
+    #[error("the topic leaves the bucket, so this replica must first copy the older records of broker {0}")]
+    OlderRecords(BrokerId),
     #[error("broker {0} does not say what its disk has")]
     Silent(BrokerId),
     #[error(transparent)]
@@ -135,10 +138,39 @@ impl Verifier {
         if is_new {
             // All damage is known now, and keeps this replica out of the ISR until it is mended.
             partition.note_log_verified();
-        } else if partition.gap().is_some() {
+            return Ok(());
+        }
+        if partition.gap().is_some() {
             return Err(Obstacle::Damaged);
-        } else if let Err(error) = cluster.shrink(id, partition_epoch).await {
+        }
+
+        self.check_backfilled(&image, partition).await?;
+        if let Err(error) = cluster.shrink(id, partition_epoch).await {
             debug!(partition = %id, %error, "the reassignment is not complete yet");
+        }
+        Ok(())
+    }
+
+    /// Records below this replica's local start need a place, if the bucket does not keep them.
+    async fn check_backfilled(&self, image: &MetadataImage, partition: &Partition) -> Result<(), Obstacle> {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::RemovedUnverified.is_back() {
+            return Ok(());
+        }
+        let id = partition.id();
+        let needs_disk = partition.config().remote == RemoteStorage::Delete || !partition.unarchived_gap().is_empty();
+        let Some(state) = image.partition(&id).filter(|_| needs_disk && partition.is_tiered()) else { return Ok(()) };
+
+        let Replicator { replicas, leaders, .. } = &*self.replicator;
+        let mut connections = Connections::new(&**leaders, image, replicas.broker_id(), id);
+        for broker in state.removing().iter().copied().filter(|broker| image.broker(*broker).is_some()) {
+            // One that restarts is waited for, but not a new one that never joined.
+            if state.adding().contains(&broker) && !state.isr.contains(&broker) {
+                continue;
+            }
+            if local_start(&mut connections, broker, partition.start_offset()).await? < partition.log().start_offset() {
+                return Err(Obstacle::OlderRecords(broker));
+            }
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use super::isr_tests::{FIRST, TOPIC, partition, world};
 use crate::bucket::segment::{Link, Segment};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::archive::Chain;
-use crate::cluster::metadata::record::Record;
+use crate::cluster::metadata::record::{PartitionState, RarePartitionState, Record};
 use crate::cluster::{Delta, MetadataImage};
 
 /// One segment with a byte for each offset.
@@ -65,4 +65,14 @@ fn an_archive_is_in_snapshots_and_ends_with_its_topic() {
     assert!(Delta::between(&before, &image).archives.contains(&FIRST));
     apply(&mut image, &[Record::TopicDeleted { id: TOPIC }], &mut Delta::default()).unwrap();
     assert_eq!(image.archives().count(), 0);
+}
+
+#[test]
+fn an_archive_stays_while_a_new_replica_may_have_skipped_it() {
+    for (isr, expected) in [(&[1][..], Err(InvalidUpdateVersion)), (&[1, 2], Ok((0..0, 0)))] {
+        let adding = RarePartitionState { adding_replicas: [2].into_iter().collect(), ..RarePartitionState::default() };
+        let image = &mut world(PartitionState { rare: Some(Box::new(adding)), ..partition(&[1, 2], isr) });
+        decide(image, commit(0, 0, 0..10)).unwrap();
+        assert_eq!(decide(image, ArchiveRequest { change: ArchiveChange::Clear, ..trim(0) }), expected);
+    }
 }

@@ -9,7 +9,7 @@ use super::{ApiError, Decision};
 use crate::bucket::segment::Segment;
 use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Archive, Chain, REBUILDS_SINCE};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
-use crate::cluster::metadata::record::{ConfigResource, Record, ResourceKind};
+use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, ResourceKind};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -92,7 +92,15 @@ fn changed(image: &MetadataImage, before: &Archive, request: &ArchiveRequest) ->
                 chain.oldest = *oldest;
             }
         }
-        ArchiveChange::Clear => after.chain = None,
+        ArchiveChange::Clear => {
+            // The leader has not asked such a replica whether it has the archived records.
+            let has_new_replica = |state: &PartitionState| state.adding().iter().any(|id| !state.isr.contains(id));
+            let must_keep_records = before.tiered().is_some() && !is_deleted_on_disable(image, &request.id);
+            if must_keep_records && image.partition(&request.id).is_some_and(has_new_replica) {
+                return Err(outdated());
+            }
+            after.chain = None;
+        }
         ArchiveChange::Rebuild { chain, highest_number } => {
             let newest = chain.newest.segment;
             let is_current = (newest.number, newest.leader_epoch) == (before.number, request.leader_epoch);
@@ -136,6 +144,14 @@ fn committed(
     // Records that are only in the bucket cannot have been uploaded again.
     let may_replace = before.tiered().is_none() && has_start && (new.whole.is_some() || !is_compacted);
     may_replace.then_some(*new).ok_or_else(outdated)
+}
+
+/// Whether only those records of the partition will stay that are on the disks of its replicas.
+pub(super) fn is_deleted_on_disable(image: &MetadataImage, id: &TopicIdPartition) -> bool {
+    let topic = image.topic_name(&id.topic_id).map(|name| ConfigResource::topic(Arc::clone(name)));
+    let Some(configs) = topic.and_then(|topic| image.configs(&topic)) else { return false };
+    let has = |key: &str, wanted: &str| configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case(wanted));
+    image.archive(id).is_some() && has("remote.log.delete.on.disable", "true") && has("remote.storage.enable", "false")
 }
 
 fn compacts(configs: &Configs) -> bool {

@@ -48,6 +48,7 @@ pub fn change(
         let mut next = PartitionChange::new(partition);
         next.isr = change.isr.iter().map(|(id, _)| *id).collect();
         next.recovering = partition.recovering && !change.recovered;
+        super::shrinking::await_backfill(image, &change.id, &mut next);
         let can_lead = |id| image.is_active(id);
         let Some(state) = next.finish(Conditions::new(image, Election::Online, &can_lead, elr_below)) else {
             return Ok(());

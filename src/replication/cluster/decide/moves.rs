@@ -178,7 +178,8 @@ pub fn end(image: &MetadataImage, failed_targets: &BTreeSet<BrokerId>) -> Decisi
             let is_useless = !is_wanted || failed_targets.contains(&to) || image.node_mark(to).is_some();
             // Without a leader, the partial copy may be all that is left.
             let cancels = is_useless && state.has_leader();
-            if state.isr.contains(&to) {
+            let awaits_backfill = state.is_shrinking() && running.from.is_some_and(|from| state.isr.contains(&from));
+            if state.isr.contains(&to) && !awaits_backfill {
                 // An unclean election puts the target into the ISR without completing the reassignment.
                 if state.leader == to {
                     decision.records.extend(finish(image, id, PartitionChange::new(state), Election::Online));
@@ -211,6 +212,7 @@ fn reverted(state: &PartitionState, from: Option<BrokerId>, to: BrokerId) -> Par
     let others = state.replicas.iter().copied().filter(|broker| Some(*broker) != from);
     let mut change = PartitionChange::new(state);
     change.replicas = others.filter_map(|broker| if broker == to { from } else { Some(broker) }).collect();
+    change.isr.retain(|broker| *broker != to);
     change.adding.clear();
     change.removing.clear();
     change

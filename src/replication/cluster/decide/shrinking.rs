@@ -6,8 +6,8 @@
 use kafka_protocol::ResponseError;
 
 use super::brokers::check_epoch;
-use super::{ApiError, Decision, moves};
-use crate::cluster::metadata::change::Election;
+use super::{ApiError, Decision, archives, moves};
+use crate::cluster::metadata::change::{Election, PartitionChange};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::types::{BrokerId, TopicIdPartition};
 
@@ -21,6 +21,19 @@ pub fn verifier(image: &MetadataImage, id: &TopicIdPartition) -> Option<BrokerId
         None => staying().all(|broker| state.isr.contains(&broker)),
     };
     staying().find(|broker| is_ready && state.isr.contains(broker) && image.is_active(*broker))
+}
+
+/// New replicas skip the archive. If the topic deletes that, they count as old ones once they are in sync. So the
+/// reassignment waits until one has brought back what the removed disks have.
+pub(super) fn await_backfill(image: &MetadataImage, id: &TopicIdPartition, change: &mut PartitionChange<'_>) {
+    let PartitionChange { isr, adding, removing, .. } = change;
+    let have_joined = adding.iter().all(|new| isr.contains(new) || removing.contains(new));
+    let may_come_back = |old: &BrokerId| !adding.contains(old) && image.broker(*old).is_some();
+    let removes_copy = removing.iter().any(|old| isr.contains(old) || may_come_back(old));
+
+    if have_joined && removes_copy && image.verifies_drops() && archives::is_deleted_on_disable(image, id) {
+        adding.retain(|new| removing.contains(new));
+    }
 }
 
 /// `broker` has verified its copy in this partition epoch.

@@ -271,7 +271,8 @@ impl MetadataImage {
     pub fn settled_replicas(&self, id: &TopicIdPartition) -> usize {
         let Some(state) = self.partition(id) else { return 0 };
         let target = self.balancer_move(id).and_then(|running| running.to);
-        state.replicas.len() - usize::from(target.is_some_and(|to| state.adding().contains(&to)))
+        state.replicas.len()
+            - usize::from(state.is_reassigning() && target.is_some_and(|to| state.replicas.contains(&to)))
     }
 
     /// Looks at all partitions.

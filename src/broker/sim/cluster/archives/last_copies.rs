@@ -200,6 +200,25 @@ impl History {
         self.calm_down().await;
     }
 
+    async fn configure(&mut self, key: &'static str, value: &'static str) {
+        self.decide(move |_| {
+            Some(Record::ConfigChanged {
+                resource: ConfigResource::topic(TOPIC),
+                key: key.into(),
+                value: Some(value.into()),
+            })
+        })
+        .await;
+    }
+
+    async fn await_untiered(&mut self) {
+        self.wait(async |history| {
+            let tiered = history.world.hosted().into_iter().find(|(.., replica)| replica.is_tiered());
+            tiered.map(|(id, number, _)| format!("partition {number} on {id} is still tiered"))
+        })
+        .await;
+    }
+
     /// With `cleanup.policy`, every replica gets all records. Otherwise those of the largest disk stay.
     async fn leave_bucket(&mut self, key: &'static str, value: &'static str) {
         self.produce(60).await;
@@ -210,24 +229,13 @@ impl History {
         }
 
         self.clients.start(&mut self.world.random);
-        self.decide(move |_| {
-            Some(Record::ConfigChanged {
-                resource: ConfigResource::topic(TOPIC),
-                key: key.into(),
-                value: Some(value.into()),
-            })
-        })
-        .await;
+        self.configure(key, value).await;
         sleep(Duration::from_millis(self.world.random.below(800))).await;
         let id = self.world.in_any_order()[0];
         self.world.kill(id).await;
         self.world.heal().await;
 
-        self.wait(async |history| {
-            let tiered = history.world.hosted().into_iter().find(|(.., replica)| replica.is_tiered());
-            tiered.map(|(id, number, _)| format!("partition {number} on {id} is still tiered"))
-        })
-        .await;
+        self.await_untiered().await;
         self.calm_down().await;
     }
 }
@@ -363,6 +371,46 @@ fn damaged_objects_are_replaced_before_a_reassignment_removes_their_copy() {
     for (before, after, removed) in [cases[0], cases[4]] {
         let finding = || finding_in(1, reassign_with_damaged_objects(before, after, removed, Added::Empty));
         assert!(OldBug::RemovedUnverified.put_back(finding).is_some(), "from {before:?} to {after:?}");
+    }
+}
+
+/// Broker 3 takes the place of the largest disk, while the topic deletes its archive.
+async fn reassign_while_leaving_the_bucket(before: &[BrokerId]) {
+    let remote = Remote { policy: Policy::Kept, loses_objects: true, ..Remote::new(1) };
+    let mut history = History::of(World { remote: Some(remote), ..World::switched_off(1) }.switch_on().await);
+    history.produce(120).await;
+    history.calm_down().await;
+    let on_third: Vec<_> = history.world.hosted().into_iter().filter(|(id, ..)| *id == 3).collect();
+    history.world.reassign_to(before).await;
+    for number in 0..PARTITIONS {
+        history.clients.ledger(number).may_delete(history.offsets_on(LARGEST, number).start);
+    }
+
+    // The backfills of broker 3 are slower than the reassignment.
+    let delays: Vec<_> =
+        on_third.iter().map(|(.., replica)| replica.log().keep_content().expect("it is idle")).collect();
+    history.configure("remote.storage.enable", "false").await;
+    history.configure(DELETE_ON_DISABLE, "true").await;
+    history.world.begin_reassignment(&[3]).await;
+    sleep(Duration::from_secs(10)).await;
+    drop(delays);
+    history.world.await_reassignment(&[3]).await;
+
+    history.await_untiered().await;
+    history.check_copies();
+    for id in BROKERS {
+        history.world.kill(id).await;
+    }
+}
+
+#[test]
+fn a_reassignment_keeps_the_records_on_disks_while_the_archive_is_deleted() {
+    for before in [&[LARGEST, 3][..], &[LARGEST, 1]] {
+        let finding = || finding_in(1, reassign_while_leaving_the_bucket(before));
+        assert_eq!(finding(), None, "from {before:?}");
+
+        let found = OldBug::RemovedUnverified.put_back(finding);
+        assert!(found.as_ref().is_some_and(|what| what.contains("young records are deleted")), "{before:?}: {found:?}");
     }
 }
 
