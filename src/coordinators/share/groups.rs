@@ -47,8 +47,8 @@ impl ShareGroups {
     async fn begin(&self, group_id: &str, beginnings: Vec<Beginning>) -> Vec<Result<(), ResponseError>> {
         let asked =
             beginnings.iter().map(|beginning| (beginning.id.clone(), (beginning.state_epoch, beginning.start_offset)));
-        let results = self.states.initialize(asked.collect()).await;
-        for succeeded in [true, false] {
+        let mut results = self.states.initialize(asked.collect()).await;
+        for succeeded in [false, true] {
             let of_these = beginnings.iter().zip(&results).filter(|(_, result)| result.is_ok() == succeeded);
             let partitions: Vec<(Uuid, i32)> =
                 of_these.map(|(beginning, _)| (beginning.id.topic_id, beginning.id.partition)).collect();
@@ -57,6 +57,10 @@ impl ShareGroups {
             }
             if let Err(error) = self.groups.share_partitions_have_begun(group_id, partitions, succeeded).await {
                 tracing::warn!(group = group_id, %error, "cannot store which partitions of a share group have a state; trying again");
+                if succeeded {
+                    // The next coordinator would begin them anew, at another offset.
+                    results.iter_mut().for_each(|result| *result = result.and(Err(error.code)));
+                }
             }
         }
         results

@@ -172,6 +172,8 @@ fn a_start_is_repeated_at_the_same_offset_until_it_succeeds() {
     assert_eq!(starts(&reply), [(3, 0), (4, 0)]);
     bench.answered(&reply.beginnings[1..], true);
     bench.answered(&reply.beginnings[..1], false);
+    // As after a change of the coordinator.
+    bench.group.starts.clear();
     let reply = bench.beat("a", reply.epoch, None).unwrap();
     assert_eq!(starts(&reply), [(3, 0)]);
     bench.begun(&reply);
@@ -226,4 +228,12 @@ fn administrators_change_only_groups_without_members() {
     });
     ended.unwrap();
     assert!(bench.group.topics().is_empty());
+}
+
+#[test]
+fn a_member_that_joins_at_once_gets_the_offset_of_the_administrator() {
+    let mut bench = Bench::new(&[("t", 1)]);
+    let topic_id = bench.topics.id("t");
+    bench.decide(|draft, around| Ok(draft.begin_at(&[(topic_id, 0, 7)], around))).unwrap();
+    assert_eq!(starts(&bench.beat("a", 0, Some(&["t"])).unwrap()), [(0, 7)]);
 }

@@ -94,7 +94,7 @@ impl ShareDraft<'_> {
         let mut beginnings = Vec::new();
         let mut starts = self.starts.clone();
         for topic in self.subscribed_topics().into_iter().filter_map(|name| image.topic(name)) {
-            let last_begun = topics.begun.get(&topic.id).and_then(|begun| begun.partitions.last().copied());
+            let first_begun = topics.begun.get(&topic.id).and_then(|begun| begun.partitions.first().copied());
             for partition in 0..topic.partition_count() {
                 let is_beginning = topics.beginning.get(&topic.id).is_some_and(|t| t.partitions.contains(&partition));
                 if topics.has_begun(&topic.id, partition) || (is_beginning && !is_late) {
@@ -102,8 +102,9 @@ impl ShareDraft<'_> {
                 }
                 ShareTopics::add(&mut topics.beginning, topic.id, &topic.name, partition);
                 topics.ending.remove(&topic.id);
-                // The group must not miss records in a partition that was added to a topic that it reads.
-                let was_added = last_begun.is_some_and(|last| partition > last);
+                // The group must not miss records in a partition that was added to a topic that it reads. A
+                // higher one may have begun before it.
+                let was_added = first_begun.is_some_and(|first| partition > first);
                 let start = starts.entry((topic.id, partition)).or_insert(if was_added { 0 } else { NOT_BEGUN });
                 beginnings.push(Beginning {
                     id: SharePartitionId { group_id: self.group_id.clone(), topic_id: topic.id, partition },
@@ -162,6 +163,8 @@ impl ShareDraft<'_> {
         let (epoch, metadata_hash) = (self.epoch().saturating_add(1), self.metadata_hash);
         self.make(ShareChange::Group { epoch, metadata_hash });
         self.make(ShareChange::Topics(Arc::new(topics)));
+        // A member that joins meanwhile must not replace them with the default.
+        self.soft().starts.extend(offsets.iter().map(|&(id, partition, start)| ((id, partition), start)));
         let group_id = self.group_id.clone();
         let beginning = |&(topic_id, partition, start_offset): &(Uuid, i32, i64)| Beginning {
             id: SharePartitionId { group_id: group_id.clone(), topic_id, partition },
