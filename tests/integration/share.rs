@@ -1,8 +1,10 @@
 //! Share fetches: which partitions an answer contains, how long it waits, and what becomes of locked records whose topic is deleted.
 
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::{
-    FindCoordinatorRequest, GroupId, ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest,
+    DeleteGroupsRequest, FindCoordinatorRequest, GroupId, IncrementalAlterConfigsRequest, ShareFetchRequest,
+    ShareFetchResponse, ShareGroupHeartbeatRequest,
 };
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -164,4 +166,33 @@ fn records_that_are_locked_when_their_topic_is_deleted_are_no_news() {
     std::thread::sleep(Duration::from_millis(1500));
     let output = broker.output();
     assert!(!output.contains("cannot store the position"), "{output}");
+}
+
+#[test]
+fn a_new_group_does_not_inherit_the_position_of_a_deleted_one() {
+    let broker = Embedded::start(&[]);
+    let mut admin = broker.client();
+    let topic_id = admin.create_topic("jobs", 1, &[]);
+    let earliest =
+        AlterableConfig::default().with_name(text("share.auto.offset.reset")).with_value(Some(text("earliest")));
+    let group = AlterConfigsResource::default().with_resource_type(32).with_resource_name(text("group"));
+    admin.call(1, &IncrementalAlterConfigsRequest::default().with_resources(vec![group.with_configs(vec![earliest])]));
+    admin.append("jobs", 0, batch(PLAIN, &["a"]));
+
+    let mut old = Member::join(broker.client(), "jobs", topic_id, 1);
+    assert_eq!(old.fetch(&[0], LONG, 1), [(0, 1)]);
+    let mut accepting = old.request(&[0], Duration::ZERO, 0);
+    accepting.topics[0].partitions[0].acknowledgement_batches =
+        vec![AcknowledgementBatch::default().with_acknowledge_types(vec![1])];
+    old.client.call(VERSION, &accepting);
+
+    // Its connection and its session stay.
+    let group_id = GroupId(text("group"));
+    let leaving = ShareGroupHeartbeatRequest::default().with_group_id(group_id.clone()).with_member_id(text(MEMBER));
+    admin.call(VERSION, &leaving.with_member_epoch(-1));
+    let deleted = admin.call(2, &DeleteGroupsRequest::default().with_groups_names(vec![group_id]));
+    assert_eq!(deleted.results[0].error_code, 0);
+
+    let mut new = Member::join(broker.client(), "jobs", topic_id, 1);
+    assert_eq!(new.fetch(&[0], LONG, 0), [(0, 1)]);
 }

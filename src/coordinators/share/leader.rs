@@ -36,6 +36,10 @@ pub struct Led {
     partition: Arc<Partition>,
     leader_epoch: LeaderEpoch,
     state_epoch: i32,
+    /// A new load would find at least this, unless an administrator has replaced the state.
+    stored: Mutex<Stored>,
+    /// Whether that must be checked before the next use.
+    is_doubted: AtomicBool,
     delivery: Mutex<Delivery>,
     /// Two members never read the same records at the same time.
     reading: tokio::sync::Mutex<()>,
@@ -49,6 +53,14 @@ pub struct Led {
     timeouts: AtomicU64,
     /// The average size of the records that were read last. 0: unknown.
     record_bytes: AtomicUsize,
+}
+
+/// How far a stored state has come. In the order of these fields, it only grows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Stored {
+    has_begun: bool,
+    start: i64,
+    has_batches: bool,
 }
 
 /// The least that is read at once.
@@ -193,20 +205,34 @@ impl ShareLeaders {
         beginning: impl Future<Output = Result<i64, ResponseError>>,
     ) -> Result<Arc<Led>, ResponseError> {
         let known = self.led.lock().get(id).filter(|led| led.leader_epoch == leader_epoch).cloned();
-        if let Some(known) = known {
-            return Ok(known);
+        if let Some(known) = known.as_ref().filter(|led| !led.is_doubted.load(Ordering::Acquire)) {
+            return Ok(Arc::clone(known));
         }
+        let stored_before = known.as_ref().map(|led| *led.stored.lock());
+
         let began = Instant::now();
         let state = self.states.read(id.clone(), leader_epoch).await.map_err(told)?;
         let start = match state.start_offset {
             NOT_BEGUN => beginning.await?,
             start => start,
         };
+        let stored =
+            Stored { has_begun: state.start_offset != NOT_BEGUN, start, has_batches: !state.batches.is_empty() };
+        if let Some(known) = known {
+            if state.state_epoch == known.state_epoch && Some(stored) >= stored_before {
+                known.is_doubted.store(false, Ordering::Release);
+                return Ok(known);
+            }
+            self.close(&known);
+        }
+
         let led = Arc::new(Led {
             id: id.clone(),
             partition: Arc::clone(partition),
             leader_epoch,
             state_epoch: state.state_epoch,
+            stored: Mutex::new(stored),
+            is_doubted: AtomicBool::new(false),
             delivery: Mutex::new(Delivery::load(&state.batches, start)),
             reading: tokio::sync::Mutex::default(),
             waiting: FetchWaiters::default(),
@@ -227,6 +253,14 @@ impl ShareLeaders {
         // The leader before may have stopped in between.
         self.post(&led, limits);
         Ok(led)
+    }
+
+    /// A session begins. The group may be a new one with the same name and epochs, whose predecessor has left a
+    /// connection open.
+    pub fn doubt_group(&self, group_id: &str) {
+        for led in self.led.lock().values().filter(|led| *led.id.group_id == *group_id) {
+            led.is_doubted.store(true, Ordering::Release);
+        }
     }
 
     pub fn in_flight(&self) -> Vec<InFlight> {
@@ -396,6 +430,7 @@ impl ShareLeaders {
             (delivery.start(), delivery.complete())
         };
         let (state_epoch, leader_epoch) = (led.state_epoch, led.leader_epoch);
+        let has_batches = batches.iter().any(|batch| batch.last_offset >= start_offset);
         let write = Write { state_epoch, leader_epoch, start_offset, complete, batches };
         let written = self.states.write(led.id.clone(), write).await;
         if let Err(error) = written {
@@ -408,7 +443,11 @@ impl ShareLeaders {
                 self.close(led);
             }
         }
-        written.map_err(told)
+        written.map_err(told)?;
+
+        let mut stored = led.stored.lock();
+        *stored = Stored { has_begun: true, start: start_offset, has_batches }.max(*stored);
+        Ok(())
     }
 
     /// Unlocks records when their time is over. There is one task for each partition with locked records.

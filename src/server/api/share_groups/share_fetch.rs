@@ -31,7 +31,7 @@ use crate::replica::partition::ReplicaError;
 use crate::replica::waiters::FetchWaiter;
 use crate::share::delivery::Wish;
 use crate::share::leader::Led;
-use crate::share::sessions::{LAST_EPOCH, MemberKey, PartitionId, Turn};
+use crate::share::sessions::{FIRST_EPOCH, LAST_EPOCH, MemberKey, PartitionId, Turn};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Reservation;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -113,6 +113,9 @@ async fn answered(
             turn => break turn?,
         }
     };
+    if epoch == FIRST_EPOCH {
+        broker.share_groups.leaders.doubt_group(&member.group_id);
+    }
     let delivery = settings(broker, &member.group_id);
     let mut answers: HashMap<PartitionId, SharePartitionReply> = HashMap::new();
     for (id, result) in acknowledge(broker, access, &member, &delivery, said).await {
