@@ -3,10 +3,10 @@
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest};
 
 use crate::broker::{Embedded, Process};
-use crate::client::{Client, text};
+use crate::client::{Client, text, topic_name};
 use crate::eventually;
 
 const VERSION: i16 = 3;
@@ -71,4 +71,31 @@ fn a_broker_does_not_start_without_the_protection_that_it_should_have() {
     let Err(refusal) = refusal else { panic!("it started") };
     let message = format!("{refusal:?}");
     assert!(message.contains("authorizer.class.name") && message.contains("StandardAuthorizer"), "{message}");
+}
+
+#[test]
+fn a_topic_that_is_being_created_cannot_be_deleted_without_the_right() {
+    let broker = Embedded::start(&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]);
+    let mut creator = broker.client();
+    let (topic, cluster, all, delete, deny, allow) = (2, 4, 2, 6, 2, 3);
+    for (kind, name) in [(topic, "*"), (cluster, "kafka-cluster")] {
+        let acl = create().creations.remove(0).with_principal(text("User:*"));
+        let acl = acl.with_resource_type(kind).with_resource_name(text(name));
+        let rights = [(all, allow), (delete, deny)];
+        let acls = rights
+            .map(|(operation, permission)| acl.clone().with_operation(operation).with_permission_type(permission));
+        let answer = creator.call(VERSION, &CreateAclsRequest::default().with_creations(acls.to_vec()));
+        assert!(answer.results.iter().all(|one| one.error_code == 0), "{answer:?}");
+    }
+
+    let mut deleter = broker.client();
+    for name in (0..20).map(|number| format!("orders-{number}")) {
+        let request = DeleteTopicsRequest::default().with_topic_names(vec![topic_name(&name)]).with_timeout_ms(60_000);
+        std::thread::scope(|scope| {
+            let creation = scope.spawn(|| creator.create_topic(&name, 1, &[]));
+            while !creation.is_finished() {
+                assert_ne!(deleter.call(5, &request).responses[0].error_code, 0, "{name} is deleted");
+            }
+        });
+    }
 }

@@ -168,19 +168,21 @@ fn refuse(
         return Vec::new();
     }
     let image = broker.cluster.image();
-    let is_allowed = |topic: &TopicData| {
+    let mut answered = Vec::new();
+    for topic in std::mem::take(&mut request.topics) {
         let name = if context.api_version < TOPIC_ID_VERSION {
-            topic.name.as_str()
+            Some(topic.name.as_str())
         } else {
-            // A topic that does not exist gets its answer later.
-            let Some(name) = image.topic_name(&topic.topic_id) else { return true };
-            name
+            image.topic_name(&topic.topic_id).map(|name| &**name)
         };
-        access.allows(Operation::Write, Resource::Topic(name))
-    };
-    let (allowed, forbidden): (Vec<_>, Vec<_>) = std::mem::take(&mut request.topics).into_iter().partition(is_allowed);
-    request.topics = allowed;
-    refused(context, forbidden, ResponseError::TopicAuthorizationFailed)
+        match name.map(|name| access.allows(Operation::Write, Resource::Topic(name))) {
+            Some(true) => request.topics.push(topic),
+            Some(false) => answered.extend(refused(context, vec![topic], ResponseError::TopicAuthorizationFailed)),
+            // It may exist by the time of the append.
+            None => answered.extend(refused(context, vec![topic], ResponseError::UnknownTopicId)),
+        }
+    }
+    answered
 }
 
 fn refused(context: &RequestContext, topics: Vec<TopicData>, error: ResponseError) -> Vec<TopicStage> {

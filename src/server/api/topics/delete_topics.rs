@@ -15,6 +15,7 @@ use crate::api::request::decision::{code_and_message, deadline, within};
 use crate::api::request::group_strings::str_bytes;
 use crate::cluster::ApiError;
 use crate::cluster::MetadataImage;
+use crate::cluster::decide::no_quota;
 use crate::cluster::decide::topics::{self, DeletionTarget};
 use crate::security::acl::Operation;
 
@@ -66,7 +67,8 @@ pub async fn handle(
     }
 }
 
-/// The topics that the caller may delete, and those that do not exist. The others get their answers.
+/// The topics that the caller may delete. The others get their answers here, also the missing ones: they may exist by the
+/// time of the decision.
 fn allowed(
     access: &Access<'_>,
     image: &MetadataImage,
@@ -78,23 +80,30 @@ fn allowed(
     }
     let may_describe = |name: &str| access.allows(Operation::Describe, Resource::Topic(name));
     let may_delete = |name: &str| access.allows(Operation::Delete, Resource::Topic(name));
-    let mut refuse = |name, id| {
-        let error = ApiError::new(ResponseError::TopicAuthorizationFailed, "Topic authorization failed.");
-        responses.push(result(name, id, Some(error)));
-        false
+    let forbidden = |name, id| {
+        result(name, id, Some(ApiError::new(ResponseError::TopicAuthorizationFailed, "Topic authorization failed.")))
     };
-    let is_allowed = |target: &DeletionTarget| match target {
-        DeletionTarget::Name(name) if may_describe(name) && (may_delete(name) || image.topic(name).is_none()) => true,
-        DeletionTarget::Name(name) => refuse(Some(name.clone()), Uuid::nil()),
-        DeletionTarget::Id(id) => match image.topic_name(id) {
-            Some(name) if !may_delete(name) => {
+
+    let (mut allowed, mut missing) = (Vec::new(), Vec::new());
+    for target in targets {
+        match &target {
+            DeletionTarget::Name(name) => match may_describe(name) {
+                true if may_delete(name) => allowed.push(target),
+                true if image.topic(name).is_none() => missing.push(target),
+                _ => responses.push(forbidden(Some(name.clone()), Uuid::nil())),
+            },
+            DeletionTarget::Id(id) => match image.topic_name(id) {
+                None => missing.push(target),
+                Some(name) if may_delete(name) => allowed.push(target),
                 // Who may not describe the topic does not learn its name.
-                refuse(may_describe(name).then(|| TopicName(str_bytes(name))), *id)
-            }
-            _ => true,
-        },
-    };
-    targets.into_iter().filter(is_allowed).collect()
+                Some(name) => responses.push(forbidden(may_describe(name).then(|| TopicName(str_bytes(name))), *id)),
+            },
+        }
+    }
+
+    let unknown = topics::delete(image, &missing, no_quota()).reply;
+    responses.extend(unknown.into_iter().map(|topic| result(topic.name, topic.id, topic.error)));
+    allowed
 }
 
 /// The same error for every topic. Like Kafka's, it has no message.
