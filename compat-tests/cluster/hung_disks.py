@@ -35,6 +35,14 @@ def is_healthy(node: Node) -> bool:
     return True
 
 
+def refusal(node: Node, path: str) -> str:
+    try:
+        page(node, path)
+    except urllib.error.HTTPError as error:
+        return error.read().decode()
+    return ""
+
+
 @Schedule(seconds=20)
 def test_a_node_with_a_hung_disk_hands_over_and_comes_back() -> None:
     """Its metadata log hangs, too, so it does not hear of the new leaders."""
@@ -50,6 +58,7 @@ def test_a_node_with_a_hung_disk_hands_over_and_comes_back() -> None:
         until("it has left the ISR", lambda: set(in_sync(well) + in_sync(well, "idle")) == {2})
         assert not is_healthy(sick)
         write(well, "idle", "meanwhile")
+        assert "cannot follow the cluster's metadata" in refusal(sick, "/api/topics")
 
         switch.unlink()
         until("it is healthy", lambda: is_healthy(sick))

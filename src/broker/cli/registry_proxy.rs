@@ -240,7 +240,13 @@ impl Proxy {
                 format!("no Ottla broker answers at {}:{}: {error}", broker.host, broker.port)
             };
             match within(CONNECT_TIMEOUT, self.dialer.connect(&broker.host, broker.port)).await {
-                Ok(stream) => return within(REQUEST_TIMEOUT, exchange(stream, request)).await.map_err(failed),
+                Ok(stream) => {
+                    let response = within(REQUEST_TIMEOUT, exchange(stream, request)).await.map_err(failed)?;
+                    if response.status() == StatusCode::SERVICE_UNAVAILABLE {
+                        self.preferred.store(index + 1, Ordering::Relaxed);
+                    }
+                    return Ok(response);
+                }
                 Err(error) => why = failed(error),
             }
         }

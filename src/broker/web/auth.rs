@@ -71,6 +71,10 @@ pub struct Refusal {
 impl Refusal {
     const WRONG_LOGIN: Self = Self { status: StatusCode::UNAUTHORIZED, why: Cow::Borrowed(LOG_IN) };
     const STARTING: Self = Self { status: StatusCode::SERVICE_UNAVAILABLE, why: Cow::Borrowed(STARTING) };
+    const STALE: Self = Self {
+        status: StatusCode::SERVICE_UNAVAILABLE,
+        why: Cow::Borrowed("this node cannot follow the cluster's metadata; ask another one\n"),
+    };
 
     fn forbidden(why: impl Into<Cow<'static, str>>) -> Self {
         Self { status: StatusCode::FORBIDDEN, why: why.into() }
@@ -155,6 +159,7 @@ impl Visitor {
     }
 
     pub async fn principal(&self, web: &Web, headers: &HeaderMap) -> Result<Principal, Refusal> {
+        check_current(web)?;
         if let Some(principal) = self.without_login(web) {
             return Ok(principal);
         }
@@ -188,6 +193,7 @@ impl Visitor {
         if !self.peer.may_send_password() && !self.listener_takes_plain_text() {
             return Err(Refusal::forbidden(LOGIN_NEEDS_HTTPS));
         }
+        check_current(web)?;
         log_in(web, self.peer, self.login_listener(), credentials).await
     }
 
@@ -225,6 +231,9 @@ async fn monitor(web: &Web, peer: Peer, headers: &HeaderMap, closes: fn(&Guard) 
     if !is_closed && web.status.clients().is_none() {
         return Ok(Asker::Anybody);
     }
+    if is_closed {
+        check_current(web)?;
+    }
     let principal = log_in(web, peer, None, login).await?.principal;
     if is_closed && !clients(web)?.connect(principal.clone(), peer.address).may_describe_cluster().await {
         return Err(Refusal::forbidden(NO_RIGHT));
@@ -244,6 +253,12 @@ async fn log_in(
 
 fn clients(web: &Web) -> Result<&LocalClients, Refusal> {
     web.status.clients().ok_or(Refusal::STARTING)
+}
+
+/// A node with stale metadata would let people in by old passwords and ACLs.
+fn check_current(web: &Web) -> Result<(), Refusal> {
+    let is_stale = web.status.clients().is_some_and(|clients| clients.broker().cluster.is_stale());
+    if is_stale { Err(Refusal::STALE) } else { Ok(()) }
 }
 
 /// Reads `Bearer TOKEN` (RFC 6750).
