@@ -72,7 +72,7 @@ def test_it_logs_in_itself_unless_it_asks_its_callers(tmp_path: pathlib.Path) ->
             assert Registry(port, {"Authorization": "Basic " + base64.b64encode(b"alice:b").decode()}, trust).get("/subjects") == []
 
 
-@pytest.mark.parametrize("key", ["kafkastore.topic", "authentication.method", "listeners", "kafkastore.bootstrap.servers"])
+@pytest.mark.parametrize("key", ["kafkastore.topic", "authentication.method", "listeners", "kafkastore.bootstrap.servers", "rest.servlet.initializor.classes"])
 def test_it_refuses_a_setting_that_it_cannot_honour(broker: Broker, key: str) -> None:
     ran = subprocess.run(START, env=variables({"kafkastore.bootstrap.servers": broker.bootstrap, key: "other"}), capture_output=True, text=True, timeout=60, check=False)
     assert ran.returncode == 2 and next(iter(variables({key: ""}))) in ran.stderr, ran.stderr

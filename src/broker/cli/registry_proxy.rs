@@ -91,6 +91,11 @@ impl Proxy {
                 "{PREFIX}KAFKASTORE_TOPIC is {topic}, but Ottla keeps schemas in _schemas. Copy the topic's records there and remove the variable, or keep Confluent's image for this service"
             ));
         }
+        if let Some((name, _)) = environment.iter().find(|(name, value)| names_security_plugin(name, value)) {
+            return Err(format!(
+                "{name} protects the registry with Java classes, which Ottla cannot run. Remove the variable and use {PREFIX}AUTHENTICATION_METHOD=BASIC with the broker's ACLs, or keep Confluent's image for this service"
+            ));
+        }
         let brokers = of_store("bootstrap.servers");
         let zookeeper = of_store("connection.url").filter(|_| brokers.is_none());
         if brokers.is_none() && zookeeper.is_none() {
@@ -299,11 +304,20 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
     timeout(limit, work).await?
 }
 
+/// Without such a plugin, every caller would get the rights of this container's own login.
+fn names_security_plugin(name: &str, value: &str) -> bool {
+    let Some(key) = name.strip_prefix(PREFIX).filter(|_| !value.trim().is_empty()) else { return false };
+    key == "REST_SERVLET_INITIALIZOR_CLASSES"
+        || key == "CONFLUENT_SCHEMA_REGISTRY_AUTHORIZER_CLASS"
+        || (key.contains("RESOURCE_EXTENSION_CLASS") && value.to_lowercase().contains("security"))
+}
+
 /// Reads an entry of `listeners`.
 fn listener(url: &str, key: &dyn Fn(&str) -> Option<Arc<str>>) -> Result<(HostPort, Option<Arc<ServerTls>>), String> {
     let wrong = || format!("{PREFIX}LISTENERS has {url}, but an entry must be http://HOST:PORT or https://HOST:PORT");
     let parsed: Uri = url.replace("//:", "//0.0.0.0:").parse().map_err(|_| wrong())?;
     let (host, port) = parsed.host().zip(parsed.port_u16()).ok_or_else(wrong)?;
+    let key = |name: &str| key(&format!("listener.name.https.{name}")).or_else(|| key(name));
     // The registry has two names for Kafka's `ssl.client.auth`, and other values.
     let as_in_kafka = |name: &str| match name {
         "ssl.client.auth" => match key("ssl.client.authentication").or_else(|| key(name))?.to_lowercase().as_str() {
