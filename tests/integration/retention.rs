@@ -154,3 +154,18 @@ fn records_within_their_retention_stay() {
     eventually("a check", || (earliest(&mut client, "probe") == 1).then_some(()));
     assert_eq!(earliest(&mut client, "young"), 0);
 }
+
+#[test]
+fn the_variable_that_has_created_a_topic_does_not_change_its_cleanup_policy_back() {
+    let folder = tempfile::tempdir().unwrap();
+    for policy in ["delete", "compact"] {
+        let mut starting = crate::broker::serve(folder.path(), &[]);
+        starting.env("KAFKA_CREATE_TOPICS", format!("orders:1:1:{policy}"));
+        let broker = Process::try_spawn(starting).unwrap();
+
+        let describing = ["topics", "--describe", "--topic", "orders", "--bootstrap-server", broker.address()];
+        let output = crate::broker::command(&describing).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("cleanup.policy=delete"), "{output:?}");
+        broker.terminate();
+    }
+}

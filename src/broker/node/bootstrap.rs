@@ -163,13 +163,24 @@ async fn extend(broker: &Arc<Broker>, wanted: &DeclaredTopic, there: &Topic) -> 
     Ok(())
 }
 
+/// In wurstmeister's image, the variable changes no existing topic. So people leave old values in it.
+fn keeps_own_value(config: &BrokerConfig, wanted: &DeclaredTopic, key: &str) -> bool {
+    let is_from_variable = config.static_settings().declared_topics().iter().any(|one| one.name == wanted.name);
+    is_from_variable && (key == "cleanup.policy" || key.contains("retention.") || key.contains("compaction.lag."))
+}
+
 /// Sets the declared configurations that differ.
 async fn configure(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), DeclarationError> {
     let resource = ConfigResource::topic(wanted.name.as_str());
     let image = broker.cluster.image();
     let current = image.configs(&resource);
     let differs = |(key, value): &&(String, String)| {
-        current.and_then(|configs| configs.get(key.as_str())).is_none_or(|have| **have != **value)
+        let Some(have) = current.and_then(|configs| configs.get(key.as_str())) else { return true };
+        if **have != **value && keeps_own_value(&broker.config(), wanted, key) {
+            warn!(topic = wanted.name, key, %have, declared = value, "KAFKA_CREATE_TOPICS does not change what a topic deletes; use `ottla configs` for that");
+            return false;
+        }
+        **have != **value
     };
     let changes: ConfigChanges = wanted
         .configs
