@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 
 use super::append::BatchInfo;
+use super::compaction::dirt::{Dirt, Rules};
 use super::fixtures::{Batch, build, plain, settle};
 use super::partition_log::AppendRequest;
 use super::producers::{AppendOrigin, ProducerError};
@@ -439,4 +440,16 @@ async fn no_timestamp_is_found_in_a_truncated_batch() {
     let budget = Budget::new(1 << 20);
     let found = log.offset_for_timestamp(25, 0..4, &SearchMemory { runs: &budget, opened: &budget }).await;
     assert_eq!(found.expect("searched").map(|found| (found.offset, found.timestamp_ms)), Some((1, 40)));
+}
+
+#[tokio::test]
+async fn records_without_timestamps_wait_for_the_compaction_lag() {
+    let Fixture { log, .. } = fixture();
+    let rules = Rules { min_lag_ms: 100, max_lag_ms: i64::MAX, head_bytes: 0, head_ms: 0, min_ratio: 0.5 };
+    let mut dirt = Dirt::new(0, rules);
+    for (now_ms, cleanable_end) in [(1000, 0), (1099, 0), (1100, 1), (1200, 3)] {
+        append(&log, &plain(&[-1])).expect("appended");
+        dirt.update(&log, i64::MAX, rules, now_ms).await.expect("runs");
+        assert_eq!(dirt.cleanable_end(), cleanable_end, "at {now_ms}");
+    }
 }

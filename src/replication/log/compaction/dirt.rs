@@ -5,6 +5,7 @@ use super::PartitionLog;
 use crate::config::TopicConfig;
 use crate::log::LogError;
 use crate::store::RunInfo;
+use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 
 /// The number of runs that are listed at once.
 const PAGE_RUNS: usize = 1000;
@@ -47,6 +48,11 @@ impl Rules {
     }
 }
 
+/// An empty batch has no timestamp either, but nothing that must be kept.
+fn lacks_timestamps(run: &RunInfo) -> bool {
+    run.max_timestamp_ms < 0 && run.length_bytes > RECORD_BATCH_HEADER_BYTES as u64
+}
+
 /// Follows a log while it grows. It looks at each run only twice, however often [`Dirt::update`] is called.
 #[derive(Clone, Debug)]
 pub struct Dirt {
@@ -65,6 +71,8 @@ pub struct Dirt {
     head_bytes: u64,
     /// [`PartitionLog::truncations`] before all this was counted.
     truncations: usize,
+    /// An offset, and a time at which the records below it were there. Those without timestamps count as that old.
+    first_seen: (i64, i64),
 }
 
 impl Dirt {
@@ -79,12 +87,13 @@ impl Dirt {
             seen_end: clean_end,
             head_bytes: 0,
             truncations: 0,
+            first_seen: (0, 0),
         }
     }
 
     /// For the same log after a compaction.
     pub fn clean_up_to(&self, clean_end: i64) -> Self {
-        Self { truncations: self.truncations, ..Self::new(clean_end, self.rules) }
+        Self { truncations: self.truncations, first_seen: self.first_seen, ..Self::new(clean_end, self.rules) }
     }
 
     pub fn truncations(&self) -> usize {
@@ -115,7 +124,7 @@ impl Dirt {
         if truncations != self.truncations {
             *self = Self { truncations, ..Self::new(log.clean_end()?, rules) };
         } else if rules != self.rules || log.start_offset() > self.clean_end {
-            *self = Self { truncations, ..Self::new(self.clean_end.max(log.start_offset()), rules) };
+            *self = Self { rules, ..self.clean_up_to(self.clean_end.max(log.start_offset())) };
         }
         let place = log.place();
         let list = async |from| place.store.list_runs(place.local_id, from, PAGE_RUNS).await;
@@ -146,11 +155,18 @@ impl Dirt {
     }
 
     fn allows(&self, run: &RunInfo, stable_offset: i64, now_ms: i64) -> bool {
-        self.rules.allow(run, self.head_bytes.saturating_sub(run.length_bytes), stable_offset, now_ms)
+        let mut run = *run;
+        if lacks_timestamps(&run) && self.rules.min_lag_ms > 0 {
+            run.max_timestamp_ms = self.first_seen.1;
+        }
+        self.rules.allow(&run, self.head_bytes.saturating_sub(run.length_bytes), stable_offset, now_ms)
     }
 
     /// Counts a run as cleanable, if it is.
     fn take(&mut self, run: &RunInfo, stable_offset: i64, now_ms: i64) -> bool {
+        if lacks_timestamps(run) && run.last_offset >= self.first_seen.0 {
+            self.first_seen = (self.seen_end, now_ms);
+        }
         if !self.allows(run, stable_offset, now_ms) {
             return false;
         }
