@@ -20,7 +20,7 @@ use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, 
 use crate::format::walk::{Cursor, Walked};
 use crate::index::copy;
 use crate::io::borrowed::{self, Paths};
-use crate::io::{Disk, Folder, Through, sync_folder};
+use crate::io::{BLOCK_BYTES, Disk, Folder, Through, sync_folder};
 use crate::reclaim::spare;
 use crate::write::spool::replay;
 use crate::{StoreError, WrittenEnd};
@@ -460,7 +460,10 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
         let length = match (owner_of(&name).map(|file_id| (FileKind::of(file_id), file_id)), log_end) {
             _ if name == index_name => Some(index_bytes),
             (Some((FileKind::Moved, file_id)), _) if Some(file_id) == newest_moved => Some(u64::MAX),
-            (Some((FileKind::Log, file_id)), (last, end)) if file_id == last => {
+            (Some((FileKind::Log, file_id)), (last, end))
+                if file_id == last || (file_id < last && has_unused_end(&disk, &name)?) =>
+            {
+                let end = if file_id == last { end } else { written_end(&disk, file_id)? };
                 // The link must not be written to: it is the broker's own file.
                 let own = beside(&target, ".tmp");
                 bytes += copy_from_device(&disk, &name, make_file_like(&source, &own)?, end)?;
@@ -490,6 +493,13 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
         };
     }
     Ok(bytes)
+}
+
+/// The broker cuts a full file only after its next sync. A link would then be shorter than the backup's manifest says.
+fn has_unused_end(disk: &Folder, name: &str) -> io::Result<bool> {
+    let file = disk.open_for_read(name, Through::Device)?;
+    let last_block = file.read_at(file.len()?.saturating_sub(BLOCK_BYTES as u64), BLOCK_BYTES)?;
+    Ok(last_block.iter().all(|byte| *byte == 0))
 }
 
 /// Where the complete groups of a record file end. The broker may be writing the ones behind.

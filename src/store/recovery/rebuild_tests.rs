@@ -294,3 +294,26 @@ fn a_backup_fails_if_the_beginning_of_the_newest_file_is_damaged() {
         assert!(error.to_string().contains("1.rec is damaged"), "{error}");
     }
 }
+
+#[test]
+fn no_file_of_a_backup_changes_when_the_store_syncs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let [path, to] = ["log", "backup"].map(|name| folder.path().join(name));
+    block_on(open(&path).close()).expect("close");
+    let lazy = StoreOptions { flush_bytes: u64::MAX, flush_interval: Duration::from_secs(3600), ..options(&path) };
+    let store = DiskStore::open(lazy).expect("open");
+    let local_id = create(&store, 0);
+    for offset in 0..3 {
+        let (sender, written) = std::sync::mpsc::channel();
+        let append = Write::Append(append_of(local_id, offset, 1, 100_000));
+        store.submit(append, Durability::Written, Box::new(move |result| drop(sender.send(result)))).expect("queued");
+        written.recv().expect("an answer").expect("written");
+    }
+
+    backup::back_up(&path, &to, &[], &[]).expect("a backup");
+    let saved = files_ending_in(&to.join("records"), ".rec");
+    let content = everything(&store);
+    block_on(store.close()).expect("close");
+    assert!(saved.len() > 1 && files_ending_in(&to.join("records"), ".rec") == saved);
+    assert!(everything(&open(&to)) == content);
+}
