@@ -345,7 +345,7 @@ fn repair(path: &Path, yes: bool) -> Result<u8, String> {
     let store = match lost_writes {
         true => {
             drop(store);
-            open(path, true)?
+            cut_at_loss(path)?
         }
         false => store,
     };
@@ -363,18 +363,32 @@ fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
         return Ok(REFUSED);
     }
     remove_manifest(path)?;
-    let store = open(path, true)?;
+    let store = cut_at_loss(path)?;
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
     finish(path, store, &broken, true)
 }
 
+/// Opens the store without what follows a loss. That removes the signs of the loss, and the repair may be interrupted
+/// afterwards. So the notes come first.
+fn cut_at_loss(path: &Path) -> Result<DiskStore, String> {
+    let mark = directory_history::Mark::LostWrites;
+    let is_new_mark = path.join("records").is_dir() && !mark.is_in(path) && mark.put(path, true).is_ok();
+    let store = open(path, true).inspect_err(|_| {
+        if is_new_mark {
+            let _ = mark.put(path, false);
+        }
+    })?;
+
+    // A full disk may have room only now.
+    mark.put(path, true).map_err(|error| error.to_string())?;
+    store.mark_repaired().map_err(|error| error.to_string())?;
+    block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
+    Ok(store)
+}
+
 /// Removes what is broken, and notes what is missing.
 fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -> Result<u8, String> {
-    if lost_writes {
-        directory_history::Mark::LostWrites.put(path, true).map_err(|error| error.to_string())?;
-        block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
-    }
     store.mark_repaired().map_err(|error| error.to_string())?;
     let store = Arc::new(store);
     let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
