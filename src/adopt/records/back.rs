@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
-use std::io::{BufWriter, Write as _};
+use std::io::{self, BufWriter, Read as _, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
@@ -305,8 +305,9 @@ impl Back<'_> {
                 now_ms: self.now_ms,
             };
             let (stage, from_offset) = self.stage_partition(&directory.stage, replica, log, &translator, common_end)?;
-            let removal = removal(&folder, log, from_offset)?;
+            let mut removal = removal(&folder, log, from_offset)?;
             directory.changed_from.insert(key, from_offset - i64::from(removal.cut.is_some()));
+            copy_instead_of_cut(&mut removal, log, &stage)?;
             directory.plan.push(removal);
             staged = Some(stage);
         }
@@ -467,6 +468,21 @@ fn removal(folder: &Path, log: &KafkaLog, end_offset: i64) -> Result<Removal, Re
             .extend([&files.offset_index, &files.time_index, &files.transaction_index].into_iter().flatten().cloned());
     }
     Ok(removal)
+}
+
+/// The store borrows all whole batches of a segment, also truncated ones. It needs them if the way back is undone.
+fn copy_instead_of_cut(removal: &mut Removal, log: &KafkaLog, stage: &Stage) -> Result<(), RecordsError> {
+    let cuts_batches = |(name, length_bytes): &mut (String, u64)| {
+        log.recovered.segments.iter().any(|one| one.files.log == *name && *length_bytes < one.content.length_bytes)
+    };
+    let Some((name, length_bytes)) = removal.cut.take_if(cuts_batches) else { return Ok(()) };
+
+    let path = stage.target.join(&name);
+    let mut beginning = File::open(&path).map_err(at(&path))?.take(length_bytes);
+    let mut copy = stage.create(&name)?;
+    io::copy(&mut beginning, &mut copy).and_then(|_| copy.sync_all()).map_err(at(&stage.path))?;
+    removal.files.push(name);
+    sync_names(&stage.path)
 }
 
 /// Writes one partition's batches.

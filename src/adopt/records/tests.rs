@@ -260,7 +260,9 @@ fn kafka_gets_new_batches_in_the_place_of_a_torn_end_and_of_truncated_ones() {
         assert_eq!(store.partitions().unwrap()[0].log_end_offset, if is_torn { 17 } else { END });
         write(&*store, Write::Truncate { local_id: LocalId(0), end_offset: 17, state: Vec::new() });
         append(&*store, 17..35);
+        let borrowed = fs::File::open(volume.path(&name(10, "log"))).unwrap();
         assert!(volume.go_back(store) == [batches(0..17, "old"), batches(17..35, "new")].concat());
+        assert_eq!(borrowed.metadata().unwrap().len() < files[&name(10, "log")].len() as u64, is_torn);
         assert!(!volume.path(CLEAN_STOP).exists(), "an old Kafka would not read the new segment");
         assert!(!volume.path(&name(20, "snapshot")).exists() && !volume.path(&name(10, "index")).exists());
     }
