@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 use super::dialect::{Dialect, Translator};
 use super::import::{ORIGINS, Origin};
 use super::install::{PLAN, Removal, STAGE};
-use super::listing::{file_name, names, partition_of, split_name};
+use super::listing::{file_name, is_leftover, names, partition_of, split_name};
 use super::side_files::{
     CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, Offsets, RECOVERY_POINTS, TOPIC_ID, checkpoint_text,
 };
@@ -235,6 +235,10 @@ impl Back<'_> {
             outdated: BTreeSet::new(),
         };
         let Some(origins) = origins else { return Ok(directory) };
+
+        // Kafka would go on with such a move, and bring back records that Ottla has compacted.
+        let unfinished = names(log_dir)?.into_iter().filter(|name| is_leftover(name) && name.ends_with("-future"));
+        directory.plan.extend(unfinished.map(|name| Removal { folder: ".".into(), files: vec![name], cut: None }));
 
         let origins: HashMap<&String, &Origin> = origins.iter().map(|origin| (&origin.folder, origin)).collect();
         match files {

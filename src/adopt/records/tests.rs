@@ -292,3 +292,12 @@ fn kafka_gets_the_whole_log_if_new_records_have_gone() {
         assert_eq!(fs::read_to_string(volume.path(LOG_STARTS)).unwrap(), format!("0\n1\nt 0 {first}\n"));
     }
 }
+
+#[test]
+fn kafka_does_not_resume_a_move_from_before_the_swap() {
+    let volume = Volume::with(&files(true));
+    let unfinished = volume.path(&format!("t-1.{}-future", "a".repeat(32)));
+    fs::create_dir(&unfinished).unwrap();
+    volume.go_back(volume.adopt());
+    assert!(!unfinished.exists());
+}
