@@ -221,6 +221,9 @@ def test_other_replicas_mend_a_missing_segment(site: Site) -> None:
     store(site, "check")
     assert site.files() == before
 
+    site.node.adopt("--back")
+    assert (folder_of(site, "plain-0") / FIRST).stat().st_size > 0
+
 
 def test_the_copy_after_finish_survives_a_kill_and_leaves_no_segment(site: Site) -> None:
     with site.ottla():

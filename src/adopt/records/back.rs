@@ -23,6 +23,7 @@ use super::{Progress, RecordsError, at, damaged, parent, read_note, sync_names, 
 use crate::config::kafka_folder::is_home;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
+use crate::log::patch::MENDED;
 use crate::protocol::record_batch::{BatchHeader, Batches};
 use crate::store::{PartitionRow, ReadRequest, RecordStore, StateKind};
 use crate::types::id::uuid_text;
@@ -293,8 +294,10 @@ impl Back<'_> {
             directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
         }
 
-        if layout.kafkas_files == KafkasFiles::GivenBefore && log.start_offset > replica.row.log_start_offset {
-            // Kafka's retention has deleted records that Ottla still has.
+        let has_lost_start =
+            layout.kafkas_files == KafkasFiles::GivenBefore && log.start_offset > replica.row.log_start_offset;
+        if has_lost_start || was_mended(replica)? {
+            // Kafka's files lack records that Ottla has: its retention has deleted them, or they were damaged.
             common_end = 0;
         }
 
@@ -434,6 +437,10 @@ fn write_epochs(stage: &Stage, replica: &Replica<'_>, translator: &Translator<'_
 fn epochs_of(replica: &Replica<'_>) -> Result<Epochs, RecordsError> {
     let epochs = Epochs::from_rows(&replica.store.state(replica.row.local_id, StateKind::LeaderEpoch)?);
     epochs.ok_or_else(|| damaged(replica.store.path(), format!("has damaged leader epochs of {}", replica.row.id)))
+}
+
+fn was_mended(replica: &Replica<'_>) -> Result<bool, RecordsError> {
+    Ok(replica.store.state(replica.row.local_id, StateKind::Partition)?.iter().any(|(key, _)| key == MENDED))
 }
 
 fn write_topic_id(stage: &Stage, replica: &Replica<'_>) -> Result<(), RecordsError> {

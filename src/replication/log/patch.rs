@@ -20,13 +20,16 @@ use super::transactions::AbortedTransaction;
 use super::{LogError, PartitionLog};
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, NO_TIMESTAMP, TimestampType, empty_batch, stamp};
-use crate::store::{NewRun, ReadRequest, Replacement, Run, RunInfo};
+use crate::store::{NewRun, ReadRequest, Replacement, Run, RunInfo, StateKind, StateRow};
 use crate::types::limits::RUN_TARGET_BYTES;
 
 /// A patch begins with about this much of its own log.
 pub const PATCH_BYTES: usize = RUN_TARGET_BYTES;
 /// The most runs that the store replaces at once. Appends wait while it does that.
 pub const PATCH_RUNS: usize = 256;
+
+/// The key of a state row: the log has taken records from elsewhere. So the files that it was adopted from lack some.
+pub const MENDED: &[u8] = b"mended";
 
 pub struct Patch {
     /// The offsets that it is about.
@@ -318,7 +321,10 @@ impl Patch {
         }
         // Old values may have come back. They must go again before their tombstones do.
         let is_dirty_again = self.added_bytes > 0 && self.offsets.start < log.clean_end()?;
-        let state = is_dirty_again.then(|| clean_end_row(None)).into_iter().collect();
+        let mut state = Vec::from_iter(is_dirty_again.then(|| clean_end_row(None)));
+        if self.added_bytes > 0 {
+            state.push(StateRow { kind: StateKind::Partition, key: MENDED.into(), value: Some(Bytes::new()) });
+        }
         let runs = self.new_runs();
         let replacement = Replacement { local_id: self.place.local_id, replaced: self.runs, runs, state };
         let is_replaced = self.place.store.replace(replacement).await?;
