@@ -225,6 +225,18 @@ def test_other_replicas_mend_a_missing_segment(site: Site) -> None:
     assert (folder_of(site, "plain-0") / FIRST).stat().st_size > 0
 
 
+@volumes("4.3-three")
+def test_after_a_power_failure_the_logs_are_compared_before_the_way_back(site: Site) -> None:
+    with site.ottla():
+        write(site.bootstrap, "plain", ["new"])
+    next(site.node.folders[0].glob("*/last.run")).write_text("an earlier boot\n")
+    assert "after a power failure" in site.node.adopt("--back", "--check", code=1)
+
+    with site.ottla():
+        observe(site.bootstrap)
+    site.node.adopt("--back", "--check")
+
+
 def test_the_copy_after_finish_survives_a_kill_and_leaves_no_segment(site: Site) -> None:
     with site.ottla():
         write(site.bootstrap, "plain", ["new"])

@@ -1,6 +1,8 @@
 //! What Kafka would get from this node, and what it would lose. Making a plan changes nothing.
 
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::ancestry::{Ancestry, MetadataStore};
@@ -11,6 +13,7 @@ use crate::cluster::decide::features::METADATA_VERSION;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, MetadataImage};
 use crate::config::BrokerConfig;
+use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, REPAIRED, STOPPED, boot_id};
 use crate::folder::states;
 use crate::metadata::{Metadata, Partition};
 use crate::records::{Expected, KafkasFiles, Layout};
@@ -61,6 +64,7 @@ impl Plan {
         obstacles.extend(without_candidate(&metadata));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
+        obstacles.extend(uncompared_logs(node, &image, here));
         let retention = Retention::read(config, &node.all, &image, node_id)?;
 
         export::rank_candidates(&mut metadata, node_id, |id| here.contains_key(id));
@@ -300,5 +304,23 @@ fn records_in_bucket(ours: &Metadata, image: &MetadataImage, here: &LocalStarts)
             "these records are in the bucket, but not on this node, and Kafka cannot read them there: {}. Copy them from the running Ottla with a client if you need them. Kafka's logs will begin after them, and the bucket stays as it is",
             evicted.join(", ")
         )
+    })
+}
+
+/// The stored ISRs still name a node that has lost records, and Kafka's other replicas would truncate to its logs.
+fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Option<String> {
+    let may_lack_records = |home: &PathBuf| {
+        let is_whole = |run: &str| run == STOPPED || boot_id().is_none_or(|now| run == now);
+        let has_lost_power = fs::read_to_string(home.join(LAST_RUN)).is_ok_and(|run| !is_whole(run.trim()));
+        // After a disk error, no registration follows the first line.
+        let has_failed = fs::read_to_string(home.join(LAST_REGISTRATION)).is_ok_and(|text| text.lines().count() < 2);
+        // A registration tells the quorum of the repair, but may leave its mark.
+        let written_at = |name| fs::metadata(home.join(name)).and_then(|file| file.modified()).ok();
+        has_lost_power || has_failed || written_at(REPAIRED) > written_at(LAST_REGISTRATION)
+    };
+    let has_other_replicas = here.keys().filter_map(|id| image.partition(id)).any(|state| state.replicas.len() > 1);
+
+    (has_other_replicas && node.stores().iter().any(may_lack_records)).then(|| {
+        "this node may lack records that other replicas have, after a power failure, a repair or a disk error. Start Ottla on all nodes, wait until all replicas are in sync, and stop it".to_owned()
     })
 }

@@ -25,7 +25,7 @@ use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
 use crate::protocol::record_batch::{BatchHeader, Batches};
-use crate::store::{PartitionRow, ReadRequest, RecordStore, StateKind};
+use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, StateKind};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
 use crate::types::{LeaderEpoch, TopicIdPartition};
@@ -92,6 +92,13 @@ pub fn give_back(
     now_ms: i64,
     progress: Progress<'_>,
 ) -> Result<GivenBack, RecordsError> {
+    for store in stores {
+        if let Health::ReadOnly { reason } = store.health() {
+            let what = format!("may lack its newest records ({reason}). Run `ottla store repair` first");
+            return Err(damaged(store.path(), what));
+        }
+    }
+
     let replicas = replicas(stores)?;
     let all_bytes = replicas.values().map(|replica| replica.row.size_bytes).sum();
     let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(at(Path::new(STAGE)))?;

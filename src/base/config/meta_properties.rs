@@ -46,6 +46,14 @@ pub const LAST_REGISTRATION: &str = "last.registration";
 /// Exists after `ottla store repair` (`store/check.rs`), until the quorum knows that records may be missing.
 pub const REPAIRED: &str = "repaired";
 
+/// What [`LAST_RUN`] says after a proper stop. While the broker runs, it has the [`boot_id`].
+pub const STOPPED: &str = "stopped";
+
+/// Linux makes a new id at each boot.
+pub fn boot_id() -> Option<String> {
+    fs::read_to_string("/proc/sys/kernel/random/boot_id").ok().map(|id| id.trim().to_owned())
+}
+
 /// Files of Kafka's records or metadata. A directory that is only formatted has none of them.
 pub(super) const KAFKAS: &[&str] = &[
     "__cluster_metadata-0",

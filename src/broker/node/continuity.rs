@@ -11,6 +11,7 @@ use std::path::Path;
 use uuid::Uuid;
 
 use crate::config::directory_history::FOLDER;
+use crate::config::meta_properties::boot_id;
 
 const NOTE: &str = "continuity";
 /// A file cannot contain its own ctime.
@@ -20,11 +21,6 @@ const ANCHOR: &str = "continuity.anchor";
 /// while they are mounted, and an overlay may lie on one of them.
 const BLOCK_FILE_SYSTEMS: [&str; 2] = ["ext4", "xfs"];
 const TMPFS_MAGIC: i128 = 0x0102_1994;
-
-/// Linux makes a new id at each boot.
-pub(super) fn boot_id() -> Option<String> {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id").ok().map(|id| id.trim().to_owned())
-}
 
 /// A number that stays the same only while the file system cannot have gone back.
 fn mount_id(path: &Path) -> Option<u64> {

@@ -17,17 +17,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::continuity::{self, boot_id};
+use super::continuity;
 use super::generation;
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
-use crate::config::meta_properties::{self, LAST_REGISTRATION, LAST_RUN, MetaError, REPAIRED};
+use crate::config::meta_properties::{self, LAST_REGISTRATION, LAST_RUN, MetaError, REPAIRED, STOPPED, boot_id};
 use crate::replica::ReplicaManager;
 use crate::store::Health;
-
-/// What `last.run` says after a proper stop.
-const STOPPED: &str = "stopped";
 
 /// How often the log directories are looked at.
 const LOOK: Duration = Duration::from_millis(250);
