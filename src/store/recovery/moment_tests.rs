@@ -35,6 +35,8 @@ impl Drop for Stop<'_> {
 fn a_backup_of_two_stores_is_one_moment() {
     let folder = tempfile::tempdir().expect("a folder");
     let names = ["first", "second"];
+    // A new store gets the copy of its index in the background, and a backup needs one.
+    names.iter().for_each(|name| drop(open(&folder.path().join(name))));
     let stores = names.map(|name| Arc::new(open(&folder.path().join(name))));
     let ids = stores.each_ref().map(|store| create(&**store, 0));
     let (written, stops) = (AtomicI64::new(0), AtomicBool::new(false));

@@ -234,6 +234,8 @@ fn without_a_copy_nothing_is_removed() {
 fn a_backup_of_a_store_in_use_has_everything_from_before_it() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("log");
+    // So that the index has its copy.
+    drop(open(&path));
     let store = Arc::new(open(&path));
     let (kept, short_lived) = (create(&*store, 0), create(&*store, 1));
     let (written, stops) = (Arc::new(AtomicI64::new(0)), Arc::new(AtomicBool::new(false)));
