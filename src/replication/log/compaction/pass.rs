@@ -258,7 +258,8 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         self.report.bytes_left += left.batches.iter().map(|batch| batch.bytes.len() as u64).sum::<u64>();
         if !stays {
             if sweep.step.is_empty() {
-                sweep.begun = (run.info.base_offset, before);
+                // Not the run's beginning: the store may have joined it with runs that the markers have passed.
+                sweep.begun = (sweep.at, before);
             }
             sweep.step.take(run.info, left);
         }

@@ -1,10 +1,11 @@
 //! Compaction of a log with transactions, while the log changes at its ends and is read.
 
-use super::transactions::{end, produce, produce_value};
+use super::transactions::{end, produce, produce_value, queue_one};
 use super::*;
 use crate::log::compaction::dirt::{Dirt, Rules};
 use crate::log::compaction::pass::{CompactionError, Order, compact};
 use crate::log::removal::Reason;
+use crate::store::{NewRun, ReadRequest, Replacement};
 use crate::types::limits::RUN_TARGET_BYTES;
 
 const RETENTION_MS: i64 = 100;
@@ -85,4 +86,53 @@ async fn what_follows_a_truncation_is_neither_clean_nor_stable() {
     assert_eq!((run(&log, before).await, records_at(&log, 0).await), (Err(CompactionError::Stopped), 1));
     dirt.update(&log, stable_offset, rules, 10_000).await.expect("listed");
     assert_eq!((dirt.clean_end(), dirt.cleanable_end()), (0, 1));
+}
+
+/// Makes one run of all below this offset, as the store's mover does.
+async fn join_runs(log: &PartitionLog, end_offset: i64) {
+    let place = log.place();
+    let all =
+        ReadRequest { local_id: place.local_id, from_offset: 0, end_offset, max_bytes: 1 << 30, most_bytes: 1 << 30 };
+    let old = place.store.read(all).await.expect("runs");
+
+    let batches = old.iter().flat_map(|run| run.pieces.concat()).collect();
+    let last_offset = old.last().expect("a run").info.last_offset;
+    let runs = vec![NewRun { base_offset: 0, last_offset, max_timestamp_ms: 2000, batches }];
+    let replaced = old.iter().map(|run| run.info).collect();
+    let joining = Replacement { local_id: place.local_id, replaced, runs, state: Vec::new() };
+    assert!(place.store.replace(joining).await.expect("replaced"));
+}
+
+#[tokio::test]
+async fn committed_records_stay_if_the_store_joins_runs_twice_during_a_pass() {
+    for moment in 0..4 {
+        let Fixture { log, .. } = fixture();
+        produce(&log, 7, 0, 0);
+        end(&log, 7, 1, true);
+        produce(&log, 7, 1, 0);
+        append_large(&log);
+        let abort_marker = end(&log, 7, 2, false);
+        append_large(&log);
+        run(&log, Order { cleanable_end: abort_marker, ..order(&log) }).await.expect("compacted");
+
+        let reads = std::cell::Cell::new(0);
+        let go_on = async |_| {
+            let since_moment = reads.replace(reads.get() + 1) - moment;
+            if (0..2).contains(&since_moment) {
+                join_runs(&log, abort_marker + 1 + since_moment).await;
+            }
+            true
+        };
+        compact(&log, &order(&log), &Budget::new(1 << 30), go_on).await.expect("compacted");
+        assert_eq!(records_at(&log, 0).await, 1, "moment {moment}");
+    }
+}
+
+/// A record with a key of its own, after which a read ends.
+fn append_large(log: &Arc<PartitionLog>) {
+    let mut batch = BatchBuilder::default();
+    batch.add(1000, Some(&log.end_offset().to_be_bytes()), Some(&vec![0; RUN_TARGET_BYTES]), &[]);
+    let records = batch.build().expect("batch");
+    let header = BatchView::parse(&records).expect("header").header;
+    queue_one(log, records, BatchInfo::new(0, &header, None));
 }

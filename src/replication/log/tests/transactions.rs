@@ -8,7 +8,7 @@ use crate::log::removal::Reason;
 use crate::log::transactions::AbortedTransaction;
 use crate::protocol::end_marker::EndMarker;
 
-fn queue_one(log: &Arc<PartitionLog>, records: BytesMut, info: BatchInfo) -> i64 {
+pub fn queue_one(log: &Arc<PartitionLog>, records: BytesMut, info: BatchInfo) -> i64 {
     let request = AppendRequest {
         records,
         batches: &[info],
