@@ -303,3 +303,14 @@ fn producers_that_send_more_than_the_memory_are_all_served() {
     let grown = peak_bytes(&broker).saturating_sub(before);
     assert!(grown < PRODUCERS * LENGTH / 2, "{PRODUCERS} producers made the broker {} MiB larger", grown / MIB);
 }
+
+#[test]
+fn a_request_cannot_multiply_its_answer_by_repeating_a_name() {
+    use kafka_protocol::messages::{DescribeGroupsRequest, GroupId};
+
+    let broker = crate::broker::Embedded::start(&[]);
+    for (asked, answered) in [(2, 2), (1000, 8)] {
+        let request = DescribeGroupsRequest::default().with_groups(vec![GroupId("group".into()); asked]);
+        assert_eq!(broker.client().call(5, &request).groups.len(), answered);
+    }
+}

@@ -90,6 +90,9 @@ fn put_reply(
 ) -> Result<BytesMut, CodecError> {
     let wrong = |error: &dyn Display| CodecError::Encode { api_key, api_version, what: format!("{error:#}") };
     let size = size.map_err(|error| wrong(&error))?;
+    if i32::try_from(size).is_err() {
+        return Err(wrong(&format!("{size} bytes do not fit into a response")));
+    }
     let mut out = BytesMut::with_capacity(size + 5);
     header::put_response(&mut out, api_key, api_version, correlation_id);
     if version == api_version {

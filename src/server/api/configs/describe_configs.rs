@@ -14,6 +14,7 @@ use super::config_resource::Kind;
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
+use crate::api::request::repeats;
 use crate::cluster::metadata::image::Configs;
 use crate::cluster::{ApiError, ConfigResource, MetadataImage, ResourceKind};
 use crate::config::ConfigError;
@@ -51,7 +52,8 @@ pub async fn handle(
         allowed.map_err(|error| ApiError::new(error, error.to_string()))?;
         entries(broker, &image, resource, wanted)
     };
-    let results = request.resources.into_iter().map(|resource| match described(&resource) {
+    let resources = repeats::limit(request.resources, |one| (one.resource_type, one.resource_name.clone()));
+    let results = resources.into_iter().map(|resource| match described(&resource) {
         Ok(mut entries) => {
             let keys = resource.configuration_keys.as_deref().unwrap_or_default();
             entries.retain(|entry| keys.is_empty() || keys.contains(&entry.name));

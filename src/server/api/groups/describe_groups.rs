@@ -11,6 +11,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::authorized_operations;
 use crate::api::request::context::RequestContext;
 use crate::api::request::group_strings::{str_bytes, str_bytes_option};
+use crate::api::request::repeats;
 use crate::group::classic::State;
 use crate::group::requests;
 use crate::security::acl::Operation;
@@ -29,7 +30,7 @@ pub async fn handle(
     let with_operations = request.include_authorized_operations && version >= OPERATIONS_VERSION;
     let access = Access::of(broker, context);
     let mut response = DescribeGroupsResponse::default();
-    for group_id in request.groups {
+    for group_id in repeats::limit(request.groups, Clone::clone) {
         if let Err(error) = access.check(Operation::Describe, Resource::Group(&group_id)) {
             response.groups.push(DescribedGroup::default().with_error_code(error.code()).with_group_id(group_id));
             continue;

@@ -15,6 +15,7 @@ use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::error_code::NONE;
 use crate::api::request::group_strings::{copied, copied_option, str_bytes};
+use crate::api::request::repeats;
 use crate::cluster::MetadataImage;
 use crate::group::requests::{FetchRequest, FetchTopic, FetchedOffset, FetchedTopic};
 use crate::protocol::newer;
@@ -44,7 +45,7 @@ pub async fn handle(
         return fetch_alone(broker, context, &access, &copied(&request.group_id), topics, require_stable).await;
     }
     let mut response = OffsetFetchResponse::default();
-    for group in request.groups {
+    for group in repeats::limit(request.groups, |group| group.group_id.clone()) {
         let image = broker.cluster.image();
         let (mut unknown, mut refused) = (Vec::new(), Vec::new());
         let topics = group.topics.map(|topics| {

@@ -8,6 +8,7 @@ use crate::api::Broker;
 use crate::api::request::access::{Access, FORBIDDEN_TOPICS, Resource};
 use crate::api::request::authorized_operations;
 use crate::api::request::context::RequestContext;
+use crate::api::request::repeats;
 use crate::group::streams::assignor::STICKY;
 use crate::protocol::streams::{DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse};
 use crate::security::acl::Operation;
@@ -25,7 +26,7 @@ pub async fn handle(
     let access = Access::of(broker, context);
     let offered = offers_streams_groups(broker);
     let mut response = StreamsGroupDescribeResponse::default();
-    for group_id in request.group_ids {
+    for group_id in repeats::limit(request.group_ids, Clone::clone) {
         let refused = |code: ResponseError, message: String| DescribedGroup {
             error_code: code.code(),
             error_message: Some(message).filter(|message| !message.is_empty()),

@@ -21,6 +21,7 @@ pub mod old_clients;
 pub mod passed_on;
 pub mod producer_churn;
 pub mod quotas;
+pub mod repeats;
 pub mod reply;
 pub mod request_metrics;
 pub mod writes;

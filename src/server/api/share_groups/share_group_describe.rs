@@ -12,6 +12,7 @@ use crate::api::request::access::{Access, FORBIDDEN_TOPICS, Resource};
 use crate::api::request::authorized_operations;
 use crate::api::request::context::RequestContext;
 use crate::api::request::group_strings::{str_bytes, str_bytes_option};
+use crate::api::request::repeats;
 use crate::cluster::MetadataImage;
 use crate::group::share::ShareMember;
 use crate::group::share::assignor::SIMPLE;
@@ -26,7 +27,7 @@ pub async fn handle(
     let access = Access::of(broker, context);
     let offered = offers_share_groups(broker);
     let mut response = ShareGroupDescribeResponse::default();
-    for group_id in request.group_ids {
+    for group_id in repeats::limit(request.group_ids, Clone::clone) {
         let refused = |code: ResponseError, message: String| {
             let message = Some(message).filter(|message| !message.is_empty()).map(StrBytes::from_string);
             DescribedGroup::default().with_error_code(code.code()).with_error_message(message)

@@ -19,6 +19,7 @@ use super::share_answers::offers_share_groups;
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
+use crate::api::request::repeats;
 use crate::client::offsets::{LATEST, Partition, list_once};
 use crate::group::consumer::GroupError;
 use crate::protocol::messages::{
@@ -57,7 +58,7 @@ pub async fn describe(
 ) -> DescribeShareGroupOffsetsResponse {
     let access = Access::of(broker, context);
     let mut response = DescribeShareGroupOffsetsResponse::default();
-    for group in request.groups {
+    for group in repeats::limit(request.groups, |group| group.group_id.clone()) {
         let group_id = group.group_id.clone();
         let described = described(broker, &access, group).await.unwrap_or_else(|error| {
             context.refused(error.code, &group_id, &error);

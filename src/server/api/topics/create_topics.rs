@@ -1,6 +1,7 @@
 //! CreateTopics v0-7 (KIP-4, KIP-464, KIP-525). Answers when this broker serves the new partitions; Kafka does not wait
 //! for that.
 
+use indexmap::IndexSet;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
@@ -95,10 +96,10 @@ pub(crate) async fn create(
 /// The topics to create, and the answers for those that are refused at once (Kafka's `ControllerApis.createTopics`).
 fn sort_out(topics: Vec<CreatableTopic>) -> (Vec<CreatableTopic>, Vec<CreatableTopicResult>) {
     let mut seen = HashSet::new();
-    let mut repeated = Vec::new();
+    let mut repeated = IndexSet::new();
     for topic in &topics {
-        if !seen.insert(topic.name.clone()) && !repeated.contains(&topic.name) {
-            repeated.push(topic.name.clone());
+        if !seen.insert(topic.name.clone()) {
+            repeated.insert(topic.name.clone());
         }
     }
     let is_internal = |topic: &CreatableTopic| topic.name.as_str() == CLUSTER_METADATA_TOPIC;

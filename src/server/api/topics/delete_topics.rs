@@ -1,5 +1,6 @@
 //! DeleteTopics v0-6 (KIP-4, KIP-516): by name, and from v6 also by id.
 
+use indexmap::IndexMap;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -119,8 +120,8 @@ fn result(name: Option<TopicName>, id: Uuid, error: Option<ApiError>) -> Deletab
 
 /// The topics to delete, and the answers for invalid and repeated entries.
 fn sort_out(named: &[DeleteTopicState]) -> (Vec<DeletionTarget>, Vec<DeletableTopicResult>) {
-    let mut names: Vec<(TopicName, usize)> = Vec::new();
-    let mut ids: Vec<(Uuid, usize)> = Vec::new();
+    let mut names: IndexMap<TopicName, usize> = IndexMap::new();
+    let mut ids: IndexMap<Uuid, usize> = IndexMap::new();
     let mut responses = Vec::new();
     let refuse = |name: Option<TopicName>, id, message: &str| {
         result(name, id, Some(ApiError::new(ResponseError::InvalidRequest, message)))
@@ -130,8 +131,8 @@ fn sort_out(named: &[DeleteTopicState]) -> (Vec<DeletionTarget>, Vec<DeletableTo
             (None, id) if id.is_nil() => {
                 responses.push(refuse(None, id, "Neither topic name nor id were specified."));
             }
-            (None, id) => count(&mut ids, id),
-            (Some(name), id) if id.is_nil() => count(&mut names, name.clone()),
+            (None, id) => *ids.entry(id).or_default() += 1,
+            (Some(name), id) if id.is_nil() => *names.entry(name.clone()).or_default() += 1,
             (Some(name), id) => {
                 responses.push(refuse(Some(name.clone()), id, "You may not specify both topic name and topic id."));
             }
@@ -153,11 +154,4 @@ fn sort_out(named: &[DeleteTopicState]) -> (Vec<DeletionTarget>, Vec<DeletableTo
         }
     }
     (targets, responses)
-}
-
-fn count<K: PartialEq>(counts: &mut Vec<(K, usize)>, key: K) {
-    match counts.iter_mut().find(|(known, _)| *known == key) {
-        Some((_, times)) => *times += 1,
-        None => counts.push((key, 1)),
-    }
 }

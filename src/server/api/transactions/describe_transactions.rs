@@ -12,6 +12,7 @@ use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
 use crate::api::request::context::RequestContext;
 use crate::api::request::group_strings::{copied, str_bytes};
+use crate::api::request::repeats;
 use crate::security::acl::Operation;
 use crate::transaction::state::Transaction;
 
@@ -22,7 +23,7 @@ pub async fn handle(
 ) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(request.transactional_ids.len());
     let access = Access::of(broker, context);
-    for id in request.transactional_ids {
+    for id in repeats::limit(request.transactional_ids, Clone::clone) {
         let described = if let Err(error) = access.check(Operation::Describe, Resource::TransactionalId(&id)) {
             Err(error)
         } else if id.is_empty() {
