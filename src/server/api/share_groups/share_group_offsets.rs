@@ -145,7 +145,7 @@ async fn described(
     if !names_topics && !access.is_unlimited() {
         described.retain(|(id, _)| {
             let name = image.topic_name(&id.topic_id);
-            name.is_none_or(|name| access.shows(Operation::Describe, Resource::Topic(name)))
+            name.is_some_and(|name| access.shows(Operation::Describe, Resource::Topic(name)))
         });
     }
     let ends = ends(broker, &described).await;

@@ -65,8 +65,10 @@ pub fn first_with_nonce(
         return Err(format!("user {:?} wants to act as another user, which Kafka does not have", first.user));
     }
     let found = if first.is_token { users.token(hash, &first.user) } else { users.scram(hash, &first.user) };
-    // Made for everybody, so that it takes no longer for a user who does not exist.
-    let decoy = decoy(hash, &first.user, users);
+    // Made for everybody, so that it takes no longer for a user who does not exist. Equal salts for a user and a
+    // token of one name would show that too.
+    let kind = if first.is_token { "token\0" } else { "" };
+    let decoy = decoy(hash, &format!("{kind}{}", first.user), users);
     let (credential, user) = match found {
         Some(found) => known(found, &first.user, first.is_token),
         None => {

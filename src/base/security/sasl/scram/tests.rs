@@ -83,6 +83,8 @@ fn a_stranger_cannot_tell_who_exists() {
     assert_eq!(bob, salt("bob", ScramHash::Sha256));
     assert_ne!(bob, salt("bobby", ScramHash::Sha256));
     assert_ne!(bob, salt("bob", ScramHash::Sha512));
+    let (as_token, _) = server::first(ScramHash::Sha256, b"n,,n=bob,r=abc,tokenauth=true", &users).unwrap();
+    assert_ne!(bob, text(&server_first(&as_token).unwrap().salt));
     let own = new_salt();
     for salt in [bob.as_bytes(), &own] {
         assert!((20..=26).contains(&salt.len()) && salt.iter().all(u8::is_ascii_alphanumeric), "{salt:?}");
