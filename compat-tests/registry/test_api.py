@@ -122,6 +122,8 @@ def test_references(registry: Registry, name: str) -> None:
     assert registry.error("DELETE", f"/subjects/{name}-part") == 42206
     registry.ok("DELETE", f"/subjects/{name}")
     registry.ok("DELETE", f"/subjects/{name}-part")
+    registry.register(f"{name}-part", part)
+    assert registry.get(f"/subjects/{name}-part/versions/1?deleted=true")["schema"] == part
 
 
 def test_a_context_has_its_own_ids_and_settings(registry: Registry, name: str) -> None:

@@ -183,9 +183,10 @@ impl<'a> Rules<'a> {
         }
         let checksums = BTreeMap::from([(id, content.checksum())]);
         records.push(record::schema(subject, number, id, &Stored::new(content, None), false));
-        // The new version takes the place of soft-deleted ones with the same schema.
+        // The new version takes the place of soft-deleted ones with the same schema. Soft-deleted schemas still need
+        // their references.
         for old in self.state.versions(subject, Filter::Deleted) {
-            if old.id == id && old.number < number && self.state.referrers(old).next().is_none() {
+            if old.id == id && old.number < number && !self.state.is_referred_to(&old.subject, old.number) {
                 records.extend(self.state.tombstones(&Key::Schema(Arc::clone(&old.subject), old.number)));
             }
         }

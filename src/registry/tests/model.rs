@@ -97,15 +97,13 @@ impl Model {
             self.versions.iter().find(|((name, _), old)| context(name) == context(subject) && old.schema == schema);
         let id = known.map_or(new_id, |(_, old)| old.id);
         let mut number = self.of(subject, Filter::All).last().map_or(1, |(last, _)| last + 1);
-        while self
-            .versions
-            .iter()
-            .any(|((from, _), old)| referenced_subject(from) == subject && old.schema.reference == Some(number))
-        {
+        let referrers = self.versions.iter().filter(|((from, _), _)| referenced_subject(from) == subject);
+        let referenced: Vec<i32> = referrers.filter_map(|(_, old)| old.schema.reference).collect();
+        while referenced.contains(&number) {
             number += 1;
         }
 
-        self.versions.retain(|(name, _), old| *name != subject || old.id != id);
+        self.versions.retain(|(name, number), old| *name != subject || old.id != id || referenced.contains(number));
         self.versions.insert((subject, number), Entry { schema, id, is_deleted: false });
         Ok((id, number))
     }
