@@ -108,3 +108,15 @@ def test_all_nodes_agree_after_an_unclean_election() -> None:
         cluster.restart(second)
         assert Retrying(second.port).register("new", '"bytes"') > lost
         eventually("the reader has the new leader's log", lambda: registry.get("/subjects") == ["kept", "new"])
+
+
+def test_a_node_that_is_behind_serves_no_schema_of_another_context() -> None:
+    with Cluster(settings=SETTINGS) as cluster:
+        registries = [Retrying(node.port) for node in cluster.nodes.values()]
+        schema_id = registries[0].register("other", record("Other"))
+        assert all(registry.get(f"/schemas/ids/{schema_id}") == {"schema": record("Other")} for registry in registries)
+
+        registries[0].ok("PUT", "/mode/:.shop:", {"mode": "IMPORT"})
+        registries[0].ok("POST", "/subjects/:.shop:orders-value/versions", {"schema": record("Order"), "id": schema_id, "version": 1})
+        for registry in registries:
+            assert registry.get(f"/schemas/ids/{schema_id}?subject=orders-value") == {"schema": record("Order")}

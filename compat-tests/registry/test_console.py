@@ -119,3 +119,13 @@ def test_a_typed_value_is_exact_or_refused(console: Broker, topic: str, kind: An
     for text in wrong:
         assert "field 'a'" in send(text, status=400)["message"]
     assert [data[5:] for _, data in consume(console, topic)] == [payload + b"\x020"] * len(right)
+
+
+def test_a_key_takes_its_schema_from_the_context_of_its_own_subject(console: Broker, topic: str) -> None:
+    schema_id = console.registry.register(f"{topic}-other", record(topic, a="int", b="int"))
+    console.registry.ok("PUT", f"/mode/:.{topic}:", {"mode": "IMPORT"})
+    console.registry.ok("POST", f"/subjects/:.{topic}:{topic}-key/versions", {"schema": record(topic, b="int", a="int"), "id": schema_id, "version": 1})
+
+    key = {"text": '{"a":1,"b":2}', "schema_id": schema_id}
+    preview = post(console, f"topics/{topic}/records?dry_run=true", {"records": [{"key": key}]})
+    assert preview["read_back"][0]["key"]["text"] == '{"b":2,"a":1}'

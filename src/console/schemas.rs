@@ -10,6 +10,7 @@ use super::Visit;
 use crate::api::subject_rights::SubjectRights;
 use crate::registry::{Found, SchemaId, subject};
 use crate::schema::{self, Format, Notation, Schema};
+use crate::search::Part;
 
 /// Any bytes that begin with a zero look like an id.
 const MAX_REMEMBERED: usize = 256;
@@ -27,6 +28,7 @@ pub struct BySchema {
 /// A key or value that is to be encoded.
 #[derive(Clone, Copy)]
 pub struct Draft<'a> {
+    pub part: Part,
     pub id: i32,
     pub json: &'a str,
     pub message: Option<&'a str>,
@@ -43,11 +45,14 @@ fn unframe(framed: &[u8]) -> Result<(SchemaId, &[u8]), String> {
     }
 }
 
+/// A schema with its id, or why there is none.
+type Lookup = Result<(i32, Arc<Schema>), String>;
+
 /// For one request about one topic. Use it only on a thread that may block.
 pub struct Schemas {
     visit: Visit,
-    subject: String,
-    known: HashMap<SchemaId, Result<(i32, Arc<Schema>), String>>,
+    topic: String,
+    known: HashMap<(Part, SchemaId), Lookup>,
     /// The registry's leader is asked once at most.
     caught_up: Option<Result<(), String>>,
     /// Only for a search that must find the same records when it is repeated.
@@ -78,21 +83,21 @@ impl Gaps {
 
 impl Schemas {
     pub fn new(visit: &Visit, topic: &str) -> Self {
-        Self {
-            visit: visit.clone(),
-            subject: format!("{topic}-value"),
-            known: HashMap::new(),
-            caught_up: None,
-            gaps: None,
-        }
+        Self { visit: visit.clone(), topic: topic.to_owned(), known: HashMap::new(), caught_up: None, gaps: None }
     }
 
     /// If a `header` names the schema, it has what otherwise stands before the payload.
-    pub fn decode(&mut self, bytes: &[u8], header: Option<&[u8]>, notation: Notation) -> Result<BySchema, String> {
+    pub fn decode(
+        &mut self,
+        part: Part,
+        bytes: &[u8],
+        header: Option<&[u8]>,
+        notation: Notation,
+    ) -> Result<BySchema, String> {
         let joined = header.map(|header| [header, bytes].concat());
         let framed = joined.as_deref().unwrap_or(bytes);
         let (id, payload) = unframe(framed)?;
-        let (id, schema) = self.get(id).inspect_err(|why| self.note_gap(id, framed, why))?;
+        let (id, schema) = self.get(part, id).inspect_err(|why| self.note_gap(id, framed, why))?;
         let format = match schema.format() {
             Format::Avro => "avro",
             Format::Json => "json_schema",
@@ -105,9 +110,9 @@ impl Schemas {
 
     /// The inverse of [`Self::decode`].
     pub fn encode(&mut self, draft: Draft<'_>) -> Result<Vec<u8>, String> {
-        let Draft { id, json, header, original, .. } = draft;
-        let (_, schema) = self.get(SchemaId::Number(id))?;
-        let (frame, old_message) = header.or(original).and_then(|bytes| self.frame_of(id, bytes)).unzip();
+        let Draft { part, id, json, header, original, .. } = draft;
+        let (_, schema) = self.get(part, SchemaId::Number(id))?;
+        let (frame, old_message) = header.or(original).and_then(|bytes| self.frame_of(part, id, bytes)).unzip();
         let old_message = old_message.flatten();
 
         let misfit = |why| format!("the text does not fit schema {id}: {why}");
@@ -127,7 +132,7 @@ impl Schemas {
     /// Whether the original has Protobuf fields that its JSON lacks, because the schema does not know them.
     pub fn loses_fields(&mut self, draft: Draft<'_>) -> bool {
         let Some(original) = draft.original else { return false };
-        let Ok(old) = self.decode(original, draft.header, Notation::Readable) else { return false };
+        let Ok(old) = self.decode(draft.part, original, draft.header, Notation::Readable) else { return false };
         let unchanged = Draft { json: &old.json, message: None, ..draft };
         old.message.is_some() && self.encode(unchanged).is_ok_and(|again| again.len() < original.len())
     }
@@ -140,7 +145,16 @@ impl Schemas {
     /// Whether no schema has or had this id.
     pub fn is_unused(&self, id: i32) -> bool {
         let registry = &self.visit.broker().schemas;
-        registry.find(SchemaId::Number(id), &self.subject).is_none() && !registry.was_given(id)
+        let is_missing = |part| registry.find(SchemaId::Number(id), &self.subject(part)).is_none();
+        is_missing(Part::Key) && is_missing(Part::Value) && !registry.was_given(id)
+    }
+
+    /// It decides in which context an id counts.
+    fn subject(&self, part: Part) -> String {
+        match part {
+            Part::Key => format!("{}-key", self.topic),
+            Part::Value => format!("{}-value", self.topic),
+        }
     }
 
     fn note_gap(&mut self, id: SchemaId, framed: &[u8], why: &str) {
@@ -157,31 +171,31 @@ impl Schemas {
     }
 
     /// The beginning of `bytes` if it names schema `id`, and the Protobuf message that follows it.
-    fn frame_of<'a>(&mut self, id: i32, bytes: &'a [u8]) -> Option<(&'a [u8], Option<String>)> {
+    fn frame_of<'a>(&mut self, part: Part, id: i32, bytes: &'a [u8]) -> Option<(&'a [u8], Option<String>)> {
         let (named, payload) = unframe(bytes).ok()?;
-        let (_, schema) = self.get(named).ok().filter(|(found, _)| *found == id)?;
+        let (_, schema) = self.get(part, named).ok().filter(|(found, _)| *found == id)?;
         Some((bytes.strip_suffix(payload)?, schema.split_message(payload).ok()?.0))
     }
 
-    fn get(&mut self, id: SchemaId) -> Result<(i32, Arc<Schema>), String> {
+    fn get(&mut self, part: Part, id: SchemaId) -> Lookup {
         if let (SchemaId::Number(id), Some(gaps)) = (id, &self.gaps)
             && gaps.unknown_ids.contains(&id)
         {
             return Err(format!("the registry had no schema {id}"));
         }
-        if let Some(known) = self.known.get(&id) {
+        if let Some(known) = self.known.get(&(part, id)) {
             return known.clone();
         }
         if self.known.len() >= MAX_REMEMBERED {
             self.known.clear();
         }
-        let found = self.look_up(id);
-        self.known.insert(id, found.clone());
+        let found = self.look_up(part, id);
+        self.known.insert((part, id), found.clone());
         found
     }
 
-    fn look_up(&mut self, id: SchemaId) -> Result<(i32, Arc<Schema>), String> {
-        let (registry, client, subject) = (&self.visit.broker().schemas, &self.visit.client, &self.subject);
+    fn look_up(&mut self, part: Part, id: SchemaId) -> Lookup {
+        let (registry, client, subject) = (&self.visit.broker().schemas, &self.visit.client, &self.subject(part));
         let find = || {
             let found = registry.find(id, subject)?;
             let context = client.context();
@@ -190,7 +204,8 @@ impl Schemas {
             // Decoded records show the fields of referenced schemas.
             (may_read && !rights.has_denied_reference(&registry.state(), &found.version)).then_some(found)
         };
-        if find().is_none() {
+        let state = registry.state();
+        if find().is_none_or(|found| state.is_in_other_context(subject) && state.is_guess(found.id, subject)) {
             let catch_up = || Handle::current().block_on(registry.catch_up()).map_err(|why| why.to_string());
             self.caught_up.get_or_insert_with(catch_up).clone()?;
         }

@@ -169,6 +169,16 @@ impl State {
         in_subject.or_else(|| self.uses("", id).next().filter(|_| subject::context(hint).is_empty()))
     }
 
+    /// Whether [`Self::by_id`] can only fall back to the default context.
+    pub fn is_guess(&self, id: i32, hint: &str) -> bool {
+        !subject::is_context(hint) && self.candidates(hint).all(|subject| self.use_in(&subject, id).is_none())
+    }
+
+    /// Whether a context other than the default one has a subject of this name.
+    pub fn is_in_other_context(&self, subject: &str) -> bool {
+        self.candidates(subject).skip(1).any(|subject| self.versions(&subject, Filter::All).next().is_some())
+    }
+
     pub fn ids_of_guid<'a>(&'a self, context: &str, guid: Uuid) -> impl Iterator<Item = i32> + use<'a> {
         let ids = self.contexts.get(context).map(|context| context.ids.range((guid, i32::MIN)..=(guid, i32::MAX)));
         ids.into_iter().flatten().map(|(_, id)| *id)

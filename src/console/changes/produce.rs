@@ -83,14 +83,14 @@ impl Encoder {
     fn record(&mut self, new: NewRecord) -> Result<RawRecord, Fault> {
         let mut record = RawRecord::default();
         for header in new.headers {
-            record.headers.push((Blob(header.name.into_bytes()), self.bytes(header.value, None)?));
+            record.headers.push((Blob(header.name.into_bytes()), self.bytes(Part::Value, header.value, None)?));
         }
-        record.key = self.bytes(new.key, Part::Key.schema_header(record.headers()))?;
-        record.value = self.bytes(new.value, Part::Value.schema_header(record.headers()))?;
+        record.key = self.bytes(Part::Key, new.key, Part::Key.schema_header(record.headers()))?;
+        record.value = self.bytes(Part::Value, new.value, Part::Value.schema_header(record.headers()))?;
         Ok(record)
     }
 
-    fn bytes(&mut self, input: Option<Input>, header: Option<&[u8]>) -> Result<Option<Blob>, Fault> {
+    fn bytes(&mut self, part: Part, input: Option<Input>, header: Option<&[u8]>) -> Result<Option<Blob>, Fault> {
         let Some(input) = input else { return Ok(None) };
         let bytes = match input {
             Input::Bytes { base64 } => base64.0,
@@ -100,7 +100,7 @@ impl Encoder {
             }
             Input::Text { text, schema_id: Some(id), message, original } => {
                 let original = original.as_ref().map(|blob| &*blob.0);
-                let draft = Draft { id, json: &text, message: message.as_deref(), header, original };
+                let draft = Draft { part, id, json: &text, message: message.as_deref(), header, original };
                 if self.decoder.schemas.loses_fields(draft) {
                     self.warnings.insert(LOST_FIELDS.to_owned());
                 }

@@ -38,7 +38,7 @@ pub enum Format {
     Hex,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
     Key,
     Value,
@@ -365,7 +365,7 @@ impl Decoder {
                 }
 
                 let notation = if times_as_text { Notation::Readable } else { Notation::Numeric };
-                let by = self.schemas.decode(bytes, schema_header, notation)?;
+                let by = self.schemas.decode(part, bytes, schema_header, notation)?;
                 return Ok(Decoded {
                     format: by.format,
                     text: by.json.into(),
