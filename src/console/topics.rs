@@ -78,12 +78,16 @@ pub(super) struct Log {
     bucket_bytes: u64,
     /// The first offset at or after the time that was asked for.
     pub offset_at_time: Option<i64>,
+    /// A new leader does not know yet how much is committed.
+    #[serde(default)]
+    is_end_old: bool,
 }
 
 impl Log {
     fn of(partition: &Partition) -> Self {
         let start_offset = partition.start_offset();
         Self {
+            is_end_old: partition.has_old_high_watermark(),
             start_offset,
             stable_offset: partition.known_stable_offset(),
             end_offset: partition.high_watermark().max(start_offset),
@@ -181,8 +185,13 @@ impl Logs {
         Self { topic: Arc::clone(topic), known: answers.into_iter().flat_map(|(_, one)| one.logs).collect(), missing }
     }
 
+    /// For changes, which must not go by an old end.
     pub fn get(&self, partition: i32) -> Result<Log, Fault> {
         let leader = leader(&self.topic, partition)?;
+        if self.known.get(&partition).is_some_and(|log| log.is_end_old) {
+            let why = format!("the new leader of {}-{partition} waits for its replicas: try again", self.topic.name);
+            return Err(FaultKind::Unavailable.because(why));
+        }
         self.known.get(&partition).copied().ok_or_else(|| {
             let node = self.missing.0.iter().find(|node| node.node_id == leader);
             let why = node.map_or("it has no leader now", |node| &node.sentence);

@@ -90,7 +90,7 @@ impl Task for Scan {
         let mut scanned = Scanned { knows_new_syntax: true, ..Scanned::default() };
         let mut readers = Vec::new();
         for lane in std::mem::take(&mut self.lanes) {
-            match led(&visit, &topic, lane.partition).map(|partition| Reader::new(partition, lane)) {
+            match led(&visit, &topic, lane.partition).and_then(|partition| Reader::new(partition, lane)) {
                 Ok(reader) if reader.lane.remaining() == 0 => scanned.lanes.push(reader.lane),
                 Ok(reader) => readers.push(reader),
                 Err(fault) => scanned.failed.push((lane.partition, fault.message)),
@@ -165,8 +165,14 @@ struct Reader {
 }
 
 impl Reader {
-    fn new(partition: Arc<Partition>, mut lane: Lane) -> Self {
+    fn new(partition: Arc<Partition>, mut lane: Lane) -> Result<Self, Fault> {
+        let is_end_old = partition.has_old_high_watermark();
         let (start, end) = (partition.start_offset(), partition.high_watermark());
+        if is_end_old && lane.to > end {
+            let why = format!("its new leader waits for its replicas: try again, or search the offsets below {end}");
+            return Err(FaultKind::Unavailable.because(why));
+        }
+
         lane.from = lane.from.max(start);
         if lane.end == UNKNOWN {
             (lane.end, lane.to) = (end, lane.to.min(end));
@@ -174,7 +180,7 @@ impl Reader {
         }
         let local_offsets = end - partition.log().start_offset();
         let bytes_per_offset = partition.log().size_bytes().max(1) as f64 / local_offsets.max(1) as f64;
-        Self {
+        Ok(Self {
             partition,
             lane,
             hits: VecDeque::new(),
@@ -182,7 +188,7 @@ impl Reader {
             bytes_per_offset,
             ahead: None,
             fault: None,
-        }
+        })
     }
 
     /// The rank of what comes next here, and whether that is a hit.
