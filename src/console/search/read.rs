@@ -93,8 +93,10 @@ impl Chunk {
         if wanted.end > partition.checked_end(wanted.start..partition.high_watermark()) {
             return Err(failed(format!("its leader cannot serve the offsets up to {} now", wanted.end)));
         }
-        // Before the read: all transactions below the stable offset have ended.
-        let (stable_offset, mut end_offset) = (partition.last_stable_offset(), wanted.end);
+        // Before the read, or a transaction that is aborted meanwhile would be in neither list.
+        let is_stable = wanted.end <= partition.last_stable_offset();
+        let open = if is_stable { Vec::new() } else { open_transactions(partition)? };
+        let mut end_offset = wanted.end;
         loop {
             let from_offset = wanted.start.max(partition.start_offset());
             let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: usize::MAX };
@@ -112,7 +114,6 @@ impl Chunk {
                     let mut aborted: Vec<_> =
                         aborted.iter().map(|one| (one.producer_id, one.last_offset, one.first_offset)).collect();
                     aborted.sort_unstable();
-                    let open = if stable_offset < offsets.end { open_transactions(partition)? } else { Vec::new() };
                     return Ok(Self { records, offsets, damage: None, aborted, open });
                 }
                 Err(_) if partition.start_offset() > from_offset => {}
@@ -203,7 +204,8 @@ impl Chunk {
 
 fn open_transactions(partition: &Partition) -> Result<Vec<(i64, i64)>, Fault> {
     let producers = partition.log().producers().map_err(failed)?;
-    Ok(producers.iter().filter_map(|(id, one)| Some((*id, one.current_txn_first_offset?))).collect())
+    let open = producers.iter().filter_map(|(id, one)| Some((*id, one.current_txn_first_offset?)));
+    Ok(open.chain(partition.log().ending_transactions(partition.high_watermark())).collect())
 }
 
 /// Bytes, which JSON has as base64.

@@ -121,6 +121,11 @@ impl PartitionLog {
         Ok(aborted)
     }
 
+    /// The producer id and the first offset of each transaction whose marker is not committed yet.
+    pub fn ending_transactions(&self, high_watermark: i64) -> Vec<(i64, i64)> {
+        self.unstable().ended_from(high_watermark).iter().map(|one| (one.producer_id, one.first_offset)).collect()
+    }
+
     /// The transactions whose markers are at `offset` or behind it: aborted ones, and others if the marker is not committed yet.
     pub(super) fn ended_from(&self, offset: i64) -> Result<Vec<Ended>, LogError> {
         // Those whose rows are still queued are not committed.
