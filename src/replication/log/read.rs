@@ -216,7 +216,7 @@ impl PartitionLog {
             if run.base_offset >= offsets.end {
                 return Ok(None);
             }
-            let (pieces, _paid) = whole_run(&place, &run, memory).await?;
+            let (run, pieces, _paid) = whole_run(&place, &run, memory).await?;
             for piece in pieces {
                 for batch in live_batches(&piece, &run) {
                     let batch = batch.map_err(|e| self.damaged(run.base_offset, &e))?;
@@ -243,9 +243,9 @@ impl PartitionLog {
         let place = self.place();
         let Some(run) = place.store.max_timestamp(place.local_id).await? else { return Ok(None) };
         let mut best: Option<TimestampOffset> = None;
-        let (pieces, paid) = whole_run(&place, &run, memory).await?;
+        let (read, pieces, paid) = whole_run(&place, &run, memory).await?;
         for piece in pieces {
-            for batch in live_batches(&piece, &run) {
+            for batch in live_batches(&piece, &read) {
                 let batch = batch.map_err(|e| self.damaged(run.base_offset, &e))?;
                 if best.is_some_and(|best| best.timestamp_ms >= batch.header.max_timestamp_ms) {
                     continue;
@@ -340,11 +340,12 @@ fn live_batches<'a>(piece: &'a [u8], run: &RunInfo) -> impl Iterator<Item = Resu
     Batches::new(piece).take_while(|batch| !batch.as_ref().is_ok_and(|one| one.header.base_offset > run.last_offset))
 }
 
+/// Also returns which run it has read: compaction may have cut the runs anew since `run` was found.
 async fn whole_run(
     place: &Place,
     run: &RunInfo,
     memory: &SearchMemory<'_>,
-) -> Result<(Vec<Bytes>, Reservation), LogError> {
+) -> Result<(RunInfo, Vec<Bytes>, Reservation), LogError> {
     let paid = memory.runs.reserve(usize::try_from(run.length_bytes).unwrap_or(usize::MAX)).await;
     let request = ReadRequest {
         local_id: place.local_id,
@@ -357,7 +358,8 @@ async fn whole_run(
         Some(runs) => runs,
         None => place.store.read(request).await?,
     };
-    Ok((runs.into_iter().take(1).flat_map(|run| run.pieces).collect(), paid))
+    let (info, pieces) = runs.into_iter().next().map_or((*run, Vec::new()), |found| (found.info, found.pieces));
+    Ok((info, pieces, paid))
 }
 
 /// Calls `work` with the maximum number of bytes to decompress. Reserves this memory first: the usual amount, then the

@@ -21,7 +21,7 @@ use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
 use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::sim::memory_store::MemoryStore;
-use crate::store::{Durability, LogStore, StateKind, StateRow, StoreError, Write};
+use crate::store::{Durability, LogStore, NewRun, Replacement, StateKind, StateRow, StoreError, Write};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Budget;
 
@@ -452,4 +452,27 @@ async fn records_without_timestamps_wait_for_the_compaction_lag() {
         dirt.update(&log, i64::MAX, rules, now_ms).await.expect("runs");
         assert_eq!(dirt.cleanable_end(), cleanable_end, "at {now_ms}");
     }
+}
+
+#[tokio::test]
+async fn a_timestamp_is_found_in_a_run_that_is_cut_anew_during_the_search() {
+    let Fixture { store, log, .. } = fixture();
+    replicate_run(&log, &[(0, 10), (1, 20)]);
+    let local_id = log.place().local_id;
+    let mut runs = Vec::new();
+    for (offset, max_timestamp_ms) in [(0, 10), (1, 20)] {
+        let batches = log.read(&first_batch_from(&log, offset)).await.expect("a batch").pieces.concat().into();
+        runs.push(NewRun { base_offset: offset, last_offset: offset, max_timestamp_ms, batches });
+    }
+
+    let budget = Budget::new(1 << 20);
+    let all_memory = budget.reserve(1 << 20).await;
+    let cut_anew = async {
+        let replaced = store.list_runs(local_id, 0, 1).await.expect("a run");
+        assert!(store.replace(Replacement { local_id, replaced, runs, state: Vec::new() }).await.expect("replaced"));
+        drop(all_memory);
+    };
+    let memory = SearchMemory { runs: &budget, opened: &budget };
+    let (found, ()) = tokio::join!(log.offset_for_timestamp(15, 0..2, &memory), cut_anew);
+    assert_eq!(found.expect("searched").map(|found| found.offset), Some(1));
 }
