@@ -5,6 +5,7 @@ use super::*;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
 use crate::log::compaction::pass::{Order, compact};
+use crate::log::read::SearchMemory;
 use crate::log::removal::Reason;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::records::RecordReader;
@@ -300,6 +301,9 @@ fn a_hole_is_filled_when_replicas_return_after_an_unclean_election() {
         sleep(SETTLED).await;
         assert_eq!(replica(world, 1).leadership().leader, 1);
         assert_eq!(replica(world, 1).checked_end(0..2), 0, "readers skip the hole");
+        let budget = Budget::new(1 << 20);
+        let memory = SearchMemory { runs: &budget, opened: &budget };
+        assert!(replica(world, 1).offset_for_timestamp(0, 2, &memory).await.is_err(), "a search skips the hole");
 
         // An empty replica comes first. It must not copy the hole.
         world.quorum.down(2).await;

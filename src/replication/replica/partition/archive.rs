@@ -24,6 +24,7 @@ use crate::log::archived::{Archived, ArchivedLog};
 use crate::log::read::{ReadRange, Records, SearchMemory};
 use crate::protocol::records::TimestampOffset;
 use crate::replica::archiving::Archiving;
+use crate::store::StoreError;
 use crate::types::topic_name::{SCHEMAS_TOPIC, is_internal};
 
 #[derive(Default)]
@@ -216,6 +217,9 @@ impl Partition {
         end_offset: i64,
         memory: &SearchMemory<'_>,
     ) -> Result<Option<TimestampOffset>, LogError> {
+        let local_start = self.log.start_offset();
+        let had_gap = self.gap().is_some();
+
         // The disk comes first, so that the second search has what is evicted meanwhile.
         let local = self.log.offset_for_timestamp(timestamp_ms, self.start_offset()..end_offset, memory).await?;
         if let Some(archived) = self.archived_log(timestamp_ms)?
@@ -226,8 +230,16 @@ impl Partition {
         }
 
         let gap = self.unarchived_gap();
-        if !gap.is_empty() && local.map_or(end_offset, |local| local.offset) <= gap.end {
+        let found_offset = local.map_or(end_offset, |local| local.offset);
+        if !gap.is_empty() && found_offset <= gap.end {
             return Err(not_located(gap.start));
+        }
+
+        let has_got_records = self.log.start_offset() < local_start || (had_gap && self.gap().is_none());
+        let follows_hole = self.checked_end(found_offset - 1..found_offset) < found_offset;
+        if has_got_records || follows_hole {
+            let what = format!("the records before offset {found_offset} are being brought back");
+            return Err(StoreError::Io { file: format!("partition {}", self.id()), what }.into());
         }
         Ok(local)
     }
