@@ -314,3 +314,22 @@ fn a_request_cannot_multiply_its_answer_by_repeating_a_name() {
         assert_eq!(broker.client().call(5, &request).groups.len(), answered);
     }
 }
+
+#[test]
+fn a_request_cannot_multiply_its_answer_by_repeating_a_partition() {
+    use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+    use kafka_protocol::messages::{GroupId, OffsetFetchRequest, TopicName};
+
+    let broker = crate::broker::Embedded::start(&[]);
+    let topic = |index| {
+        OffsetFetchRequestTopic::default().with_name(TopicName("topic".into())).with_partition_indexes(vec![index])
+    };
+    let repeated = vec![topic(0); 1000];
+    let distinct = (0..1000).map(topic).collect();
+    for (asked, answered) in [(repeated, 8), (distinct, 1000)] {
+        let request = OffsetFetchRequest::default().with_group_id(GroupId("group".into())).with_topics(Some(asked));
+        // Version 1 names each partition, also while the coordinator loads.
+        let topics = broker.client().call(1, &request).topics;
+        assert_eq!(topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(), answered);
+    }
+}

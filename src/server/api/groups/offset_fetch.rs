@@ -7,6 +7,7 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse, TopicName};
+use std::collections::HashMap;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -39,9 +40,10 @@ pub async fn handle(
     let access = Access::of(broker, context);
     if context.api_version < BATCHED_VERSION {
         let image = broker.cluster.image();
-        let topics = request
-            .topics
-            .map(|topics| topics.iter().map(|t| by_name(&image, &t.name, t.partition_indexes.clone())).collect());
+        let topics = request.topics.map(|topics| {
+            let known = topics.into_iter().map(|topic| by_name(&image, &topic.name, topic.partition_indexes));
+            limit_repeats(known.collect())
+        });
         return fetch_alone(broker, context, &access, &copied(&request.group_id), topics, require_stable).await;
     }
     let mut response = OffsetFetchResponse::default();
@@ -49,7 +51,7 @@ pub async fn handle(
         let image = broker.cluster.image();
         let (mut unknown, mut refused) = (Vec::new(), Vec::new());
         let topics = group.topics.map(|topics| {
-            let known = named(&image, &topics, &mut unknown);
+            let known = limit_repeats(named(&image, &topics, &mut unknown));
             allowed(&access, known, &mut refused)
         });
         let named_topics = topics.is_some();
@@ -80,6 +82,17 @@ pub async fn handle(
         response.groups.push(answered.with_group_id(group.group_id));
     }
     response
+}
+
+/// Four bytes in the request can ask for four KiB of an offset's metadata.
+fn limit_repeats(topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
+    let mut counters: HashMap<Arc<str>, repeats::Counter<i32>> = HashMap::new();
+    let limit = |mut topic: FetchTopic| {
+        let counter = counters.entry(Arc::clone(&topic.name)).or_default();
+        topic.partitions.retain(|index| counter.admits(*index));
+        topic
+    };
+    topics.into_iter().map(limit).collect()
 }
 
 /// The topics that the caller may describe. The others become answers.
