@@ -5,10 +5,10 @@ is stopped, killed, frozen and recreated under load.
 
 run.py                    everything, with the image that scripts/image.sh builds from OTTLA_BIN
 run.py cp-kafka-kraft     only this file
-OTTLA_TEST_LONG=1         swaps the volumes of all four images and of three brokers (swapping.py), not only that of wurstmeister
-OTTLA_IMAGE_NAME=NAME     with an existing image
+OTTLA_TEST_LONG=1         swaps the volumes of all four images (swapping.py), not only that of wurstmeister
+OTTLA_IMAGE_NAME=NAME     with an existing image, and the tags that scripts/image.sh has made for it
 
-It needs a container engine and the ports 9092, 9094, 9404, 29092, 39092 and 49092.
+It needs a container engine and the ports 9092, 9094, 9404, 29091 to 29093, 39092 and 49092.
 """
 
 import argparse
@@ -27,6 +27,7 @@ import time
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parent.parent
 sys.path[:0] = [str(HERE / "application"), str(HERE.parent)]
+import bitnami_chart  # noqa: E402
 import certificates  # noqa: E402
 import exchange  # noqa: E402
 import kafka  # noqa: E402
@@ -70,7 +71,10 @@ JAAS = """KafkaServer {
 # Files with three brokers: the service that is killed. Clients on the host reach them by these addresses.
 CLUSTERS = {"cluster-apache-kafka": "kafka-1", "cluster-cp-kafka": "kafka-1", "cluster-bitnami": "kafka-1", "cluster-deploy": "one"}
 CLUSTER_ADDRESSES = ["localhost:29092", "localhost:39092", "localhost:49092"]
-PORTS = (9092, 9094, 9404, 29092, 39092, 49092)
+PORTS = (9092, 9094, 9404, 29091, 29092, 29093, 39092, 49092)
+
+# The tags of scripts/image.sh, and where each keeps the records on the host `kafka`.
+TAGS = {"apache": "/var/lib/kafka/data", "confluent": "/var/lib/kafka/data", "bitnami": "/bitnami/kafka/data", "wurstmeister": "/kafka/kafka-logs-kafka"}
 
 
 class Broken(Exception):
@@ -590,6 +594,21 @@ def check_stays_closed(_: list[str]) -> None:
             raise Broken(f"with {more}, a broker with an unreadable truststore said: {said}")
 
 
+def check_tags() -> None:
+    """Each tag follows the rules of its image, although a leftover variable points to another."""
+    for tag, folder in TAGS.items():
+        leftover = "KAFKA_ADVERTISED_HOST_NAME=kafka" if tag == "bitnami" else "ALLOW_PLAINTEXT_LISTENER=yes"
+        options = ["--hostname=kafka", f"--env={leftover}", "--env=KAFKA_LISTENERS=PLAINTEXT://:9092"]
+        broker = docker("run", "--detach", *options, f"{IMAGE}:{tag}")
+        try:
+            wait_started(broker, 1)
+            if f"rules of the {tag} image" not in (said := swapping.output("docker", "logs", broker)):
+                raise Broken(f"{IMAGE}:{tag} follows other rules: {said[:300]}")
+            docker("exec", broker, "ls", f"{folder}/meta.properties")
+        finally:
+            docker("rm", "--force", "--volumes", broker)
+
+
 def check_swap(command, name):
     swapping.build(name)
     with Project(command, f"swap/{name}", replaces=False) as project:
@@ -671,7 +690,13 @@ def prepare():
     """Builds the two images."""
     if given := os.environ.get("OTTLA_IMAGE_NAME"):
         docker("tag", given, IMAGE)
+        name = given.removesuffix(":latest")
+        separator = "-" if ":" in name.rpartition("/")[2] else ":"
+        for tag in [*TAGS, "back"]:
+            docker("tag", f"{name}{separator}{tag}", f"{IMAGE}:{tag}", check=False)
     else:
+        # The tags of an earlier run would hide that the script makes none.
+        docker("rmi", "--no-prune", *(f"{IMAGE}:{tag}" for tag in [*TAGS, "back"]), check=False)
         subprocess.run(documented_command("scripts/image.sh"), shell=True, check=True, cwd=ROOT)
     with tempfile.TemporaryDirectory() as folder:
         context = pathlib.Path(folder)
@@ -704,7 +729,7 @@ def check_ports():
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, closed, bucket, swap-IMAGE, swap-three")
+    parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, closed, tags, chart, bucket, swap-IMAGE, swap-three")
     wanted = parser.parse_args().names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
@@ -716,14 +741,15 @@ def main():
     checks |= {name: lambda name=name: check_cluster(command, name) for name in CLUSTERS}
     for name, check in {"documented": check_documented, "deploy": check_deploy, "declared": check_declared, "switch": check_one_switch, "memory": check_little_memory, "restarts": check_restarts, "refusals": check_refusals, "users": check_users, "registry": check_registry, "untidy": check_untidy, "closed": check_stays_closed}.items():
         checks[name] = lambda check=check: check(command)
+    checks["tags"] = check_tags
+    checks["chart"] = lambda: bitnami_chart.check(IMAGE, wait_started)
     if shutil.which("minio"):
         checks["bucket"] = lambda: check_bucket(command)
     else:
         print("NOT RUN bucket: it needs minio in the path, as under `scripts/test.sh compose`")
     swapped = swapping.IMAGES if wanted or os.environ.get("OTTLA_TEST_LONG") else ["wurstmeister"]
     checks |= {f"swap-{name}": lambda name=name: check_swap(command, name) for name in swapped}
-    if wanted or os.environ.get("OTTLA_TEST_LONG"):
-        checks["swap-three"] = lambda: check_swap_of_three(command)
+    checks["swap-three"] = lambda: check_swap_of_three(command)
     passed = failed = 0
     for name in wanted or checks:
         began = time.monotonic()

@@ -24,8 +24,8 @@ import jars  # noqa: E402
 CLIENT = {"bootstrap.servers": "localhost:9092", "broker.address.family": "v4", "log_level": 2}
 LIMIT_S = 180
 RETENTION_MS = "123456789"
-# The services of swap/three.yml, with their ports.
-THREE = {"kafka1": 49092, "kafka2": 29092, "kafka3": 39092}
+# The services of swap/three.yml, with their ports. An outgoing connection could take one above 32767 between two starts.
+THREE = {"kafka1": 29091, "kafka2": 29092, "kafka3": 29093}
 
 
 @dataclasses.dataclass(frozen=True)
