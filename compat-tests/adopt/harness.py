@@ -49,6 +49,7 @@ STORED = {
     "1.1": Kind("1.1.1", zookeeper=True),
     "4.3-three": Kind("4.3.0", nodes=3),
     "2.8-three": Kind("2.8.2", zookeeper=True, nodes=3),
+    "3.9-migrated": Kind("3.9.1"),
 }
 
 

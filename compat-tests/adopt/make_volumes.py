@@ -7,13 +7,15 @@ import sys
 import tempfile
 
 import content
+import migration
 from harness import HERE, STORED, Site
 
 
 def make(name: str) -> None:
     with tempfile.TemporaryDirectory() as temporary, Site(pathlib.Path(temporary), STORED[name]) as site:
         zookeeper = site.start_zookeeper() if site.kind.zookeeper else None
-        content.fill(site)
+        fill = migration.fill if name == migration.NAME else content.fill
+        fill(site)
         if zookeeper:
             zookeeper.stop()
         (site.folder / "expected.json").write_text(json.dumps(site.expected))

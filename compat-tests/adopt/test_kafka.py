@@ -7,6 +7,7 @@ import shlex
 
 import content
 import jars
+import migration
 import pytest
 from confluent_kafka import Producer
 from harness import HERE, LIMIT_S, OTTLA, STORED, Kind, Site, ottla, until
@@ -15,7 +16,7 @@ from test_volumes import check_metadata
 IS_LONG = bool(os.environ.get("OTTLA_TEST_LONG"))
 KINDS = {"newest": Kind(jars.NEWEST)}
 if IS_LONG:
-    KINDS |= {name: kind for name, kind in STORED.items() if kind.nodes == 1}
+    KINDS |= {name: kind for name, kind in STORED.items() if kind.nodes == 1 and name != migration.NAME}
     KINDS |= {"3.3": Kind("3.3.2"), "3.9-zookeeper": Kind("3.9.1", zookeeper=True)}
 
 
