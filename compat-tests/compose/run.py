@@ -730,7 +730,9 @@ def check_ports():
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"of {', '.join([*FILES, *SECURE, *CLUSTERS])}, documented, deploy, declared, switch, memory, restarts, refusals, users, registry, untidy, closed, tags, chart, bucket, swap-IMAGE, swap-three")
-    wanted = parser.parse_args().names
+    parser.add_argument("--without", metavar="NAME", help="leave this one out")
+    args = parser.parse_args()
+    wanted = args.names
     command = compose_command()
     if subprocess.run(["docker", "info"], capture_output=True).returncode != 0 or command is None:
         sys.exit("there is no container engine with compose here")
@@ -745,11 +747,13 @@ def main():
     checks["chart"] = lambda: bitnami_chart.check(IMAGE, wait_started)
     if shutil.which("minio"):
         checks["bucket"] = lambda: check_bucket(command)
-    else:
+    elif not wanted or "bucket" in wanted:
         print("NOT RUN bucket: it needs minio in the path, as under `scripts/test.sh compose`")
     swapped = swapping.IMAGES if wanted or os.environ.get("OTTLA_TEST_LONG") else ["wurstmeister"]
     checks |= {f"swap-{name}": lambda name=name: check_swap(command, name) for name in swapped}
     checks["swap-three"] = lambda: check_swap_of_three(command)
+    if args.without:
+        del checks[args.without]
     passed = failed = 0
     for name in wanted or checks:
         began = time.monotonic()

@@ -63,8 +63,7 @@ lint_rust() {
         echo "Warnings do not fail: each clippy has new lints, and this is $version, not $(rust_version)."
         deny=()
     fi
-    # Clippy has no time limit to miss, so the tests beside it go first.
-    local clippy=(nice scripts/cargo.sh clippy --locked)
+    local clippy=(scripts/cargo.sh clippy --locked)
     check lints with_progress "$CHECKED_DIR/release/ottla" "${clippy[@]}" --workspace --all-targets "${deny[@]}"
     # Tests switch on the feature `testing`. Users get the program without it.
     check "lints, no tests" "${clippy[@]}" -p ottla --bin ottla "${deny[@]}"
@@ -130,7 +129,7 @@ run() {
         has_tool "$tool" || { missing "$part" "$(why_missing "$tool")"; return; }
     done
     case "$part" in
-        compose | testcontainers | fresh-machine | package)
+        compose | little-memory | testcontainers | fresh-machine | package)
             docker info >/dev/null 2>&1 || { missing "$part" "no container engine answers"; return; }
             ;;
     esac
@@ -194,7 +193,9 @@ run() {
             "$folder/tools.sh" >/dev/null || { missing prometheus "prometheus and promtool are not installed, and Debian's package is not available"; return; }
             count prometheus "$folder/run.sh"
             ;;
-        compose | testcontainers | kafka-tests) count "$part" "$folder/run.sh" ;;
+        compose) count compose "$folder/run.sh" --without memory ;;
+        little-memory) count "$part" compat-tests/compose/run.sh memory ;;
+        testcontainers | kafka-tests) count "$part" "$folder/run.sh" ;;
         go)
             lint "format of Go" gofmt "$(go env GOROOT)/bin/gofmt" -s -d
             count go "${with_broker[@]}" "$folder/run.sh"

@@ -25,6 +25,8 @@ BUILD, OPTIMISED, RELEASE = "build", "optimised", "release"
 # A first build on a small machine, with RocksDB, takes most of an hour.
 TIMEOUT_S = 3600
 CARGO_TIMEOUT_S = 3 * 3600
+# Of a part in the background. It gets a tenth of a core that another part wants.
+NICENESS = 10
 # Results that may be missing even if CI is set.
 MAY_BE_MISSING = {
     "advisories": "the advisory database is a download of its own, which some networks refuse",
@@ -34,7 +36,7 @@ MAY_BE_MISSING = {
     "minio": "MinIO is not in Debian",
     "plan-time": "nothing in CI may depend on a fast clock",
     "counted-paths": "valgrind does not exist for every processor",
-    **dict.fromkeys(["compose", "testcontainers", "fresh-machine", "package"], "it needs a container engine, which not every machine has"),
+    **dict.fromkeys(["compose", "little-memory", "testcontainers", "fresh-machine", "package"], "it needs a container engine, which not every machine has"),
 }
 # Pauses in a part's output of at least this length appear in the summary. Each part gets at most this many such lines.
 LONG_STEP_S = 30
@@ -54,6 +56,11 @@ class Plan:
     # The part that must have made its program before this one starts.
     build: str | None
     locks: frozenset[str]
+    is_alone: bool
+
+    @property
+    def is_background(self) -> bool:
+        return self.cores == 0
 
 
 def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan]:
@@ -64,7 +71,8 @@ def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan
     known = {}
     for name, cores, *marks in rows:
         build = next((builds[mark] for mark in marks if mark in builds), None)
-        known[name] = Plan(name, float(cores), build, frozenset(marks) - {"build", "program", "optimised", "release", "long"})
+        locks = frozenset(marks) - {"build", "program", "optimised", "release", "long", "alone"}
+        known[name] = Plan(name, float(cores), build, locks, is_alone="alone" in marks)
     chosen = []
     for name in names:
         chosen += [part for part in (known[name].build, name) if part]
@@ -73,11 +81,25 @@ def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan
 
 def next_plan(waiting: list[Plan], running: list[Plan], cores: int, jobs: int | None) -> Plan | None:
     """The part that starts now, if any. It may want more cores than are left, or else small parts could keep it waiting."""
-    if len(running) >= jobs if jobs else sum(plan.cores for plan in running) >= cores:
-        return None
     unfinished = {plan.name for plan in waiting + running}
     taken = {lock for plan in running for lock in plan.locks}
-    return next((plan for plan in waiting if plan.build not in unfinished and not plan.locks & taken), None)
+    ready = [plan for plan in waiting if plan.build not in unfinished and not plan.locks & taken]
+    if jobs:
+        return ready[0] if ready and len(running) < jobs else None
+
+    if any(plan.is_alone for plan in running):
+        return None
+    if sum(plan.cores for plan in running) >= cores:
+        # A background part needs no free core, but waits for its turn.
+        ready = [plan for plan in ready if plan.is_background and plan == waiting[0]]
+    return next((plan for plan in ready if not (plan.is_alone and running)), None)
+
+
+def lower_priority(session: int) -> None:
+    """Where Linux shares the cores among sessions first, the niceness of a process counts only inside its session."""
+    with contextlib.suppress(OSError):
+        os.setpriority(os.PRIO_PGRP, session, NICENESS)
+        pathlib.Path(f"/proc/{session}/autogroup").write_text(str(NICENESS))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -104,6 +126,8 @@ class Part:
             [script, self.name], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, start_new_session=True,
             env=dict(os.environ, RESULTS=str(self.results_file), OTTLA_BIN=os.environ.get("OTTLA_BIN") or program),
         )
+        if plan.is_background:
+            lower_priority(self.process.pid)
         self.reader = threading.Thread(target=self.read, daemon=True)
         self.reader.start()
 

@@ -75,8 +75,19 @@ class Scheduling(unittest.TestCase):
         self.assertEqual(self.next_name("rust java", "lints"), "java")
         self.assertEqual(self.next_name("rust java", "cluster", jobs=2), "java")
 
+    def test_the_compiler_needs_no_free_core_but_waits_for_its_turn(self) -> None:
+        self.assertEqual(self.next_name("lints java", "compose"), "lints")
+        self.assertIsNone(self.next_name("java lints", "compose"))
+        self.assertIsNone(self.next_name("lints java", "build compose"))
+        self.assertIsNone(self.next_name("little-memory build", "bucket"))
+
+    def test_a_load_generator_has_the_machine_to_itself(self) -> None:
+        self.assertIsNone(self.next_name("build", "little-memory"))
+        self.assertEqual(self.next_name("little-memory go", "build"), "go")
+        self.assertEqual(self.next_name("little-memory go", ""), "little-memory")
+
     def test_nothing_starts_while_the_cores_are_busy(self) -> None:
-        self.assertIsNone(self.next_name("go", "rust java"))
+        self.assertIsNone(self.next_name("go", "oracle java"))
         self.assertEqual(self.next_name("go", "rust java", jobs=3), "go")
         self.assertIsNone(self.next_name("go", "node", jobs=1))
 

@@ -27,7 +27,7 @@ tools_of() {
         dependencies) echo venv cargo-deny ;;
         advisories) echo venv cargo-deny git ;;
         rust) echo kill ;;
-        python | kafka-python | bench) echo venv ;;
+        python | kafka-python | bench | little-memory) echo venv ;;
         tools | java | java-old | spring | flink | kafka-tests) echo jdk mvn ;;
         oracle) echo venv jdk mvn ;;
         prometheus) echo venv jdk mvn openssl ;;
