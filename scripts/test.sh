@@ -25,9 +25,9 @@ names() { awk '/^[a-z]/ { print $1 }'; }
 mapfile -t KNOWN < <(names <scripts/tests/parts.txt)
 case "$*" in
     '') PARTS=(format lints rust kafka-python java) ;;
-    # run.py adds these builds if a part needs them.
-    --all) mapfile -t PARTS < <(grep -vwE '^optimised|^release' scripts/tests/parts.txt | names) ;;
-    --ci) mapfile -t PARTS < <(grep -vwE '^optimised|^release|long$' scripts/tests/parts.txt | names) ;;
+    # run.py adds these builds if a part needs them. The part python includes kafka-python.
+    --all) mapfile -t PARTS < <(grep -vwE '^optimised|^release|^kafka-python' scripts/tests/parts.txt | names) ;;
+    --ci) mapfile -t PARTS < <(grep -vwE '^optimised|^release|^kafka-python|long$' scripts/tests/parts.txt | names) ;;
     --list) exec printf '%s\n' "${KNOWN[@]}" ;;
     -h | --help) exec sed -n '2,/^set /{/^set /d;s/^# \{0,1\}//;p}' scripts/test.sh ;;
     *) PARTS=("$@") ;;
