@@ -2,8 +2,9 @@
 # Runs the unmodified Kafka modules of Testcontainers for four languages, with Ottla's image instead of Kafka's. Prints "LANGUAGE: N passed, N failed" for each.
 # The exit code is not 0 if a test failed or was skipped, or if none ran.
 #
-#   run.sh                     everything, with the image that scripts/image.sh builds from OTTLA_BIN; needs a container engine
+#   run.sh                     Python, Go and Java, with the image that scripts/image.sh builds from OTTLA_BIN; needs a container engine
 #   run.sh python rust         only these languages
+#   OTTLA_TEST_LONG=1          also Rust, whose module takes minutes to compile
 #   OTTLA_IMAGE_NAME=NAME      with an existing image
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
@@ -13,7 +14,7 @@ CACHE="${OTTLA_CACHE:-$HOME/.cache/ottla}"
 # Some modules check the tag. This Confluent version works without ZooKeeper.
 IMAGE=ottla:8.0.0
 LANGUAGES=("$@")
-[ $# -gt 0 ] || LANGUAGES=(python go java rust)
+[ $# -gt 0 ] || LANGUAGES=(python go java ${OTTLA_TEST_LONG:+rust})
 
 if [ -n "${OTTLA_IMAGE_NAME:-}" ]; then
   docker tag "$OTTLA_IMAGE_NAME" "$IMAGE" || exit 1
