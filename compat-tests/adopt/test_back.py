@@ -98,7 +98,7 @@ def replace_disk(site: Site, processes: list, node: Node, cluster_id: str) -> No
     until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
 
 
-@pytest.mark.parametrize("name", ["2.8", *(["1.1", "3.9", "4.3", "2.8-three", "4.3-three"] if IS_LONG else [])])
+@pytest.mark.parametrize("name", ["2.8", "4.3-three", *(["1.1", "3.9", "4.3", "2.8-three"] if IS_LONG else [])])
 def test_kafka_gets_every_change(name: str, tmp_path: pathlib.Path) -> None:
     """In a cluster, the node that Kafka had in sync gets a new disk, and another one misses the last records."""
     with Site.stored(name, tmp_path) as site:
