@@ -16,6 +16,8 @@ broker="${OTTLA_BOOTSTRAP:-127.0.0.1:9092}"
 
 # librdkafka takes minutes to compile, so its target folder is outside the clone.
 export CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$HOME/.cache/ottla/rdkafka-target}"
+# Its own build ignores cargo's profile, and would spend most of that time on optimising.
+export CFLAGS="-O0 -g0"
 log="$(mktemp)"
 trap 'rm -f "$log"' EXIT
 cargo test --locked --test course -- --test-threads=8 "$@" 2>&1 | tee "$log"

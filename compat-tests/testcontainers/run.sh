@@ -80,8 +80,8 @@ java_tests() {
   return "$status"
 }
 
-# librdkafka takes minutes to compile, so its target folder is outside the clone, beside that of compat-tests/rust.
-cargo_test() { (cd rust && CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$CACHE/rdkafka-target}" cargo test --locked --test modules "$@"); }
+# With the flags and the target folder of compat-tests/rust, librdkafka is compiled once for both.
+cargo_test() { (cd rust && CFLAGS="-O0 -g0" CARGO_TARGET_DIR="${OTTLA_RDKAFKA_TARGET_DIR:-$CACHE/rdkafka-target}" cargo test --locked --test modules "$@"); }
 rust_build() { cargo_test --no-run; }
 rust_tests() { cargo_test -- --test-threads=2; }
 
