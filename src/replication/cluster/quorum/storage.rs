@@ -21,7 +21,7 @@ use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel, 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 
@@ -30,7 +30,7 @@ use crate::store::spare;
 use crate::store::stall::StallTimer;
 use crate::store::{PREALLOCATED_BYTES, tells_of_shortage};
 use crate::types::open_files::check_descriptors;
-use torn::Found;
+use torn::{Faults, Found};
 
 const ENTRY: u8 = b'e';
 const SLOT: u8 = b'm';
@@ -198,6 +198,8 @@ pub struct DiskQuorumStore {
     db: RwLock<Option<DB>>,
     path: PathBuf,
     failed: AtomicBool,
+    /// RocksDB's sequence number at the last sync of this process, which has begun a new log.
+    synced: AtomicU64,
     writes: Arc<StallTimer>,
 }
 
@@ -209,6 +211,7 @@ impl DiskQuorumStore {
     pub fn open(path: &Path) -> Result<Self, QuorumStoreError> {
         Ok(Self {
             db: RwLock::new(Some(Self::open_db(path)?)),
+            synced: AtomicU64::new(0),
             path: path.to_owned(),
             failed: AtomicBool::new(false),
             writes: Arc::default(),
@@ -218,20 +221,19 @@ impl DiskQuorumStore {
     fn open_db(path: &Path) -> Result<DB, QuorumStoreError> {
         let failed = |what: String| QuorumStoreError::Open { path: path.to_owned(), what };
         std::fs::create_dir_all(path).map_err(|error| failed(error.to_string()))?;
-        let db = match DB::open(&options(), path) {
-            Err(error) if error.kind() == ErrorKind::Corruption => {
-                match torn::cut(path).map_err(|error| failed(error.to_string()))? {
-                    Found::Nothing => return Err(failed(error.into_string())),
-                    Found::Damage { file, at } => {
-                        return Err(QuorumStoreError::DamagedLog { path: path.to_owned(), file, at });
-                    }
-                    Found::Torn { file, bytes } => {
-                        let file = file.display();
-                        tracing::warn!(%file, bytes, "the last write to the quorum's log was incomplete, so it is cut off; nobody was told that it had succeeded");
-                    }
-                }
-                DB::open(&options(), path)
+        let cut = |faults| match torn::cut(path, faults).map_err(|error| failed(error.to_string()))? {
+            Found::Nothing => Ok(false),
+            Found::Damage { file, at } => Err(QuorumStoreError::DamagedLog { path: path.to_owned(), file, at }),
+            Found::Torn { file, bytes } => {
+                let file = file.display();
+                tracing::warn!(%file, bytes, "the last write to the quorum's log was incomplete, so it is cut off; nobody was told that it had succeeded");
+                Ok(true)
             }
+        };
+
+        cut(Faults::BeforeOtherWrites)?;
+        let db = match DB::open(&options(), path) {
+            Err(error) if error.kind() == ErrorKind::Corruption && cut(Faults::All)? => DB::open(&options(), path),
             opened => opened,
         };
         let db = db.map_err(|error| failed(error.into_string()))?;
@@ -255,13 +257,20 @@ impl DiskQuorumStore {
     }
 
     fn write_once(&self, writes: &[QuorumWrite], durability: Durability) -> Result<(), QuorumStoreError> {
-        let (batch, mut how) = (batch_of(writes), WriteOptions::default());
+        let batch = batch_of(writes, self.synced.load(Ordering::Acquire));
+        let mut how = WriteOptions::default();
         how.set_sync(durability == Durability::Synced);
         let failed =
             |error: rocksdb::Error| QuorumStoreError::Write { path: self.path.clone(), what: error.into_string() };
         let needed_bytes = batch.size_in_bytes() as u64 + WRITE_ROOM_BYTES;
         let _running = self.writes.run();
-        self.with_db(|db| spare::lend(self.directory(), needed_bytes, || db.write_opt(batch, &how)).map_err(failed))
+        self.with_db(|db| {
+            spare::lend(self.directory(), needed_bytes, || db.write_opt(batch, &how)).map_err(failed)?;
+            if durability == Durability::Synced {
+                self.synced.fetch_max(db.latest_sequence_number(), Ordering::AcqRel);
+            }
+            Ok(())
+        })
     }
 
     /// RocksDB writes nothing after an error. So this waits until the shortage is over, and recovers as a start does.
@@ -354,8 +363,10 @@ fn chunk_key(chunk: u32) -> [u8; 5] {
     key
 }
 
-fn batch_of(writes: &[QuorumWrite]) -> WriteBatch {
+fn batch_of(writes: &[QuorumWrite], synced: u64) -> WriteBatch {
     let mut batch = WriteBatch::default();
+    // Only `torn.rs` reads this. RocksDB skips it, so older versions do too.
+    batch.put_log_data(synced.to_le_bytes());
     for write in writes {
         match write {
             QuorumWrite::Append { index, entry } => batch.put(entry_key(*index), entry),
