@@ -14,7 +14,7 @@ use crate::log::repair::remove_damaged;
 use crate::replica::rows;
 use crate::store::backup;
 use crate::store::check::Broken;
-use crate::store::disk::{self, DiskStore, StoreOptions};
+use crate::store::disk::{self, DiskStore, OpenError, StoreOptions};
 use crate::store::spare;
 use crate::store::{Durability, Health, LogStore, PartitionRow, StoreAdmin, StoreError, StoreStatus, Write};
 use crate::tools::progress::Progress;
@@ -244,12 +244,20 @@ fn strays(path: &Path, remove: bool) -> Result<u8, String> {
 }
 
 fn open(path: &Path, cut_damage: bool) -> Result<DiskStore, String> {
+    try_open(path, cut_damage)?.map_err(|error| error.to_string())
+}
+
+/// The inner error is one that a repair may get past.
+fn try_open(path: &Path, cut_damage: bool) -> Result<Result<DiskStore, OpenError>, String> {
     if !path.join("store.properties").is_file() && !disk::has_records(path) {
         return Err(format!("{} is not a log directory of Ottla: it has no store.properties", path.display()));
     }
     spare::prepare_start(path);
-    let options = StoreOptions { cut_damage, ..StoreOptions::new(path) };
-    DiskStore::open(options).map_err(|error| error.to_string())
+
+    match DiskStore::open(StoreOptions { cut_damage, ..StoreOptions::new(path) }) {
+        Err(error @ (OpenError::InUse { .. } | OpenError::NewerFormat { .. })) => Err(error.to_string()),
+        opened => Ok(opened),
+    }
 }
 
 fn close(store: &DiskStore) -> Result<(), String> {
@@ -309,9 +317,9 @@ fn show(path: &Path, broken: &[Broken], partitions: &[PartitionRow]) {
 }
 
 fn repair(path: &Path, yes: bool) -> Result<u8, String> {
-    let store = match open(path, false) {
+    let store = match try_open(path, false)? {
         Ok(store) => store,
-        Err(error) => return go_on_without(path, yes, &error),
+        Err(error) => return go_on_without(path, yes, &error.to_string()),
     };
     let lost_writes = matches!(store.health(), Health::ReadOnly { .. });
     let before = store.partitions().map_err(|error| error.to_string())?;
@@ -372,16 +380,14 @@ fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
 /// Opens the store without what follows a loss. That removes the signs of the loss, and the repair may be interrupted
 /// afterwards. So the notes come first.
 fn cut_at_loss(path: &Path) -> Result<DiskStore, String> {
-    let mark = directory_history::Mark::LostWrites;
-    let is_new_mark = path.join("records").is_dir() && !mark.is_in(path) && mark.put(path, true).is_ok();
-    let store = open(path, true).inspect_err(|_| {
-        if is_new_mark {
-            let _ = mark.put(path, false);
-        }
+    spare::prepare_start(path);
+    directory_history::Mark::LostWrites.put(path, true).map_err(|error| {
+        let path = path.display();
+        format!("cannot note the loss in {path}: {error}. No record was removed. Make that folder writable, with some free space, and repeat the command")
     })?;
 
-    // A full disk may have room only now.
-    mark.put(path, true).map_err(|error| error.to_string())?;
+    // The mark stays if this fails, because a part may be cut already.
+    let store = open(path, true)?;
     store.mark_repaired().map_err(|error| error.to_string())?;
     block_on(store.note_lost_ends())?.map_err(|error| error.to_string())?;
     Ok(store)

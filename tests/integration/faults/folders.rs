@@ -120,6 +120,17 @@ fn a_store_without_its_last_file_is_repaired_and_goes_on() {
 
     let refusal = Process::try_start(folder.path(), &[]).err().expect("it took the lost records for none");
     assert!(refusal.output.contains("missing") && refusal.output.contains("ottla store repair"), "{refusal:?}");
+
+    // A repair that cannot note the loss must leave its signs.
+    let (marks, aside) = (folder.path().join("history"), folder.path().join("history.aside"));
+    fs::create_dir_all(&marks).unwrap();
+    fs::rename(&marks, &aside).unwrap();
+    fs::write(&marks, "").unwrap();
+    assert!(!store(&["repair", "--yes", folder.path().to_str().unwrap()]).status.success());
+    fs::remove_file(&marks).unwrap();
+    fs::rename(&aside, &marks).unwrap();
+    assert!(Process::try_start(folder.path(), &[]).is_err(), "half a repair has hidden the loss");
+
     let repaired = store(&["repair", "--yes", folder.path().to_str().unwrap()]);
     assert!(repaired.status.success(), "{}", text(&repaired));
     assert!(folder.path().join("repaired").exists());
@@ -130,6 +141,8 @@ fn a_store_without_its_last_file_is_repaired_and_goes_on() {
         (response.error_code == 0).then_some(response.base_offset)
     });
     assert_eq!(offset, 40, "no offset is used twice");
+    assert!(text(&store(&["repair", "--yes", folder.path().to_str().unwrap()])).contains("in use"));
+    assert!(!marks.join("lost-writes").exists(), "a running broker has lost nothing");
     let left = client.read_all("topic", 0, 0).len();
     assert!((10..41).contains(&left), "{left} records are left");
 }
