@@ -333,3 +333,47 @@ fn a_request_cannot_multiply_its_answer_by_repeating_a_partition() {
         assert_eq!(topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(), answered);
     }
 }
+
+#[test]
+fn repeated_partitions_are_limited_in_a_request_for_several_groups() {
+    use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
+    use kafka_protocol::messages::{FindCoordinatorRequest, GroupId, OffsetFetchRequest, TopicName};
+
+    let broker = crate::broker::Embedded::start(&[]);
+    let mut client = broker.client();
+    client.create_topic("topic", 1, &[]);
+    let topic =
+        OffsetFetchRequestTopics::default().with_name(TopicName("topic".into())).with_partition_indexes(vec![0; 1000]);
+    let group =
+        OffsetFetchRequestGroup::default().with_group_id(GroupId("group".into())).with_topics(Some(vec![topic]));
+    let request = OffsetFetchRequest::default().with_groups(vec![group]);
+
+    let answer = eventually("the coordinator has loaded", || {
+        client.call(1, &FindCoordinatorRequest::default().with_key("group".into()));
+        client.call(8, &request).groups.pop().filter(|group| group.error_code == 0)
+    });
+    assert_eq!(answer.topics[0].partitions.len(), 8);
+}
+
+#[test]
+fn a_request_may_name_a_resource_once_for_each_of_its_keys() {
+    use kafka_protocol::messages::DescribeConfigsRequest;
+    use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+
+    let broker = crate::broker::Embedded::start(&[]);
+    let mut client = broker.client();
+    client.create_topic("topic", 1, &[]);
+    let topic = DescribeConfigsResource::default().with_resource_type(2).with_resource_name("topic".into());
+    let mut names = |resources| -> Vec<_> {
+        let results = client.call(4, &DescribeConfigsRequest::default().with_resources(resources)).results;
+        results.into_iter().flat_map(|result| result.configs).map(|entry| entry.name).collect()
+    };
+
+    let all = names(vec![topic.clone()]);
+    let one_by_one: Vec<_> =
+        all.iter().map(|key| topic.clone().with_configuration_keys(Some(vec![key.clone()]))).collect();
+    assert!(all.len() > 8);
+    assert_eq!(names(one_by_one.clone()), all);
+    assert_eq!(names(vec![one_by_one[0].clone(); 100]).len(), 8);
+    assert_eq!(names(vec![topic; 100]).len(), 8 * all.len());
+}

@@ -52,11 +52,20 @@ pub async fn handle(
         allowed.map_err(|error| ApiError::new(error, error.to_string()))?;
         entries(broker, &image, resource, wanted)
     };
-    let resources = repeats::limit(request.resources, |one| (one.resource_type, one.resource_name.clone()));
+
+    let mut answers = repeats::Counter::default();
+    let mut resources = request.resources;
+    resources.retain(|one| {
+        let names_keys = one.configuration_keys.as_ref().is_some_and(|keys| !keys.is_empty());
+        names_keys || answers.admits((one.resource_type, one.resource_name.clone(), None))
+    });
+
     let results = resources.into_iter().map(|resource| match described(&resource) {
         Ok(mut entries) => {
             let keys = resource.configuration_keys.as_deref().unwrap_or_default();
-            entries.retain(|entry| keys.is_empty() || keys.contains(&entry.name));
+            let mut admits = |key| answers.admits((resource.resource_type, resource.resource_name.clone(), Some(key)));
+            entries.retain(|entry| keys.is_empty() || (keys.contains(&entry.name) && admits(entry.name.clone())));
+            entries.shrink_to_fit();
             DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name)
