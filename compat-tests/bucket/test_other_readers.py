@@ -72,6 +72,24 @@ def test_a_dead_letter_waits_for_its_record(folder):
         letters.check([7])
 
 
+def test_a_dead_letter_does_not_get_around_schema_validation(folder):
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic = site.create("jobs", {})
+        letters = site.create("dlq.jobs", {"errors.deadletterqueue.group.enable": "true", "confluent.value.schema.validation": "true"})
+        topic.write([7])
+        config = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs,errors.deadletterqueue.copy.record.enable=true"
+        with member(site, config, {"share.acknowledgement.mode": "explicit"}) as consumer:
+            consumer.subscribe([topic.name])
+            [message] = eventually("the record comes", lambda: list(consumer.poll(timeout=0.2)))[0]
+            consumer.acknowledge(message, AcknowledgeType.REJECT)
+            consumer.commit_sync(timeout=LIMIT_S)
+            eventually("the letter is written", lambda: letters.offset(LATEST) == 1)
+
+        [letter] = json.loads(page(topic.servers, "/api/topics/dlq.jobs/records"))["records"]
+        says(json.dumps(letter), "__dlq.errors.offset")
+        assert letter["value"] is None, letter
+
+
 def test_a_share_group_and_the_console_skip_no_missing_object(folder):
     with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
         topic = site.create("jobs", COLD)

@@ -92,6 +92,7 @@ impl DeadLetters {
             id,
             max_batch_bytes,
             batch: BatchBuilder::default(),
+            descriptions: (copies && self.validates_schemas(id)).then(BatchBuilder::default),
             held: None,
             closed: None,
         };
@@ -128,7 +129,8 @@ impl DeadLetters {
 
     async fn send_once(&self, id: &SharePartitionId, batch: &BytesMut) -> Result<(), Fault> {
         let target = self.target(id).await?;
-        if target.leader == self.brokers.own_id {
+        // Only the handler of Produce can ask the schema registry.
+        if target.leader == self.brokers.own_id && !self.validates_schemas(id) {
             let appended = async { self.append(&target, batch.clone())?.await.map_err(|error| fault_of(&error)) };
             return timeout(ACKNOWLEDGE_TIME, appended)
                 .await
@@ -227,6 +229,8 @@ struct Post<'a> {
     id: &'a SharePartitionId,
     max_batch_bytes: usize,
     batch: BatchBuilder,
+    /// The same letters without keys and values, for a topic whose schemas may refuse those.
+    descriptions: Option<BatchBuilder>,
     /// The first and last offset of the records that wait, and their number.
     held: Option<(i64, i64, u64)>,
     /// Why the topic could not be reached. The rest would not arrive, either.
@@ -293,16 +297,29 @@ impl Post<'_> {
                 self.send().await;
                 letter::add(&mut self.batch, most, &self.origin, letter, copied, now_ms);
             }
+            if let Some(descriptions) = &mut self.descriptions {
+                letter::add(descriptions, most, &self.origin, letter, None, now_ms);
+            }
         }
         let (first, _, count) = self.held.unwrap_or((offset, offset, 0));
         self.held = Some((first, offset, count + 1));
     }
 
+    async fn send_or_describe(&self, batch: &BytesMut, descriptions: Option<BatchBuilder>) -> Result<(), Fault> {
+        let sent = self.office.send(self.id, batch).await;
+        let (Err(Fault::Refused(reason)), Some(descriptions)) = (&sent, descriptions) else { return sent };
+
+        tracing::warn!(share_partition = %self.id, reason, "a dead letter topic refuses copies of records; writing only where they are");
+        let batch = descriptions.build().map_err(|error| Fault::Refused(error.to_string()))?;
+        self.office.send(self.id, &batch).await
+    }
+
     async fn send(&mut self) {
         let Some((first_offset, last_offset, count)) = self.held.take() else { return };
+        let descriptions = self.descriptions.as_mut().map(std::mem::take);
         let sent = match (&self.closed, std::mem::take(&mut self.batch).build()) {
             (Some(reason), _) => Err(Fault::Refused(reason.clone())),
-            (None, Ok(batch)) => self.office.send(self.id, &batch).await,
+            (None, Ok(batch)) => self.send_or_describe(&batch, descriptions).await,
             (None, Err(error)) => Err(Fault::Refused(error.to_string())),
         };
         let reason = match sent {

@@ -97,6 +97,12 @@ impl DeadLetters {
         created.ok_or_else(|| Fault::Passing(format!("topic {name} is being created")))
     }
 
+    pub(super) fn validates_schemas(&self, id: &SharePartitionId) -> bool {
+        let image = self.quorum_leader.cluster.image();
+        let of_topic = topic_name(&image, &id.group_id).map(|name| topic_config(&image, &self.config.load(), name));
+        of_topic.is_some_and(|config| config.schema_validation.is_some())
+    }
+
     /// `max.message.bytes` of the group's topic.
     pub(super) fn max_batch_bytes(&self, id: &SharePartitionId) -> usize {
         let (image, config) = (self.quorum_leader.cluster.image(), self.config.load());
