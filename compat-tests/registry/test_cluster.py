@@ -120,3 +120,20 @@ def test_a_node_that_is_behind_serves_no_schema_of_another_context() -> None:
         registries[0].ok("POST", "/subjects/:.shop:orders-value/versions", {"schema": record("Order"), "id": schema_id, "version": 1})
         for registry in registries:
             assert registry.get(f"/schemas/ids/{schema_id}?subject=orders-value") == {"schema": record("Order")}
+
+
+def test_without_a_leader_no_node_guesses_between_two_schemas_of_one_id() -> None:
+    with Cluster(settings=SETTINGS | {"offsets.topic.replication.factor": "1"}) as cluster:
+        first = Retrying(cluster.nodes[1].port)
+        ambiguous, unique = (first.register(name, record(name)) for name in ["A", "B"])
+        first.ok("PUT", "/mode/:.shop:", {"mode": "IMPORT"})
+        first.ok("POST", "/subjects/:.shop:orders-value/versions", {"schema": record("Order"), "id": ambiguous, "version": 1})
+
+        leader = leader_with(cluster, 1)
+        port = next(node.port for node in cluster.nodes.values() if node is not leader)
+        assert Retrying(port).get("/contexts") == [".", ".shop"]
+        leader.kill()
+
+        # For all that this node knows, the leader has given that id to :.shop:copies-value too.
+        assert Registry(port).error("GET", f"/schemas/ids/{ambiguous}?subject=copies-value") in (50003, 50004)
+        assert Registry(port).get(f"/schemas/ids/{unique}?subject=copies-value") == {"schema": record("B")}

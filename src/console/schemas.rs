@@ -205,7 +205,9 @@ impl Schemas {
             (may_read && !rights.has_denied_reference(&registry.state(), &found.version)).then_some(found)
         };
         let state = registry.state();
-        if find().is_none_or(|found| state.is_in_other_context(subject) && state.is_guess(found.id, subject)) {
+        if find().is_none_or(|found| {
+            state.falls_back(found.id, subject) && registry.may_mean_other_schema(found.id, subject)
+        }) {
             let catch_up = || Handle::current().block_on(registry.catch_up()).map_err(|why| why.to_string());
             self.caught_up.get_or_insert_with(catch_up).clone()?;
         }

@@ -30,6 +30,12 @@ impl SchemaRegistry {
         self.state().contexts().any(|context| used.checksum(context, id).is_some())
     }
 
+    /// Whether a record that this node has not read yet could give the id another meaning for this subject. The
+    /// metadata have an id before the topic has.
+    pub fn may_mean_other_schema(&self, id: i32, subject: &str) -> bool {
+        self.state().is_in_other_context(subject) || self.used_ids().is_ambiguous(id)
+    }
+
     /// The active controller notices that its clock was corrected only when it has something to decide.
     pub(super) async fn check_clock_again(&self, change: &Change) {
         if let Change::Register(offer) = change

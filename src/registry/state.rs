@@ -170,7 +170,7 @@ impl State {
     }
 
     /// Whether [`Self::by_id`] can only fall back to the default context.
-    pub fn is_guess(&self, id: i32, hint: &str) -> bool {
+    pub fn falls_back(&self, id: i32, hint: &str) -> bool {
         !subject::is_context(hint) && self.candidates(hint).all(|subject| self.use_in(&subject, id).is_none())
     }
 

@@ -108,19 +108,19 @@ fn listed(call: &Call, state: &State) -> Answer {
     Ok(format!("[{}]", items.join(",")))
 }
 
-/// An id never changes its schema. So only a miss needs the leader, and a guess: the subject may just have got this id
+/// An id never changes its schema. So only a miss needs the leader, and a fallback: the subject may just have got this id
 /// in another context.
 async fn known_or_fresh(call: &Call, find: fn(&Call, &State) -> Result<Version>) -> Result<Version> {
     let state = call.registry().state();
     let Ok(known) = find(call, &state) else { return call.look(|state| find(call, state)).await };
     let hint = call.hint(&state);
-    if !state.is_guess(known.id, &hint) {
+    if !state.falls_back(known.id, &hint) {
         return Ok(known);
     }
 
     // Consumers of copied topics go on while the leader is down.
     match call.registry().catch_up().await {
-        Err(behind) if state.is_in_other_context(&hint) => Err(behind),
+        Err(behind) if call.registry().may_mean_other_schema(known.id, &hint) => Err(behind),
         Ok(()) | Err(_) => find(call, &call.registry().state()),
     }
 }

@@ -93,6 +93,13 @@ impl SchemaIds {
         self.entry(CHECKSUMS, context, id)
     }
 
+    /// Whether another context than the default one has given this id to another schema.
+    pub fn is_ambiguous(&self, id: i32) -> bool {
+        let keys = self.0.iter().flat_map(|configs| configs.keys());
+        let mut checksums = keys.filter_map(|key| self.checksum(key.strip_prefix(HIGHEST)?, id));
+        checksums.any(|checksum| Some(checksum) != self.checksum("", id))
+    }
+
     /// Whether the last schema with this id was deleted on purpose.
     pub fn was_deleted(&self, context: &str, id: i32) -> bool {
         self.entry(DELETED, context, id).is_some_and(|deleted| Some(deleted) == self.checksum(context, id))
