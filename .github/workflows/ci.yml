@@ -50,7 +50,7 @@ jobs:
       - name: Test the release build
         run: >-
           .github/as-root
-          .ci/run cluster compose python testcontainers oracle tools java security package go node flink spring bench
+          .ci/run cluster compose little-memory python testcontainers oracle tools java security package go node flink spring bench
       - name: Build the image
         run: |
           scripts/image.sh -t "ottla:$GITHUB_REF_NAME"
