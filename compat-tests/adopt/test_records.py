@@ -214,6 +214,7 @@ def test_other_replicas_mend_a_missing_segment(site: Site) -> None:
         write(site.bootstrap, "plain", ["new"])
         expected = observe(site.bootstrap)
     (folder_of(site, "plain-0") / FIRST).unlink()
+    shutil.rmtree(next(site.node.folders[0].glob("*/kept")))
     before = site.files()
     with site.ottla() as [process, *_]:
         process.wait_for("the repair", lambda: "has all records again" in process.log())
@@ -229,7 +230,10 @@ def test_other_replicas_mend_a_missing_segment(site: Site) -> None:
 def test_after_a_power_failure_the_logs_are_compared_before_the_way_back(site: Site) -> None:
     with site.ottla():
         write(site.bootstrap, "plain", ["new"])
-    next(site.node.folders[0].glob("*/last.run")).write_text("an earlier boot\n")
+    last_run = next(site.node.folders[0].glob("*/last.run"))
+    last_run.unlink()
+    assert "may lack records" in site.node.adopt("--back", code=2)
+    last_run.write_text("an earlier boot\n")
     assert "after a power failure" in site.node.adopt("--back", "--check", code=1)
 
     with site.ottla():

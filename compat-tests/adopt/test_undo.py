@@ -53,11 +53,11 @@ def test_records_outlast_a_kafka_that_has_elected_a_skipped_node(tmp_path: pathl
     with Site.stored("4.3-three", tmp_path) as site:
         with site.ottla() as processes:
             work(site)
+            assert not barred(site)
             if not IS_LONG:
                 replace_disk(site, processes, site.nodes[1], site.expected["cluster_id"])
             expected = content.observe(site.bootstrap)
 
-        assert not barred(site)
         gone = site.nodes[:1] if IS_LONG else site.nodes[:2]
         for node in gone:
             assert "--keep ottla" in node.adopt("--back")
@@ -202,8 +202,6 @@ def test_kafka_cannot_start_on_a_skipped_node_that_was_behind(tmp_path: pathlib.
 
 def test_both_histories_outlast_a_kafka_that_has_written_without_the_command(tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
-        # Segments that Kafka compacts are damage to Ottla, like those that it deletes.
-        site.node.changes = {"log.cleaner.enable": "false"}
         with site.ottla():
             work(site)
             expected = content.observe(site.bootstrap)

@@ -11,6 +11,7 @@ use super::folder::{
 use super::histories::{self, HALF_BACK};
 use super::{AdoptError, at, failed, kraft, names, records, refuse};
 use crate::config::BrokerConfig;
+use crate::store::io::borrowed;
 use crate::store::{RecordStore, spare};
 
 /// How long the command waits for a running broker.
@@ -65,6 +66,10 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
     }
     for folder in folders {
         if folder.state()?.is_none_or(|state| state.phase == Phase::Finished) {
+            // Ottla 0.2 leaves the links when it finishes.
+            if borrowed::read_list(&folder.home).is_ok_and(|paths| paths.is_empty()) {
+                remove(&folder.home, borrowed::KEPT)?;
+            }
             continue;
         }
         folder.enter(Phase::Finishing)?;

@@ -13,7 +13,8 @@ use std::sync::Arc;
 use super::guards::Guards;
 use super::histories::Ends;
 use super::{AdoptError, at, failed, names, refuse, some_of};
-use crate::cluster::Inheritance;
+use crate::cluster::metadata::apply::apply;
+use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, configured, folder_name};
 use crate::config::meta_properties::{OWN, QUORUM};
@@ -199,10 +200,6 @@ impl Folder {
         renamed.map_err(at(&folder))?.map_or(Ok(()), |()| sync(&folder))
     }
 
-    pub(super) fn used_inheritance(&self) -> Result<Option<Inheritance>, AdoptError> {
-        self.read(USED_INHERITANCE)
-    }
-
     /// Whether the home has been part of a running cluster.
     pub(super) fn has_served(&self) -> bool {
         is_used(&self.home) && !self.has_note(INHERITANCE)
@@ -308,6 +305,16 @@ pub(super) fn lock_all(folders: &[Folder]) -> Result<Vec<File>, AdoptError> {
 /// The states of those folders that have one.
 pub(super) fn states(folders: &[Folder]) -> Result<Vec<State>, AdoptError> {
     folders.iter().filter_map(|folder| folder.state().transpose()).collect()
+}
+
+/// `None` if Ottla 0.2 has adopted these folders.
+pub(super) fn image_at_swap(folders: &[Folder]) -> Result<Option<MetadataImage>, AdoptError> {
+    let found = folders.iter().find_map(|folder| folder.read::<Inheritance>(USED_INHERITANCE).transpose());
+    let Some(inheritance) = found.transpose()? else { return Ok(None) };
+
+    let mut image = MetadataImage::default();
+    apply(&mut image, &inheritance.records, &mut Delta::default()).map_err(failed)?;
+    Ok(Some(image))
 }
 
 /// The phase of the node. Its folders change one after the other, so a crash can leave them in two phases.

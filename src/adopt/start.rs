@@ -14,7 +14,7 @@ use crate::config::BrokerConfig;
 use crate::config::meta_properties::{self, MetaProperties};
 
 pub(super) const WAY_BACK: &str = "Kafka's files stay as they are. To go back, stop the clients and Ottla, run `ottla adopt --back`, and start Kafka. \
-    Without that command, Kafka goes on from the swap. When you are sure, run `ottla adopt --finish`: until then, deleting adopted records frees no space";
+    Without that command, Kafka goes on from the swap, and Ottla's folder holds the space of old segments until you remove it. When you are sure, run `ottla adopt --finish`: until then, deleting adopted records frees no space";
 
 /// The adopted folders of a running node. Kafka cannot start in them while this exists.
 #[derive(Debug, Default)]

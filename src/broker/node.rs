@@ -440,6 +440,7 @@ impl Node {
         }
         let follower = Follower::start(Arc::clone(&broker), Arc::clone(channels), image, subscription, limits).await;
         tasks.spawn(follower.run());
+        let witness = adoption::witness(&adopted, &broker).await;
         let (replicas, cluster) = (Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
         let options = replicator_options(&config);
         let leaders = Arc::new(RegisteredLeaders {
@@ -501,7 +502,6 @@ impl Node {
         status.serves(LocalClients::new(Arc::clone(&broker), dispatcher));
         let (losses, lags) = (Arc::clone(&status.losses), Arc::clone(&status.lags));
         upkeep::tasks(&broker, workers, losses, lags).into_iter().for_each(|task| tasks.spawn(task));
-        let witness = adoption::witness(&adopted, &broker);
         if let Some(witness) = witness.clone() {
             tasks.spawn(adoption::keep_way_back(adopted.folders.clone(), Arc::clone(&broker), witness));
         }

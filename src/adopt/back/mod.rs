@@ -6,8 +6,10 @@ mod ancestry;
 mod changes;
 mod export;
 mod fill;
+mod links;
 mod plan;
 mod retention;
+mod safeguard;
 mod truncation;
 mod view;
 
@@ -16,6 +18,7 @@ use std::path::PathBuf;
 
 pub use ancestry::Ancestry;
 pub use retention::{is_retention_key, retention_text};
+pub use truncation::HAS_KAFKAS_FILES;
 pub use view::Witness;
 
 use crate::cluster::MetadataImage;
@@ -212,7 +215,7 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
             // A node that is left out can give Kafka the retention from the swap.
             if !node.is_alone(plan.as_ref().map(|plan| &*plan.image))? {
                 for folder in &node.adopted {
-                    lines.extend((!records::link_borrowed(&folder.home)?).then(|| NOT_LINKED.to_owned()));
+                    lines.extend((!records::link_borrowed(&folder.home, |_| false)?.is_empty()).then(|| NOT_LINKED.to_owned()));
                 }
             }
 

@@ -1,25 +1,25 @@
 //! What Kafka would get from this node, and what it would lose. Making a plan changes nothing.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
+use std::{fs, io};
 
 use super::ancestry::{Ancestry, MetadataStore};
 use super::retention::Retention;
+use super::truncation::has_guard;
 use super::view::{LocalStarts, View};
 use super::{Node, changes, export};
+use crate::cluster::MetadataImage;
 use crate::cluster::decide::features::METADATA_VERSION;
-use crate::cluster::metadata::apply::apply;
-use crate::cluster::{Delta, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, REPAIRED, STOPPED, boot_id};
-use crate::folder::states;
+use crate::folder::{if_there, image_at_swap, states};
 use crate::metadata::{Metadata, Partition};
 use crate::records::{Expected, KafkasFiles, Layout};
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::Ensemble;
-use crate::{AdoptError, failed, histories, kraft, refuse, zookeeper};
+use crate::{AdoptError, histories, kraft, refuse, zookeeper};
 
 const REACH_ZOOKEEPER: &str = "Let Kafka's ZooKeeper run, with its own image, where this command reaches it. Then run `ottla adopt --back --override zookeeper.connect=HOST:PORT` with the same arguments. That also works if other nodes have gone back already";
 
@@ -108,6 +108,9 @@ impl Plan {
         }
         plan.carry_retention(&retention, node.is_alone(Some(&view.image))?);
 
+        if matches!(plan.route, Route::KRaft(_)) {
+            plan.obstacles.extend(unguarded_leaders(&plan, node_id));
+        }
         if let (Route::KRaft(files), MetadataStore::KRaft(voters)) = (&mut plan.route, &plan.ancestry.keeper) {
             plan.obstacles.extend(voters.objection_to(&view.voters));
             *files = kraft::write::files(&plan.metadata, &plan.image, voters, node_id)?;
@@ -205,9 +208,7 @@ fn at_the_swap(
     ancestry: &Ancestry,
     image: &MetadataImage,
 ) -> Result<Option<Metadata>, AdoptError> {
-    if let Some(kept) = node.adopted.iter().find_map(|folder| folder.used_inheritance().transpose()).transpose()? {
-        let mut first = MetadataImage::default();
-        apply(&mut first, &kept.records, &mut Delta::default()).map_err(failed)?;
+    if let Some(first) = image_at_swap(&node.adopted)? {
         return Ok(Some(export::of_image(&first)));
     }
     if config.adopt_zookeeper_dirs.is_empty() {
@@ -309,18 +310,48 @@ fn records_in_bucket(ours: &Metadata, image: &MetadataImage, here: &LocalStarts)
 
 /// The stored ISRs still name a node that has lost records, and Kafka's other replicas would truncate to its logs.
 fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Option<String> {
-    let may_lack_records = |home: &PathBuf| {
-        let is_whole = |run: &str| run == STOPPED || boot_id().is_none_or(|now| run == now);
-        let has_lost_power = fs::read_to_string(home.join(LAST_RUN)).is_ok_and(|run| !is_whole(run.trim()));
-        // After a disk error, no registration follows the first line.
-        let has_failed = fs::read_to_string(home.join(LAST_REGISTRATION)).is_ok_and(|text| text.lines().count() < 2);
-        // A registration tells the quorum of the repair, but may leave its mark.
-        let written_at = |name| fs::metadata(home.join(name)).and_then(|file| file.modified()).ok();
-        has_lost_power || has_failed || written_at(REPAIRED) > written_at(LAST_REGISTRATION)
-    };
+    let are_whole = node.stores().iter().all(|home| has_all_records(home).unwrap_or(false));
     let has_other_replicas = here.keys().filter_map(|id| image.partition(id)).any(|state| state.replicas.len() > 1);
 
-    (has_other_replicas && node.stores().iter().any(may_lack_records)).then(|| {
-        "this node may lack records that other replicas have, after a power failure, a repair or a disk error. Start Ottla on all nodes, wait until all replicas are in sync, and stop it".to_owned()
+    (has_other_replicas && !are_whole).then(|| {
+        "this node may lack records that other replicas have, after a power failure, a repair or a disk error. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. On nodes that have gone back, run `ottla adopt --keep ottla` first. If the others are lost for good, add --force".to_owned()
+    })
+}
+
+/// Reads the files that `node/last_run.rs` writes.
+fn has_all_records(home: &Path) -> io::Result<bool> {
+    let last_run = fs::read_to_string(home.join(LAST_RUN))?;
+    let has_kept_power = last_run.trim() == STOPPED || boot_id().is_some_and(|now| last_run.trim() == now);
+
+    // After a disk error, no registration follows the first line.
+    let registration = home.join(LAST_REGISTRATION);
+    let is_registered = fs::read_to_string(&registration)?.lines().count() > 1;
+
+    // A registration tells the quorum of the repair, but may leave its mark.
+    let is_repair_known = match if_there(fs::metadata(home.join(REPAIRED)))? {
+        Some(mark) => mark.modified()? < fs::metadata(&registration)?.modified()?,
+        None => true,
+    };
+    Ok(has_kept_power && is_registered && is_repair_known)
+}
+
+/// Ottla 0.2 raises no barrier. If `--back` is skipped on such a leader, the others truncate to its files from the swap.
+fn unguarded_leaders(plan: &Plan, node_id: BrokerId) -> Option<String> {
+    let mut brokers = BTreeSet::new();
+    for (name, index, partition) in plan.metadata.partitions() {
+        let at_swap = plan.ancestry.topics.as_ref().and_then(|topics| topics.get(name)?.partitions.get(&index));
+        let Some((at_swap, &leader)) = at_swap.zip(partition.isr.first()) else { continue };
+
+        let is_upgraded = plan.image.broker(leader).is_some_and(|broker| has_guard(broker));
+        if leader != node_id && !at_swap.isr.contains(&leader) && !is_upgraded {
+            brokers.insert(leader);
+        }
+    }
+
+    (plan.ancestry.adoption_id.is_none() && !brokers.is_empty()).then(|| {
+        format!(
+            "Kafka would elect brokers that may have been behind at the swap, and on which Ottla 0.2 ran last: {}. Start and stop all nodes with this version. Or add --force, and leave none of them out",
+            crate::some_of(brokers)
+        )
     })
 }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::retention;
-use super::truncation::TruncationGuard;
+use super::safeguard::Safeguard;
 use crate::cluster::quorum::storage::DiskQuorumStore;
 use crate::cluster::{Backup, Cluster, Delta, MetadataImage, PartitionState};
 use crate::config::BrokerConfig;
@@ -164,7 +164,7 @@ pub struct Witness {
     /// Where this node's log ended when another replica left the ISR because its broker stopped.
     left_at: Mutex<BTreeMap<Replica, Option<i64>>>,
     written: Mutex<Written>,
-    guard: Mutex<Option<TruncationGuard>>,
+    safeguard: Mutex<Safeguard>,
     /// On the folders that Kafka never had. By them the command sees that the node runs.
     locks: Mutex<Vec<File>>,
 }
@@ -182,7 +182,7 @@ impl Witness {
             replicas,
             left_at: Mutex::default(),
             written,
-            guard: Mutex::default(),
+            safeguard: Mutex::default(),
             locks: Mutex::default(),
         }
     }
@@ -206,6 +206,12 @@ impl Witness {
         }
     }
 
+    /// Call this before the node copies records or serves clients. It blocks.
+    pub fn prepare(&self) -> Result<(), AdoptError> {
+        *self.safeguard.lock() = Safeguard::new(&self.config, &self.cluster.image(), &self.replicas);
+        self.guard_old_records()
+    }
+
     /// Call this often. It blocks.
     pub fn look(&self) -> Result<(), AdoptError> {
         let guarded = self.guard_old_records();
@@ -213,12 +219,7 @@ impl Witness {
     }
 
     fn guard_old_records(&self) -> Result<(), AdoptError> {
-        let image = self.cluster.image();
-        let mut guard = self.guard.lock();
-        if guard.is_none() && image.brokers().count() > 1 {
-            *guard = Some(TruncationGuard::new(&self.config, &image)?);
-        }
-        guard.as_mut().map_or(Ok(()), |guard| guard.look(&image, &self.replicas))
+        self.safeguard.lock().look(&self.config, &self.cluster.image(), &self.replicas)
     }
 
     /// Answers a question, and renews an old file.
@@ -264,12 +265,14 @@ impl Witness {
         }
         let guarded = self.guard_old_records();
         self.write(&Note { has_stopped: true, ..self.note(serving, &self.cluster.image())? })?;
-        retention::note(&self.config).and(guarded)
+        retention::note(&self.config).and(guarded)?;
+        self.safeguard.lock().stopped(&self.config, &self.cluster.image())
     }
 
     /// There is no way back any more.
     pub fn end(&self) -> Result<(), AdoptError> {
         self.close();
+        self.safeguard.lock().end(&self.replicas);
         self.folder.forget(VIEW)
     }
 

@@ -25,6 +25,7 @@ use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
 use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::store::io::borrowed::cleaned_partitions;
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, StateKind};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -157,6 +158,8 @@ struct Directory {
     changed_from: Offsets,
     /// What Kafka's checkpoints say of these names is about an earlier folder.
     outdated: BTreeSet<(String, i32)>,
+    /// The folders that have lost records since the swap.
+    incomplete: BTreeSet<String>,
 }
 
 impl Directory {
@@ -241,6 +244,7 @@ impl Back<'_> {
             log_starts: Offsets::new(),
             changed_from: Offsets::new(),
             outdated: BTreeSet::new(),
+            incomplete: cleaned_partitions(store_dir).map_err(at(store_dir))?,
         };
         let Some(origins) = origins else { return Ok(directory) };
 
@@ -303,7 +307,7 @@ impl Back<'_> {
 
         let has_lost_start =
             layout.kafkas_files == KafkasFiles::GivenBefore && log.start_offset > replica.row.log_start_offset;
-        if has_lost_start || was_mended(replica)? {
+        if has_lost_start || directory.incomplete.contains(&origin.folder) || was_mended(replica)? {
             // Kafka's files lack records that Ottla has: its retention has deleted them, or they were damaged.
             common_end = 0;
         }

@@ -8,10 +8,12 @@ use super::listing::{is_leftover, names, partition_of};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use super::{RecordsError, if_there, parent, read_note, sync_names};
 use crate::store::RecordStore;
+use crate::store::io::borrowed::KEPT;
 
 /// The store may be in use. Partitions that were not adopted stay, because nobody else has their records.
 pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
     store.own_segments()?;
+    if_there(&store.path().join(KEPT), fs::remove_dir_all)?;
     let (note, log_dir) = (store.path().join(ORIGINS), parent(store.path()));
     let Some(origins) = read_note::<Vec<Origin>>(&note)? else { return Ok(()) };
     let adopted = origins.into_iter().map(|origin| origin.folder).filter(|name| partition_of(name).is_some());

@@ -87,10 +87,12 @@ pub(super) fn move_one(from: &Path, to: &Path) -> Result<(), RecordsError> {
         renamed => return renamed.map_err(at(to)),
     }
 
-    // A repetition overwrites half a copy, and until then the barrier keeps Kafka away from it.
-    let mut copy = File::create(to).map_err(at(to))?;
+    // A repetition overwrites half a copy. Until then, nobody may take it for the file.
+    let unfinished = to.with_file_name("copy.unfinished");
+    let mut copy = File::create(&unfinished).map_err(at(to))?;
     Ownership::of(from)?.give(&copy);
     io::copy(&mut File::open(from).map_err(at(from))?, &mut copy).and_then(|_| copy.sync_all()).map_err(at(to))?;
+    fs::rename(unfinished, to).map_err(at(to))?;
     sync_names(parent(to))?;
     fs::remove_file(from).map_err(at(from))
 }

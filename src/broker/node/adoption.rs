@@ -105,12 +105,20 @@ pub(super) async fn joined(adopted: &Arc<Adopted>, broker: &Broker) -> Result<()
     blocking(move || adopted.joined(&image, &config)).await
 }
 
-/// `None` if this node has nothing to do with an adoption.
-pub(super) fn witness(adopted: &Adopted, broker: &Broker) -> Option<Arc<Witness>> {
+/// `None` if this node has nothing to do with an adoption. Call it before the node copies records.
+pub(super) async fn witness(adopted: &Adopted, broker: &Broker) -> Option<Arc<Witness>> {
     let image = broker.cluster.image();
     let may_go_back = !adopted.folders.is_empty() || Ancestry::is_in(&image) || image.format_version() < ANCESTRY_SINCE;
-    may_go_back
-        .then(|| Arc::new(Witness::new(broker.config(), Arc::clone(&broker.cluster), Arc::clone(&broker.replicas))))
+    if !may_go_back {
+        return None;
+    }
+
+    let witness = Arc::new(Witness::new(broker.config(), Arc::clone(&broker.cluster), Arc::clone(&broker.replicas)));
+    let prepared = Arc::clone(&witness);
+    if let Err(error) = blocking(move || prepared.prepare()).await {
+        tracing::warn!(%error, "cannot keep Kafka from starting here without `ottla adopt --back`; trying again");
+    }
+    Some(witness)
 }
 
 /// Serves `ottla adopt` until the adoption is finished.
@@ -189,7 +197,9 @@ async fn answer_commands(folders: &[adopt::Folder], broker: &Arc<Broker>, witnes
         let looked = blocking(move || {
             let is_finished = match folders.is_empty() {
                 true => !Ancestry::is_in(&broker.cluster.image()),
-                false => adopt::finish::carry_out(&folders, broker.replicas.stores())?,
+                // Followers may wait for the witness.
+                false => adopt::finish::carry_out(&folders, broker.replicas.stores())
+                    .inspect_err(|_| drop(witness.look()))?,
             };
             Ok((is_finished, if is_finished { witness.end() } else { witness.look() }))
         });

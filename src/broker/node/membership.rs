@@ -13,7 +13,8 @@ use tracing::{debug, error, info, warn};
 use uuid::Uuid;
 
 use super::{NodeError, backups, generation, last_run, quorum_note, rewinds};
-use crate::adopt::{Adopted, meeting};
+use crate::adopt::back::HAS_KAFKAS_FILES;
+use crate::adopt::{Adopted, Folder, meeting};
 use crate::api::Broker;
 use crate::cluster::decide::features;
 use crate::cluster::decide::losses::Losses;
@@ -370,6 +371,9 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let mut features = features::supported();
     if config.starts_cordoned() {
         features.insert(CORDONED.into(), (1, 1));
+    }
+    if !Folder::all(&config).is_empty() {
+        features.insert(HAS_KAFKAS_FILES.into(), (1, 1));
     }
     features.extend(internal_topic::targets(&config).map(|(topic, _, target)| target.feature(topic)));
     let state = BrokerState {

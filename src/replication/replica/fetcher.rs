@@ -26,6 +26,7 @@ use super::partition::{LeaderLog, Location, Partition, ReplicaError};
 use super::replicator::Replicator;
 use super::waiters::OffsetWait;
 use crate::log::LogError;
+use crate::protocol::record_batch::BatchView;
 use crate::store::Health;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -451,6 +452,10 @@ impl Session {
             if records.take_if(is_outdated).is_some() {
                 data.error_code = ResponseError::OffsetOutOfRange.code();
             }
+            if replicator.replicas.copy_gate().holds_back(id, || first_epoch(records.as_ref(), &data)) {
+                records = None;
+                data.error_code = ResponseError::ReplicaNotAvailable.code();
+            }
             let appended = records.map(|records| followed.append(&records, replicator)).transpose();
             if matches!(appended, Ok(Some(_))) {
                 self.uncommitted_wait = FIRST_WAIT;
@@ -501,6 +506,14 @@ impl Session {
             }
         }
     }
+}
+
+/// The leader epoch of the first record that an answer gives the follower. Those in the bucket can have any.
+fn first_epoch(records: Option<&Bytes>, data: &PartitionData) -> Option<LeaderEpoch> {
+    if data.error_code == ResponseError::OffsetMovedToTieredStorage.code() {
+        return Some(LeaderEpoch::MIN);
+    }
+    Some(BatchView::parse(records?).ok()?.header.leader_epoch)
 }
 
 impl Followed {

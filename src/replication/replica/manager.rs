@@ -23,6 +23,7 @@ use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use super::archiving::Archiving;
+use super::copy_gate::CopyGate;
 use super::followers::AbsentBrokers;
 use super::gathered::Gathered;
 use super::partition::{IsrMetrics, Partition, PartitionParts, ReplicaError};
@@ -95,6 +96,7 @@ pub struct ReplicaManager {
     throttles: Arc<Throttles>,
     archiving: Arc<Archiving>,
     space: Arc<DiskSpace>,
+    copy_gate: CopyGate,
     moves: Moves,
     missing: Missing,
     /// Metadata changes that failed in a log directory.
@@ -142,6 +144,7 @@ impl ReplicaManager {
             removals: Arc::new(Removals::new(Arc::clone(&options.metrics))),
             options,
             partitions: RwLock::default(),
+            copy_gate: CopyGate::default(),
             changes: AtomicU64::new(0),
             creating: Mutex::default(),
             found: RwLock::new(found),
@@ -175,6 +178,10 @@ impl ReplicaManager {
 
     pub fn bucket(&self) -> Option<&Arc<Bucket>> {
         self.archiving.bucket.get()
+    }
+
+    pub fn copy_gate(&self) -> &CopyGate {
+        &self.copy_gate
     }
 
     pub fn space(&self) -> &DiskSpace {

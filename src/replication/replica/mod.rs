@@ -6,6 +6,7 @@ mod arrivals;
 mod chosen;
 pub mod compactor;
 mod comparison;
+pub mod copy_gate;
 mod cut_off;
 mod fetcher;
 pub mod followers;

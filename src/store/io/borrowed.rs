@@ -2,9 +2,11 @@
 //!
 //! The file `borrowed` lists them: on each line a name, and a path from the store's folder. So the volume may be mounted
 //! anywhere. Links would be simpler, but not every file system has them, and many tools copy what they point to.
+//!
+//! A file may also have a hard link in [`KEPT`]. That one counts when Kafka has deleted or compacted its own.
 
 use parking_lot::RwLock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt;
@@ -17,11 +19,66 @@ use crate::Space;
 
 const LIST: &str = "borrowed";
 
+/// A folder in the store's folder, with borrowed files under names that Kafka cannot remove.
+pub const KEPT: &str = "kept";
+
 /// The path of each borrowed file, by its name in the store.
 pub type Paths = BTreeMap<String, String>;
 
-/// What the store in this folder has borrowed.
+/// Where the files are now that the store in this folder has borrowed.
 pub fn read_list(folder: &Path) -> io::Result<Paths> {
+    let cleaned = cleaned_partitions(folder)?;
+    with_links(folder, |path| partition_of(path).is_some_and(|name| cleaned.contains(name)))
+}
+
+/// From now on, each link counts that is not Kafka's file any more. For a closed store.
+pub fn settle_on_links(folder: &Path) -> io::Result<()> {
+    let paths = with_links(folder, |_| true)?;
+    if paths.is_empty() { Ok(()) } else { write_list(folder, &paths) }
+}
+
+fn with_links(folder: &Path, may_be_replaced: impl Fn(&str) -> bool) -> io::Result<Paths> {
+    let mut paths = read_lent_paths(folder)?;
+    for (name, path) in &mut paths {
+        let link = folder.join(KEPT).join(name);
+        if may_be_replaced(path) && link.try_exists()? && !is_same_file(&link, &folder.join(&*path)) {
+            *path = format!("{KEPT}/{name}");
+        }
+    }
+    Ok(paths)
+}
+
+/// Kafka's folders in which a linked segment is gone, or has another length. Another inode alone says nothing: people
+/// copy volumes, and put damaged segments back from a backup.
+pub fn cleaned_partitions(folder: &Path) -> io::Result<BTreeSet<String>> {
+    let mut cleaned = BTreeSet::new();
+    for (name, path) in read_lent_paths(folder)? {
+        let kafkas = folder.join(&path);
+        let link = folder.join(KEPT).join(name);
+        if kafkas.extension().is_none_or(|extension| extension != "log") || !link.try_exists()? {
+            continue;
+        }
+
+        let length_bytes = fs::metadata(link)?.len();
+        if !fs::metadata(kafkas).is_ok_and(|file| file.len() == length_bytes) {
+            cleaned.extend(partition_of(&path).map(str::to_owned));
+        }
+    }
+    Ok(cleaned)
+}
+
+/// Kafka's folder of a borrowed file. `None` if only the store has the file.
+pub fn partition_of(path: &str) -> Option<&str> {
+    Some(path.strip_prefix("../")?.split_once('/')?.0)
+}
+
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
+    let identity = |path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    identity(one).is_some_and(|one| Some(one) == identity(other))
+}
+
+/// Where the files were when the list was written.
+fn read_lent_paths(folder: &Path) -> io::Result<Paths> {
     let text = match fs::read_to_string(folder.join(LIST)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Paths::new()),
         text => text?,
@@ -31,8 +88,8 @@ pub fn read_list(folder: &Path) -> io::Result<Paths> {
     text.lines().map(entry).collect::<Option<Paths>>().ok_or_else(damaged)
 }
 
-/// Replaces the list, durably. A store that is open does not notice that.
-pub fn write_list(folder: &Path, paths: &Paths) -> io::Result<()> {
+/// Replaces the list, durably.
+fn write_list(folder: &Path, paths: &Paths) -> io::Result<()> {
     let lines: Vec<String> = paths.iter().map(|(name, path)| format!("{name} {path}\n")).collect();
     let unfinished = folder.join("borrowed.tmp");
     let mut file = File::create(&unfinished)?;
@@ -129,6 +186,10 @@ impl Disk for Borrowing {
         let there = paths.into_iter().filter(|(_, path)| self.folder.join(path).try_exists().unwrap_or(true));
         let mut names: Vec<String> = there.map(|(name, _)| name).collect();
         names.extend(self.own.list()?);
+
+        // After half of `take_all`, a file can be here and still have its link.
+        names.sort_unstable();
+        names.dedup();
         Ok(names)
     }
 
