@@ -6,15 +6,19 @@
 //! /ottla/begun-ID     stays: that quorum was begun here, so this ZooKeeper has seen all who joined it
 //! /ottla/several      stays: a cluster of several brokers has been here
 //! ```
+//!
+//! With `zookeeper.set.acl=true`, only the brokers can change them. But anybody can create a znode with any ACL, so an entry
+//! is trusted only if `/ottla/brokers` has always been closed, too.
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::note::Note;
-use super::venue::Venue;
 use crate::types::BrokerId;
+use crate::zookeeper::acl::{Acl, Protection};
 use crate::zookeeper::client::{Lifetime, Session};
+use crate::zookeeper::connector::Connector;
 
 const BROKERS: &str = "/ottla/brokers";
 const FOUNDER: &str = "/ottla/founder";
@@ -31,57 +35,117 @@ pub(super) struct Entry {
     pub has_joined: bool,
     /// For clients that know only ZooKeeper's address.
     pub listeners: Vec<String>,
+    /// Whether it may direct the broker that has read it. Otherwise it only shows that somebody is there.
+    #[serde(skip)]
+    pub is_trusted: bool,
+}
+
+impl Entry {
+    pub fn new(note: Note, listeners: Vec<String>) -> Self {
+        Self { note, has_joined: false, listeners, is_trusted: true }
+    }
+}
+
+/// Which entries a session trusts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Trust {
+    All,
+    /// Those that only the brokers can have written.
+    Closed,
+    /// It needs closed ones, but has no identity.
+    Nothing,
 }
 
 pub(super) struct Board {
     session: Session,
-    chroot: String,
+    trust: Trust,
     is_founder: bool,
     /// What this session has written about its broker.
     posted: Option<Entry>,
 }
 
 impl Board {
-    pub fn open(venue: &Venue) -> io::Result<Self> {
-        let connect = venue.connect.as_str();
-        let tls = venue.tls()?;
+    pub fn open(connector: &Connector) -> io::Result<Self> {
+        let mut session = connector.open(SESSION_MS)?;
+        let trust = if !connector.is_protected() {
+            Trust::All
+        } else if session.user().is_some() || connector.uses_tls() {
+            session.protection = Protection::IfAuthenticated;
+            Trust::Closed
+        } else {
+            Trust::Nothing
+        };
+        Ok(Self { session, trust, is_founder: false, posted: None })
+    }
 
-        let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
-        let mut session = Err(io::Error::other("it has no address"));
-        for server in servers.split(',').map(str::trim).collect::<BTreeSet<_>>() {
-            session = session.or_else(|_| Session::open_with(server, SESSION_MS, tls));
+    pub fn login_failure(&self) -> Option<&str> {
+        self.session.login_failure()
+    }
+
+    /// Why an entry is not trusted, and what helps.
+    pub fn describe_distrust(&self) -> String {
+        let login = self.session.describe_login();
+        match self.trust {
+            Trust::Nothing => format!("Ottla cannot protect its znodes ({login}). Let it log in at a real ZooKeeper"),
+            Trust::All | Trust::Closed => format!(
+                "others may have written to {BROKERS} ({login}). Stop all brokers, delete what is left in that znode, and start them with this setting and the same login"
+            ),
         }
-        Ok(Self { session: session?, chroot: chroot.trim_end_matches('/').to_owned(), is_founder: false, posted: None })
     }
 
-    fn data(&mut self, path: &str) -> io::Result<Option<Vec<u8>>> {
-        self.session.data(&format!("{}{path}", self.chroot))
-    }
-
-    fn children(&mut self, path: &str) -> io::Result<Vec<String>> {
-        self.session.children(&format!("{}{path}", self.chroot))
-    }
-
-    fn create(&mut self, path: &str, data: &[u8], lifetime: Lifetime) -> io::Result<bool> {
-        self.session.create(&format!("{}{path}", self.chroot), data, lifetime)
+    /// The ACL, if this session cares about it, and only the brokers could ever change the znode.
+    fn closed_acl(&mut self, path: &str) -> io::Result<Option<Acl>> {
+        if self.trust != Trust::Closed {
+            return Ok(None);
+        }
+        Ok(self.session.acl(path)?.filter(|acl| acl.was_always_only_for(self.session.user())))
     }
 
     pub fn entries(&mut self) -> io::Result<Vec<Entry>> {
+        let parent = self.closed_acl(BROKERS)?;
         let mut entries = Vec::new();
-        for id in self.children(BROKERS)? {
-            if let Some(data) = self.data(&format!("{BROKERS}/{id}"))? {
-                // One bad entry must not hide the others. It still keeps a quorum from beginning.
-                entries.extend(serde_json::from_slice::<Entry>(&data).ok());
-            }
+        for id in self.session.children(BROKERS)? {
+            let path = format!("{BROKERS}/{id}");
+            // One bad entry must not hide the others. It still keeps a quorum from beginning.
+            let Some(entry) = self.session.data(&path)?.and_then(|data| serde_json::from_slice::<Entry>(&data).ok())
+            else {
+                continue;
+            };
+
+            // Somebody may have replaced the parent while it was empty.
+            let is_closed =
+                parent.is_some() && self.closed_acl(&path)?.is_some() && self.closed_acl(BROKERS)? == parent;
+            entries.push(Entry { is_trusted: is_closed || self.trust == Trust::All, ..entry });
         }
         Ok(entries)
     }
 
+    /// A start without the login leaves an open parent. The next entry creates a closed one.
+    fn remove_open_parent(&mut self) -> io::Result<()> {
+        if self.trust == Trust::Closed && self.closed_acl(BROKERS)?.is_none() {
+            // ZooKeeper refuses this while there are entries. Then nobody trusts them.
+            let _ = self.session.delete(BROKERS);
+        }
+        Ok(())
+    }
+
+    /// What shows other brokers to a session that may only read.
+    pub fn evidence_of_others(&mut self, own_id: BrokerId) -> Option<String> {
+        let entries = self.entries().unwrap_or_default();
+        if let Some(other) = entries.iter().find(|entry| entry.note.node_id != own_id || entry.note.is_reachable()) {
+            Some(format!("broker {} uses that ZooKeeper", other.note.node_id))
+        } else if self.had_several().unwrap_or(false) || self.kafkas_with_data().is_ok_and(|ids| ids.len() > 1) {
+            Some("several brokers have used that ZooKeeper".to_owned())
+        } else {
+            None
+        }
+    }
+
     /// Whether this session may begin a quorum.
     pub fn may_found(&mut self) -> io::Result<bool> {
-        self.is_founder = self.is_founder || self.create(FOUNDER, &[], Lifetime::Ephemeral)?;
+        self.is_founder = self.is_founder || self.session.create(FOUNDER, &[], Lifetime::Ephemeral)?;
         // After a write, this server of an ensemble also has all earlier ones.
-        Ok(self.is_founder && self.children(BROKERS)?.is_empty())
+        Ok(self.is_founder && self.session.children(BROKERS)?.is_empty())
     }
 
     /// Returns false if another session has the broker's id.
@@ -90,34 +154,38 @@ impl Board {
             return Ok(true);
         }
 
+        if self.posted.is_none() {
+            self.remove_open_parent()?;
+        }
+
         let path = format!("{BROKERS}/{}", entry.note.node_id);
         let data = serde_json::to_vec(entry)?;
         if self.posted.is_some() {
-            self.session.set_data(&format!("{}{path}", self.chroot), &data)?;
-        } else if !self.create(&path, &data, Lifetime::Ephemeral)? {
+            self.session.set_data(&path, &data)?;
+        } else if !self.session.create(&path, &data, Lifetime::Ephemeral)? {
             return Ok(false);
         }
         self.posted = Some(entry.clone());
 
         if !entry.note.is_alone() {
-            self.create(SEVERAL, &[], Lifetime::Persistent)?;
+            self.session.create(SEVERAL, &[], Lifetime::Persistent)?;
         }
         Ok(true)
     }
 
     pub fn note_beginning(&mut self, note: &Note) -> io::Result<()> {
         let Some(founding) = note.founding else { return Ok(()) };
-        self.create(&format!("{BEGUN}{}", founding.id), &[], Lifetime::Persistent).map(drop)
+        self.session.create(&format!("{BEGUN}{}", founding.id), &[], Lifetime::Persistent).map(drop)
     }
 
     /// Whether nobody has ever joined this broker. A ZooKeeper that has lost its data cannot tell.
     pub fn proves_single(&mut self, note: &Note) -> io::Result<bool> {
         let Some(founding) = note.founding else { return Ok(false) };
-        Ok(self.data(&format!("{BEGUN}{}", founding.id))?.is_some() && !self.had_several()?)
+        Ok(self.session.data(&format!("{BEGUN}{}", founding.id))?.is_some() && !self.had_several()?)
     }
 
     pub fn had_several(&mut self) -> io::Result<bool> {
-        Ok(self.data(SEVERAL)?.is_some())
+        Ok(self.session.data(SEVERAL)?.is_some())
     }
 
     pub fn kafkas_cluster_id(&mut self) -> io::Result<Option<String>> {
@@ -125,11 +193,11 @@ impl Board {
         struct Cluster {
             id: String,
         }
-        self.data("/cluster/id")?.map(|data| Ok(serde_json::from_slice::<Cluster>(&data)?.id)).transpose()
+        self.session.data("/cluster/id")?.map(|data| Ok(serde_json::from_slice::<Cluster>(&data)?.id)).transpose()
     }
 
     pub fn running_kafkas(&mut self) -> io::Result<Vec<BrokerId>> {
-        Ok(self.children("/brokers/ids")?.iter().filter_map(|id| id.parse().ok()).collect())
+        Ok(self.session.children("/brokers/ids")?.iter().filter_map(|id| id.parse().ok()).collect())
     }
 
     /// The brokers to which Kafka has given replicas.
@@ -139,8 +207,8 @@ impl Board {
             partitions: BTreeMap<i32, Vec<BrokerId>>,
         }
         let mut brokers = BTreeSet::new();
-        for name in self.children("/brokers/topics")? {
-            if let Some(data) = self.data(&format!("/brokers/topics/{name}"))? {
+        for name in self.session.children("/brokers/topics")? {
+            if let Some(data) = self.session.data(&format!("/brokers/topics/{name}"))? {
                 brokers.extend(serde_json::from_slice::<Topic>(&data)?.partitions.into_values().flatten());
             }
         }

@@ -10,10 +10,11 @@ use super::board::{Board, Entry};
 use super::neighbours::{Claim, earlier_host};
 use super::note::Note;
 use super::presence::Start;
-use super::venue::Venue;
-use super::{Met, PAUSE, Presence, address, is_protected, listener, second_cluster};
+use super::{Met, PAUSE, Presence, address, listener, second_cluster};
 use crate::config::{BrokerConfig, meta_properties};
 use crate::types::BrokerId;
+use crate::zookeeper::client::is_denied;
+use crate::zookeeper::connector::Connector;
 use crate::{AdoptError, refuse, some_of, zookeeper};
 
 /// How long a broker waits for ZooKeeper if it may be the only one. People may have removed that service.
@@ -30,9 +31,6 @@ const TIME_TO_POST: Duration = Duration::from_secs(2);
 const HEAD_START: Duration = Duration::from_secs(10);
 /// As Kafka's `reserved.broker.max.id` has it.
 const FIRST_GENERATED_ID: BrokerId = 1001;
-
-const PROTECTED: &str = "another broker uses this ZooKeeper, but zookeeper.set.acl=true says that not all of its clients are trusted, and Ottla cannot protect its znodes. \
-    Give all brokers process.roles and controller.quorum.voters. Or let only the brokers reach ZooKeeper, and remove zookeeper.set.acl";
 
 enum Turn {
     Placed(Note),
@@ -76,6 +74,16 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
     let claim = Claim::new(connect, config.node_id);
     let on_this_machine = claim.is_second.then(|| "another broker on this machine names that ZooKeeper".to_owned());
     let neighbour = earlier_host(&config);
+    if is_denied(&error) {
+        // This does not pass by itself, so the brokers would stay apart for good. Less evidence is enough then.
+        let of_neighbour = neighbour.map(|host| format!("the host {host} exists"));
+        let in_zookeeper = || Board::open(&Connector::of(&config)).ok()?.evidence_of_others(config.node_id);
+        return match in_zookeeper().or(on_this_machine).or(of_neighbour) {
+            Some(evidence) => newcomer.refuse_alone(&evidence, &error),
+            None => newcomer.begin_alone(&error).inspect(|met| keep(met, claim)),
+        };
+    }
+
     let of_neighbour = need_for_replicas(&config).zip(neighbour.as_ref());
     let of_neighbour = of_neighbour.map(|(setting, host)| format!("it has {setting}, and the host {host} exists"));
     let more_patience = given.map_or(PATIENCE.saturating_sub(usual), |_| Duration::ZERO);
@@ -84,11 +92,7 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
         drop(claim);
         return match newcomer.meet(more_patience)? {
             Outcome::Placed(met) => Ok(met),
-            Outcome::NoZooKeeper(error) => refuse(format!(
-                "this broker seems to be one of several ({evidence}), but it cannot meet the others at ZooKeeper {connect}: {error}. \
-                 Let it reach ZooKeeper without SASL, or give all brokers process.roles and controller.quorum.voters. \
-                 If it is the only broker, remove zookeeper.connect"
-            )),
+            Outcome::NoZooKeeper(error) => newcomer.refuse_alone(&evidence, &error),
         };
     }
 
@@ -96,16 +100,16 @@ pub(super) fn with_empty_folders(config: Arc<BrokerConfig>) -> Result<Met, Adopt
     let outcome = if neighbour.is_some() { newcomer.meet(more_patience)? } else { Outcome::NoZooKeeper(error) };
     let met = match outcome {
         Outcome::Placed(met) => met,
-        Outcome::NoZooKeeper(error) => {
-            warn!(zookeeper = connect, %error, "ZooKeeper does not answer, so this broker begins a cluster alone. Others can join it when ZooKeeper runs. If there are none, remove zookeeper.connect");
-            let note = Note { is_provisional: true, ..Note::founding(config.node_id, newcomer.address.clone()) };
-            newcomer.take_place(note, None)?
-        }
+        Outcome::NoZooKeeper(error) => newcomer.begin_alone(&error)?,
     };
+    keep(&met, claim);
+    Ok(met)
+}
+
+fn keep(met: &Met, claim: Claim) {
     if let Some(presence) = &met.presence {
         presence.keep(claim);
     }
-    Ok(met)
 }
 
 /// A setting that a single broker cannot fulfil.
@@ -143,21 +147,41 @@ impl<'a> Newcomer<'a> {
         Self { config, connect, address: listener::own_address(config), has_kafkas_data }
     }
 
+    fn begin_alone(&self, error: &io::Error) -> Result<Met, AdoptError> {
+        let what = if is_denied(error) { "denies access" } else { "does not answer" };
+        warn!(zookeeper = self.connect, %error, "ZooKeeper {what}, so this broker begins a cluster alone. Others can join it when that changes. If there are none, remove zookeeper.connect");
+        let note = Note { is_provisional: true, ..Note::founding(self.config.node_id, self.address.clone()) };
+        self.take_place(note, None)
+    }
+
+    fn refuse_alone(&self, evidence: &str, error: &io::Error) -> Result<Met, AdoptError> {
+        refuse(format!(
+            "this broker seems to be one of several ({evidence}), but it cannot meet the others at ZooKeeper {}: {error}. \
+             Remove that cause, or give all brokers process.roles and controller.quorum.voters. \
+             If it is the only broker, remove zookeeper.connect",
+            self.connect
+        ))
+    }
+
     fn meet(&self, patience: Duration) -> Result<Outcome, AdoptError> {
         let began = Instant::now();
-        let venue = Venue::of(self.config);
+        let connector = Connector::of(self.config);
         let mut has_said = false;
         let mut has_company = false;
         loop {
             let others_may_run = began.elapsed() > TIME_TO_POST || may_be_one_of_several(self.config);
             let delay = if others_may_run { TIME_TO_POST } else { Duration::ZERO };
-            let tried = Board::open(&venue).and_then(|board| self.take_turns(board, delay, &mut has_company));
+            let tried = Board::open(&connector).and_then(|board| self.take_turns(board, delay, &mut has_company));
             let closes = [io::ErrorKind::UnexpectedEof, io::ErrorKind::ConnectionReset];
             let is_electing = tried.as_ref().is_err_and(|error| closes.contains(&error.kind()));
             let patience = if is_electing { patience.max(PATIENCE_WITH_ELECTION) } else { patience };
 
             match tried {
                 Ok(met) => return met.map(Outcome::Placed),
+                // Brokers that can log in get some time to show themselves.
+                Err(error) if is_denied(&error) && began.elapsed() >= patience.min(PATIENCE_ALONE) => {
+                    return Ok(Outcome::NoZooKeeper(error));
+                }
                 // Who has seen others never starts alone.
                 Err(error) if began.elapsed() >= patience && !has_company => return Ok(Outcome::NoZooKeeper(error)),
                 Err(error) if !has_said => {
@@ -213,8 +237,12 @@ impl<'a> Newcomer<'a> {
         }
 
         let entries = board.entries()?;
-        let turn = if !entries.is_empty() && is_protected(self.config) {
-            Turn::Hindered(PROTECTED.to_owned())
+        let turn = if entries.iter().any(|entry| !entry.is_trusted) {
+            Turn::Hindered(format!(
+                "another broker uses this ZooKeeper, but zookeeper.set.acl=true says that not all of its clients are trusted, and {}. \
+                 Or give all brokers process.roles and controller.quorum.voters. Or let only the brokers reach ZooKeeper, and remove zookeeper.set.acl",
+                board.describe_distrust()
+            ))
         } else if !entries.is_empty() {
             self.join(&entries, kafkas, self.own_cluster_id(board)?)
         } else if may_found && board.may_found()? {
@@ -226,7 +254,7 @@ impl<'a> Newcomer<'a> {
         };
 
         if let Turn::Placed(note) = &turn
-            && !board.post(&Entry { note: note.clone(), has_joined: false, listeners: Vec::new() })?
+            && !board.post(&Entry::new(note.clone(), Vec::new()))?
         {
             let id = note.node_id;
             return Ok(Turn::Hindered(format!("another broker has the id {id}: give each a broker.id of its own")));
@@ -275,6 +303,10 @@ impl<'a> Newcomer<'a> {
     }
 
     fn take_place(&self, note: Note, board: Option<Board>) -> Result<Met, AdoptError> {
+        if let Some(why) = board.as_ref().and_then(Board::login_failure) {
+            warn!("this broker uses ZooKeeper without SASL, because {why}");
+        }
+
         let step = if note.is_alone() { "begins" } else { "joins" };
         info!(zookeeper = self.connect, controllers = ?note.controllers, "this broker {step} the cluster of its ZooKeeper");
 

@@ -12,7 +12,6 @@ mod listener;
 mod neighbours;
 mod note;
 mod presence;
-mod venue;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,14 +21,14 @@ pub use listener::LISTENER;
 pub use presence::Presence;
 
 use super::zookeeper::NONE;
+use super::zookeeper::connector::Connector;
 use super::{AdoptError, Folder, failed, refuse, start};
-use crate::config::kafka_folder::{KafkaIdentity, ZOOKEEPER_SET_ACL};
+use crate::config::kafka_folder::KafkaIdentity;
 use crate::config::meta_properties::QUORUM;
-use crate::config::{BrokerConfig, Origin};
+use crate::config::{BrokerConfig, Origin, Settings};
 use board::{Board, Entry};
 use note::Note;
 use presence::Start;
-use venue::Venue;
 
 const RESTORE_ALONE: &str = "ottla.restore.alone";
 
@@ -98,7 +97,7 @@ pub(super) fn rehearse(config: &BrokerConfig) -> Result<Option<BrokerConfig>, Ad
 /// # Errors
 /// A sentence, if ZooKeeper does not answer.
 pub fn brokers_at(connect: &str) -> Result<Vec<String>, String> {
-    let entries = Board::open(&Venue::without_tls(connect)).and_then(|mut board| board.entries());
+    let entries = Board::open(&Connector::new(connect, &Settings::default())).and_then(|mut board| board.entries());
     let entries = entries.map_err(|error| format!("ZooKeeper at {connect} does not answer: {error}"))?;
     Ok(entries.into_iter().flat_map(|entry| entry.listeners).collect())
 }
@@ -113,16 +112,10 @@ fn address(config: &BrokerConfig) -> Option<&str> {
     config.static_settings().zookeeper_connect().filter(|connect| *connect != NONE)
 }
 
-/// Whether Kafka kept ZooKeeper's other clients from changing its znodes. Then they must not direct Ottla either.
-fn is_protected(config: &BrokerConfig) -> bool {
-    config.static_settings().get(ZOOKEEPER_SET_ACL).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-}
-
 fn can_adopt_together(config: &BrokerConfig) -> bool {
     let used_zookeeper = |folder: &Folder| KafkaIdentity::read(&folder.path).is_ok_and(|found| found.uses_zookeeper);
     address(config).is_some()
-        && !is_protected(config)
-        && !venue::uses_tls(config)
+        && Connector::of(config).may_trust()
         && config.adopt_zookeeper_dirs.is_empty()
         && Folder::all(config).iter().all(used_zookeeper)
 }
@@ -132,24 +125,26 @@ fn again(config: &BrokerConfig, mut note: Note) -> Result<Met, AdoptError> {
     let own = listener::own_address(config);
     let has_moved = note.controllers.insert(note.node_id, own.clone()) != Some(own);
 
+    let connector = Connector::of(config);
     let mut is_single = false;
     if note.is_alone()
-        && !is_protected(config)
+        && connector.may_trust()
         && let Some(connect) = address(config)
-        && let Ok(mut board) = Board::open(&Venue::of(config))
+        && let Ok(mut board) = Board::open(&connector)
     {
         // The presence looks again if this fails.
-        let entries = board.entries().unwrap_or_default();
+        let mut entries = board.entries().unwrap_or_default();
+        entries.retain(|entry| entry.is_trusted);
         if note.is_provisional
             && let Some(other) = entries.iter().find(|other| note.yields_to(&other.note) && other.note.is_reachable())
         {
             return refuse(second_cluster(connect, other));
         }
-        // The note may be from a backup, so it proves nothing.
-        is_single = board.proves_single(&note).unwrap_or(false);
+        // The note may be from a backup, so it proves nothing. Nor do znodes whose ACLs nobody has checked.
+        is_single = !connector.is_protected() && board.proves_single(&note).unwrap_or(false);
     }
 
-    let searches = has_moved && !note.is_alone() && address(config).is_some() && !is_protected(config);
+    let searches = has_moved && !note.is_alone() && address(config).is_some() && connector.may_trust();
     let presence = Presence::begin(config, note, if searches { Start::Moved } else { Start::Later })?;
     if searches {
         info!("this broker has a new address, so it asks ZooKeeper for those of the others");

@@ -12,11 +12,11 @@ use tracing::{debug, error, warn};
 use super::board::{Board, Entry};
 use super::neighbours::Claim;
 use super::note::Note;
-use super::venue::Venue;
-use super::{address, is_protected, listener, second_cluster};
+use super::{address, listener, second_cluster};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::MET_BROKERS;
 use crate::types::BrokerId;
+use crate::zookeeper::connector::Connector;
 use crate::{AdoptError, at, failed};
 
 /// Between two looks. They also keep the session alive.
@@ -78,7 +78,7 @@ struct State {
 
 impl Presence {
     pub(super) fn begin(config: &BrokerConfig, note: Note, start: Start) -> Result<Arc<Self>, AdoptError> {
-        let may_yield = (note.is_provisional || matches!(start, Start::First(_))) && !is_protected(config);
+        let may_yield = note.is_provisional || matches!(start, Start::First(_));
         let looks_left = if may_yield { LOOKS_OF_FIRST_MEETING } else { 0 };
         let watch = Watch { looks_left, rival_since: None, reminded_at: None };
         let is_searching = matches!(start, Start::Moved);
@@ -86,7 +86,7 @@ impl Presence {
 
         let claim = address(config).map(|connect| Claim::new(connect, note.node_id));
         let seen = BTreeSet::from([note.node_id]);
-        let entry = Entry { note, has_joined: false, listeners: listener::for_clients(config) };
+        let entry = Entry::new(note, listener::for_clients(config));
         let presence = Arc::new(Self {
             folder: config.metadata_log_dir(),
             state: Mutex::new(State { entry, seen, is_searching, is_leaving: false, has_session: board.is_some() }),
@@ -98,10 +98,10 @@ impl Presence {
         });
 
         if address(config).is_some() {
-            let venue = Venue::of(config);
+            let connector = Connector::of(config);
             let shared = Arc::clone(&presence);
             let thread = std::thread::Builder::new().name("zookeeper".into());
-            thread.spawn(move || shared.run(&venue, board, watch)).map_err(failed)?;
+            thread.spawn(move || shared.run(&connector, board, watch)).map_err(failed)?;
         }
         Ok(presence)
     }
@@ -197,15 +197,15 @@ impl Presence {
         self.changed.wait_while_for(&mut state, |state| state.has_session, LEAVE_LIMIT);
     }
 
-    fn run(&self, venue: &Venue, mut board: Option<Board>, mut watch: Watch) {
-        let connect = venue.connect.as_str();
+    fn run(&self, connector: &Connector, mut board: Option<Board>, mut watch: Watch) {
+        let connect = connector.connect.as_str();
         let mut has_looked = false;
         loop {
             let own = self.state.lock().entry.clone();
             // A broker with data of Ottla 0.2 has no note that could tell of an earlier look.
             let has_never_met = own.note.is_provisional || (own.note.founding.is_none() && !has_looked);
 
-            match look(venue, &mut board, &own) {
+            match look(connector, &mut board, &own) {
                 Ok(entries) => {
                     has_looked = true;
                     self.search(&entries);
@@ -239,7 +239,7 @@ impl Presence {
     /// Takes the new addresses of known brokers, after this one has moved.
     fn search(&self, entries: &[Entry]) {
         let own = self.note();
-        for Entry { note: other, has_joined, .. } in entries {
+        for Entry { note: other, has_joined, .. } in entries.iter().filter(|entry| entry.is_trusted) {
             let is_fellow =
                 other.is_with(&own) && other.node_id != own.node_id && own.controllers.contains_key(&other.node_id);
             let Some(address) = other.address().filter(|_| is_fellow) else { continue };
@@ -260,7 +260,7 @@ impl Presence {
 
     fn judge(&self, connect: &str, entries: &[Entry], watch: &mut Watch) {
         let own = self.note();
-        let has_stronger = entries.iter().any(|entry| own.yields_to(&entry.note));
+        let has_stronger = entries.iter().any(|entry| entry.is_trusted && own.yields_to(&entry.note));
         if !has_stronger && watch.looks_left > 0 {
             watch.looks_left -= 1;
             self.set_provisional(own.is_provisional && watch.looks_left > 0);
@@ -276,7 +276,7 @@ impl Presence {
         let is_alive = has_lasted || (rival.note.address() != own.address() && rival.note.is_reachable());
         *self.warning.lock() = is_alive.then(|| second_cluster(connect, rival));
 
-        if is_alive && watch.looks_left > 0 && own.yields_to(&rival.note) {
+        if is_alive && rival.is_trusted && watch.looks_left > 0 && own.yields_to(&rival.note) {
             // A restart must not bring the second cluster back.
             self.set_provisional(true);
             self.refusal.send_replace(Some(second_cluster(connect, rival)));
@@ -287,8 +287,8 @@ impl Presence {
 }
 
 /// Posts the own entry, and reads all. After an error, the next look begins a new session.
-fn look(venue: &Venue, kept: &mut Option<Board>, own: &Entry) -> io::Result<Vec<Entry>> {
-    let mut board = kept.take().map_or_else(|| Board::open(venue), Ok)?;
+fn look(connector: &Connector, kept: &mut Option<Board>, own: &Entry) -> io::Result<Vec<Entry>> {
+    let mut board = kept.take().map_or_else(|| Board::open(connector), Ok)?;
     board.post(own)?;
     let entries = board.entries()?;
     *kept = Some(board);

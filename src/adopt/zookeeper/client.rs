@@ -1,11 +1,14 @@
-//! A client of ZooKeeper, without SASL. Adoptions, meetings and the way back use it.
+//! A client of ZooKeeper. Adoptions, meetings and the way back use it.
 
 use bytes::BufMut;
 use std::io::{self, BufReader, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
+use super::acl::{Acl, Protection};
+use super::connector::Connector;
 use super::nodes::ROOTS;
+use super::sasl::{Credentials, DIGEST_URI};
 use super::{Fault, Tree, text};
 use crate::Say;
 use crate::protocol::wire::Reader;
@@ -27,15 +30,20 @@ pub(super) const CREATE: i32 = 1;
 const DELETE: i32 = 2;
 pub(super) const GET_DATA: i32 = 4;
 pub(super) const SET_DATA: i32 = 5;
+const GET_ACL: i32 = 6;
 pub(super) const GET_CHILDREN: i32 = 8;
+const SASL: i32 = 102;
 pub(super) const CLOSE_SESSION: i32 = -11;
 
 pub(super) const NO_NODE: i32 = -101;
 const NO_AUTH: i32 = -102;
 pub(super) const NODE_EXISTS: i32 = -110;
+/// The answer to an ACL for the session's identities, if it has none.
+const INVALID_ACL: i32 = -114;
+const AUTHENTICATION_REQUIRED: i32 = -124;
 
-const ALL_PERMISSIONS: i32 = 31;
 const ANY_VERSION: i32 = -1;
+const NO_WATCH: &[u8] = &[0];
 
 #[derive(Clone, Copy)]
 pub enum Lifetime {
@@ -53,13 +61,23 @@ fn unreadable(fault: impl ToString) -> io::Error {
     io::Error::other(fault.to_string())
 }
 
-/// Tries the servers in turn, until one answers or `patience` is over. The tree's paths are without `chroot`.
-pub(super) fn read(servers: &str, chroot: &str, patience: Duration, say: Say) -> Result<Tree, Fault> {
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Denied(String);
+
+/// Whether ZooKeeper runs, but does not let this client in. Waiting does not help then.
+pub fn is_denied(error: &io::Error) -> bool {
+    matches!(error.get_ref(), Some(source) if source.is::<Denied>())
+}
+
+/// Tries the servers in turn, until one answers or `patience` is over.
+pub(super) fn read(connector: &Connector, patience: Duration, say: Say) -> Result<Tree, Fault> {
     let (began, mut has_said) = (Instant::now(), false);
     loop {
         let mut failures = Vec::new();
-        for server in servers.split(',').map(str::trim) {
-            match Session::open(server, SESSION_MS).map_err(Fault::from).and_then(|session| session.copy(chroot)) {
+        for server in connector.servers() {
+            match connector.open_at(server, SESSION_MS).map_err(Fault::from).and_then(Session::copy) {
+                Err(error) if error.downcast_ref().is_some_and(is_denied) => return Err(error),
                 Err(error) if error.is::<io::Error>() => failures.push(format!("{server}: {error}")),
                 answered => return answered,
             }
@@ -82,8 +100,20 @@ trait Stream: Read + Write + Send {}
 
 impl<T: Read + Write + Send> Stream for T {}
 
+enum Login {
+    None,
+    /// With the reason.
+    Failed(String),
+    User(String),
+}
+
+/// Its callers' paths are without the chroot.
 pub struct Session {
     stream: BufReader<Box<dyn Stream>>,
+    chroot: String,
+    login: Login,
+    /// For the znodes that it creates.
+    pub protection: Protection,
     /// The numbers of the last question and the last answer.
     asked: i32,
     answered: i32,
@@ -91,11 +121,7 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn open(server: &str, session_ms: i32) -> io::Result<Self> {
-        Self::open_with(server, session_ms, None)
-    }
-
-    pub fn open_with(server: &str, session_ms: i32, tls: Option<&ClientTls>) -> io::Result<Self> {
+    pub(super) fn open(server: &str, chroot: &str, session_ms: i32, tls: Option<&ClientTls>) -> io::Result<Self> {
         let has_port = server.contains(':') && !server.ends_with(']');
         let server = if has_port { server.to_owned() } else { format!("{server}:{DEFAULT_PORT}") };
         let mut connected = Err(io::Error::other("it has no address"));
@@ -113,7 +139,15 @@ impl Session {
             None => Box::new(stream),
         };
 
-        let mut session = Self { stream: BufReader::new(stream), asked: 0, answered: 0, zxid: 0 };
+        let mut session = Self {
+            stream: BufReader::new(stream),
+            chroot: chroot.to_owned(),
+            login: Login::None,
+            protection: Protection::Open,
+            asked: 0,
+            answered: 0,
+            zxid: 0,
+        };
         // Protocol version and last seen zxid; the time limit; no earlier session; an empty password; not read-only.
         let mut hello = vec![0; 4 + 8];
         hello.put_i32(session_ms);
@@ -125,20 +159,87 @@ impl Session {
         Ok(session)
     }
 
-    fn copy(mut self, chroot: &str) -> Result<Tree, Fault> {
-        let tree = self.tree(chroot)?;
+    /// The error is a part of a sentence. ZooKeeper may have closed the connection then.
+    pub(super) fn log_in(&mut self, credentials: &Credentials) -> Result<(), String> {
+        let cnonce = uuid::Uuid::new_v4().simple().to_string();
+        let response = self.exchange(&[]).and_then(|challenge| credentials.respond(&challenge, DIGEST_URI, &cnonce));
+        let response = response.ok_or("ZooKeeper offers no SASL with DIGEST-MD5")?;
+
+        if self.exchange(response.token.as_bytes()).as_deref() != Some(response.proof.as_bytes()) {
+            return Err(format!("ZooKeeper has not accepted the password of the user {}", credentials.user));
+        }
+        self.login = Login::User(credentials.user.to_string());
+        Ok(())
+    }
+
+    /// One step of SASL. Depending on its version, ZooKeeper refuses with an error, an empty token or a closed connection.
+    fn exchange(&mut self, token: &[u8]) -> Option<Vec<u8>> {
+        let mut body = Vec::new();
+        put_bytes(&mut body, token);
+        self.request(SASL, &body).ok()?;
+
+        let (_, answer) = self.reply().ok().filter(|(code, _)| *code == 0)?;
+        super::bytes(&mut Reader::new(&answer[..], false)).ok().map(<[u8]>::to_vec)
+    }
+
+    /// Fails if ZooKeeper demands a login. It says so only once, and that answer can be lost if more questions follow.
+    pub(super) fn without_login(mut self, failure: Option<String>) -> io::Result<Self> {
+        self.login = failure.map_or(Login::None, Login::Failed);
+        match self.call(GET_DATA, "/", NO_WATCH) {
+            Ok(code @ AUTHENTICATION_REQUIRED) => Err(self.refusal("read", "any znode", code)),
+            Ok(_) => Ok(self),
+            Err(error) => {
+                let why = format!("the session has ended: {error}. It may need a login ({})", self.describe_login());
+                Err(io::Error::new(error.kind(), why))
+            }
+        }
+    }
+
+    /// Who has logged in with SASL.
+    pub fn user(&self) -> Option<&str> {
+        if let Login::User(user) = &self.login { Some(user) } else { None }
+    }
+
+    pub fn login_failure(&self) -> Option<&str> {
+        if let Login::Failed(why) = &self.login { Some(why) } else { None }
+    }
+
+    /// A part of a sentence.
+    pub fn describe_login(&self) -> String {
+        match &self.login {
+            Login::None => "Ottla has no SASL login: name a JAAS file with a section Client in KAFKA_OPTS".to_owned(),
+            Login::Failed(why) => why.clone(),
+            Login::User(user) => format!("Ottla has logged in as {user}"),
+        }
+    }
+
+    fn refusal(&self, verb: &str, path: &str, code: i32) -> io::Error {
+        let denied = |what| io::Error::other(Denied(format!("{what} ({})", self.describe_login())));
+        match code {
+            NO_AUTH | AUTHENTICATION_REQUIRED => denied(format!("it does not allow Ottla to {verb} {path}")),
+            INVALID_ACL => denied(format!("the ACL of zookeeper.set.acl for {path} needs a login")),
+            _ => io::Error::other(format!("it refuses to {verb} {path}, with the error {code}")),
+        }
+    }
+
+    fn whole(&self, path: &str) -> String {
+        format!("{}{path}", self.chroot)
+    }
+
+    fn copy(mut self) -> Result<Tree, Fault> {
+        let tree = self.tree()?;
         self.close();
         Ok(tree)
     }
 
-    pub(super) fn tree(&mut self, chroot: &str) -> Result<Tree, Fault> {
+    pub(super) fn tree(&mut self) -> Result<Tree, Fault> {
         let (mut tree, mut size_bytes) = (Tree::default(), 0);
         let mut wanted: Vec<String> = ROOTS.iter().map(|root| (*root).to_owned()).collect();
         while !wanted.is_empty() {
             let paths = wanted.split_off(wanted.len().saturating_sub(NODES_AT_ONCE));
             for path in &paths {
-                self.ask(GET_DATA, Some(&format!("{chroot}{path}")))?;
-                self.ask(GET_CHILDREN, Some(&format!("{chroot}{path}")))?;
+                self.ask(GET_DATA, &self.whole(path), NO_WATCH)?;
+                self.ask(GET_CHILDREN, &self.whole(path), NO_WATCH)?;
             }
             for path in paths {
                 let (Some(data), Some(children)) = (self.answer(&path)?, self.answer(&path)?) else { continue };
@@ -159,75 +260,80 @@ impl Session {
 
     pub fn close(&mut self) {
         // Otherwise the session expires by itself.
-        let _ = self.ask(CLOSE_SESSION, None).and_then(|()| self.receive());
+        let _ = self.request(CLOSE_SESSION, &[]).and_then(|()| self.receive());
     }
 
     pub fn data(&mut self, path: &str) -> io::Result<Option<Vec<u8>>> {
-        self.ask(GET_DATA, Some(path))?;
-        let Some(answer) = self.answer(path).map_err(unreadable)? else { return Ok(None) };
+        self.ask(GET_DATA, &self.whole(path), NO_WATCH)?;
+        let Some(answer) = self.answer(path)? else { return Ok(None) };
         Ok(Some(super::bytes(&mut Reader::new(&answer[..], false)).map_err(unreadable)?.to_vec()))
     }
 
     pub fn children(&mut self, path: &str) -> io::Result<Vec<String>> {
-        self.ask(GET_CHILDREN, Some(path))?;
-        let Some(answer) = self.answer(path).map_err(unreadable)? else { return Ok(Vec::new()) };
+        self.ask(GET_CHILDREN, &self.whole(path), NO_WATCH)?;
+        let Some(answer) = self.answer(path)? else { return Ok(Vec::new()) };
 
         let mut names = Reader::new(&answer[..], false);
         let count = names.nullable_array("children").map_err(unreadable)?.unwrap_or(0);
         (0..count).map(|_| text(&mut names).map(str::to_owned).map_err(unreadable)).collect()
     }
 
+    pub fn acl(&mut self, path: &str) -> io::Result<Option<Acl>> {
+        self.ask(GET_ACL, &self.whole(path), &[])?;
+        self.answer(path)?.map(|answer| Acl::decode(&answer).map_err(unreadable)).transpose()
+    }
+
     /// Also creates its parents. Returns false if the node exists.
     pub fn create(&mut self, path: &str, data: &[u8], lifetime: Lifetime) -> io::Result<bool> {
-        // An ACL with one entry.
-        let mut options = [1, ALL_PERMISSIONS].map(i32::to_be_bytes).concat();
-        put_bytes(&mut options, b"world");
-        put_bytes(&mut options, b"anyone");
+        self.create_whole(&self.whole(path), data, lifetime)
+    }
+
+    fn create_whole(&mut self, whole: &str, data: &[u8], lifetime: Lifetime) -> io::Result<bool> {
+        let protection = self.protection;
+        let mut options = protection.encode(whole.strip_prefix(&self.chroot).unwrap_or_default(), self.user());
         options.put_i32(lifetime as i32);
 
-        let mut code = self.change(CREATE, path, data, &options)?;
-        if let (NO_NODE, Some((parent, _))) = (code, path.rsplit_once('/')) {
-            self.create(parent, &[], Lifetime::Persistent)?;
-            code = self.change(CREATE, path, data, &options)?;
+        let mut code = self.change(CREATE, whole, data, &options)?;
+        if let (NO_NODE, Some((parent, _))) = (code, whole.rsplit_once('/')) {
+            self.create_whole(parent, &[], Lifetime::Persistent)?;
+            code = self.change(CREATE, whole, data, &options)?;
         }
         match code {
             0 | NODE_EXISTS => Ok(code == 0),
-            _ => Err(io::Error::other(format!("it refuses to create {path}, with the error {code}"))),
+            INVALID_ACL if protection == Protection::IfAuthenticated => {
+                self.protection = Protection::Open;
+                self.create_whole(whole, data, lifetime)
+            }
+            _ => Err(self.refusal("create", whole, code)),
         }
     }
 
     pub fn set_data(&mut self, path: &str, data: &[u8]) -> io::Result<()> {
-        match self.change(SET_DATA, path, data, &ANY_VERSION.to_be_bytes())? {
+        match self.change(SET_DATA, &self.whole(path), data, &ANY_VERSION.to_be_bytes())? {
             0 => Ok(()),
-            code => Err(io::Error::other(format!("it refuses to change {path}, with the error {code}"))),
+            code => Err(self.refusal("change", path, code)),
         }
     }
 
     /// Does nothing if there is no such node.
     pub fn delete(&mut self, path: &str) -> io::Result<()> {
-        match self.call(DELETE, path, &ANY_VERSION.to_be_bytes())? {
+        match self.call(DELETE, &self.whole(path), &ANY_VERSION.to_be_bytes())? {
             0 | NO_NODE => Ok(()),
-            code => Err(io::Error::other(format!("it refuses to delete {path}, with the error {code}"))),
+            code => Err(self.refusal("delete", path, code)),
         }
     }
 
     /// Returns ZooKeeper's error code.
-    fn change(&mut self, operation: i32, path: &str, data: &[u8], options: &[u8]) -> io::Result<i32> {
+    fn change(&mut self, operation: i32, whole: &str, data: &[u8], options: &[u8]) -> io::Result<i32> {
         let mut rest = Vec::new();
         put_bytes(&mut rest, data);
         rest.put_slice(options);
-        self.call(operation, path, &rest)
+        self.call(operation, whole, &rest)
     }
 
-    fn call(&mut self, operation: i32, path: &str, rest: &[u8]) -> io::Result<i32> {
-        self.asked += 1;
-        let mut request = [self.asked, operation].map(i32::to_be_bytes).concat();
-        put_bytes(&mut request, path.as_bytes());
-        request.put_slice(rest);
-        self.send(&request)?;
-
-        let answer = self.receive()?;
-        self.error_code(&mut Reader::new(&answer[..], false)).map_err(unreadable)
+    fn call(&mut self, operation: i32, whole: &str, rest: &[u8]) -> io::Result<i32> {
+        self.ask(operation, whole, rest)?;
+        self.reply().map(|(code, _)| code)
     }
 
     /// Reads the header of an answer.
@@ -240,30 +346,33 @@ impl Session {
         Ok(fields.i32("error")?)
     }
 
-    fn ask(&mut self, operation: i32, path: Option<&str>) -> io::Result<()> {
-        self.asked += 1;
-        let mut request = Vec::new();
-        request.put_i32(self.asked);
-        request.put_i32(operation);
-        if let Some(path) = path {
-            request.put_u32(path.len() as u32);
-            request.put_slice(path.as_bytes());
-            // No watch.
-            request.put_u8(0);
-        }
-        self.send(&request)
+    fn ask(&mut self, operation: i32, whole: &str, rest: &[u8]) -> io::Result<()> {
+        let mut body = Vec::new();
+        put_bytes(&mut body, whole.as_bytes());
+        body.put_slice(rest);
+        self.request(operation, &body)
     }
 
     /// `None` if the node does not exist.
-    fn answer(&mut self, path: &str) -> Result<Option<Vec<u8>>, Fault> {
+    fn answer(&mut self, path: &str) -> io::Result<Option<Vec<u8>>> {
+        match self.reply()? {
+            (0, body) => Ok(Some(body)),
+            (NO_NODE, _) => Ok(None),
+            (code, _) => Err(self.refusal("read", path, code)),
+        }
+    }
+
+    fn request(&mut self, operation: i32, body: &[u8]) -> io::Result<()> {
+        self.asked += 1;
+        self.send(&[&self.asked.to_be_bytes()[..], &operation.to_be_bytes(), body].concat())
+    }
+
+    /// ZooKeeper's error code, and what follows it.
+    fn reply(&mut self) -> io::Result<(i32, Vec<u8>)> {
         let answer = self.receive()?;
         let mut fields = Reader::new(&answer[..], false);
-        match self.error_code(&mut fields)? {
-            0 => Ok(Some(fields.take(fields.remaining(), "the answer")?.to_vec())),
-            NO_NODE => Ok(None),
-            NO_AUTH => Err(format!("{path} needs a login, so Ottla can only read it from ZooKeeper's files").into()),
-            code => Err(format!("it answers with the error {code} for {path}").into()),
-        }
+        let code = self.error_code(&mut fields).map_err(unreadable)?;
+        Ok((code, fields.take(fields.remaining(), "the answer").map_err(unreadable)?.to_vec()))
     }
 
     fn send(&mut self, body: &[u8]) -> io::Result<()> {

@@ -1,8 +1,11 @@
 //! The metadata of a Kafka with ZooKeeper: from ZooKeeper's files, from a running one, or guessed from Kafka's folders.
 
+pub(super) mod acl;
 pub(super) mod client;
+pub(super) mod connector;
 pub mod files;
 mod nodes;
+mod sasl;
 pub mod stand_in;
 pub(super) mod write;
 
@@ -19,6 +22,7 @@ use crate::config::BrokerConfig;
 use crate::protocol::wire::Reader;
 use crate::types::BrokerId;
 use crate::types::topic_name::is_internal;
+use connector::Connector;
 
 /// The value of `ottla.adopt.zookeeper.connect` that asks nobody.
 pub(super) const NONE: &str = "none";
@@ -89,12 +93,12 @@ pub(super) fn find(
     say: Say,
 ) -> Result<Option<Found>, AdoptError> {
     let connect = config.static_settings().zookeeper_connect().unwrap_or_default();
-    let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
+    let chroot = connector::chroot(connect);
     let folders: Vec<PathBuf> = config.adopt_zookeeper_dirs.iter().map(PathBuf::from).collect();
     let (place, tree) = if connect == NONE || (connect.is_empty() && folders.is_empty()) {
         return Ok(None);
     } else if folders.is_empty() {
-        (format!("ZooKeeper at {connect}"), client::read(servers, chroot.trim_end_matches('/'), patience(config), say))
+        (format!("ZooKeeper at {connect}"), client::read(&Connector::of(config), patience(config), say))
     } else {
         let tree = files::read(&folders).map(|tree| tree.within(nodes::chroot_of(&tree, cluster_id).unwrap_or(chroot)));
         (format!("ZooKeeper's files in {}", some_of(&config.adopt_zookeeper_dirs)), tree.map_err(Fault::from))
@@ -116,9 +120,9 @@ pub(super) fn find(
 
 /// Gives up in silence: the caller's next step says what is lost without ZooKeeper.
 pub(super) fn wait_for_answer(config: &BrokerConfig, say: Say) {
-    let Some(connect) = config.static_settings().zookeeper_connect().filter(|connect| *connect != NONE) else { return };
-    let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
-    let _ = client::read(servers, chroot.trim_end_matches('/'), patience(config), say);
+    if config.static_settings().zookeeper_connect().is_some_and(|connect| connect != NONE) {
+        let _ = client::read(&Connector::of(config), patience(config), say);
+    }
 }
 
 /// ZooKeeper's container may start at the same time as this one.

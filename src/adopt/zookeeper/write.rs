@@ -13,7 +13,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, Instant};
 
+use super::acl::Protection;
 use super::client::{self, Lifetime, SESSION_MS, Session};
+use super::connector::Connector;
 use super::nodes::{self, CONFIGS, DEFAULT, DELETED, LITERAL_ACLS, PREFIXED_ACLS, TOKENS, TOPICS};
 use super::{Fault, NONE};
 use crate::cluster::metadata::quota::{EntityName, QuotaEntity};
@@ -77,8 +79,7 @@ impl Author<'_> {
 
 /// The ZooKeeper that has this cluster.
 pub(crate) struct Ensemble {
-    servers: String,
-    chroot: String,
+    connector: Box<Connector>,
 }
 
 impl Ensemble {
@@ -89,41 +90,45 @@ impl Ensemble {
     pub(crate) fn reach(config: &BrokerConfig, cluster_id: &str) -> Result<(Self, Metadata), String> {
         let connect = config.static_settings().zookeeper_connect().filter(|connect| *connect != NONE);
         let connect = connect.ok_or("this command has no zookeeper.connect")?;
-        let (servers, chroot) = connect.split_at(connect.find('/').unwrap_or(connect.len()));
-        let chroot = chroot.trim_end_matches('/');
+        let connector = Box::new(Connector::of(config));
 
-        let read = client::read(servers, chroot, Duration::ZERO, |_| ()).and_then(|tree| {
+        let read = client::read(&connector, Duration::ZERO, |_| ()).and_then(|tree| {
             match nodes::cluster_id(&tree, "").as_deref() == Some(cluster_id) {
                 true => nodes::read(&tree),
                 false => Err(format!("it does not have the cluster {cluster_id}").into()),
             }
         });
         let metadata = read.map_err(|what| format!("ZooKeeper at {connect} cannot be used: {what}"))?;
-        Ok((Self { servers: servers.to_owned(), chroot: chroot.to_owned() }, metadata))
+        Ok((Self { connector }, metadata))
     }
 
     /// Waits until neither another node nor Kafka uses it.
     pub(crate) fn lock<'a>(&'a self, author: Author<'a>, say: Say) -> Result<Update<'a>, AdoptError> {
-        let mut opened = Err(io::Error::other("it has no address"));
-        for server in self.servers.split(',') {
-            opened = opened.or_else(|_| Session::open(server.trim(), SESSION_MS));
-        }
-
-        let session = opened.map_err(|error| self.refusal(error.into()))?;
+        let session = self.open().map_err(|error| self.refusal(error.into()))?;
         let mut update = Update { ensemble: self, session, author, mark: Mark::default(), is_newest: false };
         update.wait(say).map_err(|what| self.refusal(what))?;
         Ok(update)
     }
 
-    fn refusal(&self, what: Fault) -> AdoptError {
-        AdoptError::Refused(format!(
-            "cannot write Kafka's metadata to ZooKeeper at {}: {what}. Remove the cause, and run this command again. If ZooKeeper needs authentication, add `--override ottla.adopt.zookeeper.connect=none` to go back without the metadata",
-            self.servers
-        ))
+    fn open(&self) -> io::Result<Session> {
+        let mut session = self.connector.open(SESSION_MS)?;
+
+        // The command may run without Kafka's properties. New credentials must not lie open because of that.
+        let sets_acl = match self.connector.sets_acl {
+            Some(given) => given,
+            None => session.acl(TOPICS)?.is_some_and(|acl| acl.needs_authentication()),
+        };
+        if sets_acl {
+            session.protection = Protection::AsKafka;
+        }
+        Ok(session)
     }
 
-    fn path(&self, path: &str) -> String {
-        format!("{}{path}", self.chroot)
+    fn refusal(&self, what: Fault) -> AdoptError {
+        AdoptError::Refused(format!(
+            "cannot write Kafka's metadata to ZooKeeper at {}: {what}. Remove the cause, and run this command again. If Ottla cannot authenticate there, add `--override ottla.adopt.zookeeper.connect=none` to go back without the metadata",
+            self.connector.connect
+        ))
     }
 }
 
@@ -145,16 +150,15 @@ impl Drop for Update<'_> {
 
 impl Update<'_> {
     fn wait(&mut self, say: Say) -> Result<(), Fault> {
-        let ensemble = self.ensemble;
         wait_while("another node writes to ZooKeeper", say, || {
-            Ok(!self.session.create(&ensemble.path(LOCK), &[], Lifetime::Ephemeral)?)
+            Ok(!self.session.create(LOCK, &[], Lifetime::Ephemeral)?)
         })?;
 
-        let controller_epoch = match self.session.data(&ensemble.path(CONTROLLER_EPOCH))? {
+        let controller_epoch = match self.session.data(CONTROLLER_EPOCH)? {
             Some(text) => std::str::from_utf8(&text)?.trim().parse::<i32>()?,
             None => 0,
         };
-        let earlier = self.session.data(&ensemble.path(MARK))?;
+        let earlier = self.session.data(MARK)?;
         let earlier = earlier.map(|data| serde_json::from_slice::<Mark>(&data)).transpose()?;
         let offset = self.author.image.offset();
         if let Some(earlier) = earlier.filter(|earlier| earlier.adoption_id == self.author.adoption_id) {
@@ -178,7 +182,7 @@ impl Update<'_> {
         }
 
         wait_while("brokers of Kafka are registered in ZooKeeper", say, || {
-            Ok(!self.session.children(&ensemble.path(BROKERS))?.is_empty())
+            Ok(!self.session.children(BROKERS)?.is_empty())
         })?;
         let gone_back = std::mem::take(&mut self.mark.gone_back);
         self.mark = Mark { adoption_id: self.author.adoption_id.clone(), offset, controller_epoch, gone_back };
@@ -196,7 +200,7 @@ impl Update<'_> {
         let own_id = json!(self.author.node_id);
         for (name, index, _) in stored.partitions().filter(|(.., partition)| partition.isr.is_empty()) {
             let path = format!("{TOPICS}/{name}/partitions/{index}/state");
-            let Some(data) = self.session.data(&self.ensemble.path(&path))? else { continue };
+            let Some(data) = self.session.data(&path)? else { continue };
             let mut state: serde_json::Map<String, Value> = serde_json::from_slice(&data)?;
 
             let candidates = state.remove(CANDIDATES).unwrap_or_default();
@@ -210,7 +214,7 @@ impl Update<'_> {
 
     fn write_all(&mut self, new: &Metadata, say: Say) -> Result<(), Fault> {
         // Another node may have written since the plan was made.
-        let old = nodes::read(&self.session.tree(&self.ensemble.chroot)?)?;
+        let old = nodes::read(&self.session.tree()?)?;
 
         self.mark.gone_back.insert(self.author.node_id, self.author.epoch_of(self.author.node_id));
         let mark = serde_json::to_value(&self.mark)?;
@@ -277,21 +281,19 @@ impl Update<'_> {
     }
 
     fn put(&mut self, path: &str, value: &Value) -> io::Result<()> {
-        let path = self.ensemble.path(path);
         let data = value.to_string();
-        match self.session.data(&path)? {
-            Some(_) => self.session.set_data(&path, data.as_bytes()),
-            None => self.session.create(&path, data.as_bytes(), Lifetime::Persistent).map(drop),
+        match self.session.data(path)? {
+            Some(_) => self.session.set_data(path, data.as_bytes()),
+            None => self.session.create(path, data.as_bytes(), Lifetime::Persistent).map(drop),
         }
     }
 
     /// With all below it.
     fn remove(&mut self, path: &str) -> io::Result<()> {
-        let whole = self.ensemble.path(path);
-        for child in self.session.children(&whole)? {
+        for child in self.session.children(path)? {
             self.remove(&format!("{path}/{child}"))?;
         }
-        self.session.delete(&whole)
+        self.session.delete(path)
     }
 }
 

@@ -313,7 +313,7 @@ impl Reading {
         }
         if !gone.is_empty() {
             self.notices.push(format!(
-                "{}: Ottla uses only ZooKeeper's address, to meet other brokers and to adopt Kafka's data",
+                "{}: Ottla uses only ZooKeeper's address, TLS and login, to meet other brokers and to adopt Kafka's data",
                 gone.join(", ")
             ));
         }

@@ -141,14 +141,37 @@ impl Settings {
         let all = [self.get(ZOOKEEPER_CONNECT), self.zookeeper_variable.as_deref(), self.get("zookeeper.connect")];
         all.into_iter().flatten().map(str::trim).find(|text| !text.is_empty())
     }
+
+    /// Only what a client of ZooKeeper needs: its address, TLS and login.
+    #[must_use]
+    pub fn for_zookeeper(&self) -> Self {
+        let mut needed = Self::default();
+        needed.jaas_file.clone_from(&self.jaas_file);
+        needed.java_options.clone_from(&self.java_options);
+
+        for (key, value, origin) in self.entries().filter(|(key, ..)| is_for_zookeeper(key)) {
+            needed.set(key, value, origin);
+        }
+        if let Some(connect) = self.zookeeper_connect() {
+            needed.set(ZOOKEEPER_CONNECT, connect, Origin::Ottla);
+        }
+        needed
+    }
 }
 
 pub const ZOOKEEPER_CONNECT: &str = "ottla.adopt.zookeeper.connect";
 
 pub const ZOOKEEPER_SET_ACL: &str = "zookeeper.set.acl";
+/// From `KAFKA_ZOOKEEPER_USER` and `KAFKA_ZOOKEEPER_PASSWORD`, which Bitnami's image writes into a JAAS file.
+pub const ZOOKEEPER_USER: &str = "zookeeper.user";
+pub const ZOOKEEPER_PASSWORD: &str = "zookeeper.password";
 pub const TIMESTAMP_DIFFERENCE: &str = "log.message.timestamp.difference.max.ms";
 
 /// Kafka 4 has removed these keys, but they count where Ottla replaces an older Kafka.
 pub(super) fn is_old_key_in_use(name: &str) -> bool {
-    [ZOOKEEPER_SET_ACL, TIMESTAMP_DIFFERENCE].contains(&name) || name.starts_with("zookeeper.ssl.")
+    name == TIMESTAMP_DIFFERENCE || is_for_zookeeper(name)
+}
+
+fn is_for_zookeeper(name: &str) -> bool {
+    [ZOOKEEPER_SET_ACL, ZOOKEEPER_USER, ZOOKEEPER_PASSWORD].contains(&name) || name.starts_with("zookeeper.ssl.")
 }

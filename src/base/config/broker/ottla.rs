@@ -9,7 +9,7 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
     "ottla.adopt.allow.open", Boolean, Is("false"), Any, Low, ReadOnly, Works:
         "Whether a broker may serve Kafka's log directories without the ACLs, logins or encryption that Kafka had.";
     "ottla.adopt.zookeeper.connect", String, Null, Any, Low, ReadOnly, Works:
-        "The ZooKeeper that the first start on Kafka's log directories asks for the metadata, and at which brokers without process.roles meet. Default: zookeeper.connect. none: meet nobody, and adopt the topics without their settings, and without users and ACLs.";
+        "The ZooKeeper that the first start on Kafka's log directories asks for the metadata, and at which brokers without process.roles meet. Default: zookeeper.connect. zookeeper.ssl.*, zookeeper.set.acl and the JAAS section Client apply to it. none: meet nobody, and adopt the topics without their settings, and without users and ACLs.";
     "ottla.adopt.zookeeper.dirs", List, Is(""), LIST, Low, ReadOnly, Works:
         "ZooKeeper's dataDir and dataLogDir. If they are set, the first start on Kafka's log directories reads the metadata there, and no ZooKeeper has to run.";
     "ottla.balance.dead.ms", Long, Is("900000"), AtLeast(1000.0), Medium, ClusterWide, Works:

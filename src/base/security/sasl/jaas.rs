@@ -85,6 +85,13 @@ pub fn user_and_password(text: &str) -> Option<(Arc<str>, Arc<str>)> {
     option("username").zip(option("password"))
 }
 
+/// The first `username` and `password` of a [`section`], whatever its modules are. ZooKeeper's client takes them so.
+pub fn any_user_and_password(text: &str) -> Option<(Arc<str>, Arc<str>)> {
+    let mut tokens = Tokens::new(text);
+    let mut entries = std::iter::from_fn(|| raw_entry(tokens.next()?, &mut tokens, CONFIG_KEY).ok());
+    entries.find_map(|mut entry| Some((entry.options.remove("username")?.0, entry.options.remove("password")?.0)))
+}
+
 /// Reads one entry after the other.
 pub(super) fn entries(text: &str, source: &str) -> Result<Vec<Entry>, SaslError> {
     let mut tokens = Tokens::new(text);
