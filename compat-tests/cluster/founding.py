@@ -227,8 +227,12 @@ def test_the_quorum_log_survives_a_power_failure() -> None:
     with machines(1) as made:
         node = made.start(1, [1])
         tool("topics", "--create", "--topic", "kept", node=node)
+        sync_mark = node.folder / "data" / "quorum" / "SYNCED"
+        before = sync_mark.read_bytes()
         tool("topics", "--create", "--topic", "large", "--partitions", 3000, node=node)
         node.kill()
+        # The power fails before the sync of that write ends.
+        sync_mark.write_bytes(before)
         tear(max((node.folder / "data" / "quorum").glob("*.log"), key=lambda file: file.stat().st_size))
         made.start(1, [1])
         assert topics(node) == {"kept"}

@@ -11,17 +11,16 @@
 //! ```
 
 mod private;
+mod sync_mark;
 mod torn;
 
-#[cfg(any(test, feature = "testing"))]
-use parking_lot::Mutex;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rocksdb::{DB, DBRecoveryMode, Direction, ErrorKind, IteratorMode, LogLevel, Options, WriteBatch, WriteOptions};
 #[cfg(any(test, feature = "testing"))]
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::watch;
 
@@ -110,6 +109,10 @@ pub enum QuorumStoreError {
         "{file} is damaged at byte {at}, before entries that were written later. If the other controllers have a leader without this one, move the folder {path} to a safe place: this node then gets the metadata from them. If there are no others, restore the folder from a backup"
     )]
     DamagedLog { path: PathBuf, file: PathBuf, at: u64 },
+    #[error(
+        "the metadata in {path} have lost their newest changes: a file there is missing, short or damaged. Its *.log files are data, so put them back if a cleanup has taken them. If the other controllers have a leader without this one, move the folder to a safe place: this node then gets the metadata from them. Otherwise restore a backup, or rename the file SYNCED there to ACCEPT_LOSS: then older topics, ACLs and retention settings count"
+    )]
+    LostWrites { path: PathBuf },
     #[error("reading the quorum store in {path}: {what}")]
     Read { path: PathBuf, what: String },
     #[error("writing the quorum store in {path}: {what}")]
@@ -198,8 +201,8 @@ pub struct DiskQuorumStore {
     db: RwLock<Option<DB>>,
     path: PathBuf,
     failed: AtomicBool,
-    /// RocksDB's sequence number at the last sync of this process, which has begun a new log.
-    synced: AtomicU64,
+    /// RocksDB's sequence number at the last sync of this process, which has begun a new log. Locked during a write.
+    synced: Mutex<u64>,
     writes: Arc<StallTimer>,
 }
 
@@ -209,13 +212,24 @@ impl DiskQuorumStore {
     /// # Errors
     /// When another process uses it, or when its data is damaged. A last write that is incomplete is not damage: nobody was told that it is on disk.
     pub fn open(path: &Path) -> Result<Self, QuorumStoreError> {
-        Ok(Self {
+        let store = Self {
             db: RwLock::new(Some(Self::open_db(path)?)),
-            synced: AtomicU64::new(0),
+            synced: Mutex::new(0),
             path: path.to_owned(),
             failed: AtomicBool::new(false),
             writes: Arc::default(),
-        })
+        };
+
+        let accepted = path.join(sync_mark::ACCEPTED);
+        if accepted.exists() {
+            store.mark_restored()?;
+            let failed = |error| QuorumStoreError::Open {
+                path: path.to_owned(),
+                what: format!("{}: {error}", accepted.display()),
+            };
+            std::fs::remove_file(&accepted).map_err(failed)?;
+        }
+        Ok(store)
     }
 
     fn open_db(path: &Path) -> Result<DB, QuorumStoreError> {
@@ -231,12 +245,21 @@ impl DiskQuorumStore {
             }
         };
 
+        let synced = sync_mark::read(path).map_err(|error| failed(error.to_string()))?;
+        let check = |sequence: u64| match Some(sequence) < synced {
+            true => Err(QuorumStoreError::LostWrites { path: path.to_owned() }),
+            false => Ok(()),
+        };
+        synced.and_then(|_| sync_mark::recoverable(path)).map(check).transpose()?;
+
         cut(Faults::BeforeOtherWrites)?;
         let db = match DB::open(&options(), path) {
             Err(error) if error.kind() == ErrorKind::Corruption && cut(Faults::All)? => DB::open(&options(), path),
             opened => opened,
         };
         let db = db.map_err(|error| failed(error.into_string()))?;
+        check(db.latest_sequence_number())?;
+
         if let Err(error) = private::keep_private(path) {
             let path = path.display();
             tracing::warn!(%path, %error, "other users of this machine may read the passwords in the metadata: close this folder with `chmod o-rwx`");
@@ -257,7 +280,8 @@ impl DiskQuorumStore {
     }
 
     fn write_once(&self, writes: &[QuorumWrite], durability: Durability) -> Result<(), QuorumStoreError> {
-        let batch = batch_of(writes, self.synced.load(Ordering::Acquire));
+        let mut synced = self.synced.lock();
+        let batch = batch_of(writes, *synced);
         let mut how = WriteOptions::default();
         how.set_sync(durability == Durability::Synced);
         let failed =
@@ -265,12 +289,22 @@ impl DiskQuorumStore {
         let needed_bytes = batch.size_in_bytes() as u64 + WRITE_ROOM_BYTES;
         let _running = self.writes.run();
         self.with_db(|db| {
+            sync_mark::flush_if_log_is_gone(db).map_err(failed)?;
             spare::lend(self.directory(), needed_bytes, || db.write_opt(batch, &how)).map_err(failed)?;
             if durability == Durability::Synced {
-                self.synced.fetch_max(db.latest_sequence_number(), Ordering::AcqRel);
+                sync_mark::flush_if_log_is_gone(db).map_err(failed)?;
+                *synced = db.latest_sequence_number();
+                self.note_sync(*synced, false);
             }
             Ok(())
         })
+    }
+
+    /// An older mark is still true, so a failure does no harm.
+    fn note_sync(&self, sequence: u64, is_closed: bool) {
+        if let Err(error) = sync_mark::write(&self.path, sequence, is_closed) {
+            tracing::debug!(%error, "cannot note the last sync of the quorum's log");
+        }
     }
 
     /// RocksDB writes nothing after an error. So this waits until the shortage is over, and recovers as a start does.
@@ -327,6 +361,19 @@ impl DiskQuorumStore {
             .and_then(|rest| rest.try_into().ok())
             .map(u64::from_be_bytes)
             .ok_or_else(|| self.damaged("a log entry's key is not 9 bytes long"))
+    }
+}
+
+impl Drop for DiskQuorumStore {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.db.get_mut().as_ref().map(sync_mark::flush_if_log_is_gone) {
+            tracing::warn!(path = %self.path.display(), %error, "the quorum's log is gone, and its entries cannot be saved");
+        }
+
+        let synced = *self.synced.get_mut();
+        if synced > 0 {
+            self.note_sync(synced, true);
+        }
     }
 }
 

@@ -182,6 +182,11 @@ mod tests {
 
     const PAGE: usize = 4096;
 
+    /// It is not synced itself.
+    fn lose_sync_mark(folder: &Path) {
+        fs::remove_file(folder.join("SYNCED")).unwrap();
+    }
+
     /// A folder whose log holds 20 short entries and then a long one, and where in the log the last one begins.
     fn written() -> (tempfile::TempDir, PathBuf, usize) {
         let folder = tempfile::tempdir().unwrap();
@@ -196,6 +201,7 @@ mod tests {
         let begin = fs::read(&log).unwrap().len();
         write(20, 100_000);
         drop(store);
+        lose_sync_mark(folder.path());
         (folder, log, begin)
     }
 
@@ -233,6 +239,7 @@ mod tests {
                 store.write(vec![QuorumWrite::Append { index, entry: vec![7; 3000] }], durability).unwrap();
             }
             drop(store);
+            lose_sync_mark(folder.path());
 
             // The first page is still as the first write has left it.
             let files = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().path());

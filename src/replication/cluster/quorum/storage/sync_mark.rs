@@ -1,0 +1,134 @@
+//! Shows that the store has lost synced writes.
+//!
+//! RocksDB opens without complaint if its write-ahead log is short or missing, and programs that clean up `*.log` files
+//! can cause that. Topics, ACLs and retention settings would go back in silence. So a small file has the sequence number of
+//! the last sync. It is written after that sync, and needs none itself.
+
+use rocksdb::{DB, DBRecoveryMode};
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::Path;
+
+const MARK: &str = "SYNCED";
+/// People give the mark this name to go on with what is left.
+pub const ACCEPTED: &str = "ACCEPT_LOSS";
+
+/// Follows the number. While the store is open, the inode of the mark stands there.
+const CLOSED: &str = "closed";
+
+/// In place and within one sector, so that it works on a full disk and cannot be torn.
+pub fn write(folder: &Path, sequence: u64, is_closed: bool) -> io::Result<()> {
+    let file = File::options().write(true).create(true).truncate(false).open(folder.join(MARK))?;
+    let owner = if is_closed { CLOSED.to_owned() } else { file.metadata()?.ino().to_string() };
+    file.write_all_at(format!("{sequence:020} {owner:20}\n").as_bytes(), 0)
+}
+
+/// The sequence number that the store must have. Older versions leave no mark, and a power failure can leave an empty one.
+pub fn read(folder: &Path) -> io::Result<Option<u64>> {
+    let path = folder.join(MARK);
+    let text = match fs::read(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => String::from_utf8_lossy(&read?).into_owned(),
+    };
+    let (sequence, owner) = text.trim().split_once(' ').unwrap_or_default();
+
+    // In a copy of a running store, the mark can be newer than the log.
+    let is_copy = owner != CLOSED && owner.parse() != Ok(fs::metadata(&path)?.ino());
+    if is_copy && log_bytes(folder)? > 0 {
+        return Ok(None);
+    }
+    Ok(sequence.parse().ok())
+}
+
+/// The sequence number that the store has. This changes no file, so people can still put a missing one back.
+pub fn recoverable(folder: &Path) -> Option<u64> {
+    let mut options = super::options();
+    options.create_if_missing(false);
+    options.set_wal_recovery_mode(DBRecoveryMode::SkipAnyCorruptedRecord);
+    DB::open_for_read_only(&options, folder, false).ok().map(|db| db.latest_sequence_number())
+}
+
+/// If the log was deleted or emptied under a running store, only the memory has its writes. A flush saves them, and
+/// begins a new log.
+pub fn flush_if_log_is_gone(db: &DB) -> Result<(), rocksdb::Error> {
+    if matches!(log_bytes(db.path()), Ok(0)) { db.flush() } else { Ok(()) }
+}
+
+fn log_bytes(folder: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for entry in fs::read_dir(folder)? {
+        let entry = entry?;
+        if entry.path().extension().is_some_and(|extension| extension == "log") {
+            bytes += entry.metadata().map_or(0, |file| file.len());
+        }
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{DiskQuorumStore, QuorumSlot, QuorumStorage, QuorumStoreError, QuorumWrite};
+    use super::*;
+    use crate::store::Durability;
+    use std::path::PathBuf;
+
+    fn append(store: &DiskQuorumStore, index: u64) {
+        store.write(vec![QuorumWrite::Append { index, entry: vec![7; 1000] }], Durability::Synced).unwrap();
+    }
+
+    fn log(folder: &Path) -> PathBuf {
+        let files = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).max().unwrap()
+    }
+
+    fn entries(folder: &Path) -> Result<usize, QuorumStoreError> {
+        Ok(DiskQuorumStore::open(folder)?.entries(0, 9, usize::MAX)?.len())
+    }
+
+    #[test]
+    fn a_short_or_missing_log_is_refused_until_it_is_put_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = DiskQuorumStore::open(folder.path()).unwrap();
+        (0..3).for_each(|index| append(&store, index));
+        drop(store);
+
+        let log = log(folder.path());
+        let whole = fs::read(&log).unwrap();
+        for length in [Some(whole.len() - 1), Some(0), None] {
+            length.map_or_else(|| fs::remove_file(&log), |length| fs::write(&log, &whole[..length])).unwrap();
+            assert!(matches!(entries(folder.path()), Err(QuorumStoreError::LostWrites { .. })), "{length:?}");
+        }
+
+        fs::write(&log, whole).unwrap();
+        assert_eq!(entries(folder.path()), Ok(3));
+    }
+
+    #[test]
+    fn an_accepted_loss_counts_as_a_restore() {
+        let folder = tempfile::tempdir().unwrap();
+        append(&DiskQuorumStore::open(folder.path()).unwrap(), 0);
+        fs::remove_file(log(folder.path())).unwrap();
+        fs::rename(folder.path().join(MARK), folder.path().join(ACCEPTED)).unwrap();
+
+        assert!(DiskQuorumStore::open(folder.path()).unwrap().slot(QuorumSlot::Restored).unwrap().is_some());
+        assert!(!folder.path().join(ACCEPTED).exists());
+    }
+
+    #[test]
+    fn a_running_store_outlasts_the_deletion_of_its_log() {
+        let harms: [fn(&Path) -> io::Result<()>; 2] = [|log| fs::remove_file(log), |log| fs::write(log, "")];
+        for harm in harms {
+            for (before, all) in [(0, 2), (2, 2), (2, 4)] {
+                let folder = tempfile::tempdir().unwrap();
+                let store = DiskQuorumStore::open(folder.path()).unwrap();
+                (0..before).for_each(|index| append(&store, index));
+                harm(&log(folder.path())).unwrap();
+                (before..all).for_each(|index| append(&store, index));
+                drop(store);
+
+                assert_eq!(entries(folder.path()).unwrap() as u64, all);
+            }
+        }
+    }
+}
