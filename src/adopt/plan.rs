@@ -218,7 +218,7 @@ impl Plan {
                 "Kafka's quorum has {voters} voters. Name all of them in controller.quorum.voters or controller.quorum.bootstrap.servers"
             )),
             Source::KRaft | Source::ZooKeeper(_) if named == 0 && !self.other_brokers().is_empty() => Some(format!(
-                "the cluster also has the brokers {}. Let them meet at a running ZooKeeper (zookeeper.connect, without zookeeper.set.acl), or give all nodes process.roles, controller.quorum.voters and a listener for controllers (docs/replace-kafka.md)",
+                "the cluster also has the brokers {}. Let them meet at a running ZooKeeper (zookeeper.connect, with a login if zookeeper.set.acl is true), or give all nodes process.roles, controller.quorum.voters and a listener for controllers (docs/replace-kafka.md)",
                 some_of(self.other_brokers())
             )),
             Source::Folders if !self.is_alone(config) => {

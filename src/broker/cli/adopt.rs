@@ -6,8 +6,7 @@ use std::process::ExitCode;
 
 use super::{FAILED, Overrides, file_owner, print, refused, settings_of};
 use crate::adopt::{self, AdoptError, Rehearse, back, finish, histories};
-use crate::config::kafka_folder::ZOOKEEPER_CONNECT;
-use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
+use crate::config::{BrokerConfig, ConfigError};
 
 /// What the steps after the swap take from the broker's configuration, besides the store's keys, retention and ZooKeeper's address.
 const NEEDED_KEYS: [&str; 5] =
@@ -131,7 +130,7 @@ impl Adopt {
         }
         // The way back must also work with a configuration that Ottla refuses.
         given.resolve()?;
-        let mut needed = Settings::default();
+        let mut needed = given.for_zookeeper();
         for (key, value, origin) in given.entries() {
             if NEEDED_KEYS.contains(&key)
                 || key.starts_with("ottla.store.")
@@ -139,9 +138,6 @@ impl Adopt {
             {
                 needed.set(key, value, origin);
             }
-        }
-        if let Some(connect) = given.zookeeper_connect() {
-            needed.set(ZOOKEEPER_CONNECT, connect, Origin::Ottla);
         }
         BrokerConfig::new(needed)
     }
