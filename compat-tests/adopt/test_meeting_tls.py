@@ -12,13 +12,15 @@ from test_meeting import broker_ids
 PASSWORD = "store-secret"
 
 
-def start_zookeeper(site: Site) -> dict[str, str]:
+def start_zookeeper(site: Site, *other_certificates: pathlib.Path) -> dict[str, str]:
     """Returns the settings with which a broker gets in."""
     store = site.folder / "keys.jks"
     key = "keytool -genkeypair -keyalg EC -dname CN=zookeeper -ext san=ip:127.0.0.1 -startdate -1d -storetype JKS"
     certificate = f"-file {site.folder}/certificate"
     for command in [f"{key} -keypass {PASSWORD}", f"keytool -exportcert {certificate}", f"keytool -importcert -noprompt -alias ca {certificate}"]:
         subprocess.run([*command.split(), "-keystore", store, "-storepass", PASSWORD], check=True)
+    for other in other_certificates:
+        subprocess.run(["keytool", "-importcert", "-noprompt", "-alias", other.name, "-file", other, "-keystore", store, "-storepass", PASSWORD], check=True)
 
     lines = [f"dataDir={site.folder}/zookeeper", f"secureClientPort={site.zookeeper_port}", "secureClientPortAddress=127.0.0.1"]
     lines += ["admin.enableServer=false", "preAllocSize=16", "serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory"]

@@ -3,6 +3,7 @@
 import pathlib
 import socket
 import struct
+import subprocess
 
 import content
 import pytest
@@ -206,3 +207,18 @@ def test_a_cluster_goes_there_and_back_with_certificates(tmp_path: pathlib.Path)
 
         # Without ZooKeeper, the new user would be a reason to refuse.
         assert "user carol" in "".join(node.adopt("--back") for node in site.nodes)
+
+
+def test_the_entry_of_another_certificate_directs_no_broker(tmp_path: pathlib.Path) -> None:
+    password, store, certificate = test_meeting_tls.PASSWORD, tmp_path / "other.jks", tmp_path / "other"
+    for command in [f"-genkeypair -keyalg EC -dname CN=other -startdate -1d -storetype JKS -keypass {password}", f"-exportcert -file {certificate}"]:
+        subprocess.run(["keytool", *command.split(), "-keystore", store, "-storepass", password], check=True)
+
+    with Site(tmp_path, THREE) as site:
+        other, own, _ = small(site, {**test_meeting_tls.start_zookeeper(site, certificate), **PROTECTED})
+        other.changes["zookeeper.ssl.keystore.location"] = str(store)
+        serving(other)
+
+        own.changes |= IMPATIENT
+        said = own.refusal()
+        assert "one of several" in said and "/ottla/session-" in said

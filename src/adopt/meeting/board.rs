@@ -3,6 +3,7 @@
 //! ```text
 //! /ottla/brokers/ID   ephemeral: a running broker
 //! /ottla/founder      ephemeral: its owner may begin a quorum, if no broker runs
+//! /ottla/session-ID   ephemeral: shows a session the name of its own certificate
 //! /ottla/begun-ID     stays: that quorum was begun here, so this ZooKeeper has seen all who joined it
 //! /ottla/several      stays: a cluster of several brokers has been here
 //! ```
@@ -23,6 +24,7 @@ use crate::zookeeper::connector::Connector;
 const BROKERS: &str = "/ottla/brokers";
 const FOUNDER: &str = "/ottla/founder";
 const BEGUN: &str = "/ottla/begun-";
+const PROBE: &str = "/ottla/session-";
 const SEVERAL: &str = "/ottla/several";
 
 /// The entry of a killed broker stays for this time.
@@ -47,11 +49,11 @@ impl Entry {
 }
 
 /// Which entries a session trusts.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 enum Trust {
     All,
-    /// Those that only the brokers can have written.
-    Closed,
+    /// Those that only its own identity can have written, as `SCHEME:ID`.
+    Closed(String),
     /// It needs closed ones, but has no identity.
     Nothing,
 }
@@ -71,7 +73,7 @@ impl Board {
             Trust::All
         } else if session.user().is_some() || connector.uses_tls() {
             session.protection = Protection::IfAuthenticated;
-            Trust::Closed
+            own_identity(&mut session)?.map_or(Trust::Nothing, Trust::Closed)
         } else {
             Trust::Nothing
         };
@@ -87,7 +89,7 @@ impl Board {
         let login = self.session.describe_login();
         match self.trust {
             Trust::Nothing => format!("Ottla cannot protect its znodes ({login}). Let it log in at a real ZooKeeper"),
-            Trust::All | Trust::Closed => format!(
+            Trust::All | Trust::Closed(_) => format!(
                 "others may have written to {BROKERS} ({login}). Stop all brokers, delete what is left in that znode, and start them with this setting and the same login"
             ),
         }
@@ -95,10 +97,8 @@ impl Board {
 
     /// The ACL, if this session cares about it, and only the brokers could ever change the znode.
     fn closed_acl(&mut self, path: &str) -> io::Result<Option<Acl>> {
-        if self.trust != Trust::Closed {
-            return Ok(None);
-        }
-        Ok(self.session.acl(path)?.filter(|acl| acl.was_always_only_for(self.session.user())))
+        let Trust::Closed(identity) = &self.trust else { return Ok(None) };
+        Ok(self.session.acl(path)?.filter(|acl| acl.sole_writer() == Some(identity.as_str())))
     }
 
     pub fn entries(&mut self) -> io::Result<Vec<Entry>> {
@@ -122,7 +122,7 @@ impl Board {
 
     /// A start without the login leaves an open parent. The next entry creates a closed one.
     fn remove_open_parent(&mut self) -> io::Result<()> {
-        if self.trust == Trust::Closed && self.closed_acl(BROKERS)?.is_none() {
+        if matches!(self.trust, Trust::Closed(_)) && self.closed_acl(BROKERS)?.is_none() {
             // ZooKeeper refuses this while there are entries. Then nobody trusts them.
             let _ = self.session.delete(BROKERS);
         }
@@ -214,6 +214,19 @@ impl Board {
         }
         Ok(brokers)
     }
+}
+
+/// Only ZooKeeper knows how it spells a certificate's subject. The ACL of a new znode shows that.
+fn own_identity(session: &mut Session) -> io::Result<Option<String>> {
+    if let Some(user) = session.user() {
+        return Ok(Some(format!("sasl:{user}")));
+    }
+
+    let path = format!("{PROBE}{}", uuid::Uuid::new_v4());
+    session.create(&path, &[], Lifetime::Ephemeral)?;
+    // Whoever owns the parent can replace the znode, but not with one of this session.
+    let acl = session.acl(&path)?.filter(|acl| acl.session_id == session.id);
+    Ok(acl.and_then(|acl| acl.sole_writer().map(str::to_owned)))
 }
 
 impl Drop for Board {

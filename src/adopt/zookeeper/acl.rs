@@ -19,7 +19,7 @@ pub enum Protection {
     Open,
     /// All identities of the session, as with Kafka's `zookeeper.set.acl`. A session without any creates nothing.
     AsKafka,
-    /// One identity, so that [`Acl::was_always_only_for`] holds. A session without any creates an open znode.
+    /// One identity, so that it has an [`Acl::sole_writer`]. A session without any creates an open znode.
     IfAuthenticated,
 }
 
@@ -54,6 +54,8 @@ pub struct Acl {
     created_zxid: i64,
     /// How often the ACL was changed.
     version: i32,
+    /// The owner of an ephemeral znode.
+    pub session_id: i64,
 }
 
 impl Acl {
@@ -68,7 +70,7 @@ impl Acl {
 
         let created_zxid = fields.i64("czxid")?;
         fields.take(3 * 8 + 2 * 4, "mzxid, ctime, mtime, version and cversion")?;
-        Ok(Self { writers, created_zxid, version: fields.i32("aversion")? })
+        Ok(Self { writers, created_zxid, version: fields.i32("aversion")?, session_id: fields.i64("ephemeralOwner")? })
     }
 
     /// Whether it looks like the work of `zookeeper.set.acl=true`.
@@ -76,13 +78,12 @@ impl Acl {
         self.writers.iter().all(|who| who.starts_with("sasl:") || who.starts_with("x509:"))
     }
 
-    /// Whether only this SASL user could ever change the znode, or without a user, only one certificate.
+    /// Who could ever change the znode, if that is a single SASL user or certificate.
     ///
     /// A changed ACL proves nothing: anybody can fill an open znode, and then give it to somebody else.
-    pub fn was_always_only_for(&self, user: Option<&str>) -> bool {
-        let [writer] = self.writers.as_slice() else { return false };
-        let fits = if user.is_some() { writer.strip_prefix("sasl:") == user } else { writer.starts_with("x509:") };
-        fits && self.version == 0
+    pub fn sole_writer(&self) -> Option<&str> {
+        let [writer] = self.writers.as_slice() else { return None };
+        (self.version == 0 && self.needs_authentication()).then_some(writer)
     }
 }
 
@@ -92,14 +93,18 @@ mod tests {
 
     #[test]
     fn only_an_unchanged_acl_with_one_writer_is_trusted() {
-        let trusts = |writers: &str, version, user| {
-            let writers = writers.split(' ').map(str::to_owned).collect();
-            Acl { writers, created_zxid: 1, version }.was_always_only_for(user)
+        let acl = |writers: &str, version| Acl {
+            writers: writers.split(' ').map(str::to_owned).collect(),
+            created_zxid: 1,
+            version,
+            session_id: 0,
         };
-        assert!(trusts("sasl:kafka", 0, Some("kafka")) && trusts("x509:CN=a", 0, None));
-        assert!(!trusts("sasl:kafka", 1, Some("kafka")) && !trusts("x509:CN=a", 0, Some("kafka")));
-        for writers in ["world:anyone", "sasl:other", "digest:kafka", "sasl:kafka ip:10.0.0.1"] {
-            assert!(!trusts(writers, 0, Some("kafka")) && !trusts(writers, 0, None), "{writers}");
+        for writer in ["sasl:kafka", "x509:CN=a"] {
+            assert_eq!(acl(writer, 0).sole_writer(), Some(writer));
+            assert_eq!(acl(writer, 1).sole_writer(), None);
+        }
+        for writers in ["world:anyone", "digest:kafka", "sasl:kafka sasl:other"] {
+            assert_eq!(acl(writers, 0).sole_writer(), None, "{writers}");
         }
     }
 }

@@ -109,6 +109,7 @@ enum Login {
 
 /// Its callers' paths are without the chroot.
 pub struct Session {
+    pub id: i64,
     stream: BufReader<Box<dyn Stream>>,
     chroot: String,
     login: Login,
@@ -140,6 +141,7 @@ impl Session {
         };
 
         let mut session = Self {
+            id: 0,
             stream: BufReader::new(stream),
             chroot: chroot.to_owned(),
             login: Login::None,
@@ -155,7 +157,11 @@ impl Session {
         hello.put_i32(16);
         hello.put_bytes(0, 16 + 1);
         session.send(&hello)?;
-        session.receive()?;
+
+        // The id follows the protocol version and the time limit.
+        let answer = session.receive()?;
+        let id = answer.get(4 + 4..).and_then(<[u8]>::first_chunk).ok_or(io::ErrorKind::UnexpectedEof)?;
+        session.id = i64::from_be_bytes(*id);
         Ok(session)
     }
 

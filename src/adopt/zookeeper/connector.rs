@@ -12,6 +12,9 @@ use crate::config::kafka_folder::ZOOKEEPER_SET_ACL;
 use crate::config::{BrokerConfig, Settings, java_options};
 use crate::security::tls::{ClientTls, TlsError};
 
+/// A refusal can look like a broken connection.
+const LOGIN_ATTEMPTS: usize = 2;
+
 pub struct Connector {
     pub connect: String,
     /// `zookeeper.set.acl`, if it is set.
@@ -85,16 +88,15 @@ impl Connector {
         let tls = self.tls.as_ref().map_err(unusable)?.as_ref();
         let open = || Session::open(server, chroot(&self.connect), session_ms, tls);
 
-        let failure = match &self.credentials {
-            Ok(Some(credentials)) => {
+        let mut failure = self.credentials.as_ref().err().cloned();
+        if let Ok(Some(credentials)) = &self.credentials {
+            for _ in 0..LOGIN_ATTEMPTS {
                 let mut session = open()?;
                 let Err(why) = session.log_in(credentials) else { return Ok(session) };
                 session.close();
-                Some(why)
+                failure = Some(why);
             }
-            Ok(None) => None,
-            Err(why) => Some(why.clone()),
-        };
+        }
         open()?.without_login(failure)
     }
 }
