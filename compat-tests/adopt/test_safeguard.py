@@ -9,7 +9,7 @@ import time
 import content
 import harness
 import pytest
-from harness import HOME, Site, ottla, until
+from harness import CENTURY_MS, HOME, Site, ottla, until
 from test_back import releases, replace_disk
 from test_undo import barred, wait_in_sync
 from test_volumes import tool
@@ -26,12 +26,12 @@ def is_linked(site: Site, partition: str) -> bool:
 
 
 def keep_for_ever(site: Site, topic: str) -> None:
-    tool(site, "configs", "--alter", "--topic", topic, "--add-config", "retention.bytes=-1")
+    tool(site, "configs", "--alter", "--topic", topic, "--add-config", "retention.ms=-1")
 
 
 def test_kafkas_retention_cannot_delete_what_ottla_keeps(tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
-        site.node.changes = {"log.retention.bytes": "1", "log.initial.task.delay.ms": "3600000"}
+        site.node.changes = {"log.retention.ms": CENTURY_MS}
         with site.ottla():
             keep_for_ever(site, "again")
             content.write(site.bootstrap, "again", ["by Ottla"])
@@ -51,6 +51,14 @@ def test_kafkas_retention_cannot_delete_what_ottla_keeps(tmp_path: pathlib.Path)
             site.node.adopt("--finish")
             assert content.values(site.bootstrap, "again") == ["second life", "by Ottla"]
         assert not (site.node.folders[0] / HOME / "kept").exists()
+
+
+def test_links_stay_where_kafkas_new_records_could_displace_old_ones(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        site.node.changes = {"log.retention.bytes": "1000000000"}
+        with site.ottla():
+            pass
+        assert is_linked(site, "again-0")
 
 
 def test_after_a_kill_no_segment_depends_on_kafkas_name_for_it(tmp_path: pathlib.Path) -> None:
@@ -109,7 +117,7 @@ def test_without_hard_links_raised_retention_keeps_kafka_out(tmp_path: pathlib.P
     with Site.stored("3.9", tmp_path) as site, tempfile.TemporaryDirectory(dir="/dev/shm") as disk:
         folder = site.node.folders[0] / "again-0"
         folder.symlink_to(shutil.move(folder, disk))
-        site.node.changes = {"log.retention.bytes": "1000000000"}
+        site.node.changes = {"log.retention.ms": CENTURY_MS}
         with site.ottla():
             keep_for_ever(site, "plain")
         assert not barred(site)

@@ -32,7 +32,7 @@ impl Links {
 
     /// Whether Kafka may delete segments that Ottla's settings keep.
     fn are_needed(&self, topic: &str, ours: &Settings) -> bool {
-        self.kafkas.as_ref().is_none_or(|kafkas| kafkas.compacts(topic) || kafkas.keep_less_than(ours, topic))
+        self.kafkas.as_ref().is_none_or(|kafkas| kafkas.displaces(topic) || kafkas.keep_less_than(ours, topic))
     }
 
     /// Why Kafka must not start here, if there is a reason.

@@ -110,6 +110,11 @@ impl Settings {
         self.value(topic, POLICY).contains("compact")
     }
 
+    /// Whether new records can make it delete old ones.
+    pub(super) fn displaces(&self, topic: &str) -> bool {
+        self.compacts(topic) || self.value(topic, "retention.bytes").parse::<u64>().is_ok()
+    }
+
     pub(super) fn keep_less_than(&self, other: &Self, topic: &str) -> bool {
         let is_deleted = other.topic_id(topic) != self.topic_id(topic);
         !is_deleted && KEYS.into_iter().any(|key| keeps_less(key, self.value(topic, key), other.value(topic, key)))
