@@ -305,9 +305,11 @@ impl Reading {
             let Some(name) = property_of_variable(self.image, &variable) else { continue };
             // -1 asks ZooKeeper for an id.
             let is_automatic = matches!(name.as_str(), "broker.id" | "node.id") && value.trim() == "-1";
+            // Before Kafka 4, that meant ZooKeeper.
+            let has_no_roles = name == "process.roles" && value.trim().is_empty();
             if is_gone(&name) {
                 gone.push(variable);
-            } else if !is_automatic {
+            } else if !is_automatic && !has_no_roles {
                 self.set(&name, &value, &variable)?;
             }
         }

@@ -427,6 +427,7 @@ mod tests {
         assert!(!is(&[("KAFKA_ZOOKEEPER_CONNECT", "z:2181")]) && !is(&[]));
         assert!(!is(&[("ZOOKEEPER_CONNECT", "z:2181"), ("BROKER_ID", "1")]));
         assert!(!is(&[("ZOOKEEPER_HOST", "z"), ("ZOOKEEPER_PORT", "2181")]));
+        assert!(is(&[("ZOO_LOG", "x"), ("KAFKA_ADVERTISED_LISTENERS", "A://z:1"), ("KAFKA_ZOOKEEPER_CONNECT", "z:1")]));
         assert!(!is(&[("ZOO_LOG", "x"), ("KAFKA_ADVERTISED_LISTENERS", "PLAINTEXT://localhost:9092")]));
     }
 

@@ -13,12 +13,13 @@ use crate::config::java_options;
 
 type Environment = BTreeMap<String, String>;
 
-const OWN_FILES: [(&str, ContainerImage); 6] = [
+const OWN_FILES: [(&str, ContainerImage); 7] = [
     ("/bitnami/kafka/config/server.properties", Bitnami),
     ("/opt/bitnami/kafka/config/server.properties", Bitnami),
     ("/opt/bitnami/kafka/conf/server.properties", Bitnami),
     ("/bitnami/kafka/config/kafka_jaas.conf", Bitnami),
     ("/opt/bitnami/kafka/config/kafka_jaas.conf", Bitnami),
+    ("/opt/bitnami/kafka/conf/kafka_jaas.conf", Bitnami),
     ("/mnt/shared/config/server.properties", Apache),
 ];
 

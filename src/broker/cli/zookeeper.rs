@@ -26,7 +26,14 @@ pub(super) fn is_wanted(environment: &Environment) -> bool {
     // These tell a broker where ZooKeeper is (debezium/kafka, ubuntu/kafka).
     let names_it = ["ZOOKEEPER_CONNECT", "ZOOKEEPER_HOST"].iter().any(|name| environment.contains_key(*name));
     let has = |prefix: &&str| environment.keys().any(|name| name.starts_with(prefix));
-    ["ZOOKEEPER_", "ZOO_", "ALLOW_ANONYMOUS_LOGIN"].iter().any(has) && !names_it && !is_for_broker(environment)
+    let is_broker = is_for_broker(environment) && !advertises_zookeeper(environment);
+    ["ZOOKEEPER_", "ZOO_", "ALLOW_ANONYMOUS_LOGIN"].iter().any(has) && !names_it && !is_broker
+}
+
+/// No broker has the address of its own ZooKeeper, so these variables are leftovers.
+fn advertises_zookeeper(environment: &Environment) -> bool {
+    let advertised = environment.get("KAFKA_ADVERTISED_LISTENERS").and_then(|listener| listener.split_once("://"));
+    advertised.is_some_and(|(_, address)| environment.get("KAFKA_ZOOKEEPER_CONNECT").is_some_and(|it| it == address))
 }
 
 /// Some of ZooKeeper's images need no variable. Then only the name of the service tells.

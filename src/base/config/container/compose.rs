@@ -5,6 +5,7 @@
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use super::{ContainerImage, RULES, is_gone, is_known, property_of_variable};
 
@@ -26,6 +27,7 @@ struct Service {
     healthcheck: Value,
     depends_on: Value,
     volumes: Value,
+    user: Value,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -100,6 +102,14 @@ pub fn override_for(text: &str, image: &str) -> Result<Override, String> {
     Ok(Override { yaml: format!("# Written by `ottla compose`.\n{version}services:\n{services}"), notes })
 }
 
+/// The path in the container, if the volume is a bind mount.
+fn bind_target(volume: &Value) -> Option<&str> {
+    match volume.as_str() {
+        Some(short) => short.strip_prefix('/')?.split(':').nth(1),
+        None => volume["target"].as_str().filter(|_| volume["type"] == "bind"),
+    }
+}
+
 impl Service {
     fn variables(&self) -> Vec<&str> {
         match &self.environment {
@@ -115,6 +125,10 @@ impl Service {
 
     fn runs(&self, part: &str) -> bool {
         format!("{} {}", self.entrypoint, self.command).contains(part)
+    }
+
+    fn has_own_schemas_topic(&self) -> bool {
+        self.environment["SCHEMA_REGISTRY_KAFKASTORE_TOPIC"].as_str().is_some_and(|topic| topic != "_schemas")
     }
 
     fn is_broker(&self) -> bool {
@@ -143,6 +157,7 @@ impl Service {
             _ if is_zookeeper => "Ottla reads Kafka's metadata there, and Kafka needs it if you go back".to_owned(),
             (Some(_), Some(program)) => format!("Ottla's has no {}", program.trim()),
             (Some(Kind::Redpanda), None) if !self.is_broker() => "it is a client".to_owned(),
+            (Some(Kind::Registry), None) if self.has_own_schemas_topic() => "its topic is not _schemas".to_owned(),
             (Some(kind), None) => return Ok(kind),
             (None, _) if !self.has("ADVERTISED_LISTENERS") && !self.has("KAFKA_ADVERTISED_HOST") => return Err(None),
             (None, _) if self.build.is_some() => "it is built here: change FROM in its Dockerfile".to_owned(),
@@ -151,10 +166,26 @@ impl Service {
         Err(Some(reason))
     }
 
+    /// Whether its image has run as root with its data in a bind mount, which Docker creates for root.
+    fn needs_root(&self, kind: Kind) -> bool {
+        let is_before_6 = [":3.", ":4.", ":5."].iter().any(|tag| self.image.contains(tag));
+        let was_root = kind == Kind::Kafka(ContainerImage::Wurstmeister)
+            || (kind == Kind::Kafka(ContainerImage::Confluent) && is_before_6);
+
+        let usual = if kind == Kind::Kafka(ContainerImage::Wurstmeister) { "/kafka" } else { "/var/lib/kafka/data" };
+        let log_dirs = self.environment["KAFKA_LOG_DIRS"].as_str().unwrap_or(usual);
+        let has_data = |target: &str| log_dirs.split(',').any(|folder| Path::new(folder.trim()).starts_with(target));
+        let mut targets = self.volumes.as_array().into_iter().flatten().filter_map(bind_target);
+        was_root && self.user.is_null() && targets.any(has_data)
+    }
+
     fn replaced(&self, name: &str, kind: Kind, image: &str) -> String {
         let mut text = format!("  {}:\n    image: {}\n", json!(name), json!(image));
         if self.pull_policy.is_some() {
             text.push_str("    pull_policy: missing\n");
+        }
+        if self.needs_root(kind) {
+            text.push_str("    user: \"0\"\n");
         }
         if let Kind::Kafka(rules) = kind {
             text.push_str(&format!("    environment:\n      {RULES}: {}\n", rules.name()));
@@ -181,6 +212,7 @@ impl Service {
                 is_broker && waits_for_broker,
                 "it waits for a healthy broker. At a restart, that one only lists brokers and topics until a majority runs",
             ),
+            (self.needs_root(kind), "it still runs as root, for its bind mount"),
             (checks_lacking, "its health check needs something that Ottla's image does not have"),
         ];
         notes.extend(differences.into_iter().filter(|(applies, _)| *applies).map(|(_, sentence)| sentence.to_owned()));
@@ -224,5 +256,24 @@ mod tests {
             assert!(notes.contains(part), "{notes}");
         }
         assert!(override_for("", "ottla").is_err() && override_for("services: {}", "ottla").is_err());
+    }
+
+    #[test]
+    fn a_broker_stays_root_only_for_a_bind_mount() {
+        for (tag, volume, stays) in [
+            ("5.1.0", "/d:/var/lib/kafka/data:rw", true),
+            ("5.1.0", "/d:/certs:rw", false),
+            ("7.5.0", "/d:/var/lib/kafka/data:rw", false),
+            ("5.1.0", "d:/var/lib/kafka/data:rw", false),
+        ] {
+            let file = format!("services: {{kafka: {{image: 'confluentinc/cp-kafka:{tag}', volumes: ['{volume}']}}}}");
+            assert_eq!(override_for(&file, "ottla").unwrap().yaml.contains("user:"), stays, "{file}");
+        }
+    }
+
+    #[test]
+    fn a_registry_with_another_topic_keeps_its_image() {
+        let file = "services: {r: {image: cp-schema-registry, environment: {SCHEMA_REGISTRY_KAFKASTORE_TOPIC: own}}}";
+        assert!(override_for(file, "ottla").is_err_and(|why| why.contains("its topic is not _schemas")));
     }
 }

@@ -138,7 +138,14 @@ impl Reading {
 fn bitnami_file(reading: &Reading, name: &str) -> Option<PathBuf> {
     let mounted = Path::new(reading.get("KAFKA_MOUNTED_CONF_DIR").unwrap_or(BITNAMI_FOLDER));
     let own = Path::new(BITNAMI_CERTIFICATES);
-    let folders = [own.to_owned(), own.with_file_name(""), mounted.join("certs"), mounted.to_owned()];
+    let mut folders = vec![own.to_owned(), own.with_file_name(""), mounted.join("certs"), mounted.to_owned()];
+
+    // Only old tags read this folder. A leftover there must not replace the users that work.
+    let names_users =
+        super::SECURITY.iter().any(|variable| variable.contains("_USER") && reading.get(variable).is_some());
+    if !names_users {
+        folders.extend(["/opt/bitnami/kafka/conf/certs", "/opt/bitnami/kafka/conf"].map(PathBuf::from));
+    }
     folders.into_iter().map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 

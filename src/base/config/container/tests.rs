@@ -275,3 +275,9 @@ fn the_defaults_of_an_image_do_not_override_a_users_file() {
     assert_eq!(settings.get("offsets.topic.replication.factor"), Some("3"));
     assert_eq!(settings.get("transaction.state.log.min.isr"), Some("1"));
 }
+
+#[test]
+fn empty_roles_count_as_none() {
+    let config = config(&[("KAFKA_CFG_PROCESS_ROLES", ""), ("KAFKA_CFG_ZOOKEEPER_CONNECT", "z:2181")]);
+    assert!(!config.static_settings().contains("process.roles"));
+}
