@@ -218,7 +218,4 @@ def test_the_entry_of_another_certificate_directs_no_broker(tmp_path: pathlib.Pa
         other, own, _ = small(site, {**test_meeting_tls.start_zookeeper(site, certificate), **PROTECTED})
         other.changes["zookeeper.ssl.keystore.location"] = str(store)
         serving(other)
-
-        own.changes |= IMPATIENT
-        said = own.refusal()
-        assert "one of several" in said and "/ottla/session-" in said
+        objects(own, "the same user or certificate subject")

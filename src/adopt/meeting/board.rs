@@ -18,7 +18,7 @@ use std::io;
 use super::note::Note;
 use crate::types::BrokerId;
 use crate::zookeeper::acl::{Acl, Protection};
-use crate::zookeeper::client::{Lifetime, Session};
+use crate::zookeeper::client::{Lifetime, Session, is_denied};
 use crate::zookeeper::connector::Connector;
 
 const BROKERS: &str = "/ottla/brokers";
@@ -88,7 +88,9 @@ impl Board {
     pub fn describe_distrust(&self) -> String {
         let login = self.session.describe_login();
         match self.trust {
-            Trust::Nothing => format!("Ottla cannot protect its znodes ({login}). Let it log in at a real ZooKeeper"),
+            Trust::Nothing => format!(
+                "Ottla cannot protect its znodes ({login}). Let all brokers log in at a real ZooKeeper, with the same user or certificate subject"
+            ),
             Trust::All | Trust::Closed(_) => format!(
                 "others may have written to {BROKERS} ({login}). Stop all brokers, delete what is left in that znode, and start them with this setting and the same login"
             ),
@@ -223,7 +225,12 @@ fn own_identity(session: &mut Session) -> io::Result<Option<String>> {
     }
 
     let path = format!("{PROBE}{}", uuid::Uuid::new_v4());
-    session.create(&path, &[], Lifetime::Ephemeral)?;
+    match session.create(&path, &[], Lifetime::Ephemeral) {
+        // It must still see the others, or it would begin a second cluster.
+        Err(error) if is_denied(&error) => return Ok(None),
+        created => created?,
+    };
+
     // Whoever owns the parent can replace the znode, but not with one of this session.
     let acl = session.acl(&path)?.filter(|acl| acl.session_id == session.id);
     Ok(acl.and_then(|acl| acl.sole_writer().map(str::to_owned)))
