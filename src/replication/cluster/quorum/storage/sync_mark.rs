@@ -4,11 +4,13 @@
 //! can cause that. Topics, ACLs and retention settings would go back in silence. So a small file has the sequence number of
 //! the last sync. It is written after that sync, and needs none itself.
 
-use rocksdb::{DB, DBRecoveryMode};
+use rocksdb::{DB, DBRecoveryMode, properties};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
+
+use crate::store::spare;
 
 const MARK: &str = "SYNCED";
 /// People give the mark this name to go on with what is left.
@@ -52,7 +54,14 @@ pub fn recoverable(folder: &Path) -> Option<u64> {
 /// If the log was deleted or emptied under a running store, only the memory has its writes. A flush saves them, and
 /// begins a new log.
 pub fn flush_if_log_is_gone(db: &DB) -> Result<(), rocksdb::Error> {
-    if matches!(log_bytes(db.path()), Ok(0)) { db.flush() } else { Ok(()) }
+    let is_gone = matches!(log_bytes(db.path()), Ok(0));
+    if !is_gone || db.property_int_value(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE)? == Some(0) {
+        return Ok(());
+    }
+
+    // People delete logs when the disk is full.
+    let directory = db.path().parent().unwrap_or(db.path());
+    spare::lend(directory, super::WRITE_BUFFER_BYTES as u64 + super::WRITE_ROOM_BYTES, || db.flush())
 }
 
 fn log_bytes(folder: &Path) -> io::Result<u64> {
