@@ -82,13 +82,14 @@ def test_after_a_kill_no_segment_depends_on_kafkas_name_for_it(tmp_path: pathlib
             assert content.observe(site.bootstrap) == expected
 
 
-def test_a_segment_from_a_backup_replaces_its_damaged_link(tmp_path: pathlib.Path) -> None:
+@pytest.mark.parametrize("is_truncated", [False, True])
+def test_a_segment_from_a_backup_replaces_its_damaged_link(is_truncated: bool, tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
         with site.ottla() as [broker]:
             broker.kill()
         [segment] = segments(site, "again-0")
         intact = segment.read_bytes()
-        segment.write_bytes(intact.replace(b"second", b"fecond"))
+        segment.write_bytes(intact[:20] if is_truncated else intact.replace(b"second", b"fecond"))
         ottla("store", "check", str(site.node.folders[0]), code=1)
 
         segment.unlink()

@@ -66,9 +66,9 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
     }
     for folder in folders {
         if folder.state()?.is_none_or(|state| state.phase == Phase::Finished) {
-            // Ottla 0.2 leaves the links when it finishes.
-            if borrowed::read_list(&folder.home).is_ok_and(|paths| paths.is_empty()) {
-                remove(&folder.home, borrowed::KEPT)?;
+            let links = folder.home.join(borrowed::KEPT);
+            if links.exists() && borrowed::read_list(&folder.home).is_ok_and(|paths| paths.is_empty()) {
+                tracing::warn!(path = %links.display(), "Ottla 0.2 has finished the adoption, and left links to Kafka's segments. If `ottla store check` finds nothing missing, remove this folder to free their space");
             }
             continue;
         }

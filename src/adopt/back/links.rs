@@ -9,7 +9,8 @@ use std::collections::BTreeSet;
 use super::retention::Settings;
 use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
-use crate::folder::Folder;
+use crate::folder::{Folder, NOTE_BYTES};
+use crate::store::spare;
 use crate::{AdoptError, records, some_of};
 
 pub(super) struct Links {
@@ -25,7 +26,8 @@ impl Links {
 
         let mut unprotected = BTreeSet::new();
         for folder in folders {
-            unprotected.extend(records::link_borrowed(&folder.home, is_compacted)?);
+            let link = || records::link_borrowed(&folder.home, is_compacted);
+            unprotected.extend(spare::lend(&folder.home, NOTE_BYTES, link)?);
         }
         Ok(Self { unprotected, kafkas })
     }

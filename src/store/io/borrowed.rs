@@ -8,7 +8,7 @@
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::io::{self, BufRead, BufReader, Read, Write as _};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -41,7 +41,9 @@ fn with_links(folder: &Path, may_be_replaced: impl Fn(&str) -> bool) -> io::Resu
     let mut paths = read_lent_paths(folder)?;
     for (name, path) in &mut paths {
         let link = folder.join(KEPT).join(name);
-        if may_be_replaced(path) && link.try_exists()? && !is_same_file(&link, &folder.join(&*path)) {
+        let kafkas = folder.join(&*path);
+        let differs = may_be_replaced(path) && link.try_exists()? && !is_same_file(&link, &kafkas);
+        if differs && !(is_segment(&kafkas) && continues(&kafkas, &link)?) {
             *path = format!("{KEPT}/{name}");
         }
     }
@@ -55,16 +57,40 @@ pub fn cleaned_partitions(folder: &Path) -> io::Result<BTreeSet<String>> {
     for (name, path) in read_lent_paths(folder)? {
         let kafkas = folder.join(&path);
         let link = folder.join(KEPT).join(name);
-        if kafkas.extension().is_none_or(|extension| extension != "log") || !link.try_exists()? {
+        if !is_segment(&kafkas) || !link.try_exists()? {
             continue;
         }
 
-        let length_bytes = fs::metadata(link)?.len();
-        if !fs::metadata(kafkas).is_ok_and(|file| file.len() == length_bytes) {
+        let length_bytes = fs::metadata(&link)?.len();
+        if !fs::metadata(&kafkas).is_ok_and(|file| file.len() == length_bytes) && !continues(&kafkas, &link)? {
             cleaned.extend(partition_of(&path).map(str::to_owned));
         }
     }
     Ok(cleaned)
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
+}
+
+/// Whether a file has all bytes of another, and more. So it is when people have put a truncated segment back.
+fn continues(longer: &Path, shorter: &Path) -> io::Result<bool> {
+    let shorter_bytes = fs::metadata(shorter)?.len();
+    if !fs::metadata(longer).is_ok_and(|file| file.len() > shorter_bytes) {
+        return Ok(false);
+    }
+
+    let mut longer = File::open(longer)?;
+    let mut shorter = BufReader::new(File::open(shorter)?);
+    loop {
+        let expected = shorter.fill_buf()?;
+        let mut found = vec![0; expected.len()];
+        longer.read_exact(&mut found)?;
+        if found.is_empty() || found != expected {
+            return Ok(found.is_empty());
+        }
+        shorter.consume(found.len());
+    }
 }
 
 /// Kafka's folder of a borrowed file. `None` if only the store has the file.
