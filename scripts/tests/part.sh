@@ -47,7 +47,7 @@ build() {
 optimised() {
     local program="$CHECKED_DIR/release/ottla"
     # With a test among the targets, the libraries get the features of the tests, and are not compiled a second time.
-    compile "$program" env OTTLA_OPTIMISED=1 scripts/cargo.sh build --workspace --locked --bin ottla --test tidy &&
+    compile "$program" scripts/cargo.sh build --workspace --locked --bin ottla --test tidy &&
         install -D "$program" "$CHECKED_DIR/tested/optimised/ottla" && result optimised 0 0 || result optimised 0 1
 }
 

@@ -252,6 +252,9 @@ def main() -> int:
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     chosen = plans(args.folder / "parts.txt", args.parts, has_program=bool(os.environ.get("OTTLA_BIN")))
+    if any(plan.name == OPTIMISED for plan in chosen):
+        # The Rust tests use the same libraries.
+        os.environ["OTTLA_OPTIMISED"] = "1"
     begun = time.monotonic()
     try:
         parts = run(chosen, args.folder / "part.sh", args.builds, int(os.environ.get("OTTLA_TEST_JOBS") or 0) or None)

@@ -12,6 +12,7 @@ import unittest
 
 import linters
 import run
+from copy_sources import copy_sources
 import unread_keys
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -276,6 +277,22 @@ class InCopy(InFolder):
         source.write_text("changed")
         self.call(".ci/reuse-target", "kept")
         self.assertGreater(source.stat().st_mtime, 1000)
+
+    def test_the_copy_of_the_sources_is_new_exactly_where_the_tree_has_changed(self) -> None:
+        tree, copy = self.folder / "tree", self.folder / "copy"
+        subprocess.check_call(["git", "init", "--quiet", tree])
+        for name in ("same", "changed", "deleted"):
+            (tree / name).write_text("old")
+        copy_sources(tree, copy)
+
+        (tree / "changed").write_text("new")
+        (tree / "deleted").unlink()
+        for file in [*copy.iterdir(), tree / "changed"]:
+            os.utime(file, (1000, 1000))
+        copy_sources(tree, copy)
+
+        found = {file.name: (file.read_text(), file.stat().st_mtime > 1000) for file in copy.iterdir()}
+        self.assertEqual(found, {"same": ("old", False), "changed": ("new", True)})
 
     def test_a_reused_target_folder_loses_its_dependencies_last(self) -> None:
         self.script("bin/cargo", "")
