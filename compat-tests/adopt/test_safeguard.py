@@ -35,8 +35,8 @@ def test_kafkas_retention_cannot_delete_what_ottla_keeps(tmp_path: pathlib.Path)
         with site.ottla():
             keep_for_ever(site, "again")
             content.write(site.bootstrap, "again", ["by Ottla"])
-        # The others must not fill Kafka's disk.
-        assert is_linked(site, "again-0") and not is_linked(site, "plain-0")
+        # Kafka's properties may keep less than Ottla's of every topic.
+        assert is_linked(site, "again-0") and is_linked(site, "plain-0")
 
         [segment] = segments(site, "again-0")
         site.node.changes = {"log.initial.task.delay.ms": "0", "log.retention.check.interval.ms": "200"}
@@ -53,12 +53,19 @@ def test_kafkas_retention_cannot_delete_what_ottla_keeps(tmp_path: pathlib.Path)
         assert not (site.node.folders[0] / HOME / "kept").exists()
 
 
-def test_links_stay_where_kafkas_new_records_could_displace_old_ones(tmp_path: pathlib.Path) -> None:
+def test_0_2_finds_a_segment_that_only_its_link_has(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    versions = [releases.released(releases.VERSION_0_2), harness.OTTLA]
     with Site.stored("3.9", tmp_path) as site:
-        site.node.changes = {"log.retention.bytes": "1000000000"}
-        with site.ottla():
-            pass
-        assert is_linked(site, "again-0")
+        for version in versions:
+            monkeypatch.setattr(harness, "OTTLA", version)
+            with site.ottla():
+                expected = content.observe(site.bootstrap)
+
+        segments(site, "plain-0")[0].unlink()
+        for version in reversed(versions):
+            monkeypatch.setattr(harness, "OTTLA", version)
+            with site.ottla():
+                assert content.observe(site.bootstrap) == expected
 
 
 def test_after_a_kill_no_segment_depends_on_kafkas_name_for_it(tmp_path: pathlib.Path) -> None:
@@ -99,9 +106,53 @@ def test_a_segment_from_a_backup_replaces_its_damaged_link(is_truncated: bool, t
             assert is_linked(site, "again-0")
 
 
-def test_without_hard_links_compacted_topics_are_copied(tmp_path: pathlib.Path) -> None:
+@pytest.mark.parametrize("is_link_damaged", [False, True])
+@pytest.mark.parametrize("step", ["start", "keep", "none"])
+def test_of_two_copies_with_one_length_the_intact_one_counts(is_link_damaged: bool, step: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with site.ottla():
+            pass
+        [segment] = segments(site, "again-0")
+        intact = segment.read_bytes()
+        damaged = intact.replace(b"second", b"fecond")
+        segment.write_bytes(damaged if is_link_damaged else intact)
+        segment.unlink()
+        segment.write_bytes(intact if is_link_damaged else damaged)
+
+        data = site.node.folders[0]
+        ottla("store", "check", str(data))
+        if step == "start":
+            with site.ottla():
+                pass
+        elif step == "keep":
+            (data / f"plain-0/{10**6:020}.log").touch()
+            site.node.adopt("--keep", "ottla")
+
+        site.node.adopt("--finish")
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == ["second life"]
+        assert [file.read_bytes() for file in (data / HOME / "other-copies").iterdir()] == [damaged]
+
+
+def test_finish_keeps_a_segment_that_was_restored_too_late(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with site.ottla():
+            pass
+        [segment] = segments(site, "again-0")
+        intact = segment.read_bytes()
+        segment.write_bytes(intact.replace(b"second", b"fecond"))
+        segment.unlink()
+        with site.ottla():
+            pass
+
+        segment.write_bytes(intact)
+        site.node.adopt("--finish")
+        assert segment.read_bytes() == intact
+
+
+def test_without_hard_links_small_segments_are_copied(tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site, tempfile.TemporaryDirectory(dir="/dev/shm") as disk:
-        for folder in list(site.node.folders[0].glob("__consumer_offsets-*")):
+        for folder in [*site.node.folders[0].glob("__consumer_offsets-*"), site.node.folders[0] / "plain-0"]:
             folder.symlink_to(shutil.move(folder, disk))
         with site.ottla():
             expected = content.observe(site.bootstrap)
@@ -114,17 +165,22 @@ def test_without_hard_links_compacted_topics_are_copied(tmp_path: pathlib.Path) 
             assert content.observe(site.bootstrap) == expected
 
 
-def test_without_hard_links_raised_retention_keeps_kafka_out(tmp_path: pathlib.Path) -> None:
-    with Site.stored("3.9", tmp_path) as site, tempfile.TemporaryDirectory(dir="/dev/shm") as disk:
-        folder = site.node.folders[0] / "again-0"
-        folder.symlink_to(shutil.move(folder, disk))
-        site.node.changes = {"log.retention.ms": CENTURY_MS}
+def test_without_links_or_copies_kafka_stays_out_from_the_start(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
         with site.ottla():
-            keep_for_ever(site, "plain")
-        assert not barred(site)
+            pass
+        # Nothing can be created in such a folder, even by root.
+        kept = site.node.folders[0] / HOME / "kept"
+        shutil.rmtree(kept)
+        kept.symlink_to("nowhere")
+
+        with site.ottla() as [broker]:
+            assert "refuses hard links" in broker.log()
+            broker.kill()
+        assert barred(site)
 
         with site.ottla():
-            keep_for_ever(site, "again")
+            pass
         assert barred(site)
         site.node.adopt("--back")
         assert not barred(site)

@@ -112,6 +112,8 @@ def test_new_records_outlast_kafkas_retention_without_the_command(tmp_path: path
         data = site.node.folders[0]
         with site.ottla():
             work(site)
+        # As under 0.2.0, which makes no links.
+        shutil.rmtree(data / HOME / "kept")
         for file in data.glob("again-0/0*"):
             file.unlink()
         (data / f"again-0/{1:020}.log").touch()

@@ -78,6 +78,8 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
         spare::lend(&folder.home, NOTE_BYTES, || std::fs::create_dir_all(&log)).map_err(at(&log))?;
         names(&log)?.iter().try_for_each(|name| remove(&log, name))?;
         if let Some(store) = stores.iter().find(|store| store.path() == folder.home) {
+            // Only one copy of each segment stays, unless the other is set aside now.
+            spare::lend(&folder.home, NOTE_BYTES, || records::update_borrowed(&folder.home))?;
             records::finish(&**store)?;
         }
         remove(&folder.path, "bootstrap.checkpoint")?;

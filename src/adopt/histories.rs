@@ -10,7 +10,6 @@ use super::{AdoptError, at, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
 use crate::records::KafkasFiles;
-use crate::store::io::borrowed;
 
 /// A note that says that people have chosen Ottla's history.
 const CHOSEN: &str = "chosen.json";
@@ -153,16 +152,12 @@ pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>,
 /// The phase changes last, so a repetition after a crash completes this.
 fn choose(folder: &Folder, phase: Phase) -> Result<(), AdoptError> {
     folder.write(CHOSEN, &(), 0o644)?;
-    let Some(mut state) = folder.state()? else { return Ok(()) };
+    let Some(state) = folder.state()? else { return Ok(()) };
     if matches!(state.phase, Phase::Abandoned | Phase::GoingBack) {
         records::take_replaced(&folder.home)?;
         folder.restore_earlier_notes()?;
-    } else if !borrowed::cleaned_partitions(&folder.home).map_err(at(&folder.home))?.is_empty() {
-        // The next step hides this sign that Kafka has run.
-        state.has_diverged = true;
-        folder.note(&state)?;
     }
-    borrowed::settle_on_links(&folder.home).map_err(at(&folder.home))?;
+    records::update_borrowed(&folder.home)?;
 
     let ends = Ends::read(&folder.path)?;
     let has_diverged = state.has_diverged || ends != state.ends;

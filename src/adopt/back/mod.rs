@@ -6,7 +6,6 @@ mod ancestry;
 mod changes;
 mod export;
 mod fill;
-mod links;
 mod plan;
 mod retention;
 mod safeguard;
@@ -215,7 +214,7 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
             // A node that is left out can give Kafka the retention from the swap.
             if !node.is_alone(plan.as_ref().map(|plan| &*plan.image))? {
                 for folder in &node.adopted {
-                    lines.extend((!records::link_borrowed(&folder.home, |_| false)?.is_empty()).then(|| NOT_LINKED.to_owned()));
+                    lines.extend((!records::link_borrowed(&folder.home)?.is_empty()).then(|| NOT_LINKED.to_owned()));
                 }
             }
 

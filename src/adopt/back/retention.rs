@@ -3,16 +3,14 @@
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use uuid::Uuid;
 
-use super::export;
 use crate::cluster::{ConfigResource, MetadataImage, static_retention};
 use crate::config::BrokerConfig;
 use crate::config::topic::{TopicConfig, broker_synonyms};
-use crate::folder::{Folder, image_at_swap};
+use crate::folder::Folder;
 use crate::metadata::Metadata;
 use crate::types::BrokerId;
-use crate::{AdoptError, failed, kraft};
+use crate::{AdoptError, failed};
 
 const NOTE: &str = "retention.json";
 
@@ -64,61 +62,6 @@ pub fn retention_text(config: &BrokerConfig) -> Option<String> {
 
 fn broker_key(key: &str) -> &'static str {
     broker_synonyms(key).first().map_or("", |(name, _)| name)
-}
-
-/// The settings by which one broker deletes records.
-pub(super) struct Settings {
-    metadata: Metadata,
-    node_id: BrokerId,
-    defaults: Values,
-}
-
-impl Settings {
-    pub(super) fn now(config: &BrokerConfig, image: &MetadataImage) -> Result<Self, AdoptError> {
-        Ok(Self { metadata: export::of_image(image), node_id: config.node_id, defaults: static_values(config)? })
-    }
-
-    /// `None` if Ottla 0.2 has adopted a Kafka with ZooKeeper.
-    pub(super) fn at_swap(config: &BrokerConfig, adopted: &[Folder]) -> Result<Option<Self>, AdoptError> {
-        let metadata = match image_at_swap(adopted)? {
-            Some(image) => export::of_image(&image),
-            None if adopted.iter().any(|folder| folder.path.join(kraft::LOG).exists()) => kraft::find(adopted)?,
-            None => return Ok(None),
-        };
-
-        let noted =
-            Folder::every(config).iter().find_map(|folder| folder.read::<Note>(NOTE).transpose()).transpose()?;
-        let defaults = noted.map_or_else(|| static_values(config), |note| Ok(note.first))?;
-        Ok(Some(Self { metadata, node_id: config.node_id, defaults }))
-    }
-
-    fn topic_id(&self, topic: &str) -> Option<Uuid> {
-        self.metadata.topics.get(topic).map(|topic| topic.id)
-    }
-
-    fn value(&self, topic: &str, key: &str) -> &str {
-        let stored = |owner: ConfigResource, name: &str| Some(self.metadata.configs.get(&owner)?.get(name)?.as_str());
-        stored(ConfigResource::topic(topic), key)
-            .or_else(|| stored(ConfigResource::broker(self.node_id), broker_key(key)))
-            .or_else(|| stored(ConfigResource::all_brokers(), broker_key(key)))
-            .or_else(|| self.defaults.get(key).map(String::as_str))
-            .unwrap_or_default()
-            .trim()
-    }
-
-    pub(super) fn compacts(&self, topic: &str) -> bool {
-        self.value(topic, POLICY).contains("compact")
-    }
-
-    /// Whether new records can make it delete old ones.
-    pub(super) fn displaces(&self, topic: &str) -> bool {
-        self.compacts(topic) || self.value(topic, "retention.bytes").parse::<u64>().is_ok()
-    }
-
-    pub(super) fn keep_less_than(&self, other: &Self, topic: &str) -> bool {
-        let is_deleted = other.topic_id(topic) != self.topic_id(topic);
-        !is_deleted && KEYS.into_iter().any(|key| keeps_less(key, self.value(topic, key), other.value(topic, key)))
-    }
 }
 
 /// The defaults for topics, as far as a node knows them.

@@ -1,16 +1,18 @@
 //! People may start Kafka without `--back`. That must destroy no record of Ottla's history.
 //!
-//! [`super::links`] help against deletion. Where they do not, the barrier keeps Kafka from starting.
+//! Hard links help against deletion. Every segment gets one, because nothing shows which retention Kafka will start with.
+//! Where they do not help, the barrier keeps Kafka from starting.
 
+use std::collections::BTreeSet;
 use tracing::warn;
 
-use super::links::Links;
 use super::truncation::TruncationGuard;
-use crate::AdoptError;
 use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
-use crate::folder::{Folder, Phase, phase, states};
+use crate::folder::{Folder, NOTE_BYTES, Phase, phase, states};
 use crate::replica::ReplicaManager;
+use crate::store::spare;
+use crate::{AdoptError, records, some_of};
 
 #[derive(Default)]
 pub(super) enum Safeguard {
@@ -23,48 +25,47 @@ pub(super) enum Safeguard {
 }
 
 pub(super) struct Watch {
-    links: Links,
     truncation: TruncationGuard,
     judged_offset: Option<i64>,
 }
 
 impl Watch {
-    fn new(
-        config: &BrokerConfig,
-        image: &MetadataImage,
-        replicas: &ReplicaManager,
-    ) -> Result<Option<Self>, AdoptError> {
-        let folders = Folder::all(config);
-        if phase(&states(&folders)?) != Some(Phase::Serving) {
-            return Ok(None);
-        }
-
-        let links = Links::create(config, &folders)?;
-        let truncation = TruncationGuard::new(config, folders, image, replicas)?;
-        Ok(Some(Self { links, truncation, judged_offset: None }))
-    }
-
-    fn danger(
-        &mut self,
-        config: &BrokerConfig,
-        image: &MetadataImage,
-        replicas: &ReplicaManager,
-    ) -> Result<Option<String>, AdoptError> {
+    fn danger(&mut self, image: &MetadataImage, replicas: &ReplicaManager) -> Result<Option<String>, AdoptError> {
         let is_judged = self.judged_offset.replace(image.offset()) == Some(image.offset());
         if is_judged && replicas.copy_gate().waiting().is_empty() {
             return Ok(None);
         }
-        Ok(self.truncation.danger(image, replicas)?.or(self.links.danger(config, image)?))
+        self.truncation.danger(image, replicas)
     }
 }
 
 impl Safeguard {
     /// Call this before the node copies records or serves clients.
     pub fn new(config: &BrokerConfig, image: &MetadataImage, replicas: &ReplicaManager) -> Self {
-        match Watch::new(config, image, replicas) {
-            Ok(watch) => watch.map_or(Self::Idle, |watch| Self::Watching(Box::new(watch))),
-            Err(error) => Self::unknown(&error),
+        Self::begin(config, image, replicas).unwrap_or_else(|error| Self::unknown(&error))
+    }
+
+    fn begin(config: &BrokerConfig, image: &MetadataImage, replicas: &ReplicaManager) -> Result<Self, AdoptError> {
+        let folders = Folder::all(config);
+        if phase(&states(&folders)?) != Some(Phase::Serving) {
+            return Ok(Self::Idle);
         }
+
+        let mut unprotected = BTreeSet::new();
+        for folder in &folders {
+            let link = || records::link_borrowed(&folder.home);
+            unprotected.extend(spare::lend(&folder.home, NOTE_BYTES, link)?);
+        }
+
+        // This also holds back the followers that must wait for the barrier.
+        let truncation = TruncationGuard::new(config, folders, image, replicas)?;
+        if !unprotected.is_empty() {
+            let topics = some_of(unprotected);
+            return Ok(Self::Due(format!(
+                "it could delete segments of {topics} that Ottla needs, and the file system refuses hard links to them"
+            )));
+        }
+        Ok(Self::Watching(Box::new(Watch { truncation, judged_offset: None })))
     }
 
     fn unknown(error: &AdoptError) -> Self {
@@ -78,7 +79,7 @@ impl Safeguard {
         replicas: &ReplicaManager,
     ) -> Result<(), AdoptError> {
         if let Self::Watching(watch) = self
-            && let Some(found) = watch.danger(config, image, replicas).transpose()
+            && let Some(found) = watch.danger(image, replicas).transpose()
         {
             *self = found.map_or_else(|error| Self::unknown(&error), Self::Due);
         }
@@ -91,15 +92,6 @@ impl Safeguard {
             "Kafka cannot start on this node until `ottla adopt --back` has run here, because {why}. To go on from the swap instead, run `ottla adopt --keep kafka` on every node"
         );
         self.end(replicas);
-        Ok(())
-    }
-
-    pub fn stopped(&self, config: &BrokerConfig, image: &MetadataImage) -> Result<(), AdoptError> {
-        let folders = Folder::all(config);
-        let is_alone = image.brokers().count() <= 1 && states(&folders)?.iter().all(|state| state.is_alone);
-        if is_alone && let Self::Watching(watch) = self {
-            watch.links.remove_unneeded(config, image)?;
-        }
         Ok(())
     }
 

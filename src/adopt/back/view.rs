@@ -265,8 +265,7 @@ impl Witness {
         }
         let guarded = self.guard_old_records();
         self.write(&Note { has_stopped: true, ..self.note(serving, &self.cluster.image())? })?;
-        retention::note(&self.config).and(guarded)?;
-        self.safeguard.lock().stopped(&self.config, &self.cluster.image())
+        retention::note(&self.config).and(guarded)
     }
 
     /// There is no way back any more.

@@ -18,6 +18,7 @@ use super::side_files::{
 };
 use super::stage::Stage;
 use super::survey::{KafkaLog, read_offsets, survey};
+use super::undo::incomplete_partitions;
 use super::walk::Walk;
 use super::{Progress, RecordsError, at, damaged, parent, read_note, sync_names, write_note};
 use crate::config::kafka_folder::is_home;
@@ -25,7 +26,6 @@ use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
 use crate::protocol::record_batch::{BatchHeader, Batches};
-use crate::store::io::borrowed::cleaned_partitions;
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, StateKind};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -244,7 +244,7 @@ impl Back<'_> {
             log_starts: Offsets::new(),
             changed_from: Offsets::new(),
             outdated: BTreeSet::new(),
-            incomplete: cleaned_partitions(store_dir).map_err(at(store_dir))?,
+            incomplete: incomplete_partitions(store_dir)?,
         };
         let Some(origins) = origins else { return Ok(directory) };
 

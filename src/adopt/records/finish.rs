@@ -1,14 +1,16 @@
 //! Gives up the way back: the store takes the segments, and the rest of Kafka's partitions is removed.
 
 use std::fs;
+use std::path::Path;
 
 use super::import::{ORIGINS, Origin};
 use super::install::{OTHER_STAGE, STAGE};
 use super::listing::{is_leftover, names, partition_of};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
+use super::undo::incomplete_partitions;
 use super::{RecordsError, if_there, parent, read_note, sync_names};
 use crate::store::RecordStore;
-use crate::store::io::borrowed::KEPT;
+use crate::store::io::borrowed::{KEPT, is_segment};
 
 /// The store may be in use. Partitions that were not adopted stay, because nobody else has their records.
 pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
@@ -17,8 +19,15 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
     let (note, log_dir) = (store.path().join(ORIGINS), parent(store.path()));
     let Some(origins) = read_note::<Vec<Origin>>(&note)? else { return Ok(()) };
     let adopted = origins.into_iter().map(|origin| origin.folder).filter(|name| partition_of(name).is_some());
+    let incomplete = incomplete_partitions(store.path())?;
     for name in adopted.chain(names(log_dir)?.into_iter().filter(|name| is_leftover(name))) {
-        if_there(&log_dir.join(name), fs::remove_dir_all)?;
+        let folder = log_dir.join(&name);
+        if incomplete.contains(&name) && has_records(&folder)? {
+            // People may have restored a segment there after the store had chosen its link.
+            tracing::warn!(path = %folder.display(), "this folder has segments that Ottla does not use. Remove it if `ottla store check` finds no damage");
+        } else {
+            if_there(&folder, fs::remove_dir_all)?;
+        }
     }
     for name in [CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS] {
         if_there(&log_dir.join(name), fs::remove_file)?;
@@ -27,4 +36,10 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
     if_there(&store.path().join(OTHER_STAGE), fs::remove_dir_all)?;
     sync_names(log_dir)?;
     if_there(&note, fs::remove_file).map(drop)
+}
+
+fn has_records(folder: &Path) -> Result<bool, RecordsError> {
+    let is_empty = |path: &Path| fs::metadata(path).is_ok_and(|file| file.len() == 0);
+    Ok(folder.exists()
+        && names(folder)?.iter().map(|name| folder.join(name)).any(|path| is_segment(&path) && !is_empty(&path)))
 }

@@ -3,22 +3,97 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use tracing::warn;
 
 use super::install::{REPLACED, move_one};
 use super::listing::partition_of;
-use super::{RecordsError, at, if_there, sync_names};
-use crate::store::io::borrowed::{self, KEPT, is_same_file, read_list};
+use super::{RecordsError, at, damaged, if_there, read_note, sync_names, write_note};
+use crate::store::io::borrowed::{self, KEPT, Locations, Pair, Paths, Verdict, is_same_file, is_segment, read_list};
 use crate::store::spare;
+
+/// In the store's folder. Only people delete its files.
+const OTHER_COPIES: &str = "other-copies";
+
+/// A note with Kafka's folders that lack adopted records.
+const INCOMPLETE: &str = "incomplete-logs";
+
+/// The first start copies this much at most, and each later one compares it.
+const MOST_COPIED_BYTES: u64 = 1 << 30;
 
 fn topic_of(path: &str) -> Option<&str> {
     Some(partition_of(borrowed::partition_of(path)?)?.0)
 }
 
+/// Stores which segments the store reads from their links. Ottla 0.2 knows no links, but follows the list.
+pub fn update_borrowed(store_dir: &Path) -> Result<Paths, RecordsError> {
+    let locations = Locations::find(store_dir).map_err(at(store_dir))?;
+    locations.pairs.iter().try_for_each(|pair| set_aside_unused(store_dir, pair))?;
+
+    if !locations.incomplete_partitions().is_empty() {
+        // The new list no longer shows them.
+        write_note(&store_dir.join(INCOMPLETE), &with_noted(store_dir, &locations)?)?;
+        locations.save(store_dir).map_err(at(store_dir))?;
+        warn!(
+            partitions = crate::some_of(locations.incomplete_partitions()),
+            "Kafka's segments are missing or have changed. Ottla reads its links to them, and `ottla adopt --back` writes these partitions anew"
+        );
+    }
+    Ok(locations.paths)
+}
+
+/// Kafka's folders that have lost records since the swap.
+pub(super) fn incomplete_partitions(store_dir: &Path) -> Result<BTreeSet<String>, RecordsError> {
+    with_noted(store_dir, &Locations::find(store_dir).map_err(at(store_dir))?)
+}
+
+fn with_noted(store_dir: &Path, locations: &Locations) -> Result<BTreeSet<String>, RecordsError> {
+    let mut all: BTreeSet<String> = read_note(&store_dir.join(INCOMPLETE))?.unwrap_or_default();
+    all.extend(locations.incomplete_partitions());
+    Ok(all)
+}
+
+/// Where two files differ by damage, the one that the store does not read may be intact in other places.
+fn set_aside_unused(store_dir: &Path, pair: &Pair) -> Result<(), RecordsError> {
+    let (kafkas, link) = (store_dir.join(&pair.kafkas_path), store_dir.join(KEPT).join(&pair.name));
+    let folder = store_dir.join(OTHER_COPIES);
+    let place = unused_path(&folder, &pair.name);
+    let used = match pair.verdict {
+        Verdict::Complete | Verdict::Cleaned => return Ok(()),
+        Verdict::Restored => {
+            fs::create_dir_all(&folder).and_then(|()| fs::rename(link, &place)).map_err(at(&place))?;
+            kafkas
+        }
+        Verdict::Suspect => {
+            put(&place, |new| fs::hard_link(&kafkas, new).or_else(|_| copy(&kafkas, new))).map_err(|error| {
+                damaged(&kafkas, format!("differs from Ottla's copy, and cannot be set aside ({error}). Move it away"))
+            })?;
+            link
+        }
+    };
+
+    sync_names(&folder)?;
+    sync_names(store_dir)?;
+    warn!(
+        used = %used.display(),
+        unused = %place.display(),
+        "two copies of an adopted segment differ. Stop the node and run `ottla store check`. If it finds no damage, remove the unused one. Otherwise try that one in the other's place"
+    );
+    Ok(())
+}
+
+fn unused_path(folder: &Path, name: &str) -> PathBuf {
+    (1..u32::MAX).map(|number| folder.join(format!("{name}.{number}"))).find(|path| !path.exists()).unwrap_or_default()
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    fs::copy(from, to).and_then(|_| File::open(to)?.sync_all())
+}
+
 /// Links the borrowed files, so that they outlast Kafka's retention and compaction. If the file system refuses, it copies
-/// those of the topics that `needs_copy` names, if they fit well. Returns the topics that have neither.
-pub fn link_borrowed(store_dir: &Path, needs_copy: impl Fn(&str) -> bool) -> Result<BTreeSet<String>, RecordsError> {
-    let paths = read_list(store_dir).map_err(at(store_dir))?;
+/// the segments, if they are small and fit well. Returns the topics that have neither links nor copies.
+pub fn link_borrowed(store_dir: &Path) -> Result<BTreeSet<String>, RecordsError> {
+    let paths = update_borrowed(store_dir)?;
     let kept = store_dir.join(KEPT);
 
     let mut refused = Vec::new();
@@ -29,17 +104,17 @@ pub fn link_borrowed(store_dir: &Path, needs_copy: impl Fn(&str) -> bool) -> Res
 
         let link = kept.join(name);
         let is_linked = is_same_file(&kafkas, &link) || put(&link, |new| fs::hard_link(&kafkas, new)).is_ok();
-        if !is_linked && !link.exists() {
+        let has_copy = || fs::metadata(&link).is_ok_and(|copy| copy.len() == file.len());
+        if !is_linked && is_segment(&kafkas) && !has_copy() {
             refused.push((topic, kafkas, link, file.len()));
         }
     }
 
-    let needed_bytes: u64 = refused.iter().filter(|(topic, ..)| needs_copy(topic)).map(|(.., bytes)| bytes).sum();
-    let has_room = spare::has_free(store_dir, 2 * needed_bytes);
+    let needed_bytes: u64 = refused.iter().map(|(.., bytes)| bytes).sum();
+    let may_copy = needed_bytes <= MOST_COPIED_BYTES && spare::has_free(store_dir, 2 * needed_bytes);
     let mut unprotected = BTreeSet::new();
     for (topic, kafkas, link, _) in refused {
-        let copy = |new: &Path| fs::copy(&kafkas, new).and_then(|_| File::open(new)?.sync_all());
-        if !(needs_copy(topic) && has_room && put(&link, copy).is_ok()) {
+        if !(may_copy && put(&link, |new| copy(&kafkas, new)).is_ok()) {
             unprotected.insert(topic.to_owned());
         }
     }
@@ -63,16 +138,6 @@ fn put(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<
     create(&unfinished).and_then(|()| fs::rename(&unfinished, path)).inspect_err(|_| drop(fs::remove_file(&unfinished)))
 }
 
-/// Removes the links of these topics. A link stays if the store uses it.
-pub fn unlink_borrowed(store_dir: &Path, is_unneeded: impl Fn(&str) -> bool) -> Result<(), RecordsError> {
-    for (name, path) in read_list(store_dir).map_err(at(store_dir))? {
-        if topic_of(&path).is_some_and(&is_unneeded) {
-            if_there(&store_dir.join(KEPT).join(name), fs::remove_file)?;
-        }
-    }
-    Ok(())
-}
-
 /// Gives the store the borrowed files that [`super::install()`] has taken from Kafka, and makes room for the next ones.
 pub fn take_replaced(store_dir: &Path) -> Result<(), RecordsError> {
     let replaced = store_dir.join(REPLACED);
@@ -89,8 +154,7 @@ pub fn take_replaced(store_dir: &Path) -> Result<(), RecordsError> {
     sync_names(&kept)?;
     sync_names(store_dir)?;
 
-    let mut places = (1..u32::MAX).map(|number| store_dir.join(format!("{REPLACED}.{number}")));
-    let place = places.find(|place| !place.exists()).unwrap_or_default();
+    let place = unused_path(store_dir, REPLACED);
     if_there(&replaced, |replaced| fs::rename(replaced, &place))?;
     sync_names(store_dir)
 }

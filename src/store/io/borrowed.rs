@@ -5,10 +5,14 @@
 //!
 //! A file may also have a hard link in [`KEPT`]. That one counts when Kafka has deleted or compacted its own.
 
+mod comparison;
+
+pub use comparison::Verdict;
+
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Read, Write as _};
+use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,75 +31,75 @@ pub type Paths = BTreeMap<String, String>;
 
 /// Where the files are now that the store in this folder has borrowed.
 pub fn read_list(folder: &Path) -> io::Result<Paths> {
-    let cleaned = cleaned_partitions(folder)?;
-    with_links(folder, |path| partition_of(path).is_some_and(|name| cleaned.contains(name)))
+    Ok(Locations::find(folder)?.paths)
 }
 
-/// From now on, each link counts that is not Kafka's file any more. For a closed store.
-pub fn settle_on_links(folder: &Path) -> io::Result<()> {
-    let paths = with_links(folder, |_| true)?;
-    if paths.is_empty() { Ok(()) } else { write_list(folder, &paths) }
+/// A segment whose link is not Kafka's file.
+pub struct Pair {
+    pub name: String,
+    /// From the store's folder.
+    pub kafkas_path: String,
+    pub verdict: Verdict,
 }
 
-fn with_links(folder: &Path, may_be_replaced: impl Fn(&str) -> bool) -> io::Result<Paths> {
-    let mut paths = read_lent_paths(folder)?;
-    for (name, path) in &mut paths {
-        let link = folder.join(KEPT).join(name);
-        let kafkas = folder.join(&*path);
-        let differs = may_be_replaced(path) && link.try_exists()? && !is_same_file(&link, &kafkas);
-        if differs && !(is_segment(&kafkas) && continues(&kafkas, &link)?) {
-            *path = format!("{KEPT}/{name}");
+/// The list, brought up to date.
+pub struct Locations {
+    pub paths: Paths,
+    pub pairs: Vec<Pair>,
+}
+
+impl Locations {
+    /// Reads both files of each pair, and changes nothing.
+    pub fn find(folder: &Path) -> io::Result<Self> {
+        let mut paths = read_lent_paths(folder)?;
+        let kept = folder.join(KEPT);
+
+        let mut pairs = Vec::new();
+        for (name, path) in &paths {
+            let (kafkas, link) = (folder.join(path), kept.join(name));
+            if is_segment(&kafkas) && link.try_exists()? && !is_same_file(&kafkas, &link) {
+                let verdict = comparison::compare(&kafkas, &link).map_err(|error| {
+                    let files = format!("{} with {}", kafkas.display(), link.display());
+                    io::Error::new(
+                        error.kind(),
+                        format!("cannot compare {files}: {error}. Move the unreadable one away"),
+                    )
+                })?;
+                pairs.push(Pair { name: name.clone(), kafkas_path: path.clone(), verdict });
+            }
         }
-    }
-    Ok(paths)
-}
 
-/// Kafka's folders in which a linked segment is gone, or has another length. Another inode alone says nothing: people
-/// copy volumes, and put damaged segments back from a backup.
-pub fn cleaned_partitions(folder: &Path) -> io::Result<BTreeSet<String>> {
-    let mut cleaned = BTreeSet::new();
-    for (name, path) in read_lent_paths(folder)? {
-        let kafkas = folder.join(&path);
-        let link = folder.join(KEPT).join(name);
-        if !is_segment(&kafkas) || !link.try_exists()? {
-            continue;
+        // Kafka's indexes are about its own file. A segment can be read without any.
+        let lost: BTreeSet<&Path> = lost_paths(&pairs).map(Path::new).collect();
+        for (name, path) in &mut paths {
+            if lost.contains(&*Path::new(path).with_extension("log")) {
+                *path = format!("{KEPT}/{name}");
+            }
         }
-
-        let length_bytes = fs::metadata(&link)?.len();
-        if !fs::metadata(&kafkas).is_ok_and(|file| file.len() == length_bytes) && !continues(&kafkas, &link)? {
-            cleaned.extend(partition_of(&path).map(str::to_owned));
-        }
-    }
-    Ok(cleaned)
-}
-
-fn is_segment(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == "log")
-}
-
-/// Whether a file has all bytes of another, and more. So it is when people have put a truncated segment back.
-fn continues(longer: &Path, shorter: &Path) -> io::Result<bool> {
-    let shorter_bytes = fs::metadata(shorter)?.len();
-    if !fs::metadata(longer).is_ok_and(|file| file.len() > shorter_bytes) {
-        return Ok(false);
+        Ok(Self { paths, pairs })
     }
 
-    let mut longer = File::open(longer)?;
-    let mut shorter = BufReader::new(File::open(shorter)?);
-    loop {
-        let expected = shorter.fill_buf()?;
-        let mut found = vec![0; expected.len()];
-        longer.read_exact(&mut found)?;
-        if found.is_empty() || found != expected {
-            return Ok(found.is_empty());
-        }
-        shorter.consume(found.len());
+    /// Kafka's folders that have lost records since the list was written.
+    pub fn incomplete_partitions(&self) -> BTreeSet<String> {
+        lost_paths(&self.pairs).filter_map(partition_of).map(str::to_owned).collect()
     }
+
+    pub fn save(&self, folder: &Path) -> io::Result<()> {
+        write_list(folder, &self.paths)
+    }
+}
+
+fn lost_paths(pairs: &[Pair]) -> impl Iterator<Item = &str> {
+    pairs.iter().filter(|pair| pair.verdict.prefers_link()).map(|pair| pair.kafkas_path.as_str())
 }
 
 /// Kafka's folder of a borrowed file. `None` if only the store has the file.
 pub fn partition_of(path: &str) -> Option<&str> {
     Some(path.strip_prefix("../")?.split_once('/')?.0)
+}
+
+pub fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
 }
 
 pub fn is_same_file(one: &Path, other: &Path) -> bool {
