@@ -290,6 +290,29 @@ def test_a_broker_without_its_spool_does_not_lead() -> None:
         assert read(robbed, "records", "long") == len(errors)
 
 
+def test_a_killed_broker_whose_newest_record_is_damaged_does_not_lead() -> None:
+    """In the record file alone, that looks like a write which the kill has interrupted."""
+    with Cluster(voters=1, outside=2) as cluster:
+        quorum, other, damaged = cluster.nodes.values()
+        create(quorum, "records", "3:2", "--config", "min.insync.replicas=2")
+        write(quorum, "records", "newest")
+        other.kill()
+        until("it is fenced", lambda: in_sync(quorum, "records") == [1])
+        damaged.kill()
+
+        path = next(path for path in log_dirs(damaged)[0].glob("records/*.rec") if b"newest" in path.read_bytes())
+        with path.open("r+b") as file:
+            file.truncate(file.read().index(b"newest"))
+        # A tool that opens the store first must not hide the loss.
+        subprocess.run([OTTLA, "store", "check", log_dirs(damaged)[0]], check=True, capture_output=True)
+
+        cluster.restart(damaged)
+        assert "Leader: none" in tool("topics", "--describe", "--topic", "records", node=quorum)
+        cluster.restart(other)
+        until_in_sync(cluster, 2, "records")
+        assert read(quorum, "records", "newest") == RECORDS
+
+
 def damage(node: Node, text: bytes) -> None:
     """Changes one byte after this text in a record file, as a bad disk does."""
     for path in sorted((log_dirs(node)[0] / "records").glob("*.rec")):

@@ -38,11 +38,12 @@ use super::reclaim::mover::{Mover, MoverContext};
 use super::reclaim::spare;
 use super::recovery::Recovery;
 use super::recovery::rebuild::open_index;
+use super::write::end_mark::EndMark;
 use super::write::file_manager::FileManager;
 use super::write::queue::Shared;
 use super::write::spool::replay::{self, replay};
 use super::write::spool::{Backlog, Spool};
-use super::write::writer::Writer;
+use super::write::writer::{Start, Writer};
 use super::{
     AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement,
     Retention, Run, RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
@@ -126,6 +127,7 @@ impl DiskStore {
         }
         let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, options.cut_damage);
         let recovered = recovery.run(position).map_err(refused)?;
+        let end_mark = EndMark::open(&path, recovered.end.sequence, opened_clean).map_err(failed)?;
         index.end_recovery().map_err(refused)?;
         if index_is_lost && recovered.damage.is_none() {
             forget_damaged_index(&path).map_err(failed)?;
@@ -184,8 +186,9 @@ impl DiskStore {
         // Before the writer counts, somebody may ask how much space there is for records.
         let current_bytes = recovered.current.as_ref().map_or(0, |current| current.size_bytes);
         shared.note_used_bytes(applier.full_bytes() + current_bytes, applier.trapped_bytes());
-        let dirty = recovered.groups_applied > 0;
-        let writer = Writer::new(shared.clone(), applier, file_manager, spool, recovered.end, recovered.current, dirty);
+        let is_dirty = recovered.groups_applied > 0;
+        let start = Start { end: recovered.end, end_mark, current: recovered.current, is_dirty };
+        let writer = Writer::new(shared.clone(), applier, file_manager, spool, start);
         let pool = IoPool::new("store-read", shared.options.read_threads);
         // Later the system may give no threads. Reads then share this one.
         pool.start(Box::new(|| {})).map_err(refused)?;

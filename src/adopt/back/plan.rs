@@ -13,7 +13,7 @@ use super::{Node, changes, export};
 use crate::cluster::MetadataImage;
 use crate::cluster::decide::features::METADATA_VERSION;
 use crate::config::BrokerConfig;
-use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, REPAIRED, STOPPED, boot_id};
+use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, LOST_END, REPAIRED, STOPPED, boot_id};
 use crate::folder::{if_there, image_at_swap, states};
 use crate::metadata::{Metadata, Partition};
 use crate::records::{Expected, KafkasFiles, Layout};
@@ -332,7 +332,7 @@ fn has_all_records(home: &Path) -> io::Result<bool> {
         Some(mark) => mark.modified()? < fs::metadata(&registration)?.modified()?,
         None => true,
     };
-    Ok(has_kept_power && is_registered && is_repair_known)
+    Ok(has_kept_power && is_registered && is_repair_known && !home.join(LOST_END).try_exists()?)
 }
 
 /// Ottla 0.2 raises no barrier. If `--back` is skipped on such a leader, the others truncate to its files from the swap.

@@ -46,6 +46,9 @@ pub const LAST_REGISTRATION: &str = "last.registration";
 /// Exists after `ottla store repair` (`store/check.rs`), until the quorum knows that records may be missing.
 pub const REPAIRED: &str = "repaired";
 
+/// Exists when the record files have lost acknowledged writes (`store/write/end_mark.rs`), until the quorum knows that.
+pub const LOST_END: &str = "lost-end";
+
 /// What [`LAST_RUN`] says after a proper stop. While the broker runs, it has the [`boot_id`].
 pub const STOPPED: &str = "stopped";
 

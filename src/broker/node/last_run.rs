@@ -22,7 +22,9 @@ use super::generation;
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
-use crate::config::meta_properties::{self, LAST_REGISTRATION, LAST_RUN, MetaError, REPAIRED, STOPPED, boot_id};
+use crate::config::meta_properties::{
+    self, LAST_REGISTRATION, LAST_RUN, LOST_END, MetaError, REPAIRED, STOPPED, boot_id,
+};
 use crate::replica::ReplicaManager;
 use crate::store::Health;
 
@@ -129,6 +131,7 @@ pub fn begin_all(
         let has_files = || directory.join(LAST_RUN).exists() || directory.join(LAST_REGISTRATION).exists();
         let whole_since = match is_older && !has_files() {
             true => vec![ANY_REGISTRATION],
+            false if directory.join(LOST_END).exists() => Vec::new(),
             false if needs_proof && is_kill_unproven(directory) => {
                 tracing::info!(directory = %directory.display(), "nothing proves that this directory has not gone back to a snapshot, so the unclean shutdown counts as a power failure");
                 Vec::new()
@@ -166,14 +169,18 @@ pub fn registered(directory: &Path, incarnation: Uuid, has_gaps: bool) {
     if let Some(id) = boot_id() {
         replace(directory, LAST_RUN, |file| writeln!(file, "{id}"), true);
     }
-    if has_gaps {
-        return;
+    remove_mark(directory, LOST_END);
+    if !has_gaps {
+        remove_mark(directory, REPAIRED);
     }
-    // Its removal is not urgent: with it, the next start asks the other replicas once more.
-    if let Err(error) = fs::remove_file(directory.join(REPAIRED))
+}
+
+/// This is not urgent: with the mark, the next start asks the other replicas once more.
+fn remove_mark(directory: &Path, name: &str) {
+    if let Err(error) = fs::remove_file(directory.join(name))
         && error.kind() != io::ErrorKind::NotFound
     {
-        tracing::warn!(%error, directory = %directory.display(), "cannot remove the mark of a repair");
+        tracing::warn!(%error, directory = %directory.display(), file = name, "cannot remove the mark of a loss");
     }
 }
 

@@ -2,6 +2,7 @@
 
 pub(crate) mod accepted_offsets;
 mod burst;
+pub(super) mod end_mark;
 pub(super) mod file_manager;
 mod in_flight;
 pub(super) mod queue;

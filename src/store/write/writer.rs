@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::burst::Burst;
+use super::end_mark::EndMark;
 use super::file_manager::FileManager;
 use super::in_flight::{Content, GATHERED, Group, InFlight, write_to};
 use super::queue::{Item, Shared, Taken, Waiter};
@@ -68,6 +69,15 @@ pub(crate) struct LogEnd {
     pub position: u64,
 }
 
+/// Where the writer goes on after recovery.
+pub(crate) struct Start {
+    pub end: LogEnd,
+    pub end_mark: EndMark,
+    pub current: Option<Current>,
+    /// Whether the index has changes that are not flushed.
+    pub is_dirty: bool,
+}
+
 /// A full file with groups that are not on stable storage yet.
 struct Full {
     file: Current,
@@ -96,6 +106,7 @@ pub(crate) struct Writer {
     in_flight: InFlight,
     /// The end of the groups that are applied. `in_flight` has all later ones.
     end: LogEnd,
+    end_mark: EndMark,
     /// Groups below this sequence number are on stable storage.
     synced_below: u64,
     /// How much was applied since the last sync.
@@ -157,13 +168,12 @@ impl Writer {
         applier: Applier,
         file_manager: FileManager,
         spool: Spool,
-        end: LogEnd,
-        current: Option<Current>,
-        dirty: bool,
+        start: Start,
     ) -> Self {
+        let Start { end, end_mark, current, is_dirty } = start;
         let tail = TailBudget::new(shared.options.cache_bytes, shared.options.resting_cache_bytes);
         let large_group_bytes = shared.options.large_group_bytes;
-        let dirty_since = dirty.then(Instant::now);
+        let dirty_since = is_dirty.then(Instant::now);
         shared.note_live_bytes(applier.live_bytes());
         shared.note_room(current.as_ref().map(Current::room_bytes));
         Writer {
@@ -186,6 +196,7 @@ impl Writer {
             file_begun: Instant::now(),
             bytes_per_s: 0.0,
             end,
+            end_mark,
             since_checkpoint_bytes: 0,
             last_checkpoint: Instant::now(),
             last_flush_bytes: 0,
@@ -434,6 +445,7 @@ impl Writer {
         }
         self.applier.apply(file_id, entries, &laid_out.positions)?;
         self.end = LogEnd { sequence: place.sequence + 1, group_crc: laid_out.header_crc, file_id, position };
+        self.end_mark.set(self.end.sequence);
         self.publish(entries, laid_out, place.position);
         Ok(())
     }
