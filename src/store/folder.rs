@@ -149,7 +149,12 @@ pub(super) fn read_or_make_properties(path: &Path) -> Result<Properties, OpenErr
         }
         Err(error) => return Err(failed(error)),
     };
-    let malformed = |what: &str| OpenError::Malformed { path: file_path.clone(), what: what.to_owned() };
+    let malformed = |what: &str| OpenError::Malformed {
+        path: file_path.clone(),
+        what: format!(
+            "{what}. If this file is damaged, move it away, and run `ottla store check`, which makes it again"
+        ),
+    };
     let pairs: HashMap<&str, &str> = text.lines().filter_map(|line| line.split_once('=')).collect();
     let version = pairs.get("version").and_then(|version| version.trim().parse::<u32>().ok());
     let version = match version {

@@ -96,7 +96,9 @@ pub struct Settled {
 pub enum MetaError {
     #[error("{path}: {source}{}", hint(source))]
     Io { path: PathBuf, source: io::Error },
-    #[error("{path} must have version=1, cluster.id and node.id: {what}")]
+    #[error(
+        "{path} must have version=1, cluster.id and node.id: {what}. If it is damaged, move it away, and run `ottla storage format --ignore-formatted` with the cluster's id and the broker's configuration"
+    )]
     Unreadable { path: PathBuf, what: String },
     #[error(
         "{path} belongs to node {stored} of its cluster, but node.id is {configured}: set node.id={stored}, or another log.dirs"

@@ -103,7 +103,7 @@ pub struct StoredSnapshot {
 
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum QuorumStoreError {
-    #[error("the quorum store in {path} does not open: {what}")]
+    #[error("the quorum store in {path} does not open: {what}{}", way_out(what))]
     Open { path: PathBuf, what: String },
     #[error(
         "{file} is damaged at byte {at}, before entries that were written later. If the other controllers have a leader without this one, move the folder {path} to a safe place: this node then gets the metadata from them. If there are no others, restore the folder from a backup"
@@ -113,7 +113,7 @@ pub enum QuorumStoreError {
         "the metadata in {path} have lost their newest changes: a file there is missing, short or damaged. Its *.log files are data, so put them back if a cleanup has taken them. If the other controllers have a leader without this one, move the folder to a safe place: this node then gets the metadata from them. Otherwise restore a backup, or rename the file SYNCED there to ACCEPT_LOSS: then older topics, ACLs and retention settings count"
     )]
     LostWrites { path: PathBuf },
-    #[error("reading the quorum store in {path}: {what}")]
+    #[error("reading the quorum store in {path}: {what}{}", way_out(what))]
     Read { path: PathBuf, what: String },
     #[error("writing the quorum store in {path}: {what}")]
     Write { path: PathBuf, what: String },
@@ -121,6 +121,14 @@ pub enum QuorumStoreError {
     Damaged { path: PathBuf, what: String },
     #[error("the quorum store in {path} takes no writes since one failed; find the cause, then restart the broker")]
     ReadOnly { path: PathBuf },
+}
+
+/// What people can do about this error of RocksDB.
+fn way_out(what: &str) -> &'static str {
+    if !what.contains("Corruption") {
+        return "";
+    }
+    ". Put back what is missing. Or, if the other controllers have a leader without this one, move that folder to a safe place: this node then gets the metadata from them. Otherwise restore a backup"
 }
 
 /// The store of one quorum member. Every call blocks for as long as the disk needs.
