@@ -12,6 +12,7 @@ use super::view::{LocalStarts, View};
 use super::{Node, changes, export};
 use crate::cluster::MetadataImage;
 use crate::cluster::decide::features::METADATA_VERSION;
+use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, LOST_END, REPAIRED, STOPPED, boot_id};
 use crate::folder::{if_there, image_at_swap, states};
@@ -323,9 +324,10 @@ fn has_all_records(home: &Path) -> io::Result<bool> {
     let last_run = fs::read_to_string(home.join(LAST_RUN))?;
     let has_kept_power = last_run.trim() == STOPPED || boot_id().is_some_and(|now| last_run.trim() == now);
 
-    // After a disk error, no registration follows the first line.
+    // After a disk error, no registration follows the first line. An unknown one shows a start that did not register.
     let registration = home.join(LAST_REGISTRATION);
-    let is_registered = fs::read_to_string(&registration)?.lines().count() > 1;
+    let text = fs::read_to_string(&registration)?;
+    let is_registered = text.lines().count() > 1 && !text.contains(&UNKNOWN_REGISTRATION.to_string());
 
     // A registration tells the quorum of the repair, but may leave its mark.
     let is_repair_known = match if_there(fs::metadata(home.join(REPAIRED)))? {
