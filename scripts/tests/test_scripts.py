@@ -12,8 +12,8 @@ import unittest
 
 import linters
 import run
-from copy_sources import copy_sources
 import unread_keys
+from copy_sources import copy_sources
 
 HERE = pathlib.Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
