@@ -67,6 +67,16 @@ def test_0_2_finds_a_segment_that_only_its_link_has(tmp_path: pathlib.Path, monk
             with site.ottla():
                 assert content.observe(site.bootstrap) == expected
 
+        # Its way back would leave Kafka without that segment.
+        assert "do not fit" in site.node.adopt("--back", "--force", code=2)
+
+        monkeypatch.setattr(harness, "OTTLA", versions[-1])
+        site.node.adopt("--back")
+        for folder in site.node.folders:
+            shutil.rmtree(folder / HOME)
+        with site.ottla():
+            assert content.observe(site.bootstrap)["records"] == expected["records"]
+
 
 def test_after_a_kill_no_segment_depends_on_kafkas_name_for_it(tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:

@@ -79,7 +79,7 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
         names(&log)?.iter().try_for_each(|name| remove(&log, name))?;
         if let Some(store) = stores.iter().find(|store| store.path() == folder.home) {
             // Only one copy of each segment stays, unless the other is set aside now.
-            spare::lend(&folder.home, NOTE_BYTES, || records::update_borrowed(&folder.home))?;
+            histories::update_borrowed(folder)?;
             records::finish(&**store)?;
         }
         remove(&folder.path, "bootstrap.checkpoint")?;

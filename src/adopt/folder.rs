@@ -66,11 +66,22 @@ pub(super) struct State {
     /// Whether the cluster has no other node.
     pub is_alone: bool,
     pub ends: Ends,
-    /// Whether Kafka has run since the swap, and people have chosen Ottla's history.
-    pub has_diverged: bool,
+    /// Whether Kafka's files have changed since the swap. Ottla 0.2 then refuses to go back.
+    #[serde(rename = "has_diverged")]
+    pub has_changed: bool,
+    /// Whether other notes explain all of that, so that Kafka has no records of its own. Ottla 0.2 drops this field.
+    #[serde(default)]
+    pub is_change_known: bool,
     pub guards: Guards,
     /// The levels of the features that decide what is in the internal topics.
     pub levels: Vec<(String, i16)>,
+}
+
+impl State {
+    /// Whether Kafka has run since the swap, and people have chosen Ottla's history.
+    pub fn has_diverged(&self) -> bool {
+        self.has_changed && !self.is_change_known
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

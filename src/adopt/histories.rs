@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, Phase, State, lock_all, phase_of_all, states};
+use super::folder::{Folder, NOTE_BYTES, Phase, State, lock_all, phase_of_all, states};
 use super::{AdoptError, at, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
 use crate::records::KafkasFiles;
+use crate::store::io::borrowed::{Locations, Paths};
+use crate::store::spare;
 
 /// A note that says that people have chosen Ottla's history.
 const CHOSEN: &str = "chosen.json";
@@ -97,11 +99,26 @@ pub(super) fn abandon(folders: &[Folder]) -> Result<(), AdoptError> {
 /// Kafka's files have Ottla's history now. A later change shows that Kafka has run.
 pub(super) fn note_given_back(folder: &Folder) -> Result<(), AdoptError> {
     let Some(state) = folder.state()? else { return Ok(()) };
-    folder.note(&State { ends: Ends::read(&folder.path)?, has_diverged: false, ..state })
+    folder.note(&State { ends: Ends::read(&folder.path)?, has_changed: false, is_change_known: false, ..state })
+}
+
+/// Notes which of Kafka's segments are missing or have changed. Returns where the store finds its borrowed files.
+pub(super) fn update_borrowed(folder: &Folder) -> Result<Paths, AdoptError> {
+    let locations = Locations::find(&folder.home).map_err(at(&folder.home))?;
+
+    // With the new list, Ottla 0.2 would see nothing missing, and leave Kafka without these segments.
+    if !locations.incomplete_partitions().is_empty()
+        && let Some(state) = folder.state()?.filter(|state| !state.has_changed)
+    {
+        folder.note(&State { has_changed: true, is_change_known: true, ..state })?;
+    }
+
+    spare::lend(&folder.home, NOTE_BYTES, || records::save_locations(&folder.home, &locations))?;
+    Ok(locations.paths)
 }
 
 pub(super) fn kafkas_files(folders: &[Folder]) -> Result<KafkasFiles, AdoptError> {
-    Ok(if states(folders)?.iter().any(|state| state.has_diverged) {
+    Ok(if states(folders)?.iter().any(State::has_diverged) {
         KafkasFiles::Diverged
     } else if folders.iter().any(|folder| folder.has_note(CHOSEN)) {
         KafkasFiles::GivenBefore
@@ -157,9 +174,9 @@ fn choose(folder: &Folder, phase: Phase) -> Result<(), AdoptError> {
         records::take_replaced(&folder.home)?;
         folder.restore_earlier_notes()?;
     }
-    records::update_borrowed(&folder.home)?;
+    update_borrowed(folder)?;
 
     let ends = Ends::read(&folder.path)?;
-    let has_diverged = state.has_diverged || ends != state.ends;
-    folder.note(&State { phase, ends, has_diverged, ..state })
+    let is_change_known = !state.has_diverged() && ends == state.ends;
+    folder.note(&State { phase, ends, has_changed: true, is_change_known, ..state })
 }

@@ -88,7 +88,8 @@ impl Adopted {
                 folders: paths.clone(),
                 is_alone,
                 ends,
-                has_diverged: false,
+                has_changed: false,
+                is_change_known: false,
                 levels: plan.levels(),
                 guards,
             })?;

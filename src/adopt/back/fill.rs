@@ -60,7 +60,8 @@ pub(super) fn begin(plain: &Folder, all: &[Folder]) -> Result<Folder, AdoptError
         folders: all.iter().map(|folder| folder.path.clone()).collect(),
         is_alone: false,
         ends: Ends::default(),
-        has_diverged: false,
+        has_changed: false,
+        is_change_known: false,
         guards: Guards::default(),
         levels: Vec::new(),
     })?;

@@ -214,7 +214,8 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
             // A node that is left out can give Kafka the retention from the swap.
             if !node.is_alone(plan.as_ref().map(|plan| &*plan.image))? {
                 for folder in &node.adopted {
-                    lines.extend((!records::link_borrowed(&folder.home)?.is_empty()).then(|| NOT_LINKED.to_owned()));
+                    let unprotected = records::link_borrowed(&folder.home, &histories::update_borrowed(folder)?)?;
+lines.extend((!unprotected.is_empty()).then(|| NOT_LINKED.to_owned()));
                 }
             }
 

@@ -36,7 +36,7 @@ pub use install::{discard, install};
 pub use rate::bytes_per_hour;
 pub use stage::OtherFiles;
 pub use survey::{KafkaLog, Survey, survey};
-pub use undo::{link_borrowed, take_replaced, update_borrowed};
+pub use undo::{link_borrowed, save_locations, take_replaced};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

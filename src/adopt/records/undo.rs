@@ -26,28 +26,27 @@ fn topic_of(path: &str) -> Option<&str> {
 }
 
 /// Stores which segments the store reads from their links. Ottla 0.2 knows no links, but follows the list.
-pub fn update_borrowed(store_dir: &Path) -> Result<Paths, RecordsError> {
-    let locations = Locations::find(store_dir).map_err(at(store_dir))?;
+pub fn save_locations(store_dir: &Path, locations: &Locations) -> Result<(), RecordsError> {
     locations.pairs.iter().try_for_each(|pair| set_aside_unused(store_dir, pair))?;
 
     if !locations.incomplete_partitions().is_empty() {
         // The new list no longer shows them.
-        write_note(&store_dir.join(INCOMPLETE), &with_noted(store_dir, &locations)?)?;
+        write_note(&store_dir.join(INCOMPLETE), &all_incomplete(store_dir, locations)?)?;
         locations.save(store_dir).map_err(at(store_dir))?;
         warn!(
             partitions = crate::some_of(locations.incomplete_partitions()),
             "Kafka's segments are missing or have changed. Ottla reads its links to them, and `ottla adopt --back` writes these partitions anew"
         );
     }
-    Ok(locations.paths)
+    Ok(())
 }
 
 /// Kafka's folders that have lost records since the swap.
 pub(super) fn incomplete_partitions(store_dir: &Path) -> Result<BTreeSet<String>, RecordsError> {
-    with_noted(store_dir, &Locations::find(store_dir).map_err(at(store_dir))?)
+    all_incomplete(store_dir, &Locations::find(store_dir).map_err(at(store_dir))?)
 }
 
-fn with_noted(store_dir: &Path, locations: &Locations) -> Result<BTreeSet<String>, RecordsError> {
+fn all_incomplete(store_dir: &Path, locations: &Locations) -> Result<BTreeSet<String>, RecordsError> {
     let mut all: BTreeSet<String> = read_note(&store_dir.join(INCOMPLETE))?.unwrap_or_default();
     all.extend(locations.incomplete_partitions());
     Ok(all)
@@ -92,12 +91,11 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Links the borrowed files, so that they outlast Kafka's retention and compaction. If the file system refuses, it copies
 /// the segments, if they are small and fit well. Returns the topics that have neither links nor copies.
-pub fn link_borrowed(store_dir: &Path) -> Result<BTreeSet<String>, RecordsError> {
-    let paths = update_borrowed(store_dir)?;
+pub fn link_borrowed(store_dir: &Path, paths: &Paths) -> Result<BTreeSet<String>, RecordsError> {
     let kept = store_dir.join(KEPT);
 
     let mut refused = Vec::new();
-    for (name, path) in &paths {
+    for (name, path) in paths {
         let Some(topic) = topic_of(path) else { continue };
         let kafkas = store_dir.join(path);
         let Some(file) = if_there(&kafkas, fs::metadata)? else { continue };
