@@ -168,9 +168,10 @@ mod tests {
         assert_eq!(verdict(&segment(&[0, 1, 2, 3]), &link), Verdict::Complete);
 
         // Compaction also merges segments, so the result can have any length.
-        for offsets in [&[][..], &[0, 1], &[2], &[0, 2, 3], &[0, 2, 3, 4]] {
-            assert!(verdict(&segment(offsets), &link).prefers_link(), "{offsets:?}");
+        for offsets in [&[][..], &[0, 1], &[2], &[0, 2, 3, 4]] {
+            assert_eq!(verdict(&segment(offsets), &link), Verdict::Cleaned, "{offsets:?}");
         }
+        assert_eq!(verdict(&segment(&[0, 2, 3]), &link), Verdict::Suspect);
     }
 
     #[test]
