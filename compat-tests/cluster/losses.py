@@ -313,6 +313,30 @@ def test_a_killed_broker_whose_newest_record_is_damaged_does_not_lead() -> None:
         assert read(quorum, "records", "newest") == RECORDS
 
 
+def test_the_only_replica_saves_the_records_behind_a_lost_write() -> None:
+    """Whether the start cuts them off or a repair does, depends on the time of the last fsync."""
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        for text in ("first", "missing", "behind"):
+            write(node, "records", text)
+        node.kill()
+
+        folder = log_dirs(node)[0]
+        path = next(path for path in folder.glob("records/*.rec") if b"missing" in path.read_bytes())
+        with path.open("r+b") as file:
+            file.seek(file.read().index(b"missing") // 4096 * 4096)
+            file.write(bytes(4096))
+        subprocess.run([OTTLA, "store", "repair", "--yes", folder], check=True, capture_output=True)
+        cluster.restart(node)
+
+        dump = [OTTLA, "dump-log", "--print-data-log", "--files"]
+        saved = "".join(subprocess.check_output([*dump, file], text=True) for file in folder.glob("truncated/*/*.log"))
+        assert read(node, "records", "first") == RECORDS
+        # After a checkpoint, the index knows them, and they stay in the log.
+        assert saved.count("payload: behind") + read(node, "records", "behind") == RECORDS
+
+
 def damage(node: Node, text: bytes) -> None:
     """Changes one byte after this text in a record file, as a bad disk does."""
     for path in sorted((log_dirs(node)[0] / "records").glob("*.rec")):

@@ -125,7 +125,7 @@ impl DiskStore {
             // The properties may have been lost, and made again.
             properties.allow_segments().map_err(failed)?;
         }
-        let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, options.cut_damage);
+        let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, &options);
         let recovered = recovery.run(position).map_err(refused)?;
         let end_mark = EndMark::open(&path, recovered.end.sequence, opened_clean).map_err(failed)?;
         index.end_recovery().map_err(refused)?;

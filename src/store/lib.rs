@@ -40,6 +40,7 @@ pub use contract::{LogStore, RecordStore, StoreAdmin, StoreSpace, StoreStatus};
 pub use format::dump;
 pub use index::{PREALLOCATED_BYTES, tells_of_shortage};
 pub use reclaim::spare;
+pub use recovery::salvage::TRUNCATED;
 pub use recovery::{backup, moment};
 
 use bytes::Bytes;

@@ -54,6 +54,8 @@ pub struct StoreOptions {
     pub move_round_bytes: usize,
     /// Whether to delete everything that follows damaged writes, so that the store can be written again. If not, a damaged store opens read-only.
     pub cut_damage: bool,
+    /// Whether it is proven that only the last process has died, and neither its machine nor its disk.
+    pub has_kept_writes: bool,
     /// Whether to open although the spool was deleted after a crash, because other brokers can have its records.
     pub accepts_lost_spool: bool,
     /// A device that reads so fast can do it again for a second consumer, and needs no help from the page cache. A slower one is needed for writes.
@@ -94,6 +96,7 @@ impl StoreOptions {
             joined_run_bytes: RUN_TARGET_BYTES,
             move_round_bytes: 32 * 1024 * 1024,
             cut_damage: false,
+            has_kept_writes: false,
             accepts_lost_spool: false,
             fast_read_bytes_per_s: 400_000_000,
             scan_bytes: 128 * 1024 * 1024,

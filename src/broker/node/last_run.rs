@@ -80,6 +80,11 @@ fn is_kill_unproven(directory: &Path) -> bool {
     was_killed(directory) && (!continuity::is_proven(directory) || generation::was_put_back(directory))
 }
 
+/// Whether only the last process has died, and the directory has all that it wrote.
+pub fn is_kill_proven(directory: &Path) -> bool {
+    was_killed(directory) && !is_kill_unproven(directory)
+}
+
 /// Whether the metadata may be from a snapshot. Call it before their store is opened.
 pub(super) fn may_be_snapshot(metadata_dir: &Path, store: &Path) -> bool {
     !continuity::is_proven(metadata_dir) || was_log_put_back(store).unwrap_or(true)

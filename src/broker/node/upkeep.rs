@@ -20,6 +20,7 @@ use crate::status::few_replicas;
 use crate::status::gauges::{self, Workers};
 use crate::status::lag::{self, Lags};
 use crate::status::losses::Losses;
+use crate::types::id::uuid_from_text;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 /// The maximum interval between checks of partitions that were set aside.
@@ -158,6 +159,9 @@ async fn strays(broker: Arc<Broker>) {
             let delay = Duration::from_millis(delay_ms.unsigned_abs());
             let (replicas, image) = (Arc::clone(&broker.replicas), Arc::clone(&image));
             let delay_of = move |topic: &str| {
+                // The store's recovery knows only the ids of topics.
+                let by_id = uuid_from_text(topic).and_then(|id| image.topic_name(&id));
+                let topic = by_id.map_or(topic, |name| &**name);
                 replicas.topic_config(&image, topic).map_or(delay, |config| truncated::retention(&config).max(delay))
             };
             if let Ok(Err(error)) = tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, delay_of)).await

@@ -16,11 +16,10 @@ use super::partition::{LeaderLog, Location};
 use crate::config::TopicConfig;
 use crate::log::read::{ReadRange, Records};
 use crate::log::{LogError, PartitionLog};
-use crate::store::Health;
+use crate::store::{Health, TRUNCATED};
 use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
 
-const FOLDER: &str = "truncated";
 /// For records that are known to be committed, unless their topic allows unclean elections. Either a person has elected
 /// another replica, or the controllers have forgotten this one in a restore. The follower cannot tell which.
 const KEPT: &str = ".committed.log";
@@ -69,7 +68,7 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
     let epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
     let must_stay = was_committed && !is_copied_anew && !partition.config().unclean_leader_election_enable;
     let ending = if must_stay { KEPT } else { ".log" };
-    let name = format!("{FOLDER}/{topic}-{index}/{:020}.{epoch}", offsets.start);
+    let name = format!("{TRUNCATED}/{topic}-{index}/{:020}.{epoch}", offsets.start);
     let Some(path) = may_block(|| free_path(&log_dir, &name, ending)) else {
         return Err(LogError::Truncating(partition.id()));
     };
@@ -222,7 +221,7 @@ pub fn retention(config: &TopicConfig) -> Duration {
 /// # Errors
 /// A folder cannot be read, or a file cannot be deleted.
 pub fn remove_old(log_dir: &Path, delay_of: impl Fn(&str) -> Duration) -> io::Result<()> {
-    let root = log_dir.join(FOLDER);
+    let root = log_dir.join(TRUNCATED);
     if !root.is_dir() {
         return Ok(());
     }
@@ -277,7 +276,7 @@ mod tests {
     fn only_old_files_are_deleted() {
         let log_dir = tempfile::tempdir().unwrap();
         let delay = Duration::from_secs(3600);
-        let [old, new] = ["old-0", "new-0"].map(|name| log_dir.path().join(FOLDER).join(name));
+        let [old, new] = ["old-0", "new-0"].map(|name| log_dir.path().join(TRUNCATED).join(name));
         create(&old.join("0.0.log")).unwrap().0.set_modified(SystemTime::now() - 2 * delay).unwrap();
         create(&new.join("0.0.log")).unwrap();
         let kept = new.join(format!("0.0{KEPT}"));

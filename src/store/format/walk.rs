@@ -98,10 +98,13 @@ impl Walked {
 
     /// The group at `position`, if its header and directory are correct. Does not check its runs.
     pub(crate) fn group_at(&mut self, position: u64) -> Result<Option<ReadGroup>, StoreError> {
+        Ok(self.begun_group_at(position)?.filter(|group| group.end <= self.length))
+    }
+
+    /// As [`Self::group_at`], but the file may end before the group does.
+    pub(crate) fn begun_group_at(&mut self, position: u64) -> Result<Option<ReadGroup>, StoreError> {
         let Some((header, crc)) = self.header(position)? else { return Ok(None) };
-        let Some(end) = header.used_end(position).map(padded).filter(|end| *end <= self.length) else {
-            return Ok(None);
-        };
+        let Some(end) = header.used_end(position).map(padded) else { return Ok(None) };
         let seed = self.seed;
         let directory_position = GroupHeader::directory_position(position);
         let directory = self.read(directory_position, header.directory_bytes as usize)?;
@@ -130,11 +133,11 @@ impl Walked {
         Ok(Some(group))
     }
 
-    /// Whether `found` returns true for any written block from `start` on. It gets the group header at the beginning of the block, if there is one.
-    pub(crate) fn any_block(
+    /// Whether `found` returns true for any group header from `start` on. It also gets the header's position.
+    pub(crate) fn any_header(
         &mut self,
         start: u64,
-        mut found: impl FnMut(Option<GroupHeader>) -> bool,
+        mut found: impl FnMut(u64, GroupHeader) -> bool,
     ) -> Result<bool, StoreError> {
         let mut position = start;
         while position < self.length {
@@ -144,7 +147,7 @@ impl Walked {
             position = position.max(next - next % BLOCK_BYTES as u64);
             let until = (position + WINDOW_BYTES as u64).min(self.length);
             while position < until {
-                if found(self.header(position)?.map(|(header, _)| header)) {
+                if self.header(position)?.is_some_and(|(header, _)| found(position, header)) {
                     return Ok(true);
                 }
                 position += BLOCK_BYTES as u64;

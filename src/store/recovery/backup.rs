@@ -547,9 +547,8 @@ fn end_of_groups(walked: &mut Walked) -> Result<(u64, bool), StoreError> {
     }
 
     // If the file's first header is broken, only the one after it tells a missing sequence number.
-    let is_damaged = walked.any_block(end, |header| {
-        header.is_some_and(|header| header.synced_through >= *next.get_or_insert(header.sequence.saturating_sub(1)))
-    })?;
+    let is_damaged = walked
+        .any_header(end, |_, header| header.synced_through >= *next.get_or_insert(header.sequence.saturating_sub(1)))?;
     Ok((end, is_damaged))
 }
 

@@ -1,6 +1,7 @@
 //! Finds the end of the log at every start. Reads the record files from the position that the index knows, and applies the groups that it finds there.
 //!
-//! Everything after the first broken group is cut off, in all partitions and files. The exception: a later group says that the broken one was on stable
+//! Everything after the first broken group is cut off, in all partitions and files, and [`salvage`] saves what is intact of it.
+//! The exception: a later group says that the broken one was on stable
 //! storage. Then it is damage: nothing is cut or written, and the store opens read-only. The index never proves what a record file contains.
 //! Every step can be repeated, so a crash during recovery does no harm.
 
@@ -11,6 +12,7 @@ mod moment_tests;
 pub(super) mod rebuild;
 #[cfg(test)]
 mod rebuild_tests;
+pub(super) mod salvage;
 
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -22,7 +24,10 @@ use super::format::walk::{Cursor, Walked, failed, follows};
 use super::index::apply::Applier;
 use super::index::values::Position;
 use super::io::{BLOCK_BYTES, Disk, Through};
+use super::options::StoreOptions;
+use super::write::end_mark::EndMark;
 use super::write::writer::{Current, LogEnd};
+use salvage::Salvage;
 
 /// The result of recovery.
 pub(super) struct Recovered {
@@ -48,7 +53,11 @@ pub(super) struct Recovery<'a> {
     clean: bool,
     /// Whether the index was lost, and could not be made again.
     index_is_lost: bool,
-    cut_damage: bool,
+    options: &'a StoreOptions,
+    /// Clients may have heard of the groups below this one. After a power failure, also of later ones.
+    acknowledged_below: u64,
+    /// Whether a group begins at or after the end of the log.
+    has_groups_after_end: bool,
     /// Files that are synced and removed from the page cache already.
     settled: Mutex<BTreeSet<u64>>,
 }
@@ -60,9 +69,19 @@ impl<'a> Recovery<'a> {
         applier: &'a mut Applier,
         clean: bool,
         index_is_lost: bool,
-        cut_damage: bool,
+        options: &'a StoreOptions,
     ) -> Self {
-        Recovery { disk, store_id, applier, clean, index_is_lost, cut_damage, settled: Mutex::default() }
+        Recovery {
+            disk,
+            store_id,
+            applier,
+            clean,
+            index_is_lost,
+            options,
+            acknowledged_below: EndMark::read(&options.path).unwrap_or(0),
+            has_groups_after_end: false,
+            settled: Mutex::default(),
+        }
     }
 
     pub(super) fn run(mut self, indexed: Option<Position>) -> Result<Recovered, StoreError> {
@@ -96,7 +115,7 @@ impl<'a> Recovery<'a> {
         let mut walked = match cursor.file_id {
             0 => None,
             file_id if file_ids.contains(&file_id) => Some(self.open(file_id)?),
-            file_id if self.cut_damage => {
+            file_id if self.options.cut_damage => {
                 tracing::warn!(file = file_name(file_id), "going on without a record file that is missing");
                 // The log continues in whatever file has the next group.
                 (cursor.file_id, cursor.position) = (0, 0);
@@ -144,13 +163,14 @@ impl<'a> Recovery<'a> {
             return Err(missing_index(&cursor));
         }
         let damage = damage.filter(|damage| {
-            if self.cut_damage {
+            if self.options.cut_damage {
                 tracing::warn!(%damage, "removing everything after the damage");
             }
-            !self.cut_damage
+            !self.options.cut_damage
         });
         let (mut current, mut leftovers) = (None, Vec::new());
         if damage.is_none() {
+            self.salvage(&file_ids, &cursor)?;
             leftovers = self.settle_moved_files(&moved_file_ids)?;
             leftovers.extend(segment_ids.iter().filter(|file_id| self.applier.salt(**file_id).is_none()));
             leftovers.extend(self.cut(&mut file_ids, indexed.map_or(0, |at| at.file_id), &cursor)?);
@@ -200,7 +220,7 @@ impl<'a> Recovery<'a> {
         Ok(())
     }
 
-    /// Follows the group headers to the end. Returns the last group that was surely synced. The runs of groups up to there need no reading now: a broken one is
+    /// Follows the group headers to the end. Returns the last group that was surely written whole. The runs of groups up to there need no reading now: a broken one is
     /// not an incomplete write, and its readers will get an error.
     fn scout(&self, file_ids: &BTreeSet<u64>, mut cursor: Cursor) -> Result<u64, StoreError> {
         let mut synced_through = 0;
@@ -213,6 +233,10 @@ impl<'a> Recovery<'a> {
                 while let Some((header, crc)) = walked.header(cursor.position)?.filter(|(h, _)| follows(h, &cursor)) {
                     let Some(end) = header.used_end(cursor.position) else { break };
                     synced_through = synced_through.max(header.synced_through);
+                    if self.options.has_kept_writes && header.sequence < self.acknowledged_below {
+                        // The operating system still had the earlier groups, and `open` has synced them.
+                        synced_through = synced_through.max(header.sequence.saturating_sub(1));
+                    }
                     cursor.position = padded(end);
                     cursor.sequence += 1;
                     cursor.group_crc = crc;
@@ -244,12 +268,16 @@ impl<'a> Recovery<'a> {
     }
 
     /// Looks after the end of the log for damage: a group that says that the broken one was synced, or a used file without a header.
-    fn damage_after(&self, file_ids: &BTreeSet<u64>, cursor: &Cursor) -> Result<Option<StoreError>, StoreError> {
+    fn damage_after(&mut self, file_ids: &BTreeSet<u64>, cursor: &Cursor) -> Result<Option<StoreError>, StoreError> {
         for file_id in file_ids.range(cursor.file_id..) {
             let start = if *file_id == cursor.file_id { cursor.position } else { FILE_HEADER_BYTES as u64 };
             match self.open(*file_id) {
                 Ok(mut walked) => {
-                    if walked.any_block(start, |header| header.is_some_and(|h| h.synced_through >= cursor.sequence))? {
+                    let was_synced = walked.any_header(start, |_, header| {
+                        self.has_groups_after_end = true;
+                        header.synced_through >= cursor.sequence
+                    })?;
+                    if was_synced {
                         let what = format!("group {} was synced and is broken or gone", cursor.sequence);
                         let (file, position) = (file_name(cursor.file_id), cursor.position);
                         return Ok(Some(StoreError::Damaged { file, position, what }));
@@ -269,6 +297,31 @@ impl<'a> Recovery<'a> {
             }
         }
         Ok(None)
+    }
+
+    /// Saves the intact runs after the end of the log. If that fails, only a repair may cut acknowledged ones.
+    fn salvage(&self, file_ids: &BTreeSet<u64>, end: &Cursor) -> Result<(), StoreError> {
+        if !self.has_groups_after_end && !self.options.cut_damage {
+            return Ok(());
+        }
+
+        let mut salvage = Salvage::new(&self.options.path, &self.applier.table, end.sequence);
+        for file_id in file_ids.range(end.file_id..) {
+            let file = file_name(*file_id);
+            let start = if *file_id == end.file_id { end.position } else { FILE_HEADER_BYTES as u64 };
+            match self.open(*file_id).and_then(|mut walked| salvage.save(&mut walked, start)) {
+                // Without a file's header, nothing tells which of its bytes are intact.
+                Ok(()) | Err(StoreError::Damaged { .. }) => {}
+                Err(error) if end.sequence < self.acknowledged_below && !self.options.cut_damage => {
+                    let what = format!(
+                        "it has acknowledged records behind a lost write, and they cannot be saved ({error}). Free some space, or give them up with `ottla store repair`"
+                    );
+                    return Err(StoreError::Io { file, what });
+                }
+                Err(error) => tracing::warn!(%error, file, "cannot save the records behind an incomplete write"),
+            }
+        }
+        Ok(())
     }
 
     /// Says which files with live records are missing. Their readers get an error, and everything else is served.

@@ -20,6 +20,11 @@ pub(crate) struct EndMark {
 }
 
 impl EndMark {
+    /// The number of the next group, as the last process has noted it.
+    pub(crate) fn read(log_dir: &Path) -> Option<u64> {
+        decode(&fs::read(log_dir.join(FILE)).ok()?)
+    }
+
     /// `sequence` is the number of the next group, as recovery has found it. Leaves [`LOST_END`] if groups may be missing.
     pub(crate) fn open(log_dir: &Path, sequence: u64, has_stopped: bool) -> io::Result<Self> {
         let path = log_dir.join(FILE);
