@@ -127,7 +127,7 @@ impl DiskStore {
         }
         let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, &options);
         let recovered = recovery.run(position).map_err(refused)?;
-        let end_mark = EndMark::open(&path, recovered.end.sequence, opened_clean).map_err(failed)?;
+        let end_mark = EndMark::open(&options, recovered.end.sequence, opened_clean).map_err(failed)?;
         index.end_recovery().map_err(refused)?;
         if index_is_lost && recovered.damage.is_none() {
             forget_damaged_index(&path).map_err(failed)?;

@@ -10,6 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use crate::config::meta_properties::LOST_END;
+use crate::options::StoreOptions;
 
 const FILE: &str = "end-mark";
 
@@ -26,11 +27,12 @@ impl EndMark {
     }
 
     /// `sequence` is the number of the next group, as recovery has found it. Leaves [`LOST_END`] if groups may be missing.
-    pub(crate) fn open(log_dir: &Path, sequence: u64, has_stopped: bool) -> io::Result<Self> {
+    pub(crate) fn open(options: &StoreOptions, sequence: u64, has_stopped: bool) -> io::Result<Self> {
+        let log_dir = &options.path;
         let path = log_dir.join(FILE);
         let is_lost = match fs::read(&path) {
-            // The directory is new, a backup, or from an older version.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => false,
+            // A new directory, a backup and an older version have no mark. But nobody counts on their newest writes.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => options.has_kept_writes && !has_stopped,
             bytes => bytes.ok().and_then(|bytes| decode(&bytes)).map_or(!has_stopped, |marked| marked > sequence),
         };
         if is_lost {
@@ -38,7 +40,9 @@ impl EndMark {
                 path = %log_dir.display(),
                 "the record files may lack their newest writes. After a power failure or in a copy that is usual; otherwise check the disk. Partitions with other replicas copy the records from there"
             );
-            fs::rename(&path, log_dir.join(LOST_END))?;
+            // A rename works on a full disk, too.
+            let lost_end = log_dir.join(LOST_END);
+            fs::rename(&path, &lost_end).or_else(|_| create(&lost_end).map(drop))?;
         }
 
         // A store must open on a full disk.
@@ -83,10 +87,19 @@ mod tests {
     fn a_loss_stays_noted_when_a_tool_opens_the_store_first() {
         let folder = tempfile::tempdir().unwrap();
         let is_lost = |sequence| {
-            EndMark::open(folder.path(), sequence, false).unwrap();
+            EndMark::open(&StoreOptions::new(folder.path()), sequence, false).unwrap();
             folder.path().join(LOST_END).exists()
         };
         assert_eq!([5, 5, 6, 4, 4].map(is_lost), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_missing_mark_counts_as_a_loss_only_if_the_last_process_had_one() {
+        for has_kept_writes in [true, false] {
+            let folder = tempfile::tempdir().unwrap();
+            EndMark::open(&StoreOptions { has_kept_writes, ..StoreOptions::new(folder.path()) }, 5, false).unwrap();
+            assert_eq!(folder.path().join(LOST_END).exists(), has_kept_writes);
+        }
     }
 
     #[test]
@@ -94,7 +107,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         for has_stopped in [true, false] {
             fs::write(folder.path().join(FILE), [0; 16]).unwrap();
-            EndMark::open(folder.path(), 5, has_stopped).unwrap();
+            EndMark::open(&StoreOptions::new(folder.path()), 5, has_stopped).unwrap();
             assert_eq!(folder.path().join(LOST_END).exists(), !has_stopped);
         }
     }
