@@ -315,22 +315,34 @@ impl DiskQuorumStore {
         }
     }
 
-    /// RocksDB writes nothing after an error. So this waits until the shortage is over, and recovers as a start does.
-    fn open_again(&self) -> Result<(), QuorumStoreError> {
-        let wait_for_room = || loop {
+    fn wait_for_room(&self) {
+        loop {
             std::thread::sleep(SHORTAGE_WAIT);
             let needed_bytes = spare::recovery_bytes(&self.path) + OPEN_ROOM_BYTES;
             spare::release(self.directory(), needed_bytes);
             if spare::has_free(self.directory(), needed_bytes) && check_descriptors(&self.path).is_ok() {
-                break;
+                return;
+            }
+        }
+    }
+
+    /// RocksDB writes nothing after an error. So this waits until the shortage is over, and recovers as a start does.
+    fn open_again(&self, wait_for_room: impl Fn()) -> Result<(), QuorumStoreError> {
+        // If the logs cannot be copied or put back, the opening still notices their loss.
+        let wait_and_keep_logs = || {
+            let logs = sync_mark::LogCopies::read(&self.path).unwrap_or_default();
+            wait_for_room();
+            while logs.put_back().is_err_and(|error| tells_of_shortage(&error.to_string())) {
+                wait_for_room();
             }
         };
-        wait_for_room();
+
+        wait_and_keep_logs();
         let mut db = self.db.write();
         *db = None;
         loop {
             match Self::open_db(&self.path) {
-                Err(QuorumStoreError::Open { what, .. }) if tells_of_shortage(&what) => wait_for_room(),
+                Err(QuorumStoreError::Open { what, .. }) if tells_of_shortage(&what) => wait_and_keep_logs(),
                 opened => return opened.map(|opened| *db = Some(opened)),
             }
         }
@@ -458,7 +470,7 @@ impl QuorumStorage for DiskQuorumStore {
                     if !std::mem::replace(&mut is_told, true) {
                         tracing::warn!(path = %self.path.display(), error = what, "changes of the metadata wait until there are disk space, file descriptors and memory again");
                     }
-                    if let Err(error) = self.open_again() {
+                    if let Err(error) = self.open_again(|| self.wait_for_room()) {
                         break Err(error);
                     }
                 }

@@ -8,7 +8,7 @@ use rocksdb::{DB, DBRecoveryMode, properties};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::store::spare;
 
@@ -64,15 +64,39 @@ pub fn flush_if_log_is_gone(db: &DB) -> Result<(), rocksdb::Error> {
     spare::lend(directory, super::WRITE_BUFFER_BYTES as u64 + super::WRITE_ROOM_BYTES, || db.flush())
 }
 
-fn log_bytes(folder: &Path) -> io::Result<u64> {
-    let mut bytes = 0;
-    for entry in fs::read_dir(folder)? {
-        let entry = entry?;
-        if entry.path().extension().is_some_and(|extension| extension == "log") {
-            bytes += entry.metadata().map_or(0, |file| file.len());
-        }
+/// The logs' bytes. After a failed write RocksDB cannot flush, so only this helps if people delete a log to make room.
+#[derive(Default)]
+pub struct LogCopies(Vec<(PathBuf, Vec<u8>)>);
+
+impl LogCopies {
+    pub fn read(folder: &Path) -> io::Result<Self> {
+        let copies = logs(folder)?.into_iter().map(|path| fs::read(&path).map(|bytes| (path, bytes)));
+        copies.collect::<io::Result<_>>().map(Self)
     }
-    Ok(bytes)
+
+    /// Writes those that are missing or shorter now.
+    pub fn put_back(&self) -> io::Result<()> {
+        for (path, bytes) in self.0.iter().filter(|(path, bytes)| length_bytes(path) < bytes.len() as u64) {
+            fs::write(path, bytes)?;
+            path.ancestors().take(2).try_for_each(|path| File::open(path)?.sync_all())?;
+            tracing::warn!(file = %path.display(), "this file had the newest metadata, so it was written again. Do not delete it");
+        }
+        Ok(())
+    }
+}
+
+fn logs(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
+    Ok(paths)
+}
+
+fn length_bytes(path: &Path) -> u64 {
+    fs::metadata(path).map_or(0, |file| file.len())
+}
+
+fn log_bytes(folder: &Path) -> io::Result<u64> {
+    Ok(logs(folder)?.iter().map(|path| length_bytes(path)).sum())
 }
 
 #[cfg(test)]
@@ -80,7 +104,6 @@ mod tests {
     use super::super::{DiskQuorumStore, QuorumSlot, QuorumStorage, QuorumStoreError, QuorumWrite};
     use super::*;
     use crate::store::Durability;
-    use std::path::PathBuf;
 
     fn append(store: &DiskQuorumStore, index: u64) {
         store.write(vec![QuorumWrite::Append { index, entry: vec![7; 1000] }], Durability::Synced).unwrap();
@@ -122,6 +145,21 @@ mod tests {
 
         assert!(DiskQuorumStore::open(folder.path()).unwrap().slot(QuorumSlot::Restored).unwrap().is_some());
         assert!(!folder.path().join(ACCEPTED).exists());
+    }
+
+    #[test]
+    fn a_store_that_waits_for_room_outlasts_the_deletion_of_its_log() {
+        let harms: [fn(&Path) -> io::Result<()>; 2] = [|log| fs::remove_file(log), |log| fs::write(log, "")];
+        for harm in harms {
+            let folder = tempfile::tempdir().unwrap();
+            let store = DiskQuorumStore::open(folder.path()).unwrap();
+            (0..2).for_each(|index| append(&store, index));
+
+            store.open_again(|| harm(&log(folder.path())).unwrap()).unwrap();
+            append(&store, 2);
+            drop(store);
+            assert_eq!(entries(folder.path()), Ok(3));
+        }
     }
 
     #[test]
