@@ -65,7 +65,7 @@ impl Plan {
         obstacles.extend(without_candidate(&metadata));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
-        obstacles.extend(uncompared_logs(node, &image, here));
+        obstacles.extend(uncompared_logs(node, &image, here).or_else(|| lost_end(node)));
         let retention = Retention::read(config, &node.all, &image, node_id)?;
 
         export::rank_candidates(&mut metadata, node_id, |id| here.contains_key(id));
@@ -316,6 +316,13 @@ fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Op
 
     (has_other_replicas && !are_whole).then(|| {
         "this node may lack records that other replicas have, after a power failure, a repair or a disk error. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. On nodes that have gone back, run `ottla adopt --keep ottla` first. If the others are lost for good, add --force".to_owned()
+    })
+}
+
+/// Without other replicas, nothing brings these records back. But a group in another log directory may be ahead now.
+fn lost_end(node: &Node) -> Option<String> {
+    node.stores().iter().any(|home| home.join(LOST_END).exists()).then(|| {
+        "this node has lost its newest writes, after a power failure or a disk error. Start Ottla without clients, reset the offsets of groups with a negative lag, and stop it".to_owned()
     })
 }
 

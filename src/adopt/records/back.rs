@@ -5,10 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Write as _};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 
+use super::damage::{gaps, has_broken_segment};
 use super::dialect::{Dialect, Translator};
 use super::import::{ORIGINS, Origin};
 use super::install::{PLAN, Removal, STAGE};
@@ -26,7 +28,7 @@ use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
 use crate::protocol::record_batch::{BatchHeader, Batches};
-use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, StateKind};
+use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
 use crate::types::{LeaderEpoch, TopicIdPartition};
@@ -307,7 +309,13 @@ impl Back<'_> {
 
         let has_lost_start =
             layout.kafkas_files == KafkasFiles::GivenBefore && log.start_offset > replica.row.log_start_offset;
-        if has_lost_start || directory.incomplete.contains(&origin.folder) || was_mended(replica)? {
+        let common = replica.row.log_start_offset..common_end;
+        if has_lost_start
+            || directory.incomplete.contains(&origin.folder)
+            || was_mended(replica)?
+            || has_broken_segment(&folder, log, &common)?
+            || self.has_records_in(replica, &gaps(log, &common))?
+        {
             // Kafka's files lack records that Ottla has: its retention has deleted them, or they were damaged.
             common_end = 0;
         }
@@ -335,6 +343,36 @@ impl Back<'_> {
         }
         self.done_bytes += replica.row.size_bytes;
         Ok(())
+    }
+
+    fn has_records_in(&self, replica: &Replica<'_>, ranges: &[Range<i64>]) -> Result<bool, RecordsError> {
+        for offsets in ranges {
+            let runs = self.read(replica, offsets.clone())?;
+            let pieces = runs.iter().flat_map(|run| &run.pieces);
+            let mut batches = pieces.flat_map(|piece| Batches::new(piece).map_while(Result::ok));
+            if batches.any(|batch| offsets.contains(&batch.header.last_offset())) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// The first runs with these offsets.
+    fn read(&self, replica: &Replica<'_>, offsets: Range<i64>) -> Result<Vec<Run>, RecordsError> {
+        let request = ReadRequest {
+            local_id: replica.row.local_id,
+            from_offset: offsets.start,
+            end_offset: offsets.end,
+            max_bytes: RUN_TARGET_BYTES,
+            most_bytes: usize::MAX,
+        };
+        match self.runtime.block_on(replica.store.read(request)) {
+            Err(error @ StoreError::BrokenRun { .. }) => {
+                let advice = "Put an intact file there, or run `ottla store repair`. In a cluster, then run Ottla until all replicas are in sync";
+                Err(damaged(replica.store.path(), format!("has damaged records ({error}). {advice}")))
+            }
+            runs => Ok(runs?),
+        }
     }
 
     fn stage_new_folder(
@@ -396,20 +434,13 @@ impl Back<'_> {
         translator: &Translator<'_>,
         from_offset: i64,
     ) -> Result<bool, RecordsError> {
-        let PartitionRow { local_id, log_start_offset, log_end_offset: end_offset, .. } = replica.row;
+        let PartitionRow { log_start_offset, log_end_offset: end_offset, .. } = replica.row;
         let broken = |error| damaged(&stage.target, format!("cannot get one of its new batches: {error}"));
         let mut at_offset = from_offset.max(log_start_offset);
         let mut segments = Segments { stage, current: None, next_offset: at_offset };
         let (mut offsets, mut bytes) = (0, 0);
         while at_offset < end_offset {
-            let request = ReadRequest {
-                local_id,
-                from_offset: at_offset,
-                end_offset,
-                max_bytes: RUN_TARGET_BYTES,
-                most_bytes: usize::MAX,
-            };
-            let runs = self.runtime.block_on(replica.store.read(request))?;
+            let runs = self.read(replica, at_offset..end_offset)?;
             let Some(last) = runs.last() else { break };
             for run in &runs {
                 for batch in run.pieces.iter().flat_map(|piece| Batches::new(piece)) {

@@ -11,6 +11,7 @@
 
 mod back;
 mod copies;
+mod damage;
 mod dialect;
 mod finish;
 mod import;

@@ -24,7 +24,7 @@ pub(super) struct Content {
     pub has_old_format: bool,
     has_producers: bool,
     /// Whether the file ends with the last batch.
-    is_whole: bool,
+    pub is_whole: bool,
 }
 
 impl Content {

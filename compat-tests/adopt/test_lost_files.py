@@ -1,0 +1,72 @@
+"""One file of an adopted folder is lost or damaged. What is missing must not count as empty."""
+
+import os
+import pathlib
+import shutil
+
+import content
+import pytest
+from harness import HOME, Site, ottla
+from test_safeguard import segments
+from test_undo import wait_in_sync
+
+
+def write_one(site: Site) -> list[str]:
+    with site.ottla():
+        content.write(site.bootstrap, "plain", ["written by Ottla"])
+        return content.values(site.bootstrap, "plain")
+
+
+def served(site: Site) -> list[str]:
+    with site.ottla():
+        return content.values(site.bootstrap, "plain")
+
+
+def repair(site: Site) -> None:
+    ottla("store", "repair", "--yes", "--config", site.node.properties())
+
+
+@pytest.mark.parametrize("length_bytes", [0, 100])
+def test_a_shortened_segment_goes_back_whole_from_other_replicas(length_bytes: int, tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        with site.ottla():
+            wait_in_sync(site)
+        segment = segments(site, "plain-0")[0]
+        intact = segment.read_bytes()
+        os.truncate(segment, length_bytes)
+        assert "has damaged records" in site.node.adopt("--back", "--check", code=1)
+
+        repair(site)
+        with site.ottla():
+            wait_in_sync(site)
+        site.node.adopt("--back")
+        assert segment.read_bytes().startswith(intact)
+
+
+def test_kafka_gets_no_broken_batch_at_which_its_recovery_would_end_the_log(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        segment = segments(site, "plain-0")[0]
+        segment.with_suffix(".index").unlink()
+        write_one(site)
+        segment.write_bytes(segment.read_bytes()[:-7] + b"damaged")
+        assert "has damaged records" in site.node.adopt("--back", "--check", code=1)
+
+        repair(site)
+        expected = served(site)
+        site.node.adopt("--back")
+        assert b"damaged" not in segment.read_bytes()
+        assert served(site) == expected
+
+
+def test_a_single_node_does_not_go_back_in_silence_without_its_newest_writes(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with site.ottla() as [broker]:
+            content.write(site.bootstrap, "plain", ["the newest"])
+            broker.kill()
+        [path] = [path for path in site.node.folders[0].glob(f"{HOME}/records/*.rec") if b"the newest" in path.read_bytes()]
+        os.truncate(path, path.read_bytes().index(b"the newest"))
+
+        assert "lost its newest writes" in site.node.adopt("--back", code=2)
+        repair(site)
+        served(site)
+        site.node.adopt("--back")
