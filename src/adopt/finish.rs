@@ -9,9 +9,9 @@ use super::folder::{
     Folder, NOTE_BYTES, Phase, USED_INHERITANCE, has_store, phase, phase_of_all, remove, states, with_stores,
 };
 use super::histories::{self, HALF_BACK};
-use super::{AdoptError, at, failed, kraft, names, records, refuse};
+use super::{AdoptError, at, borrowed, failed, kraft, names, records, refuse};
 use crate::config::BrokerConfig;
-use crate::store::io::borrowed;
+use crate::store::io::borrowed::{KEPT, read_list};
 use crate::store::{RecordStore, spare};
 
 /// How long the command waits for a running broker.
@@ -31,6 +31,7 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
         Phase::Finishing | Phase::Finished => folders.iter().try_for_each(Folder::raise_barrier)?,
         Phase::Serving => {
             histories::check_single(&folders)?;
+            folders.iter().try_for_each(borrowed::restore)?;
             folders.iter().try_for_each(Folder::raise_barrier)?;
             // One note is enough, and from then on only one process writes.
             folders.iter().take(1).try_for_each(|folder| folder.enter(Phase::Finishing))?;
@@ -66,8 +67,8 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
     }
     for folder in folders {
         if folder.state()?.is_none_or(|state| state.phase == Phase::Finished) {
-            let links = folder.home.join(borrowed::KEPT);
-            if links.exists() && borrowed::read_list(&folder.home).is_ok_and(|paths| paths.is_empty()) {
+            let links = folder.home.join(KEPT);
+            if links.exists() && read_list(&folder.home).is_ok_and(|paths| paths.is_empty()) {
                 tracing::warn!(path = %links.display(), "Ottla 0.2 has finished the adoption, and left links to Kafka's segments. If `ottla store check` finds nothing missing, remove this folder to free their space");
             }
             continue;
@@ -79,10 +80,11 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
         names(&log)?.iter().try_for_each(|name| remove(&log, name))?;
         if let Some(store) = stores.iter().find(|store| store.path() == folder.home) {
             // Only one copy of each segment stays, unless the other is set aside now.
-            histories::update_borrowed(folder)?;
+            borrowed::update(folder)?;
             records::finish(&**store)?;
         }
         remove(&folder.path, "bootstrap.checkpoint")?;
+        folder.forget(borrowed::COPY)?;
         folder.forget(USED_INHERITANCE)?;
         folder.enter(Phase::Finished)?;
         tracing::info!(log_dir = %folder.path.display(), "the adoption is finished: Kafka cannot come back");

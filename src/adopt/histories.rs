@@ -5,13 +5,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, NOTE_BYTES, Phase, State, lock_all, phase_of_all, states};
-use super::{AdoptError, at, kraft, names, records, refuse, some_of};
+use super::folder::{Folder, Phase, State, lock_all, phase_of_all, states};
+use super::{AdoptError, at, borrowed, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
 use crate::records::KafkasFiles;
-use crate::store::io::borrowed::{Locations, Paths};
-use crate::store::spare;
 
 /// A note that says that people have chosen Ottla's history.
 const CHOSEN: &str = "chosen.json";
@@ -102,21 +100,6 @@ pub(super) fn note_given_back(folder: &Folder) -> Result<(), AdoptError> {
     folder.note(&State { ends: Ends::read(&folder.path)?, has_changed: false, is_change_known: false, ..state })
 }
 
-/// Notes which of Kafka's segments are missing or have changed. Returns where the store finds its borrowed files.
-pub(super) fn update_borrowed(folder: &Folder) -> Result<Paths, AdoptError> {
-    let locations = Locations::find(&folder.home).map_err(at(&folder.home))?;
-
-    // With the new list, Ottla 0.2 would see nothing missing, and leave Kafka without these segments.
-    if !locations.incomplete_partitions().is_empty()
-        && let Some(state) = folder.state()?.filter(|state| !state.has_changed)
-    {
-        folder.note(&State { has_changed: true, is_change_known: true, ..state })?;
-    }
-
-    spare::lend(&folder.home, NOTE_BYTES, || records::save_locations(&folder.home, &locations))?;
-    Ok(locations.paths)
-}
-
 pub(super) fn kafkas_files(folders: &[Folder]) -> Result<KafkasFiles, AdoptError> {
     Ok(if states(folders)?.iter().any(State::has_diverged) {
         KafkasFiles::Diverged
@@ -171,10 +154,11 @@ fn choose(folder: &Folder, phase: Phase) -> Result<(), AdoptError> {
     folder.write(CHOSEN, &(), 0o644)?;
     let Some(state) = folder.state()? else { return Ok(()) };
     if matches!(state.phase, Phase::Abandoned | Phase::GoingBack) {
+        borrowed::restore(folder)?;
         records::take_replaced(&folder.home)?;
         folder.restore_earlier_notes()?;
     }
-    update_borrowed(folder)?;
+    borrowed::update(folder)?;
 
     let ends = Ends::read(&folder.path)?;
     let is_change_known = !state.has_diverged() && ends == state.ends;

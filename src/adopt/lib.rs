@@ -8,6 +8,7 @@ use ottla_replication::{cluster, log, replica};
 use ottla_store as store;
 
 pub mod back;
+mod borrowed;
 mod check;
 mod defaults;
 pub mod finish;

@@ -7,7 +7,7 @@ use tracing::{info, warn};
 use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
 use super::guards::Guards;
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
-use super::{AdoptError, Plan, defaults, failed, now_ms, progress, records, refuse};
+use super::{AdoptError, Plan, borrowed, defaults, failed, now_ms, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
@@ -160,6 +160,7 @@ impl Adopted {
             }
             Some(_) => {
                 self.note_serving()?;
+                self.folders.iter().try_for_each(borrowed::restore)?;
                 self.folders.iter().try_for_each(Folder::forget_lacks)?;
                 // A command was killed before it had decided anything.
                 self.folders.iter().try_for_each(Folder::remove_leftover_barrier)?;

@@ -29,7 +29,7 @@ use crate::histories::{self, HALF_BACK, NO_WAY_BACK};
 use crate::records::{self, GivenBack, KafkasFiles, Layout, OtherFiles};
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::{Author, IfKafkaRan};
-use crate::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, some_of};
+use crate::{AdoptError, Say, borrowed, failed, kraft, now_ms, progress, refuse, some_of};
 use plan::{Plan, Route};
 use view::View;
 
@@ -214,7 +214,7 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
             // A node that is left out can give Kafka the retention from the swap.
             if !node.is_alone(plan.as_ref().map(|plan| &*plan.image))? {
                 for folder in &node.adopted {
-                    let unprotected = records::link_borrowed(&folder.home, &histories::update_borrowed(folder)?)?;
+                    let unprotected = records::link_borrowed(&folder.home, &borrowed::update(folder)?)?;
 lines.extend((!unprotected.is_empty()).then(|| NOT_LINKED.to_owned()));
                 }
             }
@@ -254,6 +254,7 @@ fn stage(
         );
     }
 
+    node.adopted.iter().try_for_each(borrowed::restore)?;
     let progress = progress("writing segments for Kafka", say);
     with_stores(config, &node.stores(), |stores| {
         let here = records::local_starts(stores)?;

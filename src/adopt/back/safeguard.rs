@@ -12,7 +12,7 @@ use crate::config::BrokerConfig;
 use crate::folder::{Folder, NOTE_BYTES, Phase, phase, states};
 use crate::replica::ReplicaManager;
 use crate::store::spare;
-use crate::{AdoptError, histories, records, some_of};
+use crate::{AdoptError, borrowed, records, some_of};
 
 #[derive(Default)]
 pub(super) enum Safeguard {
@@ -53,7 +53,7 @@ impl Safeguard {
 
         let mut unprotected = BTreeSet::new();
         for folder in &folders {
-            let paths = histories::update_borrowed(folder)?;
+            let paths = borrowed::update(folder)?;
             let link = || records::link_borrowed(&folder.home, &paths);
             unprotected.extend(spare::lend(&folder.home, NOTE_BYTES, link)?);
         }

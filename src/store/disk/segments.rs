@@ -11,7 +11,7 @@ use crate::format::record_file::{FileKind, file_id_of, file_name, index_names};
 use crate::format::segment::Part;
 use crate::index::values::RunValue;
 use crate::io::Disk;
-use crate::io::borrowed::Paths;
+use crate::io::borrowed::{LIST, Paths, read_lent_paths};
 use crate::reclaim::adoption::{Adoption, SegmentRows};
 use crate::reclaim::mover::{Moved, WriterLink};
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -58,6 +58,7 @@ impl DiskStore {
         if let Some(reason) = self.shared.read_only() {
             return Err(StoreError::ReadOnly { reason });
         }
+        self.check_list().map_err(|error| self.failed(&error))?;
         self.borrowing.take_all().map_err(|error| self.failed(&error))?;
         self.shared.call_writer();
         let mut dead = self.segment_files()?;
@@ -66,6 +67,21 @@ impl DiskStore {
         dead.into_iter()
             .try_for_each(|file_id| remove_file(&*self.borrowing, file_id))
             .map_err(|error| self.failed(&error))
+    }
+
+    /// A segment that the list has lost would stay in Kafka's folder, and be deleted with it.
+    fn check_list(&self) -> io::Result<()> {
+        let folder = &self.shared.path;
+        let listed = read_lent_paths(folder)?;
+        for (file_id, _) in self.shared.reader.segments() {
+            let name = file_name(file_id);
+            if !listed.contains_key(&name) && !folder.join("records").join(&name).try_exists()? {
+                return Err(io::Error::other(format!(
+                    "the file `{LIST}` does not say where the segment {name} is. Put that file back, or give the records up with `ottla store repair`"
+                )));
+            }
+        }
+        Ok(())
     }
 
     fn segment_files(&self) -> Result<Vec<u64>, StoreError> {

@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use super::{Disk, DiskFile, Through, sync_folder};
 use crate::Space;
 
-const LIST: &str = "borrowed";
+pub const LIST: &str = "borrowed";
 
 /// A folder in the store's folder, with borrowed files under names that Kafka cannot remove.
 pub const KEPT: &str = "kept";
@@ -108,18 +108,19 @@ pub fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 /// Where the files were when the list was written.
-fn read_lent_paths(folder: &Path) -> io::Result<Paths> {
+pub fn read_lent_paths(folder: &Path) -> io::Result<Paths> {
     let text = match fs::read_to_string(folder.join(LIST)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Paths::new()),
         text => text?,
     };
     let entry = |line: &str| line.split_once(' ').map(|(name, path)| (name.to_owned(), path.to_owned()));
-    let damaged = || io::Error::other(format!("{} is damaged", folder.join(LIST).display()));
-    text.lines().map(entry).collect::<Option<Paths>>().ok_or_else(damaged)
+    let damaged = || io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged", folder.join(LIST).display()));
+    let lines = text.split_inclusive('\n');
+    lines.map(|line| entry(line.strip_suffix('\n')?)).collect::<Option<Paths>>().ok_or_else(damaged)
 }
 
 /// Replaces the list, durably.
-fn write_list(folder: &Path, paths: &Paths) -> io::Result<()> {
+pub fn write_list(folder: &Path, paths: &Paths) -> io::Result<()> {
     let lines: Vec<String> = paths.iter().map(|(name, path)| format!("{name} {path}\n")).collect();
     let unfinished = folder.join("borrowed.tmp");
     let mut file = File::create(&unfinished)?;

@@ -1,0 +1,58 @@
+//! Keeps the store's list of borrowed files right. Only that list says which of Kafka's segments has which records.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use super::folder::{Folder, NOTE_BYTES, Phase, State};
+use super::{AdoptError, at, records};
+use crate::store::io::borrowed::{LIST, Locations, Paths, read_lent_paths, write_list};
+use crate::store::spare;
+
+/// A note with a copy of the list. It changes before the list does.
+pub(super) const COPY: &str = "borrowed.json";
+
+/// Notes which of Kafka's segments are missing or have changed. Returns where the store finds its borrowed files.
+pub(super) fn update(folder: &Folder) -> Result<Paths, AdoptError> {
+    restore(folder)?;
+    let locations = Locations::find(&folder.home).map_err(at(&folder.home))?;
+
+    // With the new list, Ottla 0.2 would see nothing missing, and leave Kafka without these segments.
+    if !locations.incomplete_partitions().is_empty()
+        && let Some(state) = folder.state()?.filter(|state| !state.has_changed)
+    {
+        folder.note(&State { has_changed: true, is_change_known: true, ..state })?;
+    }
+
+    // In an earlier phase, a start may import again, with other names.
+    let has_served = folder.state()?.is_some_and(|state| !matches!(state.phase, Phase::Importing | Phase::Imported));
+    if has_served && folder.read::<Paths>(COPY)?.as_ref() != Some(&locations.paths) {
+        folder.write(COPY, &locations.paths, 0o644)?;
+    }
+
+    spare::lend(&folder.home, NOTE_BYTES, || records::save_locations(&folder.home, &locations))?;
+    Ok(locations.paths)
+}
+
+/// Gives the list the entries that it has lost. Call it before the store opens, and not after the adoption is finished.
+pub(super) fn restore(folder: &Folder) -> Result<(), AdoptError> {
+    let Some(mut lost) = folder.read::<Paths>(COPY)? else { return Ok(()) };
+    let home = &folder.home;
+    let mut paths = match read_lent_paths(home) {
+        Err(error) if error.kind() == ErrorKind::InvalidData => Paths::new(),
+        paths => paths.map_err(at(home))?,
+    };
+
+    let is_file = |path: &str| home.join(path).is_file();
+    lost.retain(|name, copied| paths.get(name).is_none_or(|path| path != copied && !is_file(path) && is_file(copied)));
+    if lost.is_empty() {
+        return Ok(());
+    }
+
+    // A damaged name must not keep the path of the right one.
+    let lost_paths: BTreeSet<&String> = lost.values().collect();
+    paths.retain(|_, path| !lost_paths.contains(path));
+    paths.append(&mut lost);
+    spare::lend(home, NOTE_BYTES, || write_list(home, &paths)).map_err(at(home))?;
+    tracing::warn!(file = %home.join(LIST).display(), "this file was missing or damaged, and is restored from its copy");
+    Ok(())
+}
