@@ -1,5 +1,6 @@
 """One file of an adopted folder is lost or damaged. What is missing must not count as empty."""
 
+import json
 import os
 import pathlib
 import shutil
@@ -94,3 +95,19 @@ def test_without_any_list_finish_deletes_no_segment(tmp_path: pathlib.Path) -> N
         shutil.move(tmp_path / "borrowed", home)
         site.node.adopt("--finish")
         assert served(site) == expected
+
+
+@pytest.mark.parametrize("has_gone_back", [False, True])
+@pytest.mark.parametrize("choice", ["kafka", "ottla"])
+def test_without_its_state_a_start_lets_people_choose(choice: str, has_gone_back: bool, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        expected = write_one(site)
+        if has_gone_back:
+            site.node.adopt("--back")
+        state = site.node.folders[0] / HOME / "adoption/state.json"
+        state.unlink()
+        assert "state.json is missing" in site.node.refusal()
+
+        site.node.adopt("--keep", choice)
+        assert json.loads(state.read_text())["guards"]["has_acls"]
+        assert served(site) == (expected if has_gone_back or choice == "ottla" else expected[:-1])

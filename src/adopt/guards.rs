@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
 use crate::config::listener::{Listener, SecurityProtocol};
 
@@ -16,6 +17,12 @@ pub(super) struct Guards {
 }
 
 impl Guards {
+    /// An image does not know Kafka's listeners.
+    pub(super) fn of_image(image: &MetadataImage) -> Self {
+        let has_users = image.scram_credentials().next().is_some();
+        Self { has_acls: !image.acls().is_empty(), has_users, listeners: BTreeMap::new() }
+    }
+
     /// Why a broker with this configuration would be more open than Kafka was.
     pub(super) fn missing_in(&self, config: &BrokerConfig) -> Option<String> {
         let listeners = &config.listeners.broker;

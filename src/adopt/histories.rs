@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, Phase, State, lock_all, phase_of_all, states};
+use super::folder::{Folder, Phase, State, image_at_swap, lock_all, phase_of_all, states};
+use super::guards::Guards;
 use super::{AdoptError, at, borrowed, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
@@ -58,16 +59,63 @@ pub(super) fn changed(folders: &[Folder]) -> Result<Vec<String>, AdoptError> {
 /// Refuses folders with two histories.
 pub(super) fn check_single(folders: &[Folder]) -> Result<(), AdoptError> {
     let changed = changed(folders)?;
-    if changed.is_empty() {
+    let problem = if let Some(folder) = without_state(folders)?.first() {
+        let home = folder.home.display();
+        format!(
+            "{home}/adoption/state.json is missing, so Kafka may have run since the swap, and there may be two histories"
+        )
+    } else if changed.is_empty() {
         return Ok(());
-    }
+    } else {
+        format!(
+            "there are two histories, because Kafka has run since Ottla adopted its data. It has changed {}",
+            some_of(changed)
+        )
+    };
+
     let paths = folders.iter().map(|folder| folder.path.display().to_string()).collect::<Vec<_>>().join(" ");
     refuse(format!(
-        "there are two histories, because Kafka has run since Ottla adopted its data. It has changed {}. Choose one, the same on all nodes, and start again:\n  \
+        "{problem}. Choose one, the same on all nodes, and start again:\n  \
          ottla adopt --keep kafka {paths}\n    goes on from where Kafka is now. What Ottla has written is set aside.\n  \
-         ottla adopt --keep ottla {paths}\n    goes on from where Ottla was. What Kafka has written since is not served.",
-        some_of(changed)
+         ottla adopt --keep ottla {paths}\n    goes on from where Ottla was. What Kafka has written since is not served."
     ))
+}
+
+fn without_state(folders: &[Folder]) -> Result<Vec<&Folder>, AdoptError> {
+    let mut found = Vec::new();
+    for folder in folders {
+        if folder.state()?.is_none() && records::is_on_trial(&folder.home) {
+            found.push(folder);
+        }
+    }
+    Ok(found)
+}
+
+/// Replaces lost states with ones in which Kafka has changed every partition. So people can choose.
+fn replace_lost_states(folders: &[Folder]) -> Result<(), AdoptError> {
+    for folder in without_state(folders)? {
+        let phase = if folder.has_served() { Phase::Serving } else { Phase::Imported };
+        let like = match states(folders)?.pop() {
+            Some(of_other_folder) => of_other_folder,
+            None => State {
+                phase,
+                folders: folders.iter().map(|folder| folder.path.clone()).collect(),
+                is_alone: false,
+                ends: Ends::default(),
+                has_changed: false,
+                is_change_known: false,
+                guards: image_at_swap(folders)?.as_ref().map(Guards::of_image).unwrap_or_default(),
+                levels: Vec::new(),
+            },
+        };
+
+        // The lost state may have been one after `--back`.
+        if like.phase == Phase::Serving {
+            records::take_replaced(&folder.home)?;
+        }
+        folder.note(&State { ends: Ends::default(), ..like })?;
+    }
+    Ok(())
 }
 
 pub(super) const NO_WAY_BACK: &str =
@@ -78,6 +126,7 @@ pub(super) const HALF_BACK: &str = "`ottla adopt --back` did not get to its end:
 pub fn keep_kafka(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptError> {
     let folders = Folder::all(config);
     let _locks = lock_all(&folders)?;
+    replace_lost_states(&folders)?;
     match phase_of_all(&folders, is_forced)? {
         Phase::Finishing | Phase::Finished => return refuse(NO_WAY_BACK),
         Phase::GoingBack => return refuse(HALF_BACK),
@@ -117,6 +166,7 @@ pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>,
     let mut folders = Folder::every(config);
     folders.retain(|folder| folder.is_kafkas() || folder.has_notes());
     let _locks = lock_all(&folders)?;
+    replace_lost_states(&folders)?;
 
     let has_only_new_disks = !folders.is_empty() && !folders.iter().any(Folder::is_kafkas);
     let phase = if has_only_new_disks { Phase::Serving } else { phase_of_all(&folders, is_forced)? };

@@ -45,6 +45,11 @@ pub(super) struct Origin {
     pub leader_epoch: LeaderEpoch,
 }
 
+/// Whether this store has adopted Kafka's logs, and has not finished that. A backup has not.
+pub fn is_on_trial(store_dir: &Path) -> bool {
+    store_dir.join(ORIGINS).exists()
+}
+
 /// Imports the partitions that have a target, durably. Does nothing if an earlier call has done that.
 pub fn import(
     survey: &Survey,

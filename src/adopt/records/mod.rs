@@ -32,7 +32,7 @@ pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts
 pub use copies::{KafkasCopy, kafkas_copies};
 pub use dialect::Dialect;
 pub use finish::finish;
-pub use import::{Target, import};
+pub use import::{Target, import, is_on_trial};
 pub use install::{discard, install};
 pub use rate::bytes_per_hour;
 pub use stage::OtherFiles;
