@@ -73,13 +73,15 @@ def test_a_single_node_does_not_go_back_in_silence_without_its_newest_writes(tmp
         site.node.adopt("--back")
 
 
-@pytest.mark.parametrize("step", ["start", "--back", "--finish"])
+@pytest.mark.parametrize("step", ["start", "repair", "--back", "--finish"])
 @pytest.mark.parametrize("length_bytes", [0, 30])
 def test_the_list_of_borrowed_segments_comes_back(length_bytes: int, step: str, tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
         expected = write_one(site)
         os.truncate(site.node.folders[0] / HOME / "borrowed", length_bytes)
-        if step != "start":
+        if step == "repair":
+            repair(site)
+        elif step != "start":
             site.node.adopt(step)
         assert served(site) == expected
 
@@ -91,6 +93,7 @@ def test_without_any_list_finish_deletes_no_segment(tmp_path: pathlib.Path) -> N
         (home / "adoption/borrowed.json").unlink()
         shutil.move(home / "borrowed", tmp_path)
         assert "does not say where" in site.node.adopt("--finish", code=1)
+        assert json.loads((home / "adoption/state.json").read_text())["phase"] == "Serving"
 
         shutil.move(tmp_path / "borrowed", home)
         site.node.adopt("--finish")

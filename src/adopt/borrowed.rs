@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::path::Path;
 
 use super::folder::{Folder, NOTE_BYTES, Phase, State};
 use super::{AdoptError, at, records};
@@ -33,10 +34,20 @@ pub(super) fn update(folder: &Folder) -> Result<Paths, AdoptError> {
     Ok(locations.paths)
 }
 
-/// Gives the list the entries that it has lost. Call it before the store opens, and not after the adoption is finished.
+/// For tools that open a store. They would take the segments that its list has lost for missing ones.
+pub fn restore_borrowed(store_dir: &Path) -> Result<(), AdoptError> {
+    restore(&Folder::at(store_dir.to_owned()))
+}
+
+/// Gives the list the entries that it has lost. Call it before the store opens.
 pub(super) fn restore(folder: &Folder) -> Result<(), AdoptError> {
-    let Some(mut lost) = folder.read::<Paths>(COPY)? else { return Ok(()) };
     let home = &folder.home;
+    // Ottla 0.2 leaves the copy when it finishes the adoption.
+    if !records::is_on_trial(home) {
+        return Ok(());
+    }
+
+    let Some(mut lost) = folder.read::<Paths>(COPY)? else { return Ok(()) };
     let mut paths = match read_lent_paths(home) {
         Err(error) if error.kind() == ErrorKind::InvalidData => Paths::new(),
         paths => paths.map_err(at(home))?,

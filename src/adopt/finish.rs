@@ -23,6 +23,9 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
     let folders = Folder::all(config);
     let _kafka = folders.iter().map(Folder::lock_kafka_out).collect::<Result<Vec<_>, _>>()?;
     let locks = folders.iter().map(Folder::try_lock).collect::<Result<Option<Vec<_>>, _>>()?;
+    let homes: Vec<_> = folders.iter().map(|folder| folder.home.clone()).filter(|home| has_store(home)).collect();
+    folders.iter().try_for_each(borrowed::restore)?;
+
     match phase_of_all(&folders, is_forced)? {
         Phase::GoingBack => return refuse(HALF_BACK),
         Phase::Importing | Phase::Imported | Phase::Abandoned => {
@@ -31,14 +34,17 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
         Phase::Finishing | Phase::Finished => folders.iter().try_for_each(Folder::raise_barrier)?,
         Phase::Serving => {
             histories::check_single(&folders)?;
-            folders.iter().try_for_each(borrowed::restore)?;
+            if locks.is_some() {
+                with_stores(config, &homes, |stores| {
+                    stores.iter().try_for_each(|store| store.check_borrowed().map_err(failed))
+                })?;
+            }
             folders.iter().try_for_each(Folder::raise_barrier)?;
             // One note is enough, and from then on only one process writes.
             folders.iter().take(1).try_for_each(|folder| folder.enter(Phase::Finishing))?;
         }
     }
     if locks.is_some() {
-        let homes: Vec<_> = folders.iter().map(|folder| folder.home.clone()).filter(|home| has_store(home)).collect();
         with_stores(config, &homes, |stores| carry_out(&folders, stores))?;
     }
     let deadline = Instant::now() + PATIENCE;
@@ -81,10 +87,10 @@ pub fn carry_out(folders: &[Folder], stores: &[Arc<dyn RecordStore>]) -> Result<
         if let Some(store) = stores.iter().find(|store| store.path() == folder.home) {
             // Only one copy of each segment stays, unless the other is set aside now.
             borrowed::update(folder)?;
+            folder.forget(borrowed::COPY)?;
             records::finish(&**store)?;
         }
         remove(&folder.path, "bootstrap.checkpoint")?;
-        folder.forget(borrowed::COPY)?;
         folder.forget(USED_INHERITANCE)?;
         folder.enter(Phase::Finished)?;
         tracing::info!(log_dir = %folder.path.display(), "the adoption is finished: Kafka cannot come back");

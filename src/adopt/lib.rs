@@ -33,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
+pub use borrowed::restore_borrowed;
 pub use check::{Rehearse, check};
 pub use folder::Folder;
 use plan::Plan;

@@ -140,6 +140,7 @@ impl Adopted {
     fn resume(&mut self, config: &BrokerConfig) -> Result<(), AdoptError> {
         let states = states(&self.folders)?;
         let phase = phase(&states);
+        self.folders.iter().try_for_each(borrowed::restore)?;
         if matches!(phase, Some(Phase::Finishing | Phase::Finished)) {
             return self.folders.iter().try_for_each(Folder::raise_barrier);
         }
@@ -160,7 +161,6 @@ impl Adopted {
             }
             Some(_) => {
                 self.note_serving()?;
-                self.folders.iter().try_for_each(borrowed::restore)?;
                 self.folders.iter().try_for_each(Folder::forget_lacks)?;
                 // A command was killed before it had decided anything.
                 self.folders.iter().try_for_each(Folder::remove_leftover_barrier)?;

@@ -211,6 +211,11 @@ pub trait StoreAdmin: StoreStatus {
         self.offline().map_or(Ok(()), Err)
     }
 
+    /// Fails if [`Self::own_segments`] would leave a segment behind, because its place is unknown. Blocks.
+    fn check_borrowed(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Where the writes end that are done, for a backup. `None` if the store has no record files.
     fn written_end(&self) -> Option<WrittenEnd> {
         None

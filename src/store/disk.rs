@@ -504,6 +504,10 @@ impl StoreAdmin for DiskStore {
         self.borrow(logs)
     }
 
+    fn check_borrowed(&self) -> Result<(), StoreError> {
+        self.check_list()
+    }
+
     fn own_segments(&self) -> Result<(), StoreError> {
         self.own()
     }

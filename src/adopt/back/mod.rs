@@ -215,7 +215,7 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
             if !node.is_alone(plan.as_ref().map(|plan| &*plan.image))? {
                 for folder in &node.adopted {
                     let unprotected = records::link_borrowed(&folder.home, &borrowed::update(folder)?)?;
-lines.extend((!unprotected.is_empty()).then(|| NOT_LINKED.to_owned()));
+                    lines.extend((!unprotected.is_empty()).then(|| NOT_LINKED.to_owned()));
                 }
             }
 

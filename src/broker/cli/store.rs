@@ -87,6 +87,9 @@ impl StoreCommand {
         if let Err(why) = self.follow_owner(&paths) {
             return super::refused(why);
         }
+        if let Err(error) = paths.iter().try_for_each(|path| crate::adopt::restore_borrowed(path)) {
+            return super::refused(error);
+        }
 
         let mut code = 0;
         // One backup has all folders.

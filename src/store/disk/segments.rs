@@ -58,7 +58,7 @@ impl DiskStore {
         if let Some(reason) = self.shared.read_only() {
             return Err(StoreError::ReadOnly { reason });
         }
-        self.check_list().map_err(|error| self.failed(&error))?;
+        self.check_list()?;
         self.borrowing.take_all().map_err(|error| self.failed(&error))?;
         self.shared.call_writer();
         let mut dead = self.segment_files()?;
@@ -70,15 +70,16 @@ impl DiskStore {
     }
 
     /// A segment that the list has lost would stay in Kafka's folder, and be deleted with it.
-    fn check_list(&self) -> io::Result<()> {
+    pub(super) fn check_list(&self) -> Result<(), StoreError> {
         let folder = &self.shared.path;
-        let listed = read_lent_paths(folder)?;
+        let listed = read_lent_paths(folder).map_err(|error| self.failed(&error))?;
         for (file_id, _) in self.shared.reader.segments() {
             let name = file_name(file_id);
-            if !listed.contains_key(&name) && !folder.join("records").join(&name).try_exists()? {
-                return Err(io::Error::other(format!(
-                    "the file `{LIST}` does not say where the segment {name} is. Put that file back, or give the records up with `ottla store repair`"
-                )));
+            if !listed.contains_key(&name) && !folder.join("records").join(&name).exists() {
+                let what = format!(
+                    "it does not say where the segment {name} is. Put this file back, or give the records up with `ottla store repair`"
+                );
+                return Err(StoreError::Io { file: folder.join(LIST).display().to_string(), what });
             }
         }
         Ok(())
