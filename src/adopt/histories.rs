@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, Phase, State, image_at_swap, lock_all, phase_of_all, states};
+use super::folder::{Folder, Phase, State, USED_INHERITANCE, image_of, lock_all, phase_of_all, states};
 use super::guards::Guards;
 use super::{AdoptError, at, borrowed, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
+use crate::config::meta_properties::siblings;
 use crate::records::KafkasFiles;
 
 /// A note that says that people have chosen Ottla's history.
@@ -62,7 +63,7 @@ pub(super) fn check_single(folders: &[Folder]) -> Result<(), AdoptError> {
     let problem = if let Some(folder) = without_state(folders)?.first() {
         let home = folder.home.display();
         format!(
-            "{home}/adoption/state.json is missing, so Kafka may have run since the swap, and there may be two histories"
+            "{home}/adoption/state.json is missing. Without it, Ottla cannot check that your configuration has Kafka's security settings: check that yourself. Kafka may also have run, so there may be two histories"
         )
     } else if changed.is_empty() {
         return Ok(());
@@ -94,28 +95,37 @@ fn without_state(folders: &[Folder]) -> Result<Vec<&Folder>, AdoptError> {
 /// Replaces lost states with ones in which Kafka has changed every partition. So people can choose.
 fn replace_lost_states(folders: &[Folder]) -> Result<(), AdoptError> {
     for folder in without_state(folders)? {
-        let phase = if folder.has_served() { Phase::Serving } else { Phase::Imported };
-        let like = match states(folders)?.pop() {
-            Some(of_other_folder) => of_other_folder,
-            None => State {
-                phase,
-                folders: folders.iter().map(|folder| folder.path.clone()).collect(),
-                is_alone: false,
-                ends: Ends::default(),
-                has_changed: false,
-                is_change_known: false,
-                guards: image_at_swap(folders)?.as_ref().map(Guards::of_image).unwrap_or_default(),
-                levels: Vec::new(),
-            },
-        };
+        let like = states(folders)?.pop().map_or_else(|| guessed_state(folder), Ok)?;
 
         // The lost state may have been one after `--back`.
         if like.phase == Phase::Serving {
+            borrowed::restore(folder)?;
             records::take_replaced(&folder.home)?;
         }
         folder.note(&State { ends: Ends::default(), ..like })?;
     }
     Ok(())
+}
+
+/// What the other files of a folder tell.
+fn guessed_state(folder: &Folder) -> Result<State, AdoptError> {
+    let inheritance = match folder.inheritance()? {
+        None => folder.read(USED_INHERITANCE)?,
+        unused => unused,
+    };
+    let image = inheritance.as_ref().map(image_of).transpose()?;
+    let all = siblings(&folder.home).into_iter().map(|(_, home)| Folder::at(home));
+
+    Ok(State {
+        phase: if folder.has_served() { Phase::Serving } else { Phase::Imported },
+        folders: all.filter(Folder::is_kafkas).map(|folder| folder.path).collect(),
+        is_alone: false,
+        ends: Ends::default(),
+        has_changed: false,
+        is_change_known: false,
+        guards: image.as_ref().map(Guards::of_image).unwrap_or_default(),
+        levels: Vec::new(),
+    })
 }
 
 pub(super) const NO_WAY_BACK: &str =
@@ -126,6 +136,12 @@ pub(super) const HALF_BACK: &str = "`ottla adopt --back` did not get to its end:
 pub fn keep_kafka(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptError> {
     let folders = Folder::all(config);
     let _locks = lock_all(&folders)?;
+    if without_state(&folders)?.iter().any(|folder| folder.has_barrier()) {
+        return refuse(
+            "the state of the adoption is lost, and `--back` or `--finish` may have changed only a part of Kafka's files. Run `ottla adopt --keep ottla`, and then repeat that command with --force",
+        );
+    }
+
     replace_lost_states(&folders)?;
     match phase_of_all(&folders, is_forced)? {
         Phase::Finishing | Phase::Finished => return refuse(NO_WAY_BACK),
@@ -203,7 +219,8 @@ pub fn keep_ottla(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>,
 fn choose(folder: &Folder, phase: Phase) -> Result<(), AdoptError> {
     folder.write(CHOSEN, &(), 0o644)?;
     let Some(state) = folder.state()? else { return Ok(()) };
-    if matches!(state.phase, Phase::Abandoned | Phase::GoingBack) {
+    let has_gone_back = matches!(state.phase, Phase::Abandoned | Phase::GoingBack);
+    if has_gone_back {
         borrowed::restore(folder)?;
         records::take_replaced(&folder.home)?;
         folder.restore_earlier_notes()?;
@@ -211,6 +228,9 @@ fn choose(folder: &Folder, phase: Phase) -> Result<(), AdoptError> {
     borrowed::update(folder)?;
 
     let ends = Ends::read(&folder.path)?;
+    // The update may have changed it.
+    let state = folder.state()?.unwrap_or(state);
+    let has_changed = state.has_changed || has_gone_back || ends != state.ends;
     let is_change_known = !state.has_diverged() && ends == state.ends;
-    folder.note(&State { phase, ends, has_changed: true, is_change_known, ..state })
+    folder.note(&State { phase, ends, has_changed, is_change_known, ..state })
 }
