@@ -697,7 +697,7 @@ fn open_stores(
         options.metrics = metrics.clone();
         options.on_failure = last_run::suspect;
         options.has_kept_writes = last_run::is_kill_proven(path);
-        options.accepts_lost_spool = !membership::is_alone(config) && generation::was_replicated(path);
+        options.has_other_replicas = !membership::is_alone(config) && generation::was_replicated(path);
         let tail = config.store_tail_memory();
         (options.cache_bytes, options.resting_cache_bytes) = (share(tail.most_bytes), share(tail.resting_bytes));
         options.spool_bytes = options.spool_bytes.min(options.cache_bytes as u64);

@@ -50,7 +50,7 @@ use super::{
 };
 use crate::types::piece::Piece;
 
-pub use super::folder::{OpenError, has_records};
+pub use super::folder::{OpenError, has_records, was_opened};
 pub use super::options::StoreOptions;
 
 /// [`crate::RecordStore`] in a folder. If it is dropped without [`StoreAdmin::close`], it completes the queued writes, and the next start recovers as after a crash.
@@ -81,6 +81,13 @@ impl DiskStore {
         let failed = |error| OpenError::Io { path: path.clone(), error };
         let records = path.join("records");
         let is_new = !records.is_dir();
+        if is_new && was_opened(&path) {
+            if !options.may_lose_records() {
+                return Err(OpenError::lost_records(&path));
+            }
+            EndMark::note_loss(&path).map_err(failed)?;
+        }
+
         std::fs::create_dir_all(&records).map_err(failed)?;
         let lock = lock(&path)?;
         if is_new {
@@ -127,7 +134,8 @@ impl DiskStore {
         }
         let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, &options);
         let recovered = recovery.run(position).map_err(refused)?;
-        let end_mark = EndMark::open(&options, recovered.end.sequence, opened_clean).map_err(failed)?;
+        let end_mark =
+            EndMark::open(&options, &recovered.end, |file_id| applier.salt(file_id), opened_clean).map_err(failed)?;
         index.end_recovery().map_err(refused)?;
         if index_is_lost && recovered.damage.is_none() {
             forget_damaged_index(&path).map_err(failed)?;
@@ -247,7 +255,7 @@ impl Drop for DiskStore {
 /// Without the records of a lost spool, new records would get offsets that consumers have read already.
 fn check_spool(disk: &dyn Disk, options: &StoreOptions) -> Result<(), OpenError> {
     let failed = |error| OpenError::Io { path: options.path.clone(), error };
-    if options.accepts_lost_spool || !replay::is_lost(disk, &options.path).map_err(failed)? {
+    if options.has_other_replicas || !replay::is_lost(disk, &options.path).map_err(failed)? {
         return Ok(());
     }
     if !options.cut_damage {

@@ -22,6 +22,7 @@ const SECOND_VERSION: u32 = 2;
 /// The index may have rows for Kafka's segments. Only a folder that adopts some gets this version.
 const THIRD_VERSION: u32 = 3;
 pub(super) const PROPERTIES: &str = "store.properties";
+const LOCK: &str = "LOCK";
 const CLEAN_STOP: &str = "clean-stop";
 /// A file in `records` that only takes up space. When the disk is full, it is removed, so that there is room to delete
 /// something.
@@ -62,6 +63,14 @@ impl OpenError {
         }
     }
 
+    pub(super) fn lost_records(log_dir: &Path) -> Self {
+        let what = format!(
+            "this folder is missing, but the log directory was in use. Put it back, or give its records up with `ottla store repair {}`",
+            log_dir.display()
+        );
+        Self::Malformed { path: log_dir.join("records"), what }
+    }
+
     pub(super) fn lost_spool(log_dir: &Path) -> Self {
         let what = format!(
             "this file was deleted after a crash, and it may have had the newest acknowledged records. Put it back, or give these records up with `ottla store repair {}`",
@@ -71,10 +80,15 @@ impl OpenError {
     }
 }
 
+/// Whether a store has used this log directory, even if most of its files are gone.
+pub fn was_opened(path: &Path) -> bool {
+    path.join(LOCK).is_file() || path.join(PROPERTIES).is_file()
+}
+
 /// Locks the folder for this process.
 pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
     let failed = |error| OpenError::Io { path: path.to_owned(), error };
-    let lock_path = path.join("LOCK");
+    let lock_path = path.join(LOCK);
     let mut options = File::options();
     let mut file = options.read(true).write(true).create(true).truncate(false).open(&lock_path).map_err(failed)?;
     match rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive) {

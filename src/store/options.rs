@@ -56,8 +56,8 @@ pub struct StoreOptions {
     pub cut_damage: bool,
     /// Whether it is proven that only the last process has died, and neither its machine nor its disk.
     pub has_kept_writes: bool,
-    /// Whether to open although the spool was deleted after a crash, because other brokers can have its records.
-    pub accepts_lost_spool: bool,
+    /// Whether to open although the spool or other records are gone, because other brokers can have them.
+    pub has_other_replicas: bool,
     /// A device that reads so fast can do it again for a second consumer, and needs no help from the page cache. A slower one is needed for writes.
     pub fast_read_bytes_per_s: u64,
     /// The most memory for scans of old records.
@@ -97,7 +97,7 @@ impl StoreOptions {
             move_round_bytes: 32 * 1024 * 1024,
             cut_damage: false,
             has_kept_writes: false,
-            accepts_lost_spool: false,
+            has_other_replicas: false,
             fast_read_bytes_per_s: 400_000_000,
             scan_bytes: 128 * 1024 * 1024,
             scan_chunk_bytes: 2 * 1024 * 1024,
@@ -105,6 +105,11 @@ impl StoreOptions {
             on_failure: |_| {},
             metrics: StoreMetrics::default(),
         }
+    }
+
+    /// Whether a person has given up what is lost, or other brokers can bring it back.
+    pub(crate) fn may_lose_records(&self) -> bool {
+        self.cut_damage || self.has_other_replicas
     }
 
     /// With pauses between flushes and between syncs in the background. Without them, only the number of bytes decides.

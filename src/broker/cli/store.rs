@@ -253,7 +253,7 @@ fn open(path: &Path, cut_damage: bool) -> Result<DiskStore, String> {
 
 /// The inner error is one that a repair may get past.
 fn try_open(path: &Path, cut_damage: bool) -> Result<Result<DiskStore, OpenError>, String> {
-    if !path.join("store.properties").is_file() && !disk::has_records(path) {
+    if !disk::was_opened(path) && !disk::has_records(path) {
         return Err(format!("{} is not a log directory of Ottla: it has no store.properties", path.display()));
     }
     spare::prepare_start(path);

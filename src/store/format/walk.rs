@@ -5,7 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use super::record_file::{
-    ENTRY_HEADER_BYTES, EntryHeader, GROUP_HEADER_BYTES, GroupHeader, PADDING, Seed, decode_rows, file_name, padded,
+    ENTRY_HEADER_BYTES, EntryHeader, FILE_HEADER_BYTES, FileHeader, GROUP_HEADER_BYTES, GroupHeader, PADDING, Seed,
+    decode_rows, file_name, padded,
 };
 use super::write_group::{Change, Entry};
 use crate::StoreError;
@@ -56,6 +57,12 @@ pub(crate) fn failed(file_id: u64, error: &io::Error) -> StoreError {
 /// Whether a group with this header is the next one.
 pub(crate) fn follows(header: &GroupHeader, cursor: &Cursor) -> bool {
     header.sequence == cursor.sequence && header.previous_crc == cursor.group_crc
+}
+
+/// Whether the file has an intact header, but that of another record file.
+pub(crate) fn is_other_file(file: &dyn DiskFile, seed: Seed) -> bool {
+    let header = file.read_at(0, FILE_HEADER_BYTES).ok().and_then(|bytes| FileHeader::decode(&bytes).ok());
+    header.is_some_and(|header| header.seed != seed)
 }
 
 impl Walked {

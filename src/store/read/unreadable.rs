@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::io;
 
 use super::{Reader, end_of};
-use crate::format::record_file::file_name;
+use crate::format::record_file::{Seed, file_name};
+use crate::format::walk::is_other_file;
 use crate::index::values::RunValue;
 use crate::io::errors::{is_loss, is_shortage};
 use crate::io::{BLOCK_BYTES, Through};
@@ -35,6 +36,11 @@ impl Reader {
             Err(error) if is_shortage(&error) => return Err(failed(&error)),
             Err(_) => return Ok(Bytes::new()),
         };
+        // Its batches may have right checksums and fitting offsets, but they are of other partitions.
+        if self.salt(run.file_id).is_some_and(|salt| is_other_file(&*file, Seed { file_id: run.file_id, salt })) {
+            return Ok(Bytes::new());
+        }
+
         let (mut remains, mut position) = (Vec::with_capacity(run.length_bytes as usize), run.position);
         // Block by block, so that a bad sector takes nothing else with it.
         while position < end_of(&run) {

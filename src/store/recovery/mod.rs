@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use super::StoreError;
 use super::format::record_file::{FILE_HEADER_BYTES, FileHeader, FileKind, Seed, file_id_of, file_name, padded};
-use super::format::walk::{Cursor, Walked, failed, follows};
+use super::format::walk::{Cursor, Walked, failed, follows, is_other_file};
 use super::index::apply::Applier;
 use super::index::values::Position;
 use super::io::{BLOCK_BYTES, Disk, Through};
@@ -114,7 +114,7 @@ impl<'a> Recovery<'a> {
         let begun_at = cursor.sequence;
         let mut walked = match cursor.file_id {
             0 => None,
-            file_id if file_ids.contains(&file_id) => Some(self.open(file_id)?),
+            file_id if file_ids.contains(&file_id) => Some(self.open_indexed(file_id)?),
             file_id if self.options.cut_damage => {
                 tracing::warn!(file = file_name(file_id), "going on without a record file that is missing");
                 // The log continues in whatever file has the next group.
@@ -205,6 +205,16 @@ impl<'a> Recovery<'a> {
                 header.map_err(damaged)?.seed.salt
             }
         };
+        Ok(walked)
+    }
+
+    /// Opens the file with the index's position. Recovery would cut another one that has its name.
+    fn open_indexed(&self, file_id: u64) -> Result<Walked, StoreError> {
+        let walked = self.open(file_id)?;
+        if !self.options.cut_damage && is_other_file(&*walked.file, walked.seed) {
+            let what = "it is from another log directory or another time than the index. Put the right files back, or let `ottla store repair` go on without their records".into();
+            return Err(StoreError::Io { file: file_name(file_id), what });
+        }
         Ok(walked)
     }
 
@@ -299,7 +309,7 @@ impl<'a> Recovery<'a> {
         Ok(None)
     }
 
-    /// Saves the intact runs after the end of the log. If that fails, only a repair may cut acknowledged ones.
+    /// Saves the intact runs after the end of the log. If that fails, the only copy of acknowledged ones stays.
     fn salvage(&self, file_ids: &BTreeSet<u64>, end: &Cursor) -> Result<(), StoreError> {
         if !self.has_groups_after_end && !self.options.cut_damage {
             return Ok(());
@@ -312,7 +322,7 @@ impl<'a> Recovery<'a> {
             match self.open(*file_id).and_then(|mut walked| salvage.save(&mut walked, start)) {
                 // Without a file's header, nothing tells which of its bytes are intact.
                 Ok(()) | Err(StoreError::Damaged { .. }) => {}
-                Err(error) if end.sequence < self.acknowledged_below && !self.options.cut_damage => {
+                Err(error) if end.sequence < self.acknowledged_below && !self.options.may_lose_records() => {
                     let what = format!(
                         "it has acknowledged records behind a lost write, and they cannot be saved ({error}). Free some space, or give them up with `ottla store repair`"
                     );

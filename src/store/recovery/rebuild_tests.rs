@@ -116,6 +116,45 @@ fn a_lost_or_damaged_index_is_made_again() {
     }
 }
 
+fn with_one_run(path: &Path) -> LocalId {
+    let store = open(path);
+    let local_id = create(&store, 0);
+    write(&store, Write::Append(append_of(local_id, 0, 1, 100))).expect("append");
+    block_on(store.close()).expect("close");
+    local_id
+}
+
+#[test]
+fn a_store_without_its_records_and_index_is_not_a_new_one() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    with_one_run(path);
+    for name in ["records", "index"] {
+        fs::remove_dir_all(path.join(name)).expect("remove");
+    }
+    fs::remove_file(path.join("end-mark")).expect("remove");
+
+    let error = DiskStore::open(options(path)).err().expect("refused").to_string();
+    assert!(error.contains("this folder is missing"), "{error}");
+
+    DiskStore::open(StoreOptions { has_other_replicas: true, ..options(path) }).expect("open");
+    assert!(path.join("lost-end").exists());
+}
+
+#[test]
+fn nothing_is_served_from_the_record_file_of_another_store() {
+    let [own, other] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let local_id = with_one_run(own.path());
+    with_one_run(other.path());
+    fs::copy(other.path().join("records/1.rec"), own.path().join("records/1.rec")).expect("copy");
+
+    let error = DiskStore::open(options(own.path())).err().expect("refused").to_string();
+    assert!(error.contains("another log directory"), "{error}");
+
+    let store = DiskStore::open(StoreOptions { cut_damage: true, ..options(own.path()) }).expect("open");
+    assert!(block_on(store.read_remains(local_id, 0)).expect("remains").is_empty());
+}
+
 fn files_ending_in(folder: &Path, ending: &str) -> BTreeMap<PathBuf, Vec<u8>> {
     let paths = fs::read_dir(folder).expect("a folder").flatten().map(|entry| entry.path());
     let paths = paths.filter(|path| path.to_string_lossy().ends_with(ending));

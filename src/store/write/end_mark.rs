@@ -9,7 +9,9 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use crate::config::meta_properties::LOST_END;
+use super::writer::LogEnd;
+use crate::config::meta_properties::{LAST_RUN, LOST_END};
+use crate::format::record_file::Seed;
 use crate::options::StoreOptions;
 
 const FILE: &str = "end-mark";
@@ -23,26 +25,28 @@ pub(crate) struct EndMark {
 impl EndMark {
     /// The number of the next group, as the last process has noted it.
     pub(crate) fn read(log_dir: &Path) -> Option<u64> {
-        decode(&fs::read(log_dir.join(FILE)).ok()?)
+        decode(&fs::read(log_dir.join(FILE)).ok()?).map(|(sequence, _)| sequence)
     }
 
-    /// `sequence` is the number of the next group, as recovery has found it. Leaves [`LOST_END`] if groups may be missing.
-    pub(crate) fn open(options: &StoreOptions, sequence: u64, has_stopped: bool) -> io::Result<Self> {
+    /// `end` and the files' salts are what recovery has found. Leaves [`LOST_END`] if groups may be missing.
+    pub(crate) fn open(
+        options: &StoreOptions,
+        end: &LogEnd,
+        salt_of: impl Fn(u64) -> Option<u64>,
+        has_stopped: bool,
+    ) -> io::Result<Self> {
         let log_dir = &options.path;
         let path = log_dir.join(FILE);
+        // An earlier file with the same name may be longer, and still lack the marked groups.
+        let is_replaced = |seed: Seed| salt_of(seed.file_id).is_some_and(|salt| salt != seed.salt);
+        let lacks = |(sequence, seed): (u64, Seed)| sequence > end.sequence || is_replaced(seed);
         let is_lost = match fs::read(&path) {
             // A new directory, a backup and an older version have no mark. But nobody counts on their newest writes.
             Err(error) if error.kind() == io::ErrorKind::NotFound => options.has_kept_writes && !has_stopped,
-            bytes => bytes.ok().and_then(|bytes| decode(&bytes)).map_or(!has_stopped, |marked| marked > sequence),
+            bytes => bytes.ok().and_then(|bytes| decode(&bytes)).map_or(!has_stopped, lacks),
         };
         if is_lost {
-            tracing::warn!(
-                path = %log_dir.display(),
-                "the record files may lack their newest writes. After a power failure or in a copy that is usual; otherwise check the disk. Partitions with other replicas copy the records from there"
-            );
-            // A rename works on a full disk, too.
-            let lost_end = log_dir.join(LOST_END);
-            fs::rename(&path, &lost_end).or_else(|_| create(&lost_end).map(drop))?;
+            Self::note_loss(log_dir)?;
         }
 
         // A store must open on a full disk.
@@ -51,18 +55,31 @@ impl EndMark {
             file => Some(file?),
         };
         let mut mark = Self { path, file };
-        mark.set(sequence);
+        mark.set(end.sequence, Seed { file_id: end.file_id, salt: salt_of(end.file_id).unwrap_or(0) });
         Ok(mark)
     }
 
-    /// Call this before anybody hears of the groups below `sequence`.
-    pub(crate) fn set(&mut self, sequence: u64) {
+    pub(crate) fn note_loss(log_dir: &Path) -> io::Result<()> {
+        tracing::warn!(
+            path = %log_dir.display(),
+            "the record files may lack their newest writes. After a power failure or in a copy that is usual; otherwise check the disk. Partitions with other replicas copy the records from there"
+        );
+
+        // A rename works on a full disk, too. Without its note of the last run, a directory only counts as less certain.
+        let lost_end = log_dir.join(LOST_END);
+        fs::rename(log_dir.join(FILE), &lost_end)
+            .or_else(|_| create(&lost_end).map(drop))
+            .or_else(|_| fs::rename(log_dir.join(LAST_RUN), &lost_end))
+    }
+
+    /// Call this before anybody hears of the groups below `sequence`. `seed` is that of the last one's file.
+    pub(crate) fn set(&mut self, sequence: u64, seed: Seed) {
         if self.file.is_none() {
             self.file = create(&self.path).ok();
         }
 
         let Some(file) = &self.file else { return };
-        if file.write_all_at([sequence, !sequence].map(u64::to_le_bytes).as_flattened(), 0).is_err() {
+        if file.write_all_at(encode(sequence, seed).as_flattened(), 0).is_err() {
             // An old mark would hide a loss. An empty one proves nothing.
             let _ = file.set_len(0);
         }
@@ -73,32 +90,47 @@ fn create(path: &Path) -> io::Result<File> {
     File::options().write(true).create(true).truncate(false).open(path)
 }
 
-fn decode(bytes: &[u8]) -> Option<u64> {
-    let (sequence, rest) = bytes.split_first_chunk()?;
-    let sequence = u64::from_le_bytes(*sequence);
-    (u64::from_le_bytes(*rest.first_chunk()?) == !sequence).then_some(sequence)
+fn encode(sequence: u64, Seed { file_id, salt }: Seed) -> [[u8; 8]; 4] {
+    [sequence, file_id, salt, !(sequence ^ file_id ^ salt)].map(u64::to_le_bytes)
+}
+
+fn decode(bytes: &[u8]) -> Option<(u64, Seed)> {
+    let number = |index: usize| bytes.get(8 * index..)?.first_chunk().copied().map(u64::from_le_bytes);
+    let (sequence, seed) = (number(0)?, Seed { file_id: number(1)?, salt: number(2)? });
+    bytes.starts_with(encode(sequence, seed).as_flattened()).then_some((sequence, seed))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn is_lost(options: &StoreOptions, sequence: u64, salt: u64, has_stopped: bool) -> bool {
+        let end = LogEnd { sequence, group_crc: 0, file_id: 1, position: 0 };
+        EndMark::open(options, &end, |_| Some(salt), has_stopped).unwrap();
+        options.path.join(LOST_END).exists()
+    }
+
     #[test]
     fn a_loss_stays_noted_when_a_tool_opens_the_store_first() {
         let folder = tempfile::tempdir().unwrap();
-        let is_lost = |sequence| {
-            EndMark::open(&StoreOptions::new(folder.path()), sequence, false).unwrap();
-            folder.path().join(LOST_END).exists()
-        };
+        let is_lost = |sequence| is_lost(&StoreOptions::new(folder.path()), sequence, 7, false);
         assert_eq!([5, 5, 6, 4, 4].map(is_lost), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn a_longer_log_in_another_file_counts_as_a_loss() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = StoreOptions::new(folder.path());
+        assert!(!is_lost(&options, 5, 7, false));
+        assert!(is_lost(&options, 9, 8, false));
     }
 
     #[test]
     fn a_missing_mark_counts_as_a_loss_only_if_the_last_process_had_one() {
         for has_kept_writes in [true, false] {
             let folder = tempfile::tempdir().unwrap();
-            EndMark::open(&StoreOptions { has_kept_writes, ..StoreOptions::new(folder.path()) }, 5, false).unwrap();
-            assert_eq!(folder.path().join(LOST_END).exists(), has_kept_writes);
+            let options = StoreOptions { has_kept_writes, ..StoreOptions::new(folder.path()) };
+            assert_eq!(is_lost(&options, 5, 7, false), has_kept_writes);
         }
     }
 
@@ -106,9 +138,8 @@ mod tests {
     fn a_damaged_mark_counts_as_a_loss_only_after_a_crash() {
         let folder = tempfile::tempdir().unwrap();
         for has_stopped in [true, false] {
-            fs::write(folder.path().join(FILE), [0; 16]).unwrap();
-            EndMark::open(&StoreOptions::new(folder.path()), 5, has_stopped).unwrap();
-            assert_eq!(folder.path().join(LOST_END).exists(), !has_stopped);
+            fs::write(folder.path().join(FILE), [0; 32]).unwrap();
+            assert_eq!(is_lost(&StoreOptions::new(folder.path()), 5, 7, has_stopped), !has_stopped);
         }
     }
 }

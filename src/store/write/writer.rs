@@ -445,7 +445,7 @@ impl Writer {
         }
         self.applier.apply(file_id, entries, &laid_out.positions)?;
         self.end = LogEnd { sequence: place.sequence + 1, group_crc: laid_out.header_crc, file_id, position };
-        self.end_mark.set(self.end.sequence);
+        self.end_mark.set(self.end.sequence, place.seed);
         self.publish(entries, laid_out, place.position);
         Ok(())
     }

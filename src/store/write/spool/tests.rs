@@ -19,7 +19,7 @@ const LOSS: &str = "loss";
 fn open(path: &Path) -> DiskStore {
     let options = StoreOptions {
         on_failure: |path| fs::write(path.join(LOSS), "").expect("a file"),
-        accepts_lost_spool: true,
+        has_other_replicas: true,
         spool_from_bytes_per_s: 0,
         sync_step_bytes: u64::MAX,
         flush_bytes: u64::MAX,
