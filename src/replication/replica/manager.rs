@@ -546,21 +546,26 @@ impl ReplicaManager {
 /// Sorts two copies of a partition in different log directories: the one that counts comes first. There are three reasons for two copies: a crash after a move, a
 /// directory that failed while it created the partition, which was then created in another one, and a directory that was not there for some time.
 fn newer(stores: &[Arc<dyn RecordStore>], one: Found, other: Found) -> Result<(Found, Found), StoreError> {
-    let rank = |found: &Found| {
-        let store = stores.get(found.store).ok_or(StoreError::Closed)?;
-        // A copy that has moved has the row of the first one.
-        let created_at = rows::read(&**store, found.row.local_id)?.number(rows::CREATED_AT);
-        Ok::<_, StoreError>((created_at, found.standing, found.row.log_end_offset))
-    };
+    let rank = |found: &Found| created_at(stores, found).map(|at| (at, found.standing, found.row.log_end_offset));
     Ok(if rank(&one)? > rank(&other)? { (one, other) } else { (other, one) })
+}
+
+/// A copy that has moved has the row of the first one.
+fn created_at(stores: &[Arc<dyn RecordStore>], found: &Found) -> Result<Option<i64>, StoreError> {
+    let store = stores.get(found.store).ok_or(StoreError::Closed)?;
+    Ok(rows::read(&**store, found.row.local_id)?.number(rows::CREATED_AT))
 }
 
 /// Removes a copy of a partition that is served from another log directory, if it is empty or from before a move. Another copy with records stays.
 fn leave(stores: &[Arc<dyn RecordStore>], kept: &Found, left: &Found) {
     let path = |found: &Found| stores.get(found.store).map(|store| store.path().display().to_string());
     let (id, serves, other) = (left.row.id, path(kept), path(left));
-    if left.row.log_end_offset > 0 && left.standing == kept.standing && left.standing != Standing::Future {
-        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the copy with more records and ignoring the other one");
+
+    let has_same_origin =
+        matches!((created_at(stores, left), created_at(stores, kept)), (Ok(one), Ok(other)) if one == other);
+    let has_moved = has_same_origin && left.standing < kept.standing;
+    if left.row.log_end_offset > 0 && !has_moved && left.standing != Standing::Future {
+        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the newer copy and keeping the other one");
         return;
     }
     let done = move |result: Result<(), StoreError>| {

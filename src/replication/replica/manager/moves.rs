@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tracing::{error, info, warn};
 
 use super::{Found, ReplicaManager, SharedConfig, submit_and_wait};
+use crate::cluster::MetadataImage;
 use crate::log::LogError;
 use crate::log::partition_log::{Content, FutureLog};
 use crate::replica::Partition;
@@ -256,11 +257,16 @@ impl ReplicaManager {
     }
 
     /// Deletes future replicas whose partitions are not on this broker any more.
-    pub(super) async fn delete_lost_futures(&self) {
+    pub(super) async fn delete_lost_futures(&self, image: &MetadataImage) {
         let lost = std::mem::take(&mut *self.moves.found.lock());
         for (id, found) in lost {
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let log_dir = store.path().display();
+            if self.may_be_last_copy(image, &id) {
+                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose log directory is missing. If that is lost for good, `ottla dump-log --print-data-log --files FILE` prints each file in records/");
+                continue;
+            }
+
             match submit_and_wait(store, vec![Write::Delete { local_id: found.row.local_id }]).await {
                 Ok(()) => {
                     info!(partition = %id, %log_dir, "deleted an unfinished copy of a replica that is not here any more")
@@ -270,6 +276,13 @@ impl ReplicaManager {
                 }
             }
         }
+    }
+
+    fn may_be_last_copy(&self, image: &MetadataImage, id: &TopicIdPartition) -> bool {
+        let own_id = self.options.broker_id;
+        let Some(state) = image.partition(id).filter(|state| state.replicas.contains(&own_id)) else { return false };
+        let has_offline_directory = self.options.stores.iter().any(|store| store.offline().is_some());
+        !state.has_leader() || (state.leader == own_id && has_offline_directory)
     }
 
     /// Ends all tasks. The next start continues the moves.

@@ -74,7 +74,7 @@ impl ReplicaManager {
     /// Sets aside all partitions that no image contains. `image` must have everything that was committed before this
     /// broker started. Returns the number of strays.
     pub async fn set_strays_aside(&self, image: &MetadataImage, now_ms: i64) -> Result<usize, StoreError> {
-        self.delete_lost_futures().await;
+        self.delete_lost_futures(image).await;
         let unclaimed: Vec<(TopicIdPartition, Found)> = {
             let found = self.found.read();
             let strays = found.iter().filter(|(id, found)| found.suspended.is_none() && !self.is_given(image, id));

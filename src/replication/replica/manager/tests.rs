@@ -19,6 +19,7 @@ use crate::cluster::{ConfigResource, Decision, Delta, MetadataImage};
 use crate::config::{BrokerConfig, Settings, TopicConfig};
 use crate::log::append::BatchInfo;
 use crate::log::fixtures::{build, plain};
+use crate::log::partition_log::FutureLog;
 use crate::log::producers::AppendOrigin;
 use crate::metrics::Registry;
 use crate::protocol::record_batch::BatchView;
@@ -264,6 +265,36 @@ async fn settled(world: &World, stored: &[usize]) {
         assert!(Instant::now() < until, "{} moves, {:?}", world.replicas.moves().len(), counts());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+}
+
+#[tokio::test]
+async fn a_directory_that_returns_keeps_a_replica_that_had_moved_there() {
+    let mut world = World::new(2);
+    let partition = with_a_record(&mut world).await;
+    world.replicas.move_to(&partition, 1).await.unwrap();
+    settled(&world, &[0, 1]).await;
+
+    let away = world.stores.pop().unwrap();
+    world.restart().await;
+    settled(&world, &[1]).await;
+
+    world.stores.push(away);
+    world.restart().await;
+    submit_and_wait(&world.replicas.stores()[1], vec![Write::Barrier]).await.unwrap();
+    assert_eq!(world.stored(1), [partition.id()]);
+}
+
+#[tokio::test]
+async fn an_unfinished_copy_stays_while_its_source_is_offline() {
+    let mut world = World::new(2);
+    let partition = with_a_record(&mut world).await;
+    let _future = FutureLog::create(Arc::clone(partition.log()), world.stores[1].clone()).await.unwrap();
+
+    world.stores.remove(0);
+    world.has_broken_directory = true;
+    world.restart().await;
+    world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+    assert_eq!(world.stored(0), [partition.id()]);
 }
 
 #[tokio::test]
