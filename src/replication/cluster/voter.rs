@@ -226,7 +226,7 @@ impl Voter {
         if is_alone && (is_begun || !founding.listens) && !was_second {
             formation.send_replace(Formation::Member);
         }
-        tasks.spawn(Rollback::new(&watch, &network, store.clone(), left_out, &formation).run(log));
+        tasks.spawn(Rollback::new(&watch, &network, store.clone(), left_out, &formation).run(log, voters.clone()));
         let founder = Founder {
             network: network.clone(),
             raft: raft.clone(),

@@ -92,16 +92,16 @@ impl Rollback {
         Self { watch: watch.clone(), network: network.clone(), store, left_out, formation: formation.clone() }
     }
 
-    /// Runs for ever. It also stores what this node has seen of the others.
-    pub async fn run(self, log: LogStore) {
-        tokio::join!(self.network.contacts.witness.keep_stored(log), self.recover_when_reminded());
+    /// Runs for ever. It also stores what this node has seen of the others. `configured`: the voters that it was started with.
+    pub async fn run(self, log: LogStore, configured: BTreeMap<BrokerId, String>) {
+        tokio::join!(self.network.contacts.witness.keep_stored(log), self.recover_when_reminded(&configured));
     }
 
-    async fn recover_when_reminded(&self) {
+    async fn recover_when_reminded(&self, configured: &BTreeMap<BrokerId, String>) {
         let witness = &self.network.contacts.witness;
         loop {
             if witness.forgotten().is_some()
-                && let Err(error) = self.recover().await
+                && let Err(error) = self.recover(configured).await
             {
                 let why = match error {
                     ClusterError::Start(why) => why,
@@ -114,13 +114,17 @@ impl Rollback {
         }
     }
 
-    async fn recover(&self) -> Result<(), ClusterError> {
+    async fn recover(&self, configured: &BTreeMap<BrokerId, String>) -> Result<(), ClusterError> {
         tracing::warn!(
             "this controller has forgotten votes or metadata: its disk went back in time, for example to a snapshot. It does not vote until it has compared itself with the others"
         );
         let counts_from = Instant::now() + SETTLING;
         let mut tell_at = counts_from;
         let mut addresses = self.own().voters;
+        if addresses.is_empty() {
+            // It has lost its whole log.
+            addresses.clone_from(configured);
+        }
 
         while let Some(forgotten) = self.network.contacts.witness.forgotten() {
             if self.has_missed_growth() {
@@ -137,6 +141,12 @@ impl Rollback {
             let term = answers.values().map(|answer| answer.term).fold(forgotten.vote.term, u64::max);
             match self.floor(&answers) {
                 Ok(floor) => self.conclude(floor, term.saturating_add(1)).await?,
+                Err(missing) if missing.is_empty() && Instant::now() >= tell_at => {
+                    tell_at = Instant::now() + TELL_EVERY;
+                    tracing::warn!(
+                        "this node has lost its metadata, and no other voter answers. Start them. If they run, stop this node, move its folder quorum/ away, and start it again"
+                    );
+                }
                 Err(missing) if Instant::now() >= tell_at => {
                     tell_at = Instant::now() + TELL_EVERY;
                     let ids: Vec<String> = self.left_out.iter().chain(&missing).map(BrokerId::to_string).collect();
