@@ -377,7 +377,9 @@ pub enum StoreError {
         "the log directory is low on space: {free_bytes} bytes free, {needed_bytes} needed before it takes records again (the disk or ottla.disk.budget.bytes is full)"
     )]
     LowSpace { free_bytes: u64, needed_bytes: u64 },
-    #[error("the store is read-only since a write failed ({reason}); find the cause, then restart the broker")]
+    #[error(
+        "the store is read-only since a write failed ({reason}); find the cause, then restart the broker. If that does not help, run `ottla store repair`"
+    )]
     ReadOnly { reason: String },
     #[error("damaged record data in {file} at byte {position}: {what}")]
     Damaged { file: String, position: u64, what: String },

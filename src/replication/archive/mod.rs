@@ -37,6 +37,7 @@ use crate::replica::leaders::Leaders;
 use crate::replica::manager::SharedConfig;
 use crate::replica::partition::ReplicaError;
 use crate::replica::{Partition, ReplicaManager};
+use crate::store::Health;
 use crate::types::time::SharedClock;
 
 /// The log names so many partitions with a problem. If the bucket is away, all have the same.
@@ -130,6 +131,14 @@ impl Archiver {
                 }
             }
             Err(error) if error.is_outdated() => debug!(%topic, partition = index, ?work, %error, "trying again"),
+            Err(error)
+                if work == Work::Recovery
+                    && matches!(partition.log().place().store.health(), Health::ReadOnly { .. }) =>
+            {
+                // The store reports that. Nobody must give up the bucket's records for it.
+                problems.remove(&key);
+                debug!(%topic, partition = index, %error, "this replica waits for its log directory");
+            }
             Err(error) => {
                 let since = problems.get(&key).map(|known| known.since);
                 if since.is_none() && problems.len() < MOST_LOGGED {

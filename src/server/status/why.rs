@@ -264,7 +264,7 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
             Health::ReadOnly { reason } => findings.push(Finding::new(
                 "read_only_store",
                 format!("log directory {path} is read-only because a write failed: {reason}"),
-                "check the disk, then restart the broker, which recovers the records on the disk",
+                "check the disk, then restart the broker, which recovers the records on the disk. If the directory stays read-only, stop the broker and run `ottla store repair`",
             )),
             Health::LowSpace { free_bytes, needed_bytes } => findings.push(Finding::new(
                 "low_space",
