@@ -105,6 +105,7 @@ def test_an_old_backup_deletes_nothing_until_it_claims_the_bucket(store):
         topic.write(range(1000, 1100), topic.producer())
         stay(store, keys)
         until_warned(site)
+        says(site.bucket("claim", code=1), "newer than this cluster's metadata")
         site.bucket("claim", "--yes")
         topic.until_evicted(200)
         eventually("what the backup does not know is deleted", lambda: not newer.segments(store))

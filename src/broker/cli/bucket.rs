@@ -166,6 +166,13 @@ fn claim_text(report: &ClaimReport) -> String {
         "This cluster {will} delete {} objects ({} bytes) that it does not need, beginning in {} s. After a restore or a lost disk, they may be the only copy of records.",
         report.rest.unneeded_objects, report.rest.unneeded_bytes, report.deletes_after_seconds
     );
+    if report.rest.ahead_objects > 0 {
+        let _ = writeln!(
+            out,
+            "{} more objects are newer than this cluster's metadata. It {will} delete them when it has uploaded its own records with their offsets. If its disks have lost these records, copy the bucket first.",
+            report.rest.ahead_objects
+        );
+    }
     let _ =
         writeln!(out, "Any other cluster or copy on this bucket {will} stop uploading, and lose its records there.");
     if report.lost_archive_count > 0 {

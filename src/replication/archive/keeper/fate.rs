@@ -57,6 +57,8 @@ enum Fate {
 #[derive(Default)]
 pub(super) struct Judged {
     pub unneeded: Vec<Garbage>,
+    /// Objects with offsets that their chain has not reached.
+    pub ahead_objects: u64,
     /// The partitions that need one of the objects, or might.
     pub needing: Vec<TopicIdPartition>,
     pub unreadable: Vec<(TopicIdPartition, BucketError)>,
@@ -81,6 +83,9 @@ pub struct Rest {
     /// They have records that this cluster has never had. Only a claim deletes them.
     #[serde(default)]
     pub foreign_objects: u64,
+    /// They have offsets that this cluster has not uploaded yet. After a claim, its own records replace them.
+    #[serde(default)]
+    pub ahead_objects: u64,
 }
 
 fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName) -> Fate {
@@ -124,6 +129,7 @@ pub(super) async fn judge(bucket: &Bucket, image: &MetadataImage, generation: u6
         for part in join_all(some.iter().map(|objects| by_footers(bucket, image, objects))).await {
             judged.unneeded.extend(part.unneeded);
             judged.needing.extend(part.needing);
+            judged.ahead_objects += part.ahead_objects;
             judged.unreadable.extend(part.unreadable);
         }
     }
@@ -147,14 +153,16 @@ async fn by_footers(bucket: &Bucket, image: &MetadataImage, objects: &[Object]) 
                 judged.needing = vec![id];
             } else if let Some(reason) = judge_orphan(bucket, &segments, &archive, object).await? {
                 judged.unneeded.push(Garbage { object, reason });
+            } else if object.name.number >= archive.number || object.name.base_offset >= archive.end_offset() {
+                judged.ahead_objects += 1;
             }
         }
         Ok(judged)
     };
     judge_all.await.unwrap_or_else(|error| Judged {
-        unneeded: Vec::new(),
         needing: vec![id],
         unreadable: vec![(id, error)],
+        ..Judged::default()
     })
 }
 
@@ -251,6 +259,7 @@ impl Keeper {
                 }
                 rest.unneeded_objects += judged.unneeded.len() as u64;
                 rest.unneeded_bytes += judged.unneeded.iter().map(|one| one.object.size_bytes).sum::<u64>();
+                rest.ahead_objects += judged.ahead_objects;
                 needing.extend(judged.needing);
             }
             if next.is_none() {
