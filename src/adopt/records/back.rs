@@ -28,6 +28,7 @@ use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
 use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::replica::rows::rank_of_copy;
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -128,12 +129,14 @@ fn replicas(stores: &[Arc<dyn RecordStore>]) -> Result<HashMap<TopicIdPartition,
     for store in stores {
         store.offline().map_or(Ok(()), Err)?;
         for row in store.partitions()? {
-            all.push((Standing::read(&**store, row.local_id)?, Replica { store: &**store, row }));
+            let standing = Standing::read(&**store, row.local_id)?;
+            if standing != Standing::Future {
+                all.push((rank_of_copy(&**store, &row, standing)?, Replica { store: &**store, row }));
+            }
         }
     }
-    all.retain(|(standing, _)| *standing != Standing::Future);
-    // After a crash during a move there are two. The last one counts.
-    all.sort_by_key(|(standing, replica)| (*standing, replica.row.log_end_offset));
+    // Of two copies, the last one stays in the map.
+    all.sort_by_key(|(rank, _)| *rank);
     Ok(all.into_iter().map(|(_, replica)| (replica.row.id, replica)).collect())
 }
 

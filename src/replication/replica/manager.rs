@@ -546,14 +546,12 @@ impl ReplicaManager {
 /// Sorts two copies of a partition in different log directories: the one that counts comes first. There are three reasons for two copies: a crash after a move, a
 /// directory that failed while it created the partition, which was then created in another one, and a directory that was not there for some time.
 fn newer(stores: &[Arc<dyn RecordStore>], one: Found, other: Found) -> Result<(Found, Found), StoreError> {
-    let rank = |found: &Found| created_at(stores, found).map(|at| (at, found.standing, found.row.log_end_offset));
-    Ok(if rank(&one)? > rank(&other)? { (one, other) } else { (other, one) })
+    Ok(if rank(stores, &one)? > rank(stores, &other)? { (one, other) } else { (other, one) })
 }
 
-/// A copy that has moved has the row of the first one.
-fn created_at(stores: &[Arc<dyn RecordStore>], found: &Found) -> Result<Option<i64>, StoreError> {
+fn rank(stores: &[Arc<dyn RecordStore>], found: &Found) -> Result<rows::CopyRank, StoreError> {
     let store = stores.get(found.store).ok_or(StoreError::Closed)?;
-    Ok(rows::read(&**store, found.row.local_id)?.number(rows::CREATED_AT))
+    rows::rank_of_copy(&**store, &found.row, found.standing)
 }
 
 /// Removes a copy of a partition that is served from another log directory, if it is empty or from before a move. Another copy with records stays.
@@ -561,9 +559,7 @@ fn leave(stores: &[Arc<dyn RecordStore>], kept: &Found, left: &Found) {
     let path = |found: &Found| stores.get(found.store).map(|store| store.path().display().to_string());
     let (id, serves, other) = (left.row.id, path(kept), path(left));
 
-    let has_same_origin =
-        matches!((created_at(stores, left), created_at(stores, kept)), (Ok(one), Ok(other)) if one == other);
-    let has_moved = has_same_origin && left.standing < kept.standing;
+    let has_moved = matches!((rank(stores, left), rank(stores, kept)), (Ok(left), Ok(kept)) if left.has_moved_to(kept));
     if left.row.log_end_offset > 0 && !has_moved && left.standing != Standing::Future {
         warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the newer copy and keeping the other one");
         return;

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use crate::store::{LocalId, LogStore, StateKind, StateRow, StoreError};
+use crate::log::partition_log::Standing;
+use crate::store::{LocalId, LogStore, PartitionRow, StateKind, StateRow, StoreError};
 use crate::types::BrokerId;
 
 /// The metadata offset at which the partition was created.
@@ -61,4 +62,26 @@ impl Rows {
         let (_, value) = self.0.iter().find(|(key, _)| key == name)?;
         value.as_ref().try_into().ok().map(i64::from_be_bytes)
     }
+}
+
+/// Of a partition's copies in the log directories of one broker, the highest one is served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct CopyRank {
+    /// A copy that has moved has the row of the first one.
+    created_at: Option<i64>,
+    standing: Standing,
+    end_offset: i64,
+}
+
+impl CopyRank {
+    /// Whether a completed move has made `other` from this copy.
+    pub fn has_moved_to(self, other: Self) -> bool {
+        self.created_at == other.created_at && self.standing < other.standing
+    }
+}
+
+/// Reads the index, so it may block.
+pub fn rank_of_copy(store: &dyn LogStore, row: &PartitionRow, standing: Standing) -> Result<CopyRank, StoreError> {
+    let created_at = read(store, row.local_id)?.number(CREATED_AT);
+    Ok(CopyRank { created_at, standing, end_offset: row.log_end_offset })
 }

@@ -263,7 +263,7 @@ impl ReplicaManager {
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let log_dir = store.path().display();
             if self.may_be_last_copy(image, &id) {
-                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose log directory is missing. If that is lost for good, `ottla dump-log --print-data-log --files FILE` prints each file in records/");
+                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose log directory is missing, until you begin that partition anew. `ottla dump-log --print-data-log --files FILE` prints each file in records/");
                 continue;
             }
 
