@@ -36,7 +36,14 @@ pub(super) fn update(folder: &Folder) -> Result<Paths, AdoptError> {
 
 /// For tools that open a store. They would take the segments that its list has lost for missing ones.
 pub fn restore_borrowed(store_dir: &Path) -> Result<(), AdoptError> {
-    restore(&Folder::at(store_dir.to_owned()))
+    let folder = Folder::at(store_dir.to_owned());
+    // A running broker that finishes the adoption removes the list.
+    if folder.state().is_ok_and(|state| state.is_some_and(|state| state.phase == Phase::Finishing))
+        && folder.try_lock()?.is_none()
+    {
+        return Ok(());
+    }
+    restore(&folder)
 }
 
 /// Gives the list the entries that it has lost. Call it before the store opens.

@@ -24,7 +24,9 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
     let _kafka = folders.iter().map(Folder::lock_kafka_out).collect::<Result<Vec<_>, _>>()?;
     let locks = folders.iter().map(Folder::try_lock).collect::<Result<Option<Vec<_>>, _>>()?;
     let homes: Vec<_> = folders.iter().map(|folder| folder.home.clone()).filter(|home| has_store(home)).collect();
-    folders.iter().try_for_each(borrowed::restore)?;
+    if locks.is_some() {
+        folders.iter().try_for_each(borrowed::restore)?;
+    }
 
     match phase_of_all(&folders, is_forced)? {
         Phase::GoingBack => return refuse(HALF_BACK),

@@ -95,7 +95,7 @@ fn without_state(folders: &[Folder]) -> Result<Vec<&Folder>, AdoptError> {
 /// Replaces lost states with ones in which Kafka has changed every partition. So people can choose.
 fn replace_lost_states(folders: &[Folder]) -> Result<(), AdoptError> {
     for folder in without_state(folders)? {
-        let like = states(folders)?.pop().map_or_else(|| guessed_state(folder), Ok)?;
+        let like = states(folders)?.pop().map_or_else(|| guessed_state(folder, folders), Ok)?;
 
         // The lost state may have been one after `--back`.
         if like.phase == Phase::Serving {
@@ -108,17 +108,18 @@ fn replace_lost_states(folders: &[Folder]) -> Result<(), AdoptError> {
 }
 
 /// What the other files of a folder tell.
-fn guessed_state(folder: &Folder) -> Result<State, AdoptError> {
+fn guessed_state(folder: &Folder, named: &[Folder]) -> Result<State, AdoptError> {
     let inheritance = match folder.inheritance()? {
         None => folder.read(USED_INHERITANCE)?,
         unused => unused,
     };
     let image = inheritance.as_ref().map(image_of).transpose()?;
-    let all = siblings(&folder.home).into_iter().map(|(_, home)| Folder::at(home));
+    let used: Vec<Folder> = siblings(&folder.home).into_iter().map(|(_, home)| Folder::at(home)).collect();
+    let all = if used.len() > named.len() { used } else { named.to_vec() };
 
     Ok(State {
         phase: if folder.has_served() { Phase::Serving } else { Phase::Imported },
-        folders: all.filter(Folder::is_kafkas).map(|folder| folder.path).collect(),
+        folders: all.into_iter().filter(Folder::is_kafkas).map(|folder| folder.path).collect(),
         is_alone: false,
         ends: Ends::default(),
         has_changed: false,
