@@ -19,7 +19,7 @@ use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, configured, folder_name};
 use crate::config::meta_properties::{OWN, QUORUM};
 use crate::store::disk::{DiskStore, StoreOptions, has_records};
-use crate::store::{RecordStore, spare};
+use crate::store::{RecordStore, continuity, spare};
 
 /// In the home. Kafka 2 must be able to read all files of the home itself, but it does not look into folders.
 pub(super) const ADOPTION: &str = "adoption";
@@ -360,6 +360,7 @@ pub(super) fn with_stores<T>(
     let opened = directories.iter().try_for_each(|directory| {
         spare::prepare_start(directory);
         let mut options = StoreOptions::new(directory);
+        options.has_kept_writes = continuity::is_kill_proven(directory);
         options.direct_io = config.store_direct_io;
         options.record_file_bytes = u64::try_from(config.store_record_file_bytes).unwrap_or(options.record_file_bytes);
         DiskStore::open(options).map(|store| stores.push(Arc::new(store))).map_err(failed)

@@ -10,7 +10,6 @@ mod backups;
 mod bootstrap;
 mod bucket;
 mod channel_security;
-mod continuity;
 mod controllers_note;
 mod coordinators;
 pub(crate) mod disk_budget;
@@ -696,7 +695,7 @@ fn open_stores(
         let mut options = StoreOptions::new(path);
         options.metrics = metrics.clone();
         options.on_failure = last_run::suspect;
-        options.has_kept_writes = last_run::is_kill_proven(path);
+        options.has_kept_writes = crate::store::continuity::is_kill_proven(path);
         options.has_other_replicas = !membership::is_alone(config) && generation::was_replicated(path);
         let tail = config.store_tail_memory();
         (options.cache_bytes, options.resting_cache_bytes) = (share(tail.most_bytes), share(tail.resting_bytes));

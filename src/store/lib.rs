@@ -12,6 +12,7 @@
 use ottla_base::{config, metrics, types};
 
 pub mod check;
+pub mod continuity;
 mod contract;
 pub mod disk;
 mod folder;

@@ -11,13 +11,12 @@ use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::remove_damaged;
-use crate::node::last_run;
 use crate::replica::rows;
 use crate::store::backup;
 use crate::store::check::Broken;
 use crate::store::disk::{self, DiskStore, OpenError, StoreOptions};
-use crate::store::spare;
 use crate::store::{Durability, Health, LogStore, PartitionRow, StoreAdmin, StoreError, StoreStatus, Write};
+use crate::store::{continuity, spare};
 use crate::tools::progress::Progress;
 use crate::types::id::uuid_text;
 
@@ -258,7 +257,7 @@ fn try_open(path: &Path, cut_damage: bool) -> Result<Result<DiskStore, OpenError
     }
     spare::prepare_start(path);
 
-    let has_kept_writes = last_run::is_kill_proven(path);
+    let has_kept_writes = continuity::is_kill_proven(path);
     match DiskStore::open(StoreOptions { cut_damage, has_kept_writes, ..StoreOptions::new(path) }) {
         Err(error @ (OpenError::InUse { .. } | OpenError::NewerFormat { .. })) => Err(error.to_string()),
         opened => Ok(opened),

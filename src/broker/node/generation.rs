@@ -1,7 +1,7 @@
 //! A number in each log directory of a cluster's broker, which rises while records are written.
 //!
 //! The voters remember it (`cluster/quorum/witness.rs`). It shows a restore of only those files that have changed, which
-//! [`super::continuity`] cannot see. It needs no fsync, because a broker counts as one that may lack records after a
+//! [`crate::store::continuity`] cannot see. It needs no fsync, because a broker counts as one that may lack records after a
 //! power failure anyway ([`super::last_run`]).
 
 use std::fs::{self, File};
@@ -59,7 +59,7 @@ pub(super) fn at_start(log_dirs: &[PathBuf]) -> Option<u64> {
 }
 
 /// Whether a tool has restored the file with its old mtime. `rsync -a` does so, and skips the files of
-/// [`super::continuity`] if its copy is from the same run.
+/// [`crate::store::continuity`] if its copy is from the same run.
 pub(super) fn was_put_back(directory: &Path) -> bool {
     let file = fs::metadata(directory.join(directory_history::FOLDER).join(FILE));
     file.is_ok_and(|file| (file.mtime(), file.mtime_nsec()) != (file.ctime(), file.ctime_nsec()))

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::continuity;
 use super::generation;
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
@@ -26,7 +25,7 @@ use crate::config::meta_properties::{
     self, LAST_REGISTRATION, LAST_RUN, LOST_END, MetaError, REPAIRED, STOPPED, boot_id,
 };
 use crate::replica::ReplicaManager;
-use crate::store::Health;
+use crate::store::{Health, continuity};
 
 /// How often the log directories are looked at.
 const LOOK: Duration = Duration::from_millis(250);
@@ -78,11 +77,6 @@ pub(super) fn was_killed(directory: &Path) -> bool {
 /// Whether a directory that seems to be a killed broker's may be an earlier state of it.
 fn is_kill_unproven(directory: &Path) -> bool {
     was_killed(directory) && (!continuity::is_proven(directory) || generation::was_put_back(directory))
-}
-
-/// Whether only the last process has died, and the directory has all that it wrote.
-pub fn is_kill_proven(directory: &Path) -> bool {
-    was_killed(directory) && !is_kill_unproven(directory)
 }
 
 /// Whether the metadata may be from a snapshot. Call it before their store is opened.

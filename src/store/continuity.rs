@@ -11,7 +11,7 @@ use std::path::Path;
 use uuid::Uuid;
 
 use crate::config::directory_history::FOLDER;
-use crate::config::meta_properties::boot_id;
+use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, boot_id};
 
 const NOTE: &str = "continuity";
 /// A file cannot contain its own ctime.
@@ -48,14 +48,22 @@ fn fingerprint(folder: &Path) -> Option<String> {
 }
 
 /// Whether the directory has the same files as at the last [`renew`], and has stayed mounted since.
-pub(super) fn is_proven(directory: &Path) -> bool {
+pub fn is_proven(directory: &Path) -> bool {
     let folder = directory.join(FOLDER);
     let noted = fs::read_to_string(folder.join(NOTE)).unwrap_or_default();
     fingerprint(&folder).is_some_and(|now| noted.lines().next() == Some(now.as_str()))
 }
 
+/// Whether only the last process has died, so that the directory has all that it wrote.
+pub fn is_kill_proven(directory: &Path) -> bool {
+    let read = |name| fs::read_to_string(directory.join(name)).unwrap_or_default();
+    let was_killed = boot_id().is_some_and(|now| read(LAST_RUN).trim() == now);
+    // After a disk error, no registration follows the first line.
+    was_killed && read(LAST_REGISTRATION).lines().count() > 1 && is_proven(directory)
+}
+
 /// Call this only when a missing proof has had its effect. It needs no fsync, because no proof outlives a boot.
-pub(super) fn renew(directory: &Path) {
+pub fn renew(directory: &Path) {
     if let Err(error) = write(&directory.join(FOLDER)) {
         tracing::warn!(%error, directory = %directory.display(), "cannot note the mount of this directory; a crash will count as a power failure");
     }
