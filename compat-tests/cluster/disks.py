@@ -168,6 +168,33 @@ def test_one_disk_of_several_is_replaced() -> None:
         assert read(other, "records", "before") == RECORDS
 
 
+def test_others_lead_the_partitions_of_a_directory_that_does_not_open() -> None:
+    cluster = Cluster(voters=1, outside=2, log_dirs=2)
+    quorum, broken, other = cluster.nodes.values()
+    first, second = log_dirs(broken)
+    broken.settings["cordoned.log.dirs"] = first
+    with cluster:
+        create(quorum, "records", "2:3", "--config", "min.insync.replicas=2")
+        create(quorum, "single", "2")
+        for topic in ("records", "single"):
+            write(quorum, topic, "before")
+        assert other.stop() == 0
+        assert broken.stop() == 0
+
+        properties = second / "store.properties"
+        intact = properties.read_bytes()
+        properties.write_text("damaged")
+        for node in (broken, other):
+            cluster.restart(node)
+        until("the other one leads", lambda: "Leader: 3" in tool("topics", "--describe", "--topic", "records", node=quorum), 30)
+
+        assert broken.stop() == 0
+        properties.write_bytes(intact)
+        cluster.restart(broken)
+        until_in_sync(cluster, 2, "records")
+        assert [read(quorum, topic, "before") for topic in ("records", "single")] == [RECORDS, RECORDS]
+
+
 def test_another_machine_takes_the_place_of_a_lost_one() -> None:
     """It has the same id, another address and an empty folder."""
     with machines(4) as made:

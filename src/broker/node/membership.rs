@@ -362,7 +362,13 @@ fn endpoint(broker: &Broker, listener: &Listener) -> Endpoint {
 /// Registers the broker and returns when it may lead.
 pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let config = broker.config();
-    let directories = last_run::directories(&config);
+    let mut directories = last_run::directories(&config);
+    if broker.cluster.image().brokers().any(|other| other.id != broker.id) {
+        // One that did not open counts as missing, so that other brokers lead its partitions.
+        let stores = broker.replicas.stores();
+        directories.retain(|path| !stores.iter().any(|store| store.path() == path && store.offline().is_some()));
+    }
+
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
