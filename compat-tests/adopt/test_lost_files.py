@@ -110,7 +110,30 @@ def test_without_its_state_a_start_lets_people_choose(choice: str, has_gone_back
         state = site.node.folders[0] / HOME / "adoption/state.json"
         state.unlink()
         assert "state.json is missing" in site.node.refusal()
+        assert "state.json is missing" in site.node.adopt("--back", code=2)
 
         site.node.adopt("--keep", choice)
         assert json.loads(state.read_text())["guards"]["has_acls"]
         assert served(site) == (expected if has_gone_back or choice == "ottla" else expected[:-1])
+
+
+def test_aborted_records_stay_hidden_without_kafkas_transaction_index(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        with site.ottla():
+            expected = content.values(site.bootstrap, "txn")
+        [index] = [path for folder in site.node.folders for path in folder.glob("txn-0/*.txnindex")]
+        index.unlink()
+
+        site.node.adopt("--back")
+        with site.ottla():
+            assert content.values(site.bootstrap, "txn") == expected
+
+
+def test_finish_keeps_kafkas_metadata_while_they_are_the_only_ones(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        expected = write_one(site)
+        shutil.rmtree(site.node.folders[0] / HOME / "quorum")
+        assert "are missing" in site.node.adopt("--finish", code=2)
+
+        site.node.adopt("--back", "--force")
+        assert served(site) == expected

@@ -11,6 +11,7 @@ use super::folder::{
 use super::histories::{self, HALF_BACK};
 use super::{AdoptError, at, borrowed, failed, kraft, names, records, refuse};
 use crate::config::BrokerConfig;
+use crate::config::meta_properties::QUORUM;
 use crate::store::io::borrowed::{KEPT, read_list};
 use crate::store::{RecordStore, spare};
 
@@ -36,6 +37,11 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
         Phase::Finishing | Phase::Finished => folders.iter().try_for_each(Folder::raise_barrier)?,
         Phase::Serving => {
             histories::check_single(&folders)?;
+            if !is_forced && lacks_metadata(config, &folders)? {
+                return refuse(
+                    "Ottla's metadata (quorum/) are missing, so Kafka's may be the only ones. Put that folder back. If it is in another metadata.log.dir, add --force",
+                );
+            }
             if locks.is_some() {
                 with_stores(config, &homes, |stores| {
                     stores.iter().try_for_each(|store| store.check_borrowed().map_err(failed))
@@ -63,6 +69,13 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
     ];
     lines.extend(super::defaults::were_old(&folders)?.then(|| super::defaults::ENDED.to_owned()));
     Ok(lines)
+}
+
+/// In a cluster, other nodes have them.
+fn lacks_metadata(config: &BrokerConfig, folders: &[Folder]) -> Result<bool, AdoptError> {
+    let has_kraft_log = folders.iter().any(|folder| folder.path.join(kraft::LOG).exists());
+    let has_quorum = Folder::every(config).iter().any(|folder| folder.home.join(QUORUM).exists());
+    Ok(has_kraft_log && !has_quorum && states(folders)?.iter().all(|state| state.is_alone))
 }
 
 /// Finishes the adoption if somebody has asked for that. Returns whether nothing is left to do.

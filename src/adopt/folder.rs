@@ -346,6 +346,10 @@ pub(super) fn phase_of_all(folders: &[Folder], is_forced: bool) -> Result<Phase,
             "these folders were adopted together: {all}. Mount and name all of them. If one is lost for good, add --force"
         ));
     }
+    if states.is_empty() {
+        // This tells a lost state from none.
+        super::histories::check_single(folders)?;
+    }
     phase(&states).map_or_else(|| refuse("Ottla has not adopted these folders. Name the broker's log.dirs"), Ok)
 }
 

@@ -27,6 +27,7 @@ use crate::config::kafka_folder::is_home;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
+use crate::log::transactions::AbortedTransaction;
 use crate::protocol::record_batch::{BatchHeader, Batches};
 use crate::replica::rows::rank_of_copy;
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
@@ -317,6 +318,7 @@ impl Back<'_> {
             || directory.incomplete.contains(&origin.folder)
             || was_mended(replica)?
             || has_broken_segment(&folder, log, &common)?
+            || lacks_aborts(log, replica, &common)?
             || self.has_records_in(replica, &gaps(log, &common))?
         {
             // Kafka's files lack records that Ottla has: its retention has deleted them, or they were damaged.
@@ -482,6 +484,14 @@ fn write_epochs(stage: &Stage, replica: &Replica<'_>, translator: &Translator<'_
 fn epochs_of(replica: &Replica<'_>) -> Result<Epochs, RecordsError> {
     let epochs = Epochs::from_rows(&replica.store.state(replica.row.local_id, StateKind::LeaderEpoch)?);
     epochs.ok_or_else(|| damaged(replica.store.path(), format!("has damaged leader epochs of {}", replica.row.id)))
+}
+
+/// Whether Kafka's transaction indexes have lost entries. Its consumers would get aborted records.
+fn lacks_aborts(log: &KafkaLog, replica: &Replica<'_>, offsets: &Range<i64>) -> Result<bool, RecordsError> {
+    let kafkas: BTreeSet<i64> = log.recovered.producers.aborted.iter().map(|one| one.last_offset).collect();
+    let rows = replica.store.state(replica.row.local_id, StateKind::AbortedTransaction)?;
+    let mut ours = rows.iter().filter_map(|(key, value)| AbortedTransaction::from_row(key, value));
+    Ok(ours.any(|one| offsets.contains(&one.last_offset) && !kafkas.contains(&one.last_offset)))
 }
 
 fn was_mended(replica: &Replica<'_>) -> Result<bool, RecordsError> {
