@@ -4,7 +4,9 @@
 use super::clients::pass_on_panics;
 use super::ledger::Fetched;
 use super::*;
-use crate::bucket::segment::{SEGMENTS, Segment};
+use crate::bucket::Objects;
+use crate::bucket::inventory::Object;
+use crate::bucket::segment::{self, SEGMENTS, Segment, SegmentName};
 use crate::cluster::Decision;
 use crate::cluster::metadata::record::Record;
 
@@ -96,9 +98,41 @@ impl History {
             keys.retain(|key| {
                 !objects.iter().any(|(other, offsets)| exists && other == key && offsets.end > end_offset)
             });
+
+            // It stays for good if all disks have lost its records, and others have taken their offsets.
+            if exists && self.world.seen.lock().is_unclean {
+                let last_copies = now(tokio::task::unconstrained(self.last_copies(number, needed)));
+                keys.retain(|key| !last_copies.contains(key));
+            }
         }
         let is_one_base = matches!(&keys[..], [base] if !base.starts_with(SEGMENTS));
         (!is_one_base).then(|| format!("beside the needed segments, the bucket has {keys:?}"))
+    }
+
+    /// The keys of objects with a batch that is neither deleted nor in a needed segment.
+    async fn last_copies(&self, number: i32, needed: &BTreeSet<String>) -> BTreeSet<String> {
+        let (id, archive) = (self.id(number), self.archive(number));
+        if archive.tiered().is_none() {
+            return BTreeSet::new();
+        }
+
+        let bucket = Bucket::new(self.remote.objects.clone(), "simulated".into(), Arc::clone(&self.config));
+        let mut keys_by_batch: BTreeMap<(i64, u32), Vec<String>> = BTreeMap::new();
+        for listed in self.remote.objects.list(&segment::folder(id)).await.expect("a list") {
+            let name = SegmentName::parse(&listed.key).expect("a segment");
+            let Ok((segment, footer)) = bucket.describe(Object { name, size_bytes: listed.size_bytes }).await else {
+                continue;
+            };
+            for block in &footer.blocks {
+                let bytes = bucket.block(id, &segment, block).await.unwrap_or_default();
+                for header in Batches::new(&bytes).map(|batch| batch.expect("a batch").header) {
+                    keys_by_batch.entry((header.last_offset(), header.crc)).or_default().push(listed.key.clone());
+                }
+            }
+        }
+
+        let live = keys_by_batch.split_off(&(archive.start_offset, 0)).into_values();
+        live.filter(|keys| !keys.iter().any(|key| needed.contains(key))).flatten().collect()
     }
 
     fn too_large(&self) -> Option<String> {
