@@ -129,11 +129,27 @@ def test_aborted_records_stay_hidden_without_kafkas_transaction_index(tmp_path: 
             assert content.values(site.bootstrap, "txn") == expected
 
 
-def test_finish_keeps_kafkas_metadata_while_they_are_the_only_ones(tmp_path: pathlib.Path) -> None:
-    with Site.stored("3.9", tmp_path) as site:
+@pytest.mark.parametrize("volume", ["3.9", "2.8"])
+def test_finish_keeps_kafkas_metadata_while_they_are_the_only_ones(volume: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored(volume, tmp_path) as site:
         expected = write_one(site)
         shutil.rmtree(site.node.folders[0] / HOME / "quorum")
         assert "are missing" in site.node.adopt("--finish", code=2)
 
         site.node.adopt("--back", "--force")
+        assert served(site) == expected
+
+
+def test_finish_keeps_the_way_back_while_one_directory_is_not_served(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        expected = served(site)
+        home = site.node.folders[1] / HOME
+        shutil.rmtree(home / "records")
+        with site.ottla():
+            assert "does not serve" in site.node.adopt("--finish", code=2)
+
+        shutil.rmtree(home)
+        assert "is missing" in site.node.adopt("--finish", code=2)
+
+        site.node.adopt("--keep", "kafka")
         assert served(site) == expected

@@ -2,6 +2,8 @@
 //!
 //! The command notes the wish in the folders. Whoever has the stores carries it out: the running broker, or the command.
 
+use std::fs::File;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -9,9 +11,9 @@ use super::folder::{
     Folder, NOTE_BYTES, Phase, USED_INHERITANCE, has_store, phase, phase_of_all, remove, states, with_stores,
 };
 use super::histories::{self, HALF_BACK};
-use super::{AdoptError, at, borrowed, failed, kraft, names, records, refuse};
+use super::{AdoptError, at, borrowed, failed, kraft, names, records, refuse, start};
 use crate::config::BrokerConfig;
-use crate::config::meta_properties::QUORUM;
+use crate::config::meta_properties::{QUORUM, siblings};
 use crate::store::io::borrowed::{KEPT, read_list};
 use crate::store::{RecordStore, spare};
 
@@ -37,19 +39,28 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
         Phase::Finishing | Phase::Finished => folders.iter().try_for_each(Folder::raise_barrier)?,
         Phase::Serving => {
             histories::check_single(&folders)?;
-            if !is_forced && lacks_metadata(config, &folders)? {
-                return refuse(
-                    "Ottla's metadata (quorum/) are missing, so Kafka's may be the only ones. Put that folder back. If it is in another metadata.log.dir, add --force",
-                );
+            if !is_forced {
+                start::check_resumable(&folders)?;
+                check_metadata(config, &folders)?;
             }
             if locks.is_some() {
                 with_stores(config, &homes, |stores| {
                     stores.iter().try_for_each(|store| store.check_borrowed().map_err(failed))
                 })?;
+            } else if let Some(home) = homes.iter().find(|home| !is_open(home)) {
+                return refuse(format!(
+                    "the broker does not serve {}, so Kafka's files may be needed. `ottla why` gives the reason",
+                    home.display()
+                ));
             }
+
             folders.iter().try_for_each(Folder::raise_barrier)?;
             // One note is enough, and from then on only one process writes.
-            folders.iter().take(1).try_for_each(|folder| folder.enter(Phase::Finishing))?;
+            folders
+                .iter()
+                .filter(|folder| folder.has_notes())
+                .take(1)
+                .try_for_each(|folder| folder.enter(Phase::Finishing))?;
         }
     }
     if locks.is_some() {
@@ -71,11 +82,22 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
     Ok(lines)
 }
 
-/// In a cluster, other nodes have them.
-fn lacks_metadata(config: &BrokerConfig, folders: &[Folder]) -> Result<bool, AdoptError> {
-    let has_kraft_log = folders.iter().any(|folder| folder.path.join(kraft::LOG).exists());
-    let has_quorum = Folder::every(config).iter().any(|folder| folder.home.join(QUORUM).exists());
-    Ok(has_kraft_log && !has_quorum && states(folders)?.iter().all(|state| state.is_alone))
+/// Refuses if a single node has lost its metadata. In a cluster, other nodes have them.
+fn check_metadata(config: &BrokerConfig, folders: &[Folder]) -> Result<(), AdoptError> {
+    let named = Folder::every(config).into_iter().map(|folder| folder.home);
+    let used = folders.iter().flat_map(|folder| siblings(&folder.home)).map(|(_, home)| home);
+    if named.chain(used).any(|home| home.join(QUORUM).exists()) || states(folders)?.iter().any(|state| !state.is_alone)
+    {
+        return Ok(());
+    }
+    refuse(
+        "Ottla's metadata (quorum/) are missing, so Kafka's may be the only ones. Put that folder back. If it is in another metadata.log.dir, add --force",
+    )
+}
+
+/// Whether a process has the store's lock.
+fn is_open(home: &Path) -> bool {
+    File::open(home.join("LOCK")).is_ok_and(|file| file.try_lock_shared().is_err())
 }
 
 /// Finishes the adoption if somebody has asked for that. Returns whether nothing is left to do.
