@@ -7,7 +7,7 @@ import shutil
 
 import content
 import pytest
-from harness import HOME, Site, ottla
+from harness import CENTURY_MS, HOME, Site, ottla
 from test_safeguard import segments
 from test_undo import wait_in_sync
 
@@ -153,3 +153,13 @@ def test_finish_keeps_the_way_back_while_one_directory_is_not_served(tmp_path: p
 
         site.node.adopt("--keep", "kafka")
         assert served(site) == expected
+
+
+def test_a_raised_retention_stays_known_without_its_note(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8", tmp_path) as site:
+        site.node.changes["log.retention.ms"] = str(CENTURY_MS)
+        served(site)
+        (site.node.folders[0] / HOME / "adoption/retention.json").unlink()
+        site.node.changes["log.retention.ms"] = "-1"
+        served(site)
+        assert f"may still have {CENTURY_MS}" in site.node.adopt("--back", code=2)

@@ -12,7 +12,8 @@ use crate::metadata::Metadata;
 use crate::types::BrokerId;
 use crate::{AdoptError, failed};
 
-const NOTE: &str = "retention.json";
+/// Two copies, because nothing else shows that the retention was raised since the swap.
+const NOTES: [&str; 2] = ["retention.json", "retention.copy.json"];
 
 const POLICY: &str = "cleanup.policy";
 /// The keys of a topic that say which records it keeps.
@@ -21,7 +22,7 @@ const KEYS: [&str; 5] = [POLICY, "retention.ms", "retention.bytes", "delete.rete
 type Values = BTreeMap<String, String>;
 
 /// The defaults for topics at two starts of this broker. The first may have had Kafka's properties.
-#[derive(Serialize, Deserialize)]
+#[derive(PartialEq, Serialize, Deserialize)]
 struct Note {
     first: Values,
     last: Values,
@@ -44,15 +45,22 @@ pub(super) fn note(config: &BrokerConfig) -> Result<(), AdoptError> {
     if !config.is_broker() {
         return Ok(());
     }
-    let noted = Folder::every(config).into_iter().find(|folder| folder.has_note(NOTE));
+    let noted = Folder::every(config).into_iter().find(|folder| NOTES.iter().any(|name| folder.has_note(name)));
     let folder = noted.unwrap_or_else(|| Folder::at(config.metadata_log_dir()));
 
     let last = static_values(config)?;
-    match folder.read::<Note>(NOTE)? {
-        Some(earlier) if earlier.last == last => Ok(()),
-        Some(earlier) => folder.write(NOTE, &Note { last, ..earlier }, 0o644),
-        None => folder.write(NOTE, &Note { first: last.clone(), last }, 0o644),
+    let first = read_note(&folder)?.map_or_else(|| last.clone(), |earlier| earlier.first);
+    let note = Note { first, last };
+    for name in NOTES {
+        if folder.read::<Note>(name)?.as_ref() != Some(&note) {
+            folder.write(name, &note, 0o644)?;
+        }
     }
+    Ok(())
+}
+
+fn read_note(folder: &Folder) -> Result<Option<Note>, AdoptError> {
+    NOTES.iter().find_map(|name| folder.read(name).transpose()).transpose()
 }
 
 /// What a broker notes in the metadata.
@@ -93,7 +101,7 @@ impl Retention {
         named.retain(|key, _| broker_synonyms(key).iter().any(|(name, _)| given.static_settings().contains(name)));
         let mut kafkas = vec![named];
 
-        let noted = folders.iter().find_map(|folder| folder.read::<Note>(NOTE).transpose()).transpose()?;
+        let noted = folders.iter().find_map(|folder| read_note(folder).transpose()).transpose()?;
         let is_shared = noted.as_ref().is_none_or(|noted| ours.get(&node_id) == Some(&noted.last));
         if let Some(Note { first, last }) = noted {
             kafkas.push(first);
