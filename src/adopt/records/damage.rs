@@ -1,6 +1,7 @@
 //! Finds the damage in Kafka's segments by which it would skip or delete records after the way back.
 //!
-//! That needs no reading of all segments. Kafka leaves a wrong checksum to its consumers, unless it recovers the segment.
+//! Kafka leaves a wrong checksum to its consumers, unless it recovers the segment. So for other segments, the batches'
+//! headers are enough.
 
 use std::ops::Range;
 use std::path::Path;
@@ -22,7 +23,7 @@ pub(super) fn gaps(log: &KafkaLog, offsets: &Range<i64>) -> Vec<Range<i64>> {
     gaps
 }
 
-/// Whether a segment with these offsets has a broken batch at which Kafka could end the log.
+/// Whether a segment with these offsets has a broken batch at which Kafka could end the segment or the log.
 pub(super) fn has_broken_segment(folder: &Path, log: &KafkaLog, offsets: &Range<i64>) -> Result<bool, RecordsError> {
     for segment in &log.recovered.segments {
         let KafkaSegment { files, content, is_unsynced } = segment;
@@ -31,17 +32,17 @@ pub(super) fn has_broken_segment(folder: &Path, log: &KafkaLog, offsets: &Range<
         let is_cut = !content.is_whole || content.end_offset > offsets.end;
         let is_recovered = *is_unsynced || is_cut || files.offset_index.is_none();
 
-        if stays && is_recovered && !is_intact(folder, segment)? {
+        if stays && !is_intact(folder, segment, is_recovered)? {
             return Ok(true);
         }
     }
     Ok(false)
 }
 
-fn is_intact(folder: &Path, segment: &KafkaSegment) -> Result<bool, RecordsError> {
+fn is_intact(folder: &Path, segment: &KafkaSegment, checks_crc: bool) -> Result<bool, RecordsError> {
     let mut walk = Walk::open(&folder.join(&segment.files.log), segment.files.base_offset, None)?;
     while let Some(batch) = walk.peek()?
-        && walk.is_intact(&batch)?
+        && (!checks_crc || walk.is_intact(&batch)?)
     {
         walk.pass(&batch);
     }
