@@ -4,6 +4,7 @@ import json
 import os
 import pathlib
 import shutil
+import struct
 
 import content
 import pytest
@@ -108,12 +109,14 @@ def test_without_its_state_a_start_lets_people_choose(choice: str, has_gone_back
         if has_gone_back:
             site.node.adopt("--back")
         state = site.node.folders[0] / HOME / "adoption/state.json"
+        guards = json.loads(state.read_text())["guards"]
         state.unlink()
         assert "state.json is missing" in site.node.refusal()
         assert "state.json is missing" in site.node.adopt("--back", code=2)
 
         site.node.adopt("--keep", choice)
         assert json.loads(state.read_text())["guards"]["has_acls"]
+        assert json.loads(state.read_text())["guards"]["listeners"] == guards["listeners"]
         assert served(site) == (expected if has_gone_back or choice == "ottla" else expected[:-1])
 
 
@@ -163,3 +166,40 @@ def test_a_raised_retention_stays_known_without_its_note(tmp_path: pathlib.Path)
         site.node.changes["log.retention.ms"] = "-1"
         served(site)
         assert f"may still have {CENTURY_MS}" in site.node.adopt("--back", code=2)
+
+
+def test_without_any_note_of_kafkas_security_a_person_must_confirm_it(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        expected = write_one(site)
+        shutil.rmtree(site.node.folders[0] / HOME / "adoption")
+        site.node.adopt("--keep", "ottla")
+        assert "how Kafka was protected" in site.node.refusal()
+
+        site.node.changes["ottla.adopt.allow.open"] = "true"
+        assert served(site) == expected
+
+
+def join_first_segments(site: Site) -> tuple[pathlib.Path, int]:
+    """The stored segments have only two batches. Returns a longer one, and the position of a batch in its middle."""
+    first, second, *_ = segments(site, "plain-0")
+    middle = first.stat().st_size
+    offset, position = struct.unpack(">ii", second.with_suffix(".index").read_bytes()[-8:])
+    with first.open("ab") as log, first.with_suffix(".index").open("ab") as index:
+        log.write(second.read_bytes())
+        index.write(struct.pack(">ii", int(second.stem) - int(first.stem) + offset, middle + position))
+
+    for path in list(second.parent.glob(f"{second.stem}.*")):
+        path.unlink()
+    return first, middle
+
+
+def test_kafka_gets_no_closed_segment_with_a_wrong_batch_length(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        segment, middle = join_first_segments(site)
+        write_one(site)
+        site.node.adopt("--back", "--check")
+
+        with segment.open("r+b") as file:
+            file.seek(middle + 8)
+            file.write(struct.pack(">i", 1 << 28))
+        assert "has damaged records" in site.node.adopt("--back", code=2)

@@ -321,13 +321,11 @@ pub(super) fn states(folders: &[Folder]) -> Result<Vec<State>, AdoptError> {
 /// `None` if Ottla 0.2 has adopted these folders.
 pub(super) fn image_at_swap(folders: &[Folder]) -> Result<Option<MetadataImage>, AdoptError> {
     let found = folders.iter().find_map(|folder| folder.read::<Inheritance>(USED_INHERITANCE).transpose());
-    found.transpose()?.as_ref().map(image_of).transpose()
-}
+    let Some(inheritance) = found.transpose()? else { return Ok(None) };
 
-pub(super) fn image_of(inheritance: &Inheritance) -> Result<MetadataImage, AdoptError> {
     let mut image = MetadataImage::default();
     apply(&mut image, &inheritance.records, &mut Delta::default()).map_err(failed)?;
-    Ok(image)
+    Ok(Some(image))
 }
 
 /// The phase of the node. Its folders change one after the other, so a crash can leave them in two phases.

@@ -4,9 +4,11 @@
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
 use crate::config::listener::{Listener, SecurityProtocol};
+
+/// A note with a copy of the guards in the state.
+pub(super) const COPY: &str = "guards.json";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Guards {
@@ -14,21 +16,22 @@ pub(super) struct Guards {
     pub has_users: bool,
     /// The names of this broker's listeners, with the codes of their protocols. ZooKeeper forgets them.
     pub listeners: BTreeMap<String, i16>,
+    /// Set if the files with the other fields were lost.
+    #[serde(default)]
+    pub is_unknown: bool,
 }
 
 impl Guards {
-    /// An image does not know Kafka's listeners.
-    pub(super) fn of_image(image: &MetadataImage) -> Self {
-        let has_users = image.scram_credentials().next().is_some();
-        Self { has_acls: !image.acls().is_empty(), has_users, listeners: BTreeMap::new() }
-    }
-
     /// Why a broker with this configuration would be more open than Kafka was.
     pub(super) fn missing_in(&self, config: &BrokerConfig) -> Option<String> {
         let listeners = &config.listeners.broker;
         let lacks_login = config.is_broker() && !listeners.iter().any(|listener| listener.protocol.has_login());
         let what = if config.adopt_allow_open {
             return None;
+        } else if self.is_unknown {
+            return Some(
+                "the files that say how Kafka was protected are lost. Check that Ottla has the security settings that Kafka had, and confirm that with ottla.adopt.allow.open=true".to_owned(),
+            );
         } else if self.has_acls && !config.has_authorizer() {
             "Kafka has ACLs, but authorizer.class.name is not set, so everybody could do everything".to_owned()
         } else if self.has_users && self.listeners.is_empty() && lacks_login {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use super::folder::{Folder, Phase, State, USED_INHERITANCE, image_of, lock_all, phase_of_all, states};
-use super::guards::Guards;
+use super::folder::{Folder, Phase, State, lock_all, phase_of_all, states};
+use super::guards::{self, Guards};
 use super::{AdoptError, at, borrowed, kraft, names, records, refuse, some_of};
 use crate::config::BrokerConfig;
 use crate::config::kafka_folder::{FIRST_SET_ASIDE, folder_name};
@@ -63,7 +63,7 @@ pub(super) fn check_single(folders: &[Folder]) -> Result<(), AdoptError> {
     let problem = if let Some(folder) = without_state(folders)?.first() {
         let home = folder.home.display();
         format!(
-            "{home}/adoption/state.json is missing. Without it, Ottla cannot check that your configuration has Kafka's security settings: check that yourself. Kafka may also have run, so there may be two histories"
+            "{home}/adoption/state.json is missing. Kafka may have run since the swap, so there may be two histories"
         )
     } else if changed.is_empty() {
         return Ok(());
@@ -109,11 +109,6 @@ fn replace_lost_states(folders: &[Folder]) -> Result<(), AdoptError> {
 
 /// What the other files of a folder tell.
 fn guessed_state(folder: &Folder, named: &[Folder]) -> Result<State, AdoptError> {
-    let inheritance = match folder.inheritance()? {
-        None => folder.read(USED_INHERITANCE)?,
-        unused => unused,
-    };
-    let image = inheritance.as_ref().map(image_of).transpose()?;
     let used: Vec<Folder> = siblings(&folder.home).into_iter().map(|(_, home)| Folder::at(home)).collect();
     let all = if used.len() > named.len() { used } else { named.to_vec() };
 
@@ -124,7 +119,7 @@ fn guessed_state(folder: &Folder, named: &[Folder]) -> Result<State, AdoptError>
         ends: Ends::default(),
         has_changed: false,
         is_change_known: false,
-        guards: image.as_ref().map(Guards::of_image).unwrap_or_default(),
+        guards: folder.read(guards::COPY)?.unwrap_or_else(|| Guards { is_unknown: true, ..Guards::default() }),
         levels: Vec::new(),
     })
 }

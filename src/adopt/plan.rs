@@ -172,7 +172,7 @@ impl Plan {
     pub(super) fn guards(&self) -> Guards {
         let Metadata { acls, users, listeners, .. } = &self.metadata;
         let listeners = listeners.get(&self.node_id).cloned().unwrap_or_default();
-        Guards { has_acls: !acls.is_empty(), has_users: !users.is_empty(), listeners }
+        Guards { has_acls: !acls.is_empty(), has_users: !users.is_empty(), listeners, is_unknown: false }
     }
 
     /// What has to change in this configuration.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tracing::{info, warn};
 
 use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
-use super::guards::Guards;
+use super::guards::{self, Guards};
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
 use super::{AdoptError, Plan, borrowed, defaults, failed, now_ms, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
@@ -204,6 +204,13 @@ impl Adopted {
 
     fn note_serving(&self) -> Result<(), AdoptError> {
         self.folders.iter().try_for_each(|folder| folder.enter(Phase::Serving))?;
+        for folder in self.folders.iter().filter(|folder| !folder.has_note(guards::COPY)) {
+            let Some(state) = folder.state()? else { continue };
+            if let Err(error) = folder.write(guards::COPY, &state.guards, 0o644) {
+                warn!(%error, "cannot keep a copy of how Kafka was protected; the next start tries again");
+            }
+        }
+
         self.folders.iter().try_for_each(Folder::retire_inheritance)
     }
 }
