@@ -237,8 +237,13 @@ class Site:
 
     @contextlib.contextmanager
     def running(self, processes: list[Process]) -> Iterator[list[Process]]:
+        def ended() -> list[Process]:
+            return [process for process in processes if process.process.poll() is not None]
+
         for node, process in zip(self.nodes, processes, strict=True):
-            process.wait_for("it serves", lambda: brokers.serves(node.port))
+            # A node waits for the other voters, so only their logs may have the cause.
+            process.wait_for("it serves", lambda: ended() or brokers.serves(node.port))
+            assert not ended(), f"a node has ended:\n{ended()[0].log()[-4000:]}"
         yield processes
         # Without a majority, Kafka's last node would wait five minutes for permission to stop.
         for process in processes:

@@ -9,6 +9,7 @@ It must never end a process that it did not start.
 
 import argparse
 import base64
+import collections
 import contextlib
 import fcntl
 import functools
@@ -24,6 +25,7 @@ import struct
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import uuid
 
@@ -60,6 +62,11 @@ class BrokerError(Exception):
     """A broker did not start or stop. The message has the end of its log."""
 
 
+# A file lock does not keep out the process that holds it. Old ports come again, or a long run would use up all of them.
+RECENT_PORTS = collections.deque(maxlen=2000)
+CHOOSING_PORT = threading.Lock()
+
+
 @functools.cache
 def port_locks():
     """A file with one byte for each port. A process locks the bytes of its ports until it ends."""
@@ -75,9 +82,12 @@ def free_port():
     """
     while True:
         port = random.randrange(20000, 29000)
-        with socket.socket() as probe, contextlib.suppress(OSError):
+        with CHOOSING_PORT, socket.socket() as probe, contextlib.suppress(OSError):
+            if port in RECENT_PORTS:
+                continue
             probe.bind(("127.0.0.1", port))
             fcntl.lockf(port_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+            RECENT_PORTS.append(port)
             return port
 
 
