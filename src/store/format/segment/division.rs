@@ -1,6 +1,6 @@
 //! Divides a segment into runs. With Kafka's indexes this reads one header for each run, and without them all headers.
 //!
-//! The indexes have no checksums. So a run ends at an entry only if the batch there agrees with it.
+//! The indexes have no checksums. So an entry counts only if the batch there agrees with it.
 
 use bytes::Bytes;
 use std::io;
@@ -59,9 +59,16 @@ impl Indexes {
         ends
     }
 
-    fn timestamp_limit_ms(&self, offset: i64) -> Option<i64> {
+    /// The first entry of the time index at this offset or behind it.
+    fn time_entry_from(&self, offset: i64) -> Option<(u32, i64)> {
         let at = self.timestamps.partition_point(|(entry, _)| i64::from(*entry) < offset);
-        self.timestamps.get(at).map(|(_, timestamp_ms)| *timestamp_ms)
+        self.timestamps.get(at).copied()
+    }
+
+    /// Where the search for this offset begins.
+    fn position_before(&self, offset: u32) -> u64 {
+        let earlier = self.positions.partition_point(|(entry, _)| *entry <= offset);
+        self.positions[..earlier].last().map_or(0, |(_, position)| *position)
     }
 }
 
@@ -95,8 +102,16 @@ pub(crate) fn divide(file: &dyn DiskFile, segment: Part, indexes: &Indexes, run_
     let mut division = Division { file, run_bytes, rest: segment, runs: Vec::new(), window: (0, Bytes::new()) };
     for (offset, position) in ends {
         let Some(end) = division.end_at(segment.base_offset.saturating_add(offset.into()), position)? else { continue };
-        let limit_ms = indexes.timestamp_limit_ms(end.last_offset - segment.base_offset);
-        division.take_up_to(end, limit_ms.unwrap_or(i64::MAX).min(segment.max_timestamp_ms))?;
+
+        // Retention and the search by time would pass over a run whose limit is too low.
+        let mut limit_ms = segment.max_timestamp_ms;
+        if let Some((newest, timestamp_ms)) = indexes.time_entry_from(end.last_offset - segment.base_offset) {
+            let offset = segment.base_offset.saturating_add(newest.into());
+            if division.timestamp_at(offset, indexes.position_before(newest))? == Some(timestamp_ms) {
+                limit_ms = limit_ms.min(timestamp_ms);
+            }
+        }
+        division.take_up_to(end, limit_ms)?;
     }
     let end = End { last_offset: segment.last_offset, position: segment.length_bytes };
     division.take_up_to(end, segment.max_timestamp_ms)?;
@@ -150,6 +165,20 @@ impl Division<'_> {
                     && position < rest.position + rest.length_bytes;
                 return Ok((agrees && is_inside).then_some(End { last_offset, position }));
             }
+        }
+        Ok(None)
+    }
+
+    /// The largest timestamp of the batch with this offset, if it is near `from`.
+    fn timestamp_at(&mut self, offset: i64, from: u64) -> io::Result<Option<i64>> {
+        let mut position = from;
+        while position < from + self.run_bytes
+            && let Some(header) = self.header(position)?
+        {
+            if header.last_offset >= offset {
+                return Ok(Some(header.max_timestamp_ms));
+            }
+            position += header.size_bytes;
         }
         Ok(None)
     }

@@ -102,14 +102,18 @@ fn spoil(random: &mut Random, bytes: &mut Vec<u8>, at: usize) {
 }
 
 #[test]
-fn all_batches_are_found_whatever_the_offset_index_says() {
-    for seed in 0..300 {
+fn all_batches_are_found_whatever_the_indexes_say() {
+    for seed in 0..600 {
         let mut random = Random::new(seed);
         let mut sample = Sample::new(&mut random, 500, 80, [100, 600, 3000][seed as usize % 3], seed % 2 == 0);
         let at = random.below(sample.files[1].len() as u64) as usize;
         match seed % 5 {
             0 => {}
             1 => sample.files[2].truncate(at),
+            2 => {
+                let at = at % sample.files[2].len();
+                spoil(&mut random, &mut sample.files[2], at);
+            }
             _ => spoil(&mut random, &mut sample.files[1], at),
         }
         let runs = sample.divide();
