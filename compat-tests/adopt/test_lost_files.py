@@ -188,6 +188,10 @@ def join_first_segments(site: Site) -> tuple[pathlib.Path, int]:
         log.write(second.read_bytes())
         index.write(struct.pack(">ii", int(second.stem) - int(first.stem) + offset, middle + position))
 
+    timestamp_ms, offset = struct.unpack(">qi", second.with_suffix(".timeindex").read_bytes()[-12:])
+    with first.with_suffix(".timeindex").open("ab") as index:
+        index.write(struct.pack(">qi", timestamp_ms, int(second.stem) - int(first.stem) + offset))
+
     for path in list(second.parent.glob(f"{second.stem}.*")):
         path.unlink()
     return first, middle
@@ -203,3 +207,32 @@ def test_kafka_gets_no_closed_segment_with_a_wrong_batch_length(tmp_path: pathli
             file.seek(middle + 8)
             file.write(struct.pack(">i", 1 << 28))
         assert "has damaged records" in site.node.adopt("--back", code=2)
+
+
+@pytest.mark.parametrize("kind", [None, ".index", ".timeindex"])
+def test_kafka_gets_no_index_that_would_make_it_skip_or_delete_records(kind: str | None, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        segment, _ = join_first_segments(site)
+        expected = write_one(site)
+        if kind:
+            changed = bytearray(segment.with_suffix(kind).read_bytes())
+            changed[-10] ^= 1
+            segment.with_suffix(kind).write_bytes(changed)
+
+        site.node.adopt("--back")
+        assert segment.with_suffix(".index").exists() == (kind is None)
+        assert served(site) == expected
+
+
+@pytest.mark.parametrize("volume", ["1.1", "2.8", "3.9", "3.9-migrated", "4.3", "4.3-three"])
+def test_intact_indexes_of_each_kafka_are_not_taken_for_damage(volume: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored(volume, tmp_path) as site:
+        for node in site.nodes:
+            node.changes["log.cleaner.enable"] = "false"
+        with site.ottla():
+            wait_in_sync(site)
+        logs = {path: path.stat().st_ino for folder in site.node.folders for path in folder.glob("[a-z]*-[0-9]/*.log") if path.stat().st_size}
+        assert logs
+
+        site.node.adopt("--back")
+        assert {path: path.stat().st_ino for path in logs} == logs

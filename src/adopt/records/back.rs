@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 
-use super::damage::{gaps, has_broken_segment};
+use super::damage::{Common, Finding};
 use super::dialect::{Dialect, Translator};
 use super::import::{ORIGINS, Origin};
 use super::install::{PLAN, Removal, STAGE};
@@ -27,7 +27,9 @@ use crate::config::kafka_folder::is_home;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::log::patch::MENDED;
+use crate::log::producers::ProducerEntry;
 use crate::log::transactions::AbortedTransaction;
+use crate::metadata::derived_id;
 use crate::protocol::record_batch::{BatchHeader, Batches};
 use crate::replica::rows::rank_of_copy;
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
@@ -160,6 +162,8 @@ struct Directory {
     plan: Vec<Removal>,
     /// Those that have changed.
     log_starts: Offsets,
+    /// How far Kafka had compacted at the swap. Below a higher offset, it would drop tombstones and keep their keys.
+    clean_ends: Offsets,
     /// The first offset that Kafka has to read again, of each partition that changes.
     changed_from: Offsets,
     /// What Kafka's checkpoints say of these names is about an earlier folder.
@@ -187,7 +191,11 @@ impl Directory {
 
         for name in [LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS, CLEAN_ENDS] {
             let before = match read_offsets(&self.stage.target.join(name)) {
-                Err(RecordsError::Damaged { .. }) if name != LOG_STARTS => continue,
+                Err(RecordsError::Damaged { .. }) if name != LOG_STARTS => {
+                    // Kafka can do without their content, but would take the directory offline.
+                    self.stage.write_offsets(name, &Offsets::new())?;
+                    continue;
+                }
                 read => read?,
             };
             let mut offsets = before.clone();
@@ -197,9 +205,9 @@ impl Directory {
                 offsets.append(&mut self.log_starts);
             } else if name == RECOVERY_POINTS && must_recover {
                 // Without a recovery point, Kafka reads the whole partition.
-                for (partition, point) in &mut offsets {
-                    *point = self.changed_from.get(partition).copied().unwrap_or(i64::MAX).min(*point);
-                }
+                limit(&mut offsets, &self.changed_from);
+            } else if name == CLEAN_ENDS {
+                limit(&mut offsets, &self.clean_ends);
             }
             if offsets != before {
                 self.stage.write_offsets(name, &offsets)?;
@@ -208,6 +216,12 @@ impl Directory {
 
         write_note(&self.stage.path.join(PLAN), &self.plan)?;
         sync_names(parent(&self.stage.path))
+    }
+}
+
+fn limit(offsets: &mut Offsets, limits: &Offsets) {
+    for (partition, offset) in offsets {
+        *offset = limits.get(partition).copied().unwrap_or(i64::MAX).min(*offset);
     }
 }
 
@@ -248,6 +262,7 @@ impl Back<'_> {
             dialect: self.layout.dialect.map_or_else(|| Dialect::of(log_dir), Ok)?,
             plan: Vec::new(),
             log_starts: Offsets::new(),
+            clean_ends: Offsets::new(),
             changed_from: Offsets::new(),
             outdated: BTreeSet::new(),
             incomplete: incomplete_partitions(store_dir)?,
@@ -293,6 +308,7 @@ impl Back<'_> {
         let layout = self.layout;
         let key = (log.topic.clone(), log.partition);
         let folder = directory.stage.target.join(&origin.folder);
+        directory.clean_ends.insert(key.clone(), origin.clean_end);
         if replica.row.log_start_offset != log.start_offset {
             directory.log_starts.insert(key.clone(), replica.row.log_start_offset);
         }
@@ -313,13 +329,10 @@ impl Back<'_> {
 
         let has_lost_start =
             layout.kafkas_files == KafkasFiles::GivenBefore && log.start_offset > replica.row.log_start_offset;
-        let common = replica.row.log_start_offset..common_end;
         if has_lost_start
             || directory.incomplete.contains(&origin.folder)
             || was_mended(replica)?
-            || has_broken_segment(&folder, log, &common)?
-            || lacks_aborts(log, replica, &common)?
-            || self.has_records_in(replica, &gaps(log, &common))?
+            || self.is_damaged(&folder, log, replica, common_end)?
         {
             // Kafka's files lack records that Ottla has: its retention has deleted them, or they were damaged.
             common_end = 0;
@@ -343,11 +356,28 @@ impl Back<'_> {
             staged = Some(stage);
         }
 
-        if layout.needs_topic_ids && log.topic_id.is_none() {
+        // Kafka deletes a folder with another id, or sets it aside.
+        let is_wrong = |id| id != origin.topic_id && origin.topic_id != derived_id(&log.topic);
+        if log.topic_id.map_or(layout.needs_topic_ids, is_wrong) {
             write_topic_id(&staged.map_or_else(|| directory.stage.folder(&origin.folder), Ok)?, replica)?;
         }
         self.done_bytes += replica.row.size_bytes;
         Ok(())
+    }
+
+    fn is_damaged(
+        &self,
+        folder: &Path,
+        log: &KafkaLog,
+        replica: &Replica<'_>,
+        common_end: i64,
+    ) -> Result<bool, RecordsError> {
+        let progress =
+            |bytes: u64| (self.progress)(self.done_bytes + bytes.min(replica.row.size_bytes), self.all_bytes);
+        match common_part(replica, common_end)?.inspect(folder, log, &progress)? {
+            Finding::Damaged => Ok(true),
+            Finding::Intact { gaps } => self.has_records_in(replica, &gaps),
+        }
     }
 
     fn has_records_in(&self, replica: &Replica<'_>, ranges: &[Range<i64>]) -> Result<bool, RecordsError> {
@@ -486,12 +516,17 @@ fn epochs_of(replica: &Replica<'_>) -> Result<Epochs, RecordsError> {
     epochs.ok_or_else(|| damaged(replica.store.path(), format!("has damaged leader epochs of {}", replica.row.id)))
 }
 
-/// Whether Kafka's transaction indexes have lost entries. Its consumers would get aborted records.
-fn lacks_aborts(log: &KafkaLog, replica: &Replica<'_>, offsets: &Range<i64>) -> Result<bool, RecordsError> {
-    let kafkas: BTreeSet<i64> = log.recovered.producers.aborted.iter().map(|one| one.last_offset).collect();
-    let rows = replica.store.state(replica.row.local_id, StateKind::AbortedTransaction)?;
-    let mut ours = rows.iter().filter_map(|(key, value)| AbortedTransaction::from_row(key, value));
-    Ok(ours.any(|one| offsets.contains(&one.last_offset) && !kafkas.contains(&one.last_offset)))
+fn common_part(replica: &Replica<'_>, end_offset: i64) -> Result<Common, RecordsError> {
+    let rows = |kind| replica.store.state(replica.row.local_id, kind);
+    let aborts = rows(StateKind::AbortedTransaction)?;
+    let producers = rows(StateKind::Producer)?;
+    let mut open = producers.iter().filter_map(|(_, value)| ProducerEntry::decode(value)?.current_txn_first_offset);
+
+    Ok(Common {
+        offsets: replica.row.log_start_offset..end_offset,
+        aborted: aborts.iter().filter_map(|(key, value)| AbortedTransaction::from_row(key, value)).collect(),
+        has_open_transaction: open.any(|first_offset| first_offset < end_offset),
+    })
 }
 
 fn was_mended(replica: &Replica<'_>) -> Result<bool, RecordsError> {

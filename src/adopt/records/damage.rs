@@ -1,50 +1,113 @@
-//! Finds the damage in Kafka's segments by which it would skip or delete records after the way back.
+//! Finds the damage in a partition's files by which Kafka would skip, hide or delete records after the way back.
 //!
-//! Kafka leaves a wrong checksum to its consumers, unless it recovers the segment. So for other segments, the batches'
-//! headers are enough.
+//! Nobody may have read these files during the trial, and Kafka checks almost nothing at its start. So this reads all
+//! of them.
 
 use std::ops::Range;
 use std::path::Path;
 
-use super::RecordsError;
+use super::indexes::{IndexCheck, read_index};
+use super::listing::Listing;
 use super::recovery::KafkaSegment;
 use super::survey::KafkaLog;
 use super::walk::Walk;
+use super::{RecordsError, side_files};
+use crate::log::transactions::AbortedTransaction;
 
-/// Those of these offsets that lie before a segment and in none. Compaction leaves such gaps, and so does a lost file.
-pub(super) fn gaps(log: &KafkaLog, offsets: &Range<i64>) -> Vec<Range<i64>> {
-    let mut gaps = Vec::new();
-    let mut end_offset = offsets.start;
-    for segment in &log.recovered.segments {
-        gaps.push(end_offset..segment.files.base_offset.min(offsets.end));
-        end_offset = end_offset.max(segment.content.end_offset);
-    }
-    gaps.retain(|gap| !gap.is_empty());
-    gaps
+/// The part of a log that stays in Kafka's files, as Ottla knows it.
+pub(super) struct Common {
+    pub offsets: Range<i64>,
+    /// In the order of their markers.
+    pub aborted: Vec<AbortedTransaction>,
+    pub has_open_transaction: bool,
 }
 
-/// Whether a segment with these offsets has a broken batch at which Kafka could end the segment or the log.
-pub(super) fn has_broken_segment(folder: &Path, log: &KafkaLog, offsets: &Range<i64>) -> Result<bool, RecordsError> {
-    for segment in &log.recovered.segments {
-        let KafkaSegment { files, content, is_unsynced } = segment;
-        let stays = files.base_offset < offsets.end;
-        // The way back cuts such a segment, and removes its indexes.
-        let is_cut = !content.is_whole || content.end_offset > offsets.end;
-        let is_recovered = *is_unsynced || is_cut || files.offset_index.is_none();
+pub(super) enum Finding {
+    Damaged,
+    /// With the offsets that lie between the segments. Compaction leaves such gaps, and so does a lost or shortened file.
+    Intact {
+        gaps: Vec<Range<i64>>,
+    },
+}
 
-        if stays && !is_intact(folder, segment, is_recovered)? {
-            return Ok(true);
+impl Common {
+    /// `progress` gets the bytes that are read so far.
+    pub(super) fn inspect(
+        &self,
+        folder: &Path,
+        log: &KafkaLog,
+        progress: &dyn Fn(u64),
+    ) -> Result<Finding, RecordsError> {
+        let staying = || log.recovered.segments.iter().filter(|segment| segment.files.base_offset < self.offsets.end);
+
+        // Kafka would take the transaction's records for committed ones.
+        let needs_snapshot = self.has_open_transaction && !staying().any(|segment| self.is_recovered(segment));
+        if needs_snapshot && Listing::read(folder)?.snapshots.is_empty() {
+            return Ok(Finding::Damaged);
         }
-    }
-    Ok(false)
-}
 
-fn is_intact(folder: &Path, segment: &KafkaSegment, checks_crc: bool) -> Result<bool, RecordsError> {
-    let mut walk = Walk::open(&folder.join(&segment.files.log), segment.files.base_offset, None)?;
-    while let Some(batch) = walk.peek()?
-        && (!checks_crc || walk.is_intact(&batch)?)
-    {
-        walk.pass(&batch);
+        let mut gaps = Vec::new();
+        let mut end_offset = self.offsets.start;
+        let mut read_bytes = 0;
+        for segment in staying() {
+            let Some(segment_end) = self.intact_end(folder, segment)? else { return Ok(Finding::Damaged) };
+            gaps.push(end_offset..segment.files.base_offset);
+            end_offset = end_offset.max(segment_end);
+
+            read_bytes += segment.content.length_bytes;
+            progress(read_bytes);
+        }
+
+        gaps.push(end_offset..self.offsets.end);
+        gaps.retain(|gap| !gap.is_empty());
+        Ok(Finding::Intact { gaps })
     }
-    Ok(walk.position >= segment.content.length_bytes)
+
+    /// The way back cuts such a segment, and removes its indexes.
+    fn is_cut(&self, segment: &KafkaSegment) -> bool {
+        !segment.content.is_whole || segment.content.end_offset > self.offsets.end
+    }
+
+    /// Whether Kafka builds the segment's indexes anew.
+    fn is_recovered(&self, segment: &KafkaSegment) -> bool {
+        segment.is_unsynced || self.is_cut(segment) || segment.files.offset_index.is_none()
+    }
+
+    /// Where the batches end that Kafka keeps of this segment. `None` if it is damaged.
+    fn intact_end(&self, folder: &Path, segment: &KafkaSegment) -> Result<Option<i64>, RecordsError> {
+        let KafkaSegment { files, content, .. } = segment;
+        let mut walk = Walk::open(&folder.join(&files.log), files.base_offset, Some(content.end_offset))?;
+        let mut indexes = (!self.is_recovered(segment)).then(|| IndexCheck::open(folder, files)).transpose()?;
+
+        let mut end_offset = files.base_offset;
+        while let Some(batch) = walk.peek()?
+            && walk.is_intact(&batch)?
+        {
+            if let Some(indexes) = &mut indexes {
+                indexes.add(walk.position, &batch);
+            }
+            if batch.last_offset < self.offsets.end {
+                end_offset = batch.last_offset + 1;
+            }
+            walk.pass(&batch);
+        }
+
+        let has_right_indexes = match indexes {
+            Some(indexes) => indexes.agrees() && self.has_same_aborts(folder, segment)?,
+            None => true,
+        };
+        Ok((walk.position >= content.length_bytes && has_right_indexes).then_some(end_offset))
+    }
+
+    /// A wrong transaction index shows aborted records, or hides committed ones.
+    fn has_same_aborts(&self, folder: &Path, segment: &KafkaSegment) -> Result<bool, RecordsError> {
+        let KafkaSegment { files, content, .. } = segment;
+        let index = read_index(folder, files.transaction_index.as_ref())?;
+        let Some(kafkas) = side_files::aborted(&index, files.base_offset) else { return Ok(false) };
+
+        let start_offset = self.offsets.start.max(files.base_offset);
+        let earlier = self.aborted.partition_point(|one| one.last_offset < start_offset);
+        let ours = self.aborted[earlier..].iter().take_while(|one| one.last_offset < content.end_offset);
+        Ok(ours.eq(kafkas.iter().filter(|one| one.last_offset >= start_offset)))
+    }
 }

@@ -42,6 +42,9 @@ pub(super) struct Origin {
     pub folder: String,
     pub topic_id: Uuid,
     pub end_offset: i64,
+    /// How far it was compacted. Ottla 0.2 did not note that.
+    #[serde(default)]
+    pub clean_end: i64,
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -71,7 +74,13 @@ pub fn import(
         writes.push(Write::Create { local_id, id: TopicIdPartition { topic_id, partition: log.partition } });
         let rows = state_rows(log, now_ms);
         writes.extend(rows.chunks(ROWS_AT_ONCE).map(|rows| Write::State { local_id, state: rows.to_vec() }));
-        origins.push(Origin { folder: log.folder_name(), topic_id, end_offset: log.end_offset, leader_epoch });
+        origins.push(Origin {
+            folder: log.folder_name(),
+            topic_id,
+            end_offset: log.end_offset,
+            clean_end: log.clean_end.unwrap_or(0),
+            leader_epoch,
+        });
         logs.push((local_id, log));
     }
     write(store, writes)?;

@@ -15,6 +15,7 @@ mod damage;
 mod dialect;
 mod finish;
 mod import;
+mod indexes;
 mod install;
 mod listing;
 mod producers;

@@ -4,9 +4,9 @@
 //! checked, and the log ends before the first broken one. Before the recovery point, a broken batch is damage: the log
 //! keeps its offsets, and readers get an error there.
 
-use bytes::Buf;
 use std::path::Path;
 
+use super::indexes::{position_before, time_entry};
 use super::listing::{Listing, SegmentFiles};
 use super::producers::ProducerState;
 use super::side_files::{RECOVERY_POINTS, last_entry};
@@ -149,7 +149,7 @@ impl Recovery<'_> {
         }
         let (Some(offsets), Some(times)) = (&files.offset_index, &files.time_index) else { return Ok(None) };
         let Some(newest) = last_entry::<12>(&self.folder.join(times))? else { return Ok(None) };
-        content.max_timestamp_ms = newest.as_slice().get_i64();
+        let (newest_offset, newest_ms) = time_entry(&newest, files.base_offset);
         if let Some(first) = walk.peek()? {
             content.add(&mut walk, &first);
         }
@@ -159,7 +159,27 @@ impl Recovery<'_> {
         while let Some(batch) = walk.peek()? {
             content.add(&mut walk, &batch);
         }
-        Ok((content.is_whole && !content.has_old_format).then_some(content))
+        if !content.is_whole || content.has_old_format {
+            return Ok(None);
+        }
+
+        // Retention goes by this timestamp, and no checksum covers it.
+        let is_right = newest_ms == content.max_timestamp_ms
+            || (newest_ms > content.max_timestamp_ms && self.timestamp_at(files, newest_offset)? == Some(newest_ms));
+        Ok(is_right.then_some(Content { max_timestamp_ms: newest_ms, ..content }))
+    }
+
+    /// The largest timestamp of the batch with this offset.
+    fn timestamp_at(&self, files: &SegmentFiles, offset: i64) -> Result<Option<i64>, RecordsError> {
+        let mut walk = Walk::open(&self.folder.join(&files.log), files.base_offset, None)?;
+        walk.position = position_before(self.folder, files, offset)?;
+        while let Some(batch) = walk.peek()? {
+            if batch.last_offset >= offset {
+                return Ok(Some(batch.max_timestamp_ms));
+            }
+            walk.pass(&batch);
+        }
+        Ok(None)
     }
 
     fn read_segments(

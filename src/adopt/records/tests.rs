@@ -7,7 +7,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use super::listing::{file_name, names};
-use super::side_files::{CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
+use super::side_files::{CLEAN_ENDS, CLEAN_STOP, EPOCHS, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS, TOPIC_ID};
 use super::*;
 use crate::log::epochs::EpochEntry;
 use crate::log::transactions::AbortedTransaction;
@@ -300,4 +300,76 @@ fn kafka_does_not_resume_a_move_from_before_the_swap() {
     fs::create_dir(&unfinished).unwrap();
     volume.go_back(volume.adopt());
     assert!(!unfinished.exists());
+}
+
+#[test]
+fn kafka_gets_a_partition_anew_if_an_index_has_changed_during_the_trial() {
+    let files = files(true);
+    let volume = Volume::with(&files);
+    let stores = [volume.adopt()];
+    let changed_partitions = || give_back(&stores, &Layout::default(), 0, &|_, _| ()).unwrap().partitions;
+    assert_eq!(changed_partitions(), 0);
+
+    for name in ["index", "timeindex", "txnindex"].map(|kind| name(10, kind)) {
+        for at in 0..files[&name].len() {
+            let mut changed = files[&name].clone();
+            changed[at] ^= 4;
+            fs::write(volume.path(&name), changed).unwrap();
+            assert_eq!(changed_partitions(), 1, "{name} at {at}");
+        }
+        fs::write(volume.path(&name), &files[&name]).unwrap();
+    }
+
+    // The snapshots have the open transaction.
+    for lost in [vec![name(10, "timeindex")], vec![name(20, "snapshot"), name(END, "snapshot")]] {
+        lost.iter().for_each(|name| fs::remove_file(volume.path(name)).unwrap());
+        assert_eq!(changed_partitions(), 1, "{lost:?}");
+        lost.iter().for_each(|name| fs::write(volume.path(name), &files[name]).unwrap());
+    }
+}
+
+#[test]
+fn kafka_gets_no_segment_whose_last_batch_has_another_offset() {
+    for (stopped_cleanly, base) in [(true, 0), (true, 20), (false, 0), (false, 20)] {
+        let volume = Volume::with(&files(stopped_cleanly));
+        let stores = [volume.adopt()];
+        let mut segment = batches(base..base + 10, "old");
+        segment[batches(base..base + 9, "old").len() + 6] ^= 1;
+        fs::write(volume.path(&name(base, "log")), segment).unwrap();
+
+        let refusal = give_back(&stores, &Layout::default(), 0, &|_, _| ()).unwrap_err().to_string();
+        assert!(refusal.contains("has damaged records"), "{stopped_cleanly} {base}: {refusal}");
+    }
+}
+
+#[test]
+fn the_way_back_corrects_a_changed_topic_id_and_changed_checkpoints() {
+    let mut files = files(true);
+    files.insert(CLEAN_ENDS.into(), "0\n1\nt 0 10\n".into());
+    let volume = Volume::with(&files);
+    let store = volume.adopt();
+
+    fs::write(volume.path(CLEAN_ENDS), "0\n1\nt 0 30\n").unwrap();
+    fs::write(volume.path(HIGH_WATERMARKS), "0\n1\nt 0 3p\n").unwrap();
+    fs::write(volume.path("t-0").join(TOPIC_ID), "version: 0\ntopic_id: O____________________w\n").unwrap();
+    assert_eq!(volume.go_back(store), batches(0..END, "old"));
+
+    let log = volume.log().unwrap();
+    assert_eq!((log.topic_id, log.clean_end), (Some(Uuid::max()), Some(10)));
+    assert_eq!(fs::read(volume.path(HIGH_WATERMARKS)).unwrap(), b"0\n0\n");
+}
+
+#[test]
+fn a_wrong_time_index_does_not_make_a_segment_look_older() {
+    let mut builder = BatchBuilder::default();
+    builder.add(5000, None, Some(b"old 4"), &[]);
+    let mut newest = builder.build().unwrap();
+    stamp(&mut newest, 4, EPOCH, TimestampType::CreateTime, 5000).unwrap();
+
+    let mut files = files(true);
+    files.insert(name(0, "log"), [batches(0..4, "old"), newest.to_vec(), batches(5..10, "old")].concat());
+    for indexed_ms in [5000_i64, 4000, 900] {
+        files.insert(name(0, "timeindex"), [&indexed_ms.to_be_bytes()[..], &4_u32.to_be_bytes()].concat());
+        assert_eq!(Volume::with(&files).log().unwrap().recovered.segments[0].content.max_timestamp_ms, 5000);
+    }
 }

@@ -21,6 +21,7 @@ const MOST_BATCH_BYTES: usize = 128 * 1024 * 1024;
 pub(super) struct Batch {
     pub size_bytes: usize,
     pub last_offset: i64,
+    pub max_timestamp_ms: i64,
     /// `None` for the old formats.
     pub header: Option<BatchHeader>,
 }
@@ -76,14 +77,22 @@ impl Walk {
             (self.next_offset..self.offset_limit, self.file_bytes.saturating_sub(self.position));
         let bytes = self.read(self.position, RECORD_BATCH_HEADER_BYTES)?;
         let batch = match (BatchHeader::parse(bytes), bytes.get(8..17)) {
-            (Ok(header), _) if offsets.contains(&header.base_offset) && header.last_offset_delta >= 0 => {
-                Batch { size_bytes: header.size_bytes(), last_offset: header.last_offset(), header: Some(header) }
-            }
+            (Ok(header), _) if offsets.contains(&header.base_offset) && header.last_offset_delta >= 0 => Batch {
+                size_bytes: header.size_bytes(),
+                last_offset: header.last_offset(),
+                max_timestamp_ms: header.max_timestamp_ms,
+                header: Some(header),
+            },
             (Err(_), Some(&[l0, l1, l2, l3, .., 0 | 1])) => {
                 let size_bytes = LOG_OVERHEAD_BYTES.saturating_add(u32::from_be_bytes([l0, l1, l2, l3]) as usize);
                 // Zeros look like the oldest format. Only the checksum tells.
                 match Message::parse(self.read(self.position, size_bytes.min(MOST_BATCH_BYTES))?) {
-                    Ok(message) => Batch { size_bytes, last_offset: message.offset, header: None },
+                    Ok(message) => Batch {
+                        size_bytes,
+                        last_offset: message.offset,
+                        max_timestamp_ms: message.timestamp_ms(),
+                        header: None,
+                    },
                     Err(_) => return Ok(None),
                 }
             }

@@ -76,6 +76,11 @@ impl<'a> Message<'a> {
         }
     }
 
+    /// Of a wrapper, the largest one inside. Format 0 has -1.
+    pub fn timestamp_ms(&self) -> i64 {
+        self.content.timestamp_ms
+    }
+
     fn compression(&self) -> Result<Compression, BatchError> {
         match self.content.attributes.compression()? {
             Compression::Zstd => Err(BatchError::Message("zstd needs format 2")),
