@@ -6,20 +6,25 @@
 
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::writer::LogEnd;
+use crate::config::directory_history;
 use crate::config::meta_properties::{LAST_RUN, LOST_END};
 use crate::format::record_file::Seed;
 use crate::options::StoreOptions;
 
 const FILE: &str = "end-mark";
+/// In the folder of the directory's history, from the last start or stop. People who put back older records may take
+/// the mark beside them along.
+const COPY: &str = "end-mark.copy";
 
 pub(crate) struct EndMark {
     path: PathBuf,
     /// `None` while the disk has no room for it.
     file: Option<File>,
+    copy_path: PathBuf,
 }
 
 impl EndMark {
@@ -45,7 +50,11 @@ impl EndMark {
             Err(error) if error.kind() == io::ErrorKind::NotFound => options.has_kept_writes && !has_stopped,
             bytes => bytes.ok().and_then(|bytes| decode(&bytes)).map_or(!has_stopped, lacks),
         };
-        if is_lost {
+        let copy_path = log_dir.join(directory_history::FOLDER).join(COPY);
+        let copy = fs::read(&copy_path).ok().and_then(|bytes| decode(&bytes));
+        let was_put_back = copy.is_some_and(|(sequence, _)| sequence > end.sequence)
+            || (options.has_kept_writes && has_restored_mtime(&path));
+        if is_lost || was_put_back {
             Self::note_loss(log_dir)?;
         }
 
@@ -54,9 +63,15 @@ impl EndMark {
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => None,
             file => Some(file?),
         };
-        let mut mark = Self { path, file };
+        let mut mark = Self { path, file, copy_path };
         mark.set(end.sequence, Seed { file_id: end.file_id, salt: salt_of(end.file_id).unwrap_or(0) });
+        mark.renew_copy();
         Ok(mark)
+    }
+
+    /// In place, so that it works on a full disk. An old or missing copy only proves less.
+    fn renew_copy(&self) {
+        let _ = fs::read(&self.path).and_then(|bytes| create(&self.copy_path)?.write_all_at(&bytes, 0));
     }
 
     pub(crate) fn note_loss(log_dir: &Path) -> io::Result<()> {
@@ -84,6 +99,17 @@ impl EndMark {
             let _ = file.set_len(0);
         }
     }
+}
+
+impl Drop for EndMark {
+    fn drop(&mut self) {
+        self.renew_copy();
+    }
+}
+
+/// A write sets both times. `cp -a`, `rsync -a`, `tar` and `mv` leave an older mtime.
+fn has_restored_mtime(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| (file.mtime(), file.mtime_nsec()) != (file.ctime(), file.ctime_nsec()))
 }
 
 fn create(path: &Path) -> io::Result<File> {
@@ -115,6 +141,29 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let is_lost = |sequence| is_lost(&StoreOptions::new(folder.path()), sequence, 7, false);
         assert_eq!([5, 5, 6, 4, 4].map(is_lost), [false, false, false, true, true]);
+    }
+
+    #[test]
+    fn an_older_mark_that_came_back_with_its_records_counts_as_a_loss() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = StoreOptions::new(folder.path());
+        fs::create_dir(folder.path().join(directory_history::FOLDER)).unwrap();
+        assert!(!is_lost(&options, 5, 7, true));
+        let older = fs::read(folder.path().join(FILE)).unwrap();
+        assert!(!is_lost(&options, 9, 7, true));
+
+        fs::write(folder.path().join(FILE), older).unwrap();
+        assert!(is_lost(&options, 5, 7, true));
+    }
+
+    #[test]
+    fn a_mark_with_a_restored_mtime_proves_nothing_after_a_kill() {
+        let folder = tempfile::tempdir().unwrap();
+        let options = StoreOptions { has_kept_writes: true, ..StoreOptions::new(folder.path()) };
+        assert!(!is_lost(&options, 5, 7, true) && !is_lost(&options, 5, 7, false));
+
+        create(&folder.path().join(FILE)).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+        assert!(is_lost(&options, 5, 7, false));
     }
 
     #[test]
