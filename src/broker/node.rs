@@ -58,9 +58,6 @@ use crate::config::listener::{Listener, Listeners};
 use crate::config::meta_properties::{self, MetaError, Metadata};
 use crate::config::{BrokerConfig, ConfigError, DeclaredTopic};
 use crate::coordinator::replica_log::ReplicaLog;
-use crate::group::GroupCoordinator;
-use crate::group::config::GroupConfig;
-use crate::group::telemetry::GroupMetrics;
 use crate::metrics::Registry;
 use crate::net::listener::{NetError, RunningServer, Server};
 use crate::net::settings::{Counted, Endpoint, NetSettings};
@@ -353,12 +350,7 @@ impl Node {
             replicas: Arc::clone(&replicas),
             load_memory: Budget::new(LOAD_MEMORY_BYTES),
         };
-        let groups = Arc::new(GroupCoordinator::counting(
-            GroupConfig::from(&*config),
-            Arc::new(log.clone()),
-            Arc::clone(&clock),
-            GroupMetrics::new(&metrics),
-        ));
+        let groups = coordinators::groups(log.clone(), &config, &clock, &metrics);
         let of_transactions = ReplicaLog { topic: TRANSACTION_STATE_TOPIC, ..log.clone() };
         let transactions = coordinators::transactions(Arc::clone(&groups), of_transactions, &config, &clock, &metrics);
         let schemas = SchemaRegistry::new(log.clone(), Arc::clone(&groups), Arc::clone(&clock));

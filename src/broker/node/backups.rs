@@ -46,7 +46,7 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
             .into());
         }
         (Some(problem), true) => warn!(
-            "{problem}, which ottla.restore.partial allows. Before producers start, reset the offsets of groups that have a negative lag in `ottla consumer-groups --describe --all-groups`"
+            "{problem}, which ottla.restore.partial allows. Groups that are ahead of their records go back. Only if an upgrade is not finalised, reset the offsets of those with a negative lag yourself, before producers start"
         ),
         (None, _) => {}
     }

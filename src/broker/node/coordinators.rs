@@ -8,6 +8,9 @@ use crate::cluster::{Delta, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::coordinator::replica_log::ReplicaLog;
 use crate::group::GroupCoordinator;
+use crate::group::config::GroupConfig;
+use crate::group::lost_tails::PartitionLeaders;
+use crate::group::telemetry::GroupMetrics;
 use crate::metrics::{Registry, table};
 use crate::peers::brokers::Brokers;
 use crate::share::dead_letters::DeadLetters;
@@ -23,6 +26,24 @@ use crate::types::limits::DEAD_LETTER_MEMORY_BYTES;
 use crate::types::time::SharedClock;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// Groups and their offsets, with their state in `log`.
+pub fn groups(
+    log: ReplicaLog,
+    config: &BrokerConfig,
+    clock: &SharedClock,
+    metrics: &Registry,
+) -> Arc<GroupCoordinator> {
+    let brokers = Brokers::new(&log.quorum_leader, config.node_id, &config.listeners.inter_broker);
+    let leaders = PartitionLeaders { replicas: Arc::clone(&log.replicas), brokers };
+    let groups = GroupCoordinator::counting(
+        GroupConfig::from(config),
+        Arc::new(log),
+        Arc::clone(clock),
+        GroupMetrics::new(metrics),
+    );
+    Arc::new(groups.with_leaders(leaders))
+}
 
 /// Share groups, with their state in `log`.
 pub fn share_groups(
@@ -44,10 +65,12 @@ pub fn share_groups(
         metrics: Arc::new(ShareMetrics::new(metrics)),
     };
     let brokers = Arc::new(connections());
+    let for_losses = Arc::clone(&cluster);
     let around = Surroundings {
         partition_count: Box::new(move |topic_id| {
             cluster.image().topic_by_id(&topic_id).map_or(0, |topic| topic.partition_count())
         }),
+        last_lost_tail: Box::new(move |id| for_losses.image().last_lost_tail(&id).unwrap_or(0)),
         updates_per_snapshot: u32::try_from(config.share_coordinator_snapshot_update_records_per_snapshot).unwrap_or(0),
         writes: metrics.counter(&table::SHARE_STATE_WRITES, &[]),
     };

@@ -8,6 +8,7 @@ use tracing::warn;
 use super::{last_run, overrules};
 use crate::cluster::decide::rewinds::Rewind;
 use crate::config::directory_history::{self, Mark};
+use crate::config::meta_properties::LOST_END;
 
 /// Call it before [`last_run::begin_all`], which removes the signs.
 pub(super) fn find(log_dirs: &[PathBuf]) -> Option<Rewind> {
@@ -20,7 +21,15 @@ pub(super) fn find(log_dirs: &[PathBuf]) -> Option<Rewind> {
         if is_restored {
             overrules::put(Mark::Restored, path, true);
         }
-        (is_restored || Mark::Restored.is_in(path)).then_some(Rewind::Whole)
+        if is_restored || Mark::Restored.is_in(path) {
+            return Some(Rewind::Whole);
+        }
+
+        let has_lost_power = last_run::has_lost_power(path);
+        if has_lost_power && let Err(error) = File::create(path.join(LOST_END)) {
+            warn!(path = %path.display(), %error, "cannot note the power failure; only this start knows of it");
+        }
+        (has_lost_power || path.join(LOST_END).exists()).then_some(Rewind::Unsynced)
     };
     log_dirs.iter().filter_map(of_directory).max()
 }

@@ -45,6 +45,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(producers(Arc::clone(broker))),
         Box::pin(Arc::clone(&broker.transactions).end_hanging()),
         Box::pin(Arc::clone(&broker.transactions).keep_noting_settled()),
+        Box::pin(Arc::clone(&broker.groups).keep_correcting_offsets()),
         Box::pin(super::producer_limit::keep(Arc::clone(broker))),
         Box::pin(strays(Arc::clone(broker))),
         Box::pin(retention(Arc::clone(broker))),

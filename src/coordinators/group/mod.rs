@@ -15,6 +15,7 @@ mod elapsed;
 pub mod ended_transactions;
 pub mod environment;
 pub mod kinds;
+pub mod lost_tails;
 pub mod offsets;
 pub mod re2;
 pub mod records;
@@ -51,6 +52,7 @@ use self::consumer::describe::DescribedConsumerGroup;
 use self::consumer::heartbeat::{HeartbeatReply, HeartbeatRequest};
 use self::environment::Environment;
 use self::kinds::GroupKind;
+use self::lost_tails::PartitionLeaders;
 use self::requests::{
     CommitRequest, DescribedGroup, FetchRequest, FetchedTopic, ListedGroup, TopicPartitions, TopicResults,
 };
@@ -80,6 +82,8 @@ pub struct GroupCoordinator {
     environment: Arc<Environment>,
     log: Arc<dyn CoordinatorLog>,
     runtime: Runtime<GroupShard>,
+    /// `None` in tests without partitions.
+    leaders: Option<PartitionLeaders>,
 }
 
 impl GroupCoordinator {
@@ -100,7 +104,12 @@ impl GroupCoordinator {
         let runtime = Runtime::new(log.clone(), clock, compression, move |partition, _| {
             GroupShard::new(partition, of_shards.clone(), metrics.clone())
         });
-        Self { environment, log, runtime }
+        Self { environment, log, runtime, leaders: None }
+    }
+
+    #[must_use]
+    pub fn with_leaders(self, leaders: PartitionLeaders) -> Self {
+        Self { leaders: Some(leaders), ..self }
     }
 
     pub fn config(&self) -> Arc<GroupConfig> {
@@ -290,7 +299,10 @@ impl GroupCoordinator {
         request: FetchRequest,
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
         let group: Arc<str> = group_id.into();
-        let fetched = self.write(group_id, move |shard, _| shard.fetch_offsets(&group, &request)).await;
+        let fetched = match self.correct_before_fetch(&group, &request).await {
+            Ok(()) => self.write(group_id, move |shard, _| shard.fetch_offsets(&group, &request)).await,
+            Err(error) => Err(error),
+        };
         // Consumers before Kafka 3.9 do not expect CoordinatorNotAvailable here. After NotCoordinator they retry, and
         // find the coordinator again.
         fetched.map_err(|error| match error {

@@ -363,6 +363,7 @@ mod tests {
             commit_timestamp_ms: 100,
             expire_timestamp_ms: None,
             topic_id: Uuid::nil(),
+            known_loss: None,
         }
     }
 

@@ -4,11 +4,13 @@
 //! sets a retention time (only that version has a field for it), and classic groups in version 3.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 use std::sync::Arc;
 use uuid::Uuid;
 
 use super::share::records::KEY_TOPICS;
 use crate::coordinator::records::{CoordinatorRecord, FormatError, Reader, Writer};
+use crate::types::LeaderEpoch;
 
 /// `LegacyOffsetCommitKey` has the same fields as [`KEY_OFFSET_COMMIT`].
 const KEY_LEGACY_OFFSET_COMMIT: i16 = 0;
@@ -21,6 +23,9 @@ const OFFSET_VALUE_LATEST: i16 = 4;
 /// The only version with an expiry time.
 const OFFSET_VALUE_WITH_EXPIRY: i16 = 1;
 const TAG_TOPIC_ID: u32 = 0;
+/// Ottla's own, which Kafka skips. Only offsets of a partition that has lost its tail have them.
+const TAG_KNOWN_LOSS: u32 = 20_000;
+const TAG_EXPIRY: u32 = 20_001;
 const GROUP_VALUE_LATEST: i16 = 4;
 const GROUP_VALUE_WRITTEN: i16 = 3;
 
@@ -49,6 +54,8 @@ pub struct CommittedOffset {
     pub expire_timestamp_ms: Option<i64>,
     /// Nil if the record has none.
     pub topic_id: Uuid,
+    /// The last lost tail of its partition that this offset takes into account (`lost_tails.rs`).
+    pub known_loss: Option<LeaderEpoch>,
 }
 
 /// A member in a stored classic group.
@@ -103,7 +110,9 @@ pub fn group_tombstone(group: &str) -> CoordinatorRecord {
 }
 
 fn offset_value(value: &CommittedOffset) -> Bytes {
-    if let Some(expire_timestamp_ms) = value.expire_timestamp_ms {
+    if let Some(expire_timestamp_ms) = value.expire_timestamp_ms
+        && value.known_loss.is_none()
+    {
         return Writer::new(OFFSET_VALUE_WITH_EXPIRY)
             .i64(value.offset)
             .string(&value.metadata)
@@ -111,14 +120,20 @@ fn offset_value(value: &CommittedOffset) -> Bytes {
             .i64(expire_timestamp_ms)
             .done();
     }
-    let topic_id = value.topic_id.as_bytes().as_slice();
-    let tagged: &[(u32, &[u8])] = if value.topic_id.is_nil() { &[] } else { &[(TAG_TOPIC_ID, topic_id)] };
+
+    let known_loss = value.known_loss.map(i32::to_be_bytes);
+    let expiry = value.expire_timestamp_ms.map(i64::to_be_bytes);
+    let mut tagged = SmallVec::<[(u32, &[u8]); 3]>::new();
+    tagged.extend((!value.topic_id.is_nil()).then_some((TAG_TOPIC_ID, value.topic_id.as_bytes().as_slice())));
+    tagged.extend(known_loss.as_ref().map(|bytes| (TAG_KNOWN_LOSS, bytes.as_slice())));
+    tagged.extend(expiry.as_ref().map(|bytes| (TAG_EXPIRY, bytes.as_slice())));
+
     Writer::new(OFFSET_VALUE_LATEST)
         .i64(value.offset)
         .i32(value.leader_epoch)
         .compact_string(&value.metadata)
         .i64(value.commit_timestamp_ms)
-        .tagged_fields(tagged)
+        .tagged_fields(&tagged)
         .done()
 }
 
@@ -178,16 +193,16 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
     let leader_epoch = if version >= 3 { reader.i32("the leader epoch")? } else { -1 };
     let metadata = if version >= 4 { reader.compact_string("the metadata")? } else { reader.string("the metadata")? };
     let commit_timestamp_ms = reader.i64("the commit timestamp")?;
-    let expire_timestamp_ms =
+    let mut expire_timestamp_ms =
         if version == OFFSET_VALUE_WITH_EXPIRY { Some(reader.i64("the expire timestamp")?) } else { None };
     let mut topic_id = Uuid::nil();
+    let mut known_loss = None;
     if version >= 4 {
-        reader.tagged_fields(|tag, value| {
-            if tag == TAG_TOPIC_ID
-                && let Ok(id) = Uuid::from_slice(value)
-            {
-                topic_id = id;
-            }
+        reader.tagged_fields(|tag, value| match tag {
+            TAG_TOPIC_ID => topic_id = Uuid::from_slice(value).unwrap_or_default(),
+            TAG_KNOWN_LOSS => known_loss = value.try_into().ok().map(i32::from_be_bytes),
+            TAG_EXPIRY => expire_timestamp_ms = value.try_into().ok().map(i64::from_be_bytes),
+            _ => {}
         })?;
     }
     Ok(CommittedOffset {
@@ -197,6 +212,7 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
         commit_timestamp_ms,
         expire_timestamp_ms: expire_timestamp_ms.filter(|ms| *ms != -1),
         topic_id,
+        known_loss,
     })
 }
 
@@ -302,6 +318,15 @@ mod tests {
             commit_timestamp_ms: 1000,
             expire_timestamp_ms: None,
             topic_id: Uuid::from_u128(1),
+            known_loss: None,
+        }
+    }
+
+    #[test]
+    fn an_offset_keeps_its_expiry_beside_a_known_loss() {
+        for expire_timestamp_ms in [None, Some(2000)] {
+            let value = CommittedOffset { known_loss: Some(5), expire_timestamp_ms, ..committed() };
+            assert_eq!(parse_offset(&offset_value(&value)).unwrap(), value);
         }
     }
 

@@ -76,6 +76,7 @@ impl CommitPartition {
             commit_timestamp_ms: now_ms,
             expire_timestamp_ms: retention_ms.map(|ms| now_ms.saturating_add(ms)),
             topic_id,
+            known_loss: None,
         }
     }
 }

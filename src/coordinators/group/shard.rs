@@ -9,6 +9,7 @@
 
 mod classic_protocol;
 mod consumer_protocol;
+pub(super) mod lost_tails;
 mod offsets;
 mod recorded;
 mod share_protocol;

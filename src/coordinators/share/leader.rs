@@ -16,7 +16,7 @@ use super::delivery::{AcknowledgeError, Acknowledgement, Acquired, Change, Deliv
 use super::isolation::aborted_batches;
 use super::persister::Persister;
 use super::state::StateBatch;
-use super::{SharePartitionId, Write};
+use super::{SharePartitionId, Write, lost_tails};
 use crate::bucket::cache::{Cold, Download};
 use crate::group::config::Limits;
 use crate::group::consumer::GroupError;
@@ -211,6 +211,8 @@ impl ShareLeaders {
         let stored_before = known.as_ref().map(|led| *led.stored.lock());
 
         let began = Instant::now();
+        let image = self.dead_letters.quorum_leader.cluster.image();
+        lost_tails::correct(&self.states, &image, id, partition).await.map_err(told)?;
         let state = self.states.read(id.clone(), leader_epoch).await.map_err(told)?;
         let start = match state.start_offset {
             NOT_BEGUN => beginning.await?,

@@ -10,6 +10,7 @@ pub mod delivery;
 pub mod groups;
 mod isolation;
 pub mod leader;
+mod lost_tails;
 pub mod persister;
 pub mod questions;
 pub mod records;
@@ -34,9 +35,9 @@ use crate::coordinator::runtime::Runtime;
 use crate::metrics::sampled::Sampled;
 use crate::protocol::compression::Compression;
 use crate::protocol::share_state::{StatePart, StateResponse, StateResult};
-use crate::types::LeaderEpoch;
 use crate::types::share_partition::SharePartitionId;
 use crate::types::time::SharedClock;
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// What a partition's leader stores.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,6 +72,8 @@ impl Progress {
 pub struct Surroundings {
     /// The number of a topic's partitions. 0 if the topic does not exist.
     pub partition_count: Box<dyn Fn(Uuid) -> i32 + Send + Sync>,
+    /// The first leader epoch after the partition last lost its tail, or 0.
+    pub last_lost_tail: Box<dyn Fn(TopicIdPartition) -> LeaderEpoch + Send + Sync>,
     /// The number of changes between two snapshots (`share.coordinator.snapshot.update.records.per.snapshot`).
     pub updates_per_snapshot: u32,
     /// Counts stored changes.

@@ -9,8 +9,8 @@ use super::{Progress, SharePartitionId, Surroundings, Write, records};
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
-use crate::types::LeaderEpoch;
 use crate::types::share_partition::NOT_BEGUN;
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 struct Kept {
     state: ShareState,
@@ -70,7 +70,10 @@ impl ShareShard {
             return Err(ResponseError::FencedStateEpoch);
         }
         self.check_partition(id)?;
-        let state = ShareState::begun(state_epoch, start, previous, effects.now_ms);
+        // The partition's leader must not take this start for one from before a loss (`lost_tails.rs`).
+        let leader_epoch =
+            (self.around.last_lost_tail)(TopicIdPartition { topic_id: id.topic_id, partition: id.partition });
+        let state = ShareState { leader_epoch, ..ShareState::begun(state_epoch, start, previous, effects.now_ms) };
         effects.append(records::snapshot(id, &state));
         self.put(id, Some(Kept { state, updates: 0 }), effects);
         Ok(())

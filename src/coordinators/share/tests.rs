@@ -116,7 +116,12 @@ fn states_with(
     partition_count: impl Fn(Uuid) -> i32 + Send + Sync + 'static,
 ) -> Persister {
     let partition_count = Box::new(partition_count);
-    let around = Surroundings { partition_count, updates_per_snapshot, writes: Counter::noop() };
+    let around = Surroundings {
+        partition_count,
+        last_lost_tail: Box::new(|_| 0),
+        updates_per_snapshot,
+        writes: Counter::noop(),
+    };
     let coordinator = Arc::new(ShareCoordinator::new(around, log.clone(), Arc::new(SystemClock)));
     Persister { coordinator, brokers: None, patience: Duration::ZERO }
 }

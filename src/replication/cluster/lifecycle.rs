@@ -206,6 +206,7 @@ impl Voter {
             let Decision { mut records, reply } = brokers::admit(image, &broker, newcomer);
             if let Some(rewind) = rewind.filter(|_| reply.is_ok()) {
                 records.extend(rewinds::after_registration(image, &records, id, rewind));
+                records.extend(rewinds::doubted_tails(image, &records, &broker, rewind));
             }
             if lacks.records && reply.is_ok() {
                 records.extend(rewinds::doubts_after_registration(image, &records, id));

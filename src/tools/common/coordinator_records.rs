@@ -165,6 +165,7 @@ mod tests {
             commit_timestamp_ms: 1_000,
             expire_timestamp_ms,
             topic_id,
+            known_loss: None,
         };
         let record = records::offset_record("g", "t", 3, &value);
         read(GROUP_RECORDS, &record.key, record.value.as_deref()).unwrap()

@@ -84,6 +84,7 @@ impl GroupShard {
     ) -> Vec<TopicResults> {
         let now_ms = effects.now_ms;
         let max_metadata_units = self.environment.config().offset_metadata_max_units;
+        let topics = self.environment.topics();
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic_place, topic) in request.topics.iter().enumerate() {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -96,18 +97,19 @@ impl GroupShard {
                     partitions.push((partition.index, Some(ResponseError::OffsetMetadataTooLarge)));
                     continue;
                 }
-                let value = partition.value(topic.topic_id, now_ms, request.retention_ms);
+                let key = OffsetKey {
+                    group: request.group_id.clone(),
+                    topic: topic.name.clone(),
+                    partition: partition.index,
+                };
+                let mut value = partition.value(topic.topic_id, now_ms, request.retention_ms);
+                value.known_loss = self.known_loss(&topics.image, &key, value.offset);
                 let record = offset_record(&request.group_id, &topic.name, partition.index, &value);
                 match transaction {
                     Some(producer) => effects.append_in(producer, record),
                     None => effects.append(record),
                 }
                 self.ensure_simple_group(&request.group_id, now_ms, Some(&mut *effects));
-                let key = OffsetKey {
-                    group: request.group_id.clone(),
-                    topic: topic.name.clone(),
-                    partition: partition.index,
-                };
                 let undo = match transaction {
                     Some(producer) => self.offsets.put_pending(producer.id, key, value),
                     None => self.offsets.put(key, value),

@@ -4,6 +4,8 @@
 //!
 //! A failover, a kill or a power failure alone rewinds nothing. But after a power failure of all its replicas, a log is
 //! **doubted**: only other logs can show whether it has lost anything (`transaction/survey.rs`).
+//!
+//! After both, groups may be ahead of the log (`metadata/lost_tails.rs`).
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -13,16 +15,22 @@ use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::format::REWINDS_SINCE;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::cluster::metadata::record::{PartitionState, Record};
-use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::cluster::metadata::record::{BrokerState, PartitionState, Record};
+use crate::cluster::metadata::schema_ids::SchemaIds;
+use crate::types::topic_name::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// In [`FoundDirectory::whole_since`]: the list does not go back to a start that has registered. So it proves no older copy.
 pub const UNKNOWN_REGISTRATION: Uuid = Uuid::max();
 
+/// More elections than a partition has between a backup and its restore.
+const FORGOTTEN_EPOCHS: LeaderEpoch = 10_000;
+
 /// How the log directories of a broker went back. Of several, the last counts. The order is part of the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Rewind {
+    /// The machine has stopped without warning, so each may lack its newest writes.
+    Unsynced,
     /// One is missing, so replicas on other brokers take over.
     LostDirectory,
     /// All went back to the same moment.
@@ -30,9 +38,10 @@ pub enum Rewind {
     Partial,
 }
 
-/// Only transactions need to know.
+/// Only transactions and groups need to know.
 fn are_noted(image: &MetadataImage) -> bool {
-    image.format_version() >= REWINDS_SINCE && image.topic(TRANSACTION_STATE_TOPIC).is_some()
+    let is_needed = [TRANSACTION_STATE_TOPIC, GROUP_METADATA_TOPIC].iter().any(|name| image.topic(name).is_some());
+    image.format_version() >= REWINDS_SINCE && is_needed
 }
 
 fn record(partitions: Vec<TopicIdPartition>) -> Option<Record> {
@@ -42,6 +51,11 @@ fn record(partitions: Vec<TopicIdPartition>) -> Option<Record> {
 /// The replicas that have all committed records.
 fn complete(state: &PartitionState) -> impl Iterator<Item = &BrokerId> {
     state.isr.iter().chain(state.rare.iter().flat_map(|rare| &rare.eligible_leader_replicas))
+}
+
+/// Whether this broker has a replica, and no other one is known to be complete.
+fn depends_on(state: &PartitionState, id: BrokerId) -> bool {
+    state.replicas.contains(&id) && complete(state).all(|one| *one == id)
 }
 
 /// The record that follows these, if they give a partition to a replica that may lack committed records. `is_proven`:
@@ -82,22 +96,57 @@ pub fn of_directories(image: &MetadataImage, id: BrokerId, found: &[FoundDirecto
     lacks_one.then_some(Rewind::LostDirectory)
 }
 
-/// The record that follows those of a broker's registration: its partitions that no other broker has whole.
-pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerId, rewind: Rewind) -> Option<Record> {
+/// The records that follow those of a broker's registration: its partitions that no other broker has whole.
+pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerId, rewind: Rewind) -> Vec<Record> {
     let is_consistent = rewind != Rewind::Partial && image.brokers().all(|broker| broker.id == id);
-    if is_consistent || !are_noted(image) {
+    if rewind == Rewind::Unsynced || is_consistent || !are_noted(image) {
+        return Vec::new();
+    }
+
+    let mut after = image.clone();
+    let Ok(()) = apply(&mut after, records, &mut Delta::default()) else { return Vec::new() };
+    let is_rewound = |state: &PartitionState| {
+        // An only replica comes back with its directory, or needs an unclean election.
+        let waits = rewind == Rewind::LostDirectory && state.replicas.len() == 1;
+        depends_on(state, id) && !waits
+    };
+    let partitions = after.topics().flat_map(|topic| topic.partitions_by_id());
+    let rewound: Vec<_> = partitions.filter(|(_, state)| is_rewound(state)).collect();
+
+    // The epoch names the place of the rewind. So it must be above those that only the logs remember.
+    let restore_offset = SchemaIds::of(image).restore_offset();
+    let has_forgotten = image.broker(id).is_some_and(|before| Some(before.epoch) <= restore_offset);
+    let skips = rewound.iter().filter(|_| has_forgotten).map(|(id, state)| skip_epochs(*id, state));
+    skips.chain(record(rewound.iter().map(|(id, _)| *id).collect())).collect()
+}
+
+fn skip_epochs(id: TopicIdPartition, before: &PartitionState) -> Record {
+    let state = PartitionState {
+        leader_epoch: before.leader_epoch.saturating_add(FORGOTTEN_EPOCHS),
+        partition_epoch: before.partition_epoch + 1,
+        ..before.clone()
+    };
+    Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state }
+}
+
+/// The record that follows [`after_registration`]: the partitions that may have lost their tails without being rewound.
+pub fn doubted_tails(
+    image: &MetadataImage,
+    records: &[Record],
+    broker: &BrokerState,
+    rewind: Rewind,
+) -> Option<Record> {
+    // One store keeps the order of its writes, so no commit of an offset outlasts its record.
+    let is_only_store = broker.log_dirs.len() == 1 && image.brokers().all(|other| other.id == broker.id);
+    if rewind >= Rewind::Whole || is_only_store || !are_noted(image) {
         return None;
     }
 
     let mut after = image.clone();
     apply(&mut after, records, &mut Delta::default()).ok()?;
-    let is_rewound = |state: &PartitionState| {
-        // An only replica comes back with its directory, or needs an unclean election.
-        let waits = rewind == Rewind::LostDirectory && state.replicas.len() == 1;
-        state.replicas.contains(&id) && !waits && complete(state).all(|one| *one == id)
-    };
-    let partitions = after.topics().flat_map(|topic| topic.partitions_by_id());
-    record(partitions.filter(|(_, state)| is_rewound(state)).map(|(partition, _)| partition).collect())
+    let all = after.topics().flat_map(|topic| topic.partitions_by_id());
+    let partitions: Vec<_> = all.filter(|(_, state)| depends_on(state, broker.id)).map(|(id, _)| id).collect();
+    (!partitions.is_empty()).then_some(Record::TailsDoubted { partitions })
 }
 
 /// The record that follows the registration of a broker that may lack records.
@@ -109,7 +158,7 @@ pub fn doubts_after_registration(image: &MetadataImage, records: &[Record], id: 
     let mut after = image.clone();
     apply(&mut after, records, &mut Delta::default()).ok()?;
     let all = after.topic(TRANSACTION_STATE_TOPIC)?.partitions_by_id();
-    let doubted = all.filter(|(_, state)| state.replicas.contains(&id) && complete(state).all(|one| *one == id));
+    let doubted = all.filter(|(_, state)| depends_on(state, id));
     let partitions: Vec<_> = doubted.map(|(partition, _)| partition).collect();
     (!partitions.is_empty()).then_some(Record::LogsDoubted { partitions })
 }
@@ -122,7 +171,6 @@ mod tests {
     use super::super::log_ends::LogEnds;
     use super::*;
     use crate::cluster::metadata::format::FEATURE;
-    use crate::cluster::metadata::record::BrokerState;
     use crate::cluster::tests::broker;
 
     fn take(image: &mut MetadataImage, records: &[Record]) {
@@ -156,8 +204,23 @@ mod tests {
 
     #[test]
     fn a_restore_rewinds_only_what_no_other_broker_has() {
-        assert_eq!(after_registration(&after_failure(&[1, 2]), &[], 1, Rewind::Whole), None);
-        assert_eq!(after_registration(&after_failure(&[1]), &[], 1, Rewind::Whole), record(vec![FIRST]));
+        assert_eq!(after_registration(&after_failure(&[1, 2]), &[], 1, Rewind::Whole), []);
+        assert_eq!(after_registration(&after_failure(&[1]), &[], 1, Rewind::Whole), [record(vec![FIRST]).unwrap()]);
+    }
+
+    #[test]
+    fn a_power_failure_concerns_groups_only_where_no_other_replica_is_complete() {
+        assert_eq!(doubted_tails(&after_failure(&[1, 2]), &[], &broker(1), Rewind::Unsynced), None);
+
+        let mut image = after_failure(&[1]);
+        assert_eq!(after_registration(&image, &[], 1, Rewind::Unsynced), []);
+        let doubted = doubted_tails(&image, &[], &broker(1), Rewind::Unsynced).unwrap();
+        take(&mut image, &[doubted]);
+        let elected = elect(&image, Election::Unclean, None, &LogEnds::default());
+        take(&mut image, &elected.records);
+
+        let image = MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap();
+        assert_eq!([-1, 6, 7].map(|epoch| image.lost_tail_after(&FIRST, epoch)), [Some(6), Some(7), None]);
     }
 
     #[test]

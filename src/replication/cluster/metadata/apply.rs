@@ -52,6 +52,7 @@ fn apply_one(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -> R
         | Record::PartitionChanged { .. }
         | Record::LogsRewound { .. }
         | Record::LogsDoubted { .. }
+        | Record::TailsDoubted { .. }
         | Record::TopicDeleted { .. } => return apply_topic(image, record, delta),
         Record::ConfigChanged { resource, key, value } => {
             set_config(image, resource, key, value.as_ref());
@@ -179,6 +180,7 @@ fn apply_topic(image: &mut MetadataImage, record: &Record, delta: &mut Delta) ->
             for id in partitions {
                 let leader_epoch = image.partition(id).ok_or_else(|| format!("no partition {id}"))?.leader_epoch;
                 image.rewinds.insert(*id, leader_epoch);
+                image.note_lost_tail(*id, leader_epoch);
                 delta.partition_changed(*id);
             }
         }
@@ -186,6 +188,12 @@ fn apply_topic(image: &mut MetadataImage, record: &Record, delta: &mut Delta) ->
             for id in partitions {
                 let leader_epoch = image.partition(id).ok_or_else(|| format!("no partition {id}"))?.leader_epoch;
                 image.doubts.insert(*id, leader_epoch);
+            }
+        }
+        Record::TailsDoubted { partitions } => {
+            for id in partitions {
+                let leader_epoch = image.partition(id).ok_or_else(|| format!("no partition {id}"))?.leader_epoch;
+                image.note_lost_tail(*id, leader_epoch);
             }
         }
         Record::TopicDeleted { id } => {

@@ -79,6 +79,7 @@ pub struct MetadataImage {
     pub(crate) balance: Balance,
     pub(crate) rewinds: OrdMap<TopicIdPartition, LeaderEpoch>,
     pub(crate) doubts: OrdMap<TopicIdPartition, LeaderEpoch>,
+    pub(crate) lost_tails: OrdMap<TopicIdPartition, Vec<LeaderEpoch>>,
     pub(crate) deleted_topics: DeletedTopics,
 }
 
@@ -105,6 +106,7 @@ impl Default for MetadataImage {
             balance: Balance::default(),
             rewinds: OrdMap::new(),
             doubts: OrdMap::new(),
+            lost_tails: OrdMap::new(),
             deleted_topics: DeletedTopics::default(),
         }
     }
@@ -282,6 +284,7 @@ type StoredCredentials = Vec<((Arc<str>, ScramHash), Arc<ScramCredential>)>;
 type StoredTokens = Vec<Arc<DelegationToken>>;
 type StoredArchives = Vec<(TopicIdPartition, Arc<Archive>)>;
 type StoredEpochs = Vec<(TopicIdPartition, LeaderEpoch)>;
+type StoredLostTails = Vec<(TopicIdPartition, Vec<LeaderEpoch>)>;
 
 /// Takes the next part of a snapshot. It is empty if the snapshot is older.
 fn next_part<T: DeserializeOwned + Default>(what: &'static str, rest: &mut &[u8]) -> Result<T, FormatError> {
@@ -329,10 +332,11 @@ impl MetadataImage {
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
         let rewinds: StoredEpochs = self.rewinds.iter().map(|(id, epoch)| (*id, *epoch)).collect();
         let doubts: StoredEpochs = self.doubts.iter().map(|(id, epoch)| (*id, *epoch)).collect();
+        let lost_tails: StoredLostTails = self.lost_tails.clone().into_iter().collect();
         let parts = (image, quotas, acls, credentials, tokens, archives, &self.owner, self.refuses_when_full);
         encode_as(
             self.format_version(),
-            &(parts, self.balance.to_changes(), rewinds, self.deleted_topics.to_vec(), doubts),
+            &(parts, self.balance.to_changes(), rewinds, self.deleted_topics.to_vec(), doubts, lost_tails),
         )
     }
 
@@ -357,6 +361,7 @@ impl MetadataImage {
         let rewinds: StoredEpochs = next_part(what, &mut rest)?;
         let deleted_topics: Vec<Uuid> = next_part(what, &mut rest)?;
         let doubts: StoredEpochs = next_part(what, &mut rest)?;
+        let lost_tails: StoredLostTails = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -373,6 +378,7 @@ impl MetadataImage {
             refuses_when_full,
             rewinds: rewinds.into_iter().collect(),
             doubts: doubts.into_iter().collect(),
+            lost_tails: lost_tails.into_iter().collect(),
             ..Self::default()
         };
         for topic in stored.topics {
@@ -407,6 +413,7 @@ impl MetadataImage {
         for partition in 0..topic.partition_count() {
             self.rewinds.remove(&TopicIdPartition { topic_id: *id, partition });
             self.doubts.remove(&TopicIdPartition { topic_id: *id, partition });
+            self.lost_tails.remove(&TopicIdPartition { topic_id: *id, partition });
             self.archives.remove(&TopicIdPartition { topic_id: *id, partition });
         }
         if has_similar_characters(&topic.name) {
@@ -444,6 +451,7 @@ impl PartialEq for MetadataImage {
             && self.balance == other.balance
             && self.rewinds == other.rewinds
             && self.doubts == other.doubts
+            && self.lost_tails == other.lost_tails
             && self.deleted_topics == other.deleted_topics
     }
 }

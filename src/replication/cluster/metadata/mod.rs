@@ -11,6 +11,7 @@ pub(super) mod fence;
 pub mod format;
 pub mod image;
 pub mod lineage;
+mod lost_tails;
 pub mod members;
 pub mod owner;
 pub(super) mod publish;

@@ -310,6 +310,10 @@ pub enum Record {
     LogsDoubted {
         partitions: Vec<TopicIdPartition>,
     },
+    /// As `LogsDoubted`, for the partitions that groups read (`lost_tails.rs`).
+    TailsDoubted {
+        partitions: Vec<TopicIdPartition>,
+    },
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -333,7 +337,7 @@ impl Record {
             // Stored earlier, the switch would take effect by surprise, when the upgrade is finalised.
             Self::ConfigChanged { key, value: Some(_), .. } if **key == *BALANCE_ENABLE => BALANCE_SINCE,
             Self::BalanceChanged(_) => BALANCE_SINCE,
-            Self::LogsRewound { .. } | Self::LogsDoubted { .. } => REWINDS_SINCE,
+            Self::LogsRewound { .. } | Self::LogsDoubted { .. } | Self::TailsDoubted { .. } => REWINDS_SINCE,
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }

@@ -125,6 +125,11 @@ impl SchemaIds {
         entries.filter_map(|(id, checksum)| id.parse().ok().zip(checksum.parse().ok()))
     }
 
+    /// The metadata offset after which changes may be forgotten.
+    pub fn restore_offset(&self) -> Option<i64> {
+        self.number(RESTORE_OFFSET)
+    }
+
     /// Whether the last restore has read a time that cannot be right.
     pub fn has_wrong_restore_time(&self) -> bool {
         let is_restored = self.number::<i64>(RESTORE_OFFSET).is_some();

@@ -55,7 +55,9 @@ struct Kept {
 pub fn weight(record: &Record) -> usize {
     match record {
         Record::TopicCreated { partitions, .. } | Record::PartitionsAdded { partitions, .. } => 1 + partitions.len(),
-        Record::LogsRewound { partitions } | Record::LogsDoubted { partitions } => 1 + partitions.len(),
+        Record::LogsRewound { partitions }
+        | Record::LogsDoubted { partitions }
+        | Record::TailsDoubted { partitions } => 1 + partitions.len(),
         _ => 1,
     }
 }

@@ -1,0 +1,167 @@
+"""A partition loses records that a group has read, and new records get their offsets. The group must read the new ones."""
+
+import contextlib
+import os
+import shutil
+
+from confluent_kafka import Consumer, TopicPartition
+from damage import record_files
+from disks import store
+from hanging_transactions import damage_last
+from losses import create, log_dirs, lose_power, write
+from nodes import Cluster, Node, eventually, tool, until
+from replication import in_sync
+from share import GROUP, TOPIC, Worker, lags
+
+SETTINGS = {"offsets.topic.replication.factor": 1, "share.coordinator.state.topic.replication.factor": 1, "share.coordinator.state.topic.min.isr": 1}
+
+
+def client(node: Node, group: str) -> contextlib.closing[Consumer]:
+    return contextlib.closing(Consumer({"bootstrap.servers": node.bootstrap, "group.id": group, "log_level": 0}))
+
+
+def commit(node: Node, **offsets: int) -> None:
+    """Without a leader epoch, as older clients do."""
+    for group, offset in offsets.items():
+        with client(node, group) as consumer:
+            consumer.commit(offsets=[TopicPartition(TOPIC, 0, offset)], asynchronous=False)
+
+
+def committed(node: Node, group: str) -> int:
+    with client(node, group) as consumer:
+        return int(consumer.committed([TopicPartition(TOPIC, 0)], 60)[0].offset)
+
+
+def prepare(cluster: Cluster, replicas: str) -> None:
+    """Node 1 coordinates all groups, and the topic has 5 records."""
+    first = cluster.nodes[1]
+    for topic in ("__consumer_offsets", "__share_group_state"):
+        create(first, topic, "1", "--config", "min.insync.replicas=1")
+    create(first, TOPIC, replicas, "--config", "min.insync.replicas=1")
+    write(first, TOPIC, "kept", 5)
+
+
+def lose_writes(cluster: Cluster, node: Node, text: bytes) -> None:
+    """A power failure takes the write with this text, and all after it."""
+    lose_power(node)
+    [path] = [path for path in record_files(node) if text in path.read_bytes()]
+    size_bytes = path.stat().st_size
+    os.truncate(path, path.read_bytes().index(text))
+    os.truncate(path, size_bytes)
+    (log_dirs(node)[0] / "end-mark").unlink()
+    cluster.restart(node)
+
+
+def test_a_group_skips_nothing_after_an_unclean_election() -> None:
+    with Cluster(voters=1, outside=2, settings=SETTINGS) as cluster:
+        first, leader, behind = cluster.nodes.values()
+        prepare(cluster, "2:3")
+        assert behind.stop() == 0
+        write(first, TOPIC, "lost", 5)
+        commit(first, ahead=10, slow=3, idle=10)
+
+        assert leader.stop() == 0
+        cluster.restart(behind)
+        tool("leader-election", "--election-type", "unclean", "--topic", TOPIC, "--partition", 0, node=first)
+        write(first, TOPIC, "new", 20)
+        assert [committed(first, group) for group in ("ahead", "slow")] == [5, 3]
+        eventually("a group goes back that nobody asks for", lambda: "group=idle" in first.log)
+
+        # It goes back only once.
+        commit(first, ahead=10)
+        assert first.stop() == 0
+        cluster.restart(first)
+        assert committed(first, "ahead") == 10
+
+
+def test_a_group_skips_nothing_after_a_power_failure_of_the_only_replica() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
+        first, holder = cluster.nodes.values()
+        prepare(cluster, "2")
+        write(first, TOPIC, "unsynced", 1)
+        commit(first, ahead=6)
+
+        lose_writes(cluster, holder, b"unsynced-0")
+        write(first, TOPIC, "new", 20)
+        assert committed(first, "ahead") == 5
+
+        # One that takes no record moves no group.
+        commit(first, ahead=25)
+        lose_power(holder)
+        cluster.restart(holder)
+        write(first, TOPIC, "later", 1)
+        assert committed(first, "ahead") == 25
+
+
+def test_a_kill_moves_no_group_that_is_ahead_on_purpose() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
+        first, holder = cluster.nodes.values()
+        prepare(cluster, "2")
+        commit(first, ahead=1000)
+        holder.kill()
+        cluster.restart(holder)
+        write(first, TOPIC, "new", 1)
+        assert committed(first, "ahead") == 1000
+
+
+def test_a_group_skips_nothing_after_the_repair_of_a_single_node() -> None:
+    with Cluster(voters=1, settings=SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        prepare(cluster, "1")
+        write(node, TOPIC, "damaged", 1)
+        commit(node, ahead=6)
+        node.kill()
+        damage_last(node, b"damaged-0")
+        store(node, "repair", "--yes")
+
+        cluster.restart(node)
+        end_offset = int(tool("get-offsets", "--topic", TOPIC, node=node).split(":")[-1])
+        assert committed(node, "ahead") <= end_offset
+
+
+def test_older_metadata_move_no_group() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
+        controller, holder = cluster.nodes.values()
+        create(controller, "__consumer_offsets", "2")
+        create(controller, TOPIC, "2")
+        store(controller, "backup", str(cluster.folder / "backup"))
+        for _ in range(3):
+            assert holder.stop() == 0
+            cluster.restart(holder)
+            write(controller, TOPIC, "kept", 5)
+        commit(controller, reader=15)
+
+        assert holder.stop() == 0 and controller.stop() == 0
+        shutil.rmtree(log_dirs(controller)[0])
+        shutil.move(cluster.folder / "backup", log_dirs(controller)[0])
+        cluster.restart(controller)
+        cluster.restart(holder)
+        write(controller, TOPIC, "new", 1)
+        assert committed(controller, "reader") == 15
+
+
+def handle_all(node: Node, last: bytes) -> list[bytes]:
+    worker = Worker(node.bootstrap, [])
+    worker.start()
+    eventually("the last record is accepted", lambda: last in worker.handled and lags(node) == ["0"], 60)
+    worker.stopping.set()
+    worker.join(30)
+    return worker.handled
+
+
+def test_a_share_group_skips_nothing_after_a_restore() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS | {"group.share.min.heartbeat.interval.ms": 200, "group.share.heartbeat.interval.ms": 200}) as cluster:
+        first, holder = cluster.nodes.values()
+        prepare(cluster, "2")
+        tool("configs", "--alter", "--group", GROUP, "--add-config", "share.auto.offset.reset=earliest", node=first)
+        store(holder, "backup", str(cluster.folder / "backup"))
+        write(first, TOPIC, "lost", 5)
+        handle_all(first, b"lost-4")
+
+        assert holder.stop() == 0
+        shutil.rmtree(log_dirs(holder)[0])
+        shutil.move(cluster.folder / "backup", log_dirs(holder)[0])
+        cluster.restart(holder)
+        until("it leads", lambda: set(in_sync(first, TOPIC)) == {1})
+        write(first, TOPIC, "new", 8)
+        assert handle_all(first, b"new-7") == [b"new-%d" % number for number in range(8)]

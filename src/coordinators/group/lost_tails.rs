@@ -1,0 +1,189 @@
+//! Moves committed offsets back when their partition has lost its tail (`cluster/metadata/lost_tails.rs`).
+//!
+//! Kafka leaves that to the clients (KIP-320), and many cannot do it. Here the coordinator asks the partition's leader
+//! where the log went on. It does so before it answers an OffsetFetch, and in the background for the lag of idle groups.
+
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use kafka_protocol::messages::{OffsetForLeaderEpochRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tracing::warn;
+
+use super::GroupCoordinator;
+use super::requests::FetchRequest;
+use super::shard::lost_tails::{Losses, Outdated};
+use crate::cluster::{MetadataImage, NO_LEADER};
+use crate::peers::brokers::Brokers;
+use crate::replica::ReplicaManager;
+use crate::replica::partition::ReplicaError;
+use crate::types::BrokerId;
+
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// The way to the leaders of the partitions that groups read.
+pub struct PartitionLeaders {
+    pub replicas: Arc<ReplicaManager>,
+    pub brokers: Brokers,
+}
+
+#[derive(Default)]
+struct Answers {
+    /// The offset of the first record after the losses.
+    resumed_at: BTreeMap<Losses, i64>,
+    /// Why a leader has not answered that may take new records meanwhile.
+    failure: Option<String>,
+}
+
+impl Answers {
+    fn add(&mut self, losses: Losses, answer: Result<Option<i64>, ResponseError>) {
+        match answer {
+            Ok(offset) => self.resumed_at.extend(offset.map(|offset| (losses, offset))),
+            // It is offline, which must not keep the group from its other partitions.
+            Err(ResponseError::KafkaStorageError) => {}
+            Err(error) => self.failure = Some(format!("the leader of {} answers {error}", losses.id)),
+        }
+    }
+}
+
+impl PartitionLeaders {
+    async fn ask(&self, image: &MetadataImage, outdated: &[Outdated]) -> Answers {
+        // A request can name each partition only once.
+        let mut questions = BTreeMap::<_, BTreeMap<Losses, OffsetForLeaderPartition>>::new();
+        for &Outdated { losses, ref key } in outdated {
+            let Some(state) = image.partition(&losses.id).filter(|state| state.leader != NO_LEADER) else { continue };
+            let question = OffsetForLeaderPartition::default()
+                .with_partition(key.partition)
+                .with_current_leader_epoch(state.leader_epoch)
+                .with_leader_epoch(losses.first - 1);
+            questions.entry((state.leader, &key.topic, losses.first)).or_default().insert(losses, question);
+        }
+
+        let mut answers = Answers::default();
+        for ((leader, topic, _), questions) in questions {
+            if leader == self.brokers.own_id {
+                questions.iter().for_each(|(losses, question)| answers.add(*losses, self.look_up(losses, question)));
+            } else if answers.failure.is_none() {
+                self.ask_broker(leader, topic, &questions, &mut answers).await;
+            }
+        }
+        answers
+    }
+
+    fn look_up(&self, losses: &Losses, question: &OffsetForLeaderPartition) -> Result<Option<i64>, ResponseError> {
+        let look = || -> Result<_, ReplicaError> {
+            let partition = self.replicas.hosted(losses.id.topic_id, losses.id.partition)?;
+            partition.check_leader(question.current_leader_epoch)?;
+            Ok(partition.log().end_offset_for_epoch(question.leader_epoch)?.map(|(_, offset)| offset))
+        };
+        look().map_err(|error| match error {
+            ReplicaError::Offline { .. } | ReplicaError::Store(_) | ReplicaError::Log(_) => {
+                ResponseError::KafkaStorageError
+            }
+            _ => ResponseError::NotLeaderOrFollower,
+        })
+    }
+
+    async fn ask_broker(
+        &self,
+        leader: BrokerId,
+        topic: &str,
+        questions: &BTreeMap<Losses, OffsetForLeaderPartition>,
+        answers: &mut Answers,
+    ) {
+        let topic = OffsetForLeaderTopic::default()
+            .with_topic(TopicName(StrBytes::from_string(topic.to_owned())))
+            .with_partitions(questions.values().cloned().collect());
+        let request = OffsetForLeaderEpochRequest::default().with_topics(vec![topic]);
+
+        match self.brokers.send(leader, &request).await {
+            Ok(response) => {
+                for (losses, found) in questions.keys().zip(response.topics.iter().flat_map(|one| &one.partitions)) {
+                    let offset = Some(found.end_offset).filter(|offset| *offset >= 0);
+                    answers.add(*losses, ResponseError::try_from_code(found.error_code).map_or(Ok(offset), Err));
+                }
+            }
+            Err(error) => answers.failure = Some(error.to_string()),
+        }
+    }
+}
+
+impl GroupCoordinator {
+    /// # Errors
+    /// `CoordinatorLoadInProgress` while a leader does not answer: all clients retry then.
+    pub(super) async fn correct_before_fetch(
+        &self,
+        group: &Arc<str>,
+        request: &FetchRequest,
+    ) -> Result<(), ResponseError> {
+        if !self.environment.topics().image.has_lost_tails() {
+            return Ok(());
+        }
+
+        let partition = self.partition_for(group);
+        let group = Arc::clone(group);
+        let mut outdated = self.read(partition, move |shard| shard.outdated_offsets(Some(&group))).await?;
+        if let Some(topics) = &request.topics {
+            outdated.retain(|Outdated { key, .. }| {
+                topics.iter().any(|topic| topic.name == key.topic && topic.partitions.contains(&key.partition))
+            });
+        }
+
+        match Box::pin(self.correct(partition, outdated)).await? {
+            Some(_) => Err(ResponseError::CoordinatorLoadInProgress),
+            None => Ok(()),
+        }
+    }
+
+    /// Runs for ever.
+    pub async fn keep_correcting_offsets(self: Arc<Self>) {
+        // The image with which each shard was last found to have no outdated offset.
+        let mut checked = BTreeMap::<i32, Arc<MetadataImage>>::new();
+        let mut logged = None;
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            let image = Arc::clone(&self.environment.topics().image);
+            let before = std::mem::take(&mut checked);
+            if !image.has_lost_tails() {
+                continue;
+            }
+
+            let mut failure = None;
+            for partition in self.runtime.partitions() {
+                let outdated = match before.get(&partition) {
+                    Some(before) if before.has_same_lost_tails(&image) => Ok(Vec::new()),
+                    _ => self.read(partition, |shard| shard.outdated_offsets(None)).await,
+                };
+                // After an error of the shard, the next round tries again.
+                match outdated {
+                    Ok(outdated) if outdated.is_empty() => drop(checked.insert(partition, Arc::clone(&image))),
+                    Ok(outdated) => failure = self.correct(partition, outdated).await.unwrap_or(None).or(failure),
+                    Err(_) => {}
+                }
+            }
+
+            if let Some(error) = failure.as_ref().filter(|_| logged.is_none()) {
+                warn!(%error, "cannot compare committed offsets with a partition that may have lost records; its consumers cannot start until its leader answers");
+            }
+            logged = failure;
+        }
+    }
+
+    /// Returns [`Answers::failure`].
+    async fn correct(&self, partition: i32, outdated: Vec<Outdated>) -> Result<Option<String>, ResponseError> {
+        let Some(leaders) = self.leaders.as_ref().filter(|_| !outdated.is_empty()) else { return Ok(None) };
+        let Answers { resumed_at, failure } = leaders.ask(&self.environment.topics().image, &outdated).await;
+
+        self.write_at(partition, move |shard, effects| {
+            for one in outdated {
+                if let Some(&offset) = resumed_at.get(&one.losses) {
+                    shard.correct_offset(one, offset, effects);
+                }
+            }
+            Ok(failure)
+        })
+        .await
+    }
+}

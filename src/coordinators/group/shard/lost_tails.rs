@@ -1,0 +1,78 @@
+//! Finds and corrects the offsets that were committed before their partition lost its tail (`../lost_tails.rs`).
+
+use std::sync::Arc;
+use tracing::warn;
+
+use super::{Followup, GroupEffects, GroupShard};
+use crate::cluster::MetadataImage;
+use crate::group::offsets::OffsetKey;
+use crate::group::records::{CommittedOffset, offset_record};
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// The lost tails of a partition that an offset does not take into account.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::group) struct Losses {
+    pub id: TopicIdPartition,
+    pub first: LeaderEpoch,
+    pub last: LeaderEpoch,
+}
+
+pub(in crate::group) struct Outdated {
+    pub key: OffsetKey,
+    pub losses: Losses,
+}
+
+fn partition_id(image: &MetadataImage, key: &OffsetKey) -> Option<TopicIdPartition> {
+    Some(TopicIdPartition { topic_id: image.topic_id(&key.topic)?, partition: key.partition })
+}
+
+impl GroupShard {
+    /// [`CommittedOffset::known_loss`] for a new commit.
+    pub(super) fn known_loss(&self, image: &MetadataImage, key: &OffsetKey, offset: i64) -> Option<LeaderEpoch> {
+        if !image.has_lost_tails() {
+            return None;
+        }
+        match self.offsets.get(&key.group, &key.topic, key.partition) {
+            // Consumers repeat their position while its partition is offline.
+            Some(before) if before.value.offset == offset => before.value.known_loss,
+            _ => image.last_lost_tail(&partition_id(image, key)?),
+        }
+    }
+
+    fn unknown_losses(&self, image: &MetadataImage, key: &OffsetKey) -> Option<Losses> {
+        let value = &self.offsets.get(&key.group, &key.topic, key.partition)?.value;
+        let id = partition_id(image, key)?;
+        let known_epoch = value.known_loss.unwrap_or(-1).max(value.leader_epoch);
+        Some(Losses { id, first: image.lost_tail_after(&id, known_epoch)?, last: image.last_lost_tail(&id)? })
+    }
+
+    /// Of one group, or of all.
+    pub(in crate::group) fn outdated_offsets(&self, only: Option<&Arc<str>>) -> Vec<Outdated> {
+        let topics = self.environment.topics();
+        let groups: Vec<&Arc<str>> = only.map_or_else(|| self.groups.keys().collect(), |group| vec![group]);
+        let keys = groups.into_iter().flat_map(|group| self.offsets.keys_of(group));
+        keys.filter_map(|key| Some(Outdated { losses: self.unknown_losses(&topics.image, &key)?, key })).collect()
+    }
+
+    /// `resumed_at` is the offset of the first record after the losses. Does nothing if the group has moved meanwhile.
+    pub(in crate::group) fn correct_offset(&mut self, outdated: Outdated, resumed_at: i64, effects: &mut GroupEffects) {
+        let Outdated { key, losses } = outdated;
+        // A later plain commit would win over the offset of an open transaction.
+        let must_wait = self.offsets.has_pending(&key.group, &key.topic, key.partition);
+        if must_wait || self.unknown_losses(&self.environment.topics().image, &key) != Some(losses) {
+            return;
+        }
+
+        let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { return };
+        let mut value = CommittedOffset { known_loss: Some(losses.last), ..before.value.clone() };
+        if value.offset > resumed_at {
+            warn!(group = %key.group, topic = %key.topic, partition = key.partition, from = value.offset, to = resumed_at, "the partition has lost records that this group had read. Its offset goes back, so that it skips no new ones");
+            value.offset = resumed_at;
+            value.leader_epoch = -1;
+        }
+
+        effects.append(offset_record(&key.group, &key.topic, key.partition, &value));
+        effects.follow_up(Followup::Offset(self.offsets.put(key, value)));
+        effects.cut();
+    }
+}

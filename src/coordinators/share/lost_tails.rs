@@ -1,0 +1,37 @@
+//! Moves a share group back when its partition has lost its tail (`cluster/metadata/lost_tails.rs`). The new records would
+//! count as acknowledged, because they have the offsets of the lost ones.
+
+use kafka_protocol::ResponseError;
+use tracing::warn;
+
+use super::SharePartitionId;
+use super::persister::Persister;
+use crate::cluster::MetadataImage;
+use crate::replica::Partition;
+
+/// For the partition's leader, before it reads the state: that overwrites the epoch of the leader before.
+pub(super) async fn correct(
+    states: &Persister,
+    image: &MetadataImage,
+    id: &SharePartitionId,
+    partition: &Partition,
+) -> Result<(), ResponseError> {
+    if image.last_lost_tail(&partition.id()).is_none() {
+        return Ok(());
+    }
+    let Some(progress) = states.progress(vec![id.clone()]).await.pop().transpose()? else { return Ok(()) };
+    let Some(lost_in) = image.lost_tail_after(&partition.id(), progress.leader_epoch) else { return Ok(()) };
+
+    let end = partition.log().end_offset_for_epoch(lost_in - 1).map_err(|_| ResponseError::KafkaStorageError)?;
+    let Some((_, resumed_at)) = end else { return Ok(()) };
+    let state = states.read(id.clone(), progress.leader_epoch).await?;
+    if state.start_offset <= resumed_at && state.batches.iter().all(|batch| batch.last_offset < resumed_at) {
+        return Ok(());
+    }
+
+    // A write cannot take an acknowledgement back. So all records from the start on are delivered again.
+    let start_offset = state.start_offset.min(resumed_at);
+    states.initialize(vec![(id.clone(), (state.state_epoch, start_offset))]).await.pop().transpose()?;
+    warn!(share_partition = %id, start_offset, "the partition has lost records that this share group had read. It goes back, so that it skips no new ones");
+    Ok(())
+}
