@@ -236,3 +236,28 @@ def test_intact_indexes_of_each_kafka_are_not_taken_for_damage(volume: str, tmp_
 
         site.node.adopt("--back")
         assert {path: path.stat().st_ino for path in logs} == logs
+
+
+@pytest.mark.parametrize(("name", "text"), [("borrowed.json", b'"10'), ("view.json", b'"image":"'), ("state.json", b'"USERS":2')])
+def test_a_note_with_one_changed_character_is_not_believed(name: str, text: bytes, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        expected = write_one(site)
+        note = site.node.folders[0] / HOME / "adoption" / name
+        changed = bytearray(note.read_bytes())
+        changed[changed.index(text) + len(text) - 1] ^= 2
+        note.write_bytes(changed)
+        assert "wrong checksum" in site.node.adopt("--back", code=2)
+
+        note.unlink()
+        if name == "state.json":
+            site.node.adopt("--keep", "ottla")
+        assert served(site) == expected
+
+
+@pytest.mark.parametrize("step", ["--back", "--finish"])
+def test_both_ways_are_open_with_a_damaged_list_of_adopted_logs(step: str, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        expected = write_one(site)
+        os.truncate(site.node.folders[0] / HOME / "adopted-logs", 30)
+        site.node.adopt(step)
+        assert served(site) == expected

@@ -11,7 +11,7 @@ use super::folder::{
     Folder, NOTE_BYTES, Phase, USED_INHERITANCE, has_store, phase, phase_of_all, remove, states, with_stores,
 };
 use super::histories::{self, HALF_BACK};
-use super::{AdoptError, at, borrowed, failed, kraft, names, records, refuse, start};
+use super::{AdoptError, at, back, borrowed, failed, kraft, names, records, refuse, start};
 use crate::config::BrokerConfig;
 use crate::config::meta_properties::{QUORUM, siblings};
 use crate::store::io::borrowed::{KEPT, read_list};
@@ -52,6 +52,10 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
                     "the broker does not serve {}, so Kafka's files may be needed. `ottla why` gives the reason",
                     home.display()
                 ));
+            } else if back::has_read_only_store(config) {
+                return refuse(
+                    "a log directory is read-only, so Kafka's files may be needed. `ottla why` gives the reason",
+                );
             }
 
             folders.iter().try_for_each(Folder::raise_barrier)?;

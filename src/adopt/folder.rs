@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use super::guards::Guards;
 use super::histories::Ends;
-use super::{AdoptError, at, failed, names, refuse, some_of};
+use super::{AdoptError, at, checksum, failed, names, refuse, some_of};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
@@ -248,7 +248,8 @@ impl Folder {
     pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, AdoptError> {
         let path = self.home.join(ADOPTION).join(name);
         let Some(bytes) = if_there(fs::read(&path)).map_err(at(&path))? else { return Ok(None) };
-        serde_json::from_slice(&bytes).map(Some).or_else(|error| {
+        let json = checksum::verify(&String::from_utf8_lossy(&bytes)).ok_or_else(|| "wrong checksum".to_owned());
+        json.and_then(|json| serde_json::from_str(&json).map_err(|error| error.to_string())).map(Some).or_else(|error| {
             refuse(format!(
                 "{} is damaged, or a newer Ottla wrote it ({error}). Start that version, or remove the file and start again",
                 path.display()
@@ -259,7 +260,7 @@ impl Folder {
     pub(super) fn write(&self, name: &str, value: &impl Serialize, mode: u32) -> Result<(), AdoptError> {
         let folder = self.home.join(ADOPTION);
         let (path, beside) = (folder.join(name), folder.join(format!("{name}.tmp")));
-        let bytes = serde_json::to_vec(value).map_err(failed)?;
+        let bytes = checksum::add(serde_json::to_string(value).map_err(failed)?).into_bytes();
         let write = || -> io::Result<()> {
             fs::create_dir_all(&folder)?;
             let mut file = File::options().write(true).create(true).truncate(true).mode(mode).open(&beside)?;

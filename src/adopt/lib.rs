@@ -10,6 +10,7 @@ use ottla_store as store;
 pub mod back;
 mod borrowed;
 mod check;
+mod checksum;
 mod defaults;
 pub mod finish;
 mod folder;

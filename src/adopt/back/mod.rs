@@ -19,6 +19,7 @@ pub use ancestry::Ancestry;
 pub use retention::{is_retention_key, retention_text};
 pub use truncation::HAS_KAFKAS_FILES;
 pub use view::Witness;
+pub(crate) use view::has_read_only_store;
 
 use crate::cluster::MetadataImage;
 use crate::config::BrokerConfig;
@@ -55,7 +56,14 @@ impl Node {
 
     fn id(&self) -> Result<BrokerId, AdoptError> {
         let found = self.all.iter().find_map(|folder| meta_properties::read(&folder.home).transpose());
-        Ok(found.ok_or_else(|| failed("Ottla's meta.properties is missing"))?.map_err(failed)?.node_id)
+        match (found, self.adopted.first()) {
+            (Some(own), _) => Ok(own.map_err(failed)?.node_id),
+            (None, Some(folder)) => refuse(format!(
+                "{} has no meta.properties. Create it with version=1, and with the cluster.id and node.id of this broker",
+                folder.home.display()
+            )),
+            (None, None) => Err(failed("Ottla's meta.properties is missing")),
+        }
     }
 
     fn phase(&self, is_forced: bool) -> Result<Phase, AdoptError> {

@@ -181,6 +181,12 @@ fn find_route(
             let kafkas = match has_log.then(|| kraft::find(&node.adopted)).transpose() {
                 // Kafka may have stopped just after it had truncated the log.
                 Err(_) if histories::kafkas_files(&node.all)? == KafkasFiles::Diverged => None,
+                Err(error) if ancestry.adoption_id.is_some() => {
+                    return refuse(format!(
+                        "{error}\nThe way back replaces Kafka's metadata with Ottla's. So you can also move the folder {} out of the log directory, and repeat the command",
+                        kraft::LOG
+                    ));
+                }
                 found => found?,
             };
             return Ok((Route::KRaft(Vec::new()), kafkas));

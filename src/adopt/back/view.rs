@@ -17,9 +17,11 @@ use super::safeguard::Safeguard;
 use crate::cluster::quorum::storage::DiskQuorumStore;
 use crate::cluster::{Backup, Cluster, Delta, MetadataImage, PartitionState};
 use crate::config::BrokerConfig;
+use crate::config::kafka_folder::is_home;
 use crate::config::meta_properties::QUORUM;
 use crate::folder::Folder;
 use crate::replica::ReplicaManager;
+use crate::store::Health;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::{AdoptError, failed, records, refuse};
 
@@ -48,6 +50,14 @@ struct Note {
     has_stopped: bool,
     #[serde(default)]
     voters: BTreeSet<BrokerId>,
+    #[serde(default)]
+    has_read_only_store: bool,
+}
+
+/// What a running node has last noted.
+pub(crate) fn has_read_only_store(config: &BrokerConfig) -> bool {
+    let is_noted = |note: Note| note.has_read_only_store && !note.has_stopped;
+    Folder::every(config).iter().filter_map(|folder| folder.read(VIEW).ok()?).any(is_noted)
 }
 
 pub(super) struct View {
@@ -150,7 +160,7 @@ fn out_of_sync(image: &MetadataImage) -> BTreeSet<Replica> {
 
 enum Written {
     Never,
-    At { offset: i64, time: Instant },
+    At { offset: i64, time: Instant, had_read_only_store: bool },
     ForTheLastTime,
 }
 
@@ -185,6 +195,11 @@ impl Witness {
             safeguard: Mutex::default(),
             locks: Mutex::default(),
         }
+    }
+
+    fn has_read_only_store(&self) -> bool {
+        let mut adopted = self.replicas.stores().iter().filter(|store| is_home(store.path()));
+        adopted.any(|store| matches!(store.health(), Health::ReadOnly { .. }))
     }
 
     fn end_offset(&self, id: &TopicIdPartition) -> Option<i64> {
@@ -229,7 +244,10 @@ impl Witness {
         let image = self.cluster.image();
         let is_due = match *written {
             Written::Never => self.begin().map(|()| true)?,
-            Written::At { offset, time } => offset != image.offset() && time.elapsed() >= RENEWAL,
+            Written::At { offset, time, had_read_only_store } => {
+                (offset != image.offset() && time.elapsed() >= RENEWAL)
+                    || had_read_only_store != self.has_read_only_store()
+            }
             Written::ForTheLastTime => return Ok(()),
         };
         if !is_asked && !is_due {
@@ -242,7 +260,8 @@ impl Witness {
             note.local_starts = records::local_starts(&usable)?.into_iter().collect();
         }
         self.write(&note)?;
-        *written = Written::At { offset: image.offset(), time: Instant::now() };
+        *written =
+            Written::At { offset: image.offset(), time: Instant::now(), had_read_only_store: note.has_read_only_store };
         if is_asked { self.folder.forget(QUESTION) } else { Ok(()) }
     }
 
@@ -288,7 +307,14 @@ impl Witness {
 
         let image = STANDARD.encode(last.to_bytes().map_err(failed)?);
         let voters = self.cluster.quorum_status().voters.iter().map(|voter| voter.id).collect();
-        Ok(Note { image, behind, local_starts: Vec::new(), has_stopped: false, voters })
+        Ok(Note {
+            image,
+            behind,
+            local_starts: Vec::new(),
+            has_stopped: false,
+            voters,
+            has_read_only_store: self.has_read_only_store(),
+        })
     }
 
     /// It has the keys of SCRAM users.

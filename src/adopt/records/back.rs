@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 
 use super::damage::{Common, Finding};
 use super::dialect::{Dialect, Translator};
-use super::import::{ORIGINS, Origin};
+use super::import::{ORIGINS, Origin, read_origins};
 use super::install::{PLAN, Removal, STAGE};
 use super::listing::{file_name, is_leftover, names, partition_of, split_name};
 use super::side_files::{
@@ -22,7 +22,7 @@ use super::stage::Stage;
 use super::survey::{KafkaLog, read_offsets, survey};
 use super::undo::incomplete_partitions;
 use super::walk::Walk;
-use super::{Progress, RecordsError, at, damaged, parent, read_note, sync_names, write_note};
+use super::{Progress, RecordsError, at, damaged, parent, sync_names, write_note};
 use crate::config::kafka_folder::is_home;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
@@ -246,8 +246,13 @@ impl Back<'_> {
     }
 
     fn stage_directory(&mut self, store_dir: &Path) -> Result<Directory, RecordsError> {
-        let origins = read_note::<Vec<Origin>>(&store_dir.join(ORIGINS))?;
-        let files = self.layout.kafkas_files;
+        let (origins, files) = match read_origins(store_dir) {
+            // Nothing says any more what Kafka's files have, so it gets all partitions anew.
+            Err(RecordsError::Damaged { .. }) if self.layout.has_our_metadata => {
+                (Some(Vec::new()), KafkasFiles::Diverged)
+            }
+            origins => (origins?, self.layout.kafkas_files),
+        };
         if origins.is_none() && is_home(store_dir) && files == KafkasFiles::AsAtTheSwap {
             return Err(damaged(
                 &store_dir.join(ORIGINS),
@@ -315,7 +320,9 @@ impl Back<'_> {
 
         let mut common_end = common_end(log, origin, replica)?;
         if Some(common_end.max(log.start_offset)) < log.high_watermark {
-            if !layout.has_our_metadata {
+            // Otherwise only Kafka's checkpoint of the epochs may be damaged.
+            let is_truncated = Some(own_start(replica, origin)?.max(log.start_offset)) < log.high_watermark;
+            if is_truncated && !layout.has_our_metadata {
                 let what = format!(
                     "has committed records from offset {common_end} on that Ottla has truncated, so Ottla's do not fit behind them. Nothing is changed. Use MirrorMaker to copy the new records, or start Kafka without them"
                 );
@@ -332,7 +339,7 @@ impl Back<'_> {
         if has_lost_start
             || directory.incomplete.contains(&origin.folder)
             || was_mended(replica)?
-            || self.is_damaged(&folder, log, replica, common_end)?
+            || self.is_damaged(&folder, log, replica, &common_part(replica, common_end, directory.dialect)?)?
         {
             // Kafka's files lack records that Ottla has: its retention has deleted them, or they were damaged.
             common_end = 0;
@@ -370,11 +377,11 @@ impl Back<'_> {
         folder: &Path,
         log: &KafkaLog,
         replica: &Replica<'_>,
-        common_end: i64,
+        common: &Common,
     ) -> Result<bool, RecordsError> {
         let progress =
             |bytes: u64| (self.progress)(self.done_bytes + bytes.min(replica.row.size_bytes), self.all_bytes);
-        match common_part(replica, common_end)?.inspect(folder, log, &progress)? {
+        match common.inspect(folder, log, &progress)? {
             Finding::Damaged => Ok(true),
             Finding::Intact { gaps } => self.has_records_in(replica, &gaps),
         }
@@ -516,7 +523,7 @@ fn epochs_of(replica: &Replica<'_>) -> Result<Epochs, RecordsError> {
     epochs.ok_or_else(|| damaged(replica.store.path(), format!("has damaged leader epochs of {}", replica.row.id)))
 }
 
-fn common_part(replica: &Replica<'_>, end_offset: i64) -> Result<Common, RecordsError> {
+fn common_part(replica: &Replica<'_>, end_offset: i64, dialect: Dialect) -> Result<Common, RecordsError> {
     let rows = |kind| replica.store.state(replica.row.local_id, kind);
     let aborts = rows(StateKind::AbortedTransaction)?;
     let producers = rows(StateKind::Producer)?;
@@ -526,6 +533,7 @@ fn common_part(replica: &Replica<'_>, end_offset: i64) -> Result<Common, Records
         offsets: replica.row.log_start_offset..end_offset,
         aborted: aborts.iter().filter_map(|(key, value)| AbortedTransaction::from_row(key, value)).collect(),
         has_open_transaction: open.any(|first_offset| first_offset < end_offset),
+        dialect,
     })
 }
 
@@ -535,6 +543,13 @@ fn was_mended(replica: &Replica<'_>) -> Result<bool, RecordsError> {
 
 fn write_topic_id(stage: &Stage, replica: &Replica<'_>) -> Result<(), RecordsError> {
     stage.write(TOPIC_ID, format!("version: 0\ntopic_id: {}\n", uuid_text(replica.row.id.topic_id)))
+}
+
+/// Where the records begin that Ottla's leaders have written.
+fn own_start(replica: &Replica<'_>, origin: &Origin) -> Result<i64, RecordsError> {
+    let epochs = epochs_of(replica)?;
+    let first = epochs.entries().iter().find(|entry| entry.epoch > origin.leader_epoch);
+    Ok(first.map_or(replica.row.log_end_offset, |entry| entry.start_offset))
 }
 
 /// Up to where both logs are the same. As a follower, Ottla may have truncated what Kafka had.

@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::path::Path;
 
+use super::dialect::Dialect;
 use super::indexes::{IndexCheck, read_index};
 use super::listing::Listing;
 use super::recovery::KafkaSegment;
@@ -20,6 +21,7 @@ pub(super) struct Common {
     /// In the order of their markers.
     pub aborted: Vec<AbortedTransaction>,
     pub has_open_transaction: bool,
+    pub dialect: Dialect,
 }
 
 pub(super) enum Finding {
@@ -39,6 +41,12 @@ impl Common {
         progress: &dyn Fn(u64),
     ) -> Result<Finding, RecordsError> {
         let staying = || log.recovered.segments.iter().filter(|segment| segment.files.base_offset < self.offsets.end);
+
+        // Kafka's recovery ends the log at bytes that are no batch. A crash may leave them only in the last segment.
+        let mut newest_first = staying().rev().enumerate();
+        if newest_first.any(|(later, segment)| !segment.content.is_whole && (later > 0 || !segment.is_unsynced)) {
+            return Ok(Finding::Damaged);
+        }
 
         // Kafka would take the transaction's records for committed ones.
         let needs_snapshot = self.has_open_transaction && !staying().any(|segment| self.is_recovered(segment));
@@ -63,14 +71,12 @@ impl Common {
         Ok(Finding::Intact { gaps })
     }
 
-    /// The way back cuts such a segment, and removes its indexes.
-    fn is_cut(&self, segment: &KafkaSegment) -> bool {
-        !segment.content.is_whole || segment.content.end_offset > self.offsets.end
-    }
-
     /// Whether Kafka builds the segment's indexes anew.
     fn is_recovered(&self, segment: &KafkaSegment) -> bool {
-        segment.is_unsynced || self.is_cut(segment) || segment.files.offset_index.is_none()
+        // The way back removes the indexes of a segment that it cuts.
+        let is_cut = segment.content.end_offset > self.offsets.end;
+        let misses_index = segment.files.offset_index.is_none() && self.dialect != Dialect::Before2_4;
+        segment.is_unsynced || is_cut || misses_index
     }
 
     /// Where the batches end that Kafka keeps of this segment. `None` if it is damaged.

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use super::import::{ORIGINS, Origin};
+use super::import::{ORIGINS, read_origins};
 use super::install::{OTHER_STAGE, STAGE};
 use super::listing::{is_leftover, names, partition_of};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use super::undo::incomplete_partitions;
-use super::{RecordsError, if_there, parent, read_note, sync_names};
+use super::{RecordsError, if_there, parent, sync_names};
 use crate::store::RecordStore;
 use crate::store::io::borrowed::{KEPT, is_segment};
 
@@ -17,7 +17,14 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
     store.own_segments()?;
     if_there(&store.path().join(KEPT), fs::remove_dir_all)?;
     let (note, log_dir) = (store.path().join(ORIGINS), parent(store.path()));
-    let Some(origins) = read_note::<Vec<Origin>>(&note)? else { return Ok(()) };
+    let origins = match read_origins(store.path()) {
+        Err(RecordsError::Damaged { .. }) => {
+            tracing::warn!(file = %note.display(), "this file is damaged, so Kafka's folders of partitions stay. Remove them if `ottla store check` finds no damage");
+            Some(Vec::new())
+        }
+        origins => origins?,
+    };
+    let Some(origins) = origins else { return Ok(()) };
     let adopted = origins.into_iter().map(|origin| origin.folder).filter(|name| partition_of(name).is_some());
     let incomplete = incomplete_partitions(store.path())?;
     for name in adopted.chain(names(log_dir)?.into_iter().filter(|name| is_leftover(name))) {

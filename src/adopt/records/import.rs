@@ -48,6 +48,14 @@ pub(super) struct Origin {
     pub leader_epoch: LeaderEpoch,
 }
 
+pub(super) fn read_origins(store_dir: &Path) -> Result<Option<Vec<Origin>>, RecordsError> {
+    let path = store_dir.join(ORIGINS);
+    let parsed = if_there(&path, fs::read)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
+    parsed.map_err(|error| {
+        damaged(&path, format!("is damaged ({error}). Put it back, let this command reach ZooKeeper, or copy the records with MirrorMaker"))
+    })
+}
+
 /// Whether this store has adopted Kafka's logs, and has not finished that. A backup has not.
 pub fn is_on_trial(store_dir: &Path) -> bool {
     store_dir.join(ORIGINS).exists()

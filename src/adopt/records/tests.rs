@@ -321,7 +321,9 @@ fn kafka_gets_a_partition_anew_if_an_index_has_changed_during_the_trial() {
     }
 
     // The snapshots have the open transaction.
-    for lost in [vec![name(10, "timeindex")], vec![name(20, "snapshot"), name(END, "snapshot")]] {
+    // This volume looks like one of Kafka 1.1, which builds no missing index.
+    let all_indexes = ["index", "timeindex", "txnindex"].map(|kind| name(10, kind)).to_vec();
+    for lost in [all_indexes, vec![name(10, "timeindex")], vec![name(20, "snapshot"), name(END, "snapshot")]] {
         lost.iter().for_each(|name| fs::remove_file(volume.path(name)).unwrap());
         assert_eq!(changed_partitions(), 1, "{lost:?}");
         lost.iter().for_each(|name| fs::write(volume.path(name), &files[name]).unwrap());
@@ -372,4 +374,26 @@ fn a_wrong_time_index_does_not_make_a_segment_look_older() {
         files.insert(name(0, "timeindex"), [&indexed_ms.to_be_bytes()[..], &4_u32.to_be_bytes()].concat());
         assert_eq!(Volume::with(&files).log().unwrap().recovered.segments[0].content.max_timestamp_ms, 5000);
     }
+}
+
+#[test]
+fn kafka_gets_no_bytes_behind_the_last_batch_of_a_closed_segment() {
+    for stopped_cleanly in [true, false] {
+        let mut files = files(stopped_cleanly);
+        files.get_mut(&name(10, "log")).unwrap().extend([0; 4096]);
+        let volume = Volume::with(&files);
+        assert_eq!(volume.go_back(volume.adopt()), batches(0..END, "old"));
+    }
+}
+
+#[test]
+fn a_lost_checkpoint_of_epochs_is_not_taken_for_a_truncation() {
+    let mut files = files(true);
+    files.insert(HIGH_WATERMARKS.into(), format!("0\n1\nt 0 {END}\n").into());
+    let volume = Volume::with(&files);
+    let store = volume.adopt();
+    fs::remove_file(volume.path("t-0").join(EPOCHS)).unwrap();
+
+    assert_eq!(volume.go_back(store), batches(0..END, "old"));
+    assert_eq!(volume.log().unwrap().last_epoch, Some(EPOCH));
 }
