@@ -35,6 +35,7 @@ struct Answers {
     resumed_at: BTreeMap<Losses, i64>,
     /// Why a leader has not answered that may take new records meanwhile.
     failure: Option<String>,
+    unreachable: Vec<BrokerId>,
 }
 
 impl Answers {
@@ -52,7 +53,7 @@ impl PartitionLeaders {
     async fn ask(&self, image: &MetadataImage, outdated: &[Outdated]) -> Answers {
         // A request can name each partition only once.
         let mut questions = BTreeMap::<_, BTreeMap<Losses, OffsetForLeaderPartition>>::new();
-        for &Outdated { losses, ref key } in outdated {
+        for &Outdated { losses, ref key, .. } in outdated {
             let Some(state) = image.partition(&losses.id).filter(|state| state.leader != NO_LEADER) else { continue };
             let question = OffsetForLeaderPartition::default()
                 .with_partition(key.partition)
@@ -65,7 +66,7 @@ impl PartitionLeaders {
         for ((leader, topic, _), questions) in questions {
             if leader == self.brokers.own_id {
                 questions.iter().for_each(|(losses, question)| answers.add(*losses, self.look_up(losses, question)));
-            } else if answers.failure.is_none() {
+            } else if !answers.unreachable.contains(&leader) {
                 self.ask_broker(leader, topic, &questions, &mut answers).await;
             }
         }
@@ -105,7 +106,10 @@ impl PartitionLeaders {
                     answers.add(*losses, ResponseError::try_from_code(found.error_code).map_or(Ok(offset), Err));
                 }
             }
-            Err(error) => answers.failure = Some(error.to_string()),
+            Err(error) => {
+                answers.failure = Some(error.to_string());
+                answers.unreachable.push(leader);
+            }
         }
     }
 }
@@ -131,7 +135,11 @@ impl GroupCoordinator {
             });
         }
 
-        match Box::pin(self.correct(partition, outdated)).await? {
+        // The others need no write now, which could fail.
+        let answers = Box::pin(self.ask_leaders(&outdated)).await;
+        outdated.retain(|one| answers.resumed_at.get(&one.losses).is_some_and(|offset| one.offset > *offset));
+
+        match self.correct(partition, outdated, answers).await? {
             Some(_) => Err(ResponseError::CoordinatorLoadInProgress),
             None => Ok(()),
         }
@@ -159,27 +167,41 @@ impl GroupCoordinator {
                 // After an error of the shard, the next round tries again.
                 match outdated {
                     Ok(outdated) if outdated.is_empty() => drop(checked.insert(partition, Arc::clone(&image))),
-                    Ok(outdated) => failure = self.correct(partition, outdated).await.unwrap_or(None).or(failure),
+                    Ok(outdated) => {
+                        let answers = self.ask_leaders(&outdated).await;
+                        failure = self.correct(partition, outdated, answers).await.unwrap_or(None).or(failure);
+                    }
                     Err(_) => {}
                 }
             }
 
             if let Some(error) = failure.as_ref().filter(|_| logged.is_none()) {
-                warn!(%error, "cannot compare committed offsets with a partition that may have lost records; its consumers cannot start until its leader answers");
+                warn!(%error, "cannot correct the committed offsets of a partition that may have lost records yet; its consumers wait at their start");
             }
             logged = failure;
         }
     }
 
-    /// Returns [`Answers::failure`].
-    async fn correct(&self, partition: i32, outdated: Vec<Outdated>) -> Result<Option<String>, ResponseError> {
-        let Some(leaders) = self.leaders.as_ref().filter(|_| !outdated.is_empty()) else { return Ok(None) };
-        let Answers { resumed_at, failure } = leaders.ask(&self.environment.topics().image, &outdated).await;
+    async fn ask_leaders(&self, outdated: &[Outdated]) -> Answers {
+        let Some(leaders) = &self.leaders else { return Answers::default() };
+        leaders.ask(&self.environment.topics().image, outdated).await
+    }
 
+    /// Returns why some offset must not be used yet.
+    async fn correct(
+        &self,
+        partition: i32,
+        outdated: Vec<Outdated>,
+        answers: Answers,
+    ) -> Result<Option<String>, ResponseError> {
+        let Answers { resumed_at, mut failure, .. } = answers;
         self.write_at(partition, move |shard, effects| {
             for one in outdated {
-                if let Some(&offset) = resumed_at.get(&one.losses) {
-                    shard.correct_offset(one, offset, effects);
+                let group = Arc::clone(&one.key.group);
+                if let Some(&offset) = resumed_at.get(&one.losses)
+                    && !shard.correct_offset(one, offset, effects)
+                {
+                    failure = Some(format!("an open transaction has offsets of the group {group}"));
                 }
             }
             Ok(failure)

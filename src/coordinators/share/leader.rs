@@ -164,6 +164,8 @@ pub struct ShareLeaders {
     pub beginnings: Beginnings,
     /// Partitions with a task that writes to a dead letter topic.
     posting: Mutex<HashSet<SharePartitionId>>,
+    /// Held while a group is moved back.
+    correcting: tokio::sync::Mutex<()>,
     /// Locks use this clock, because the wall clock may jump.
     begun: Instant,
     led: Mutex<HashMap<SharePartitionId, Arc<Led>>>,
@@ -183,8 +185,16 @@ fn told(error: ResponseError) -> ResponseError {
 
 impl ShareLeaders {
     pub fn new(states: Arc<Persister>, dead_letters: DeadLetters) -> Arc<Self> {
-        let (posting, beginnings) = Default::default();
-        Arc::new(Self { states, dead_letters, beginnings, posting, begun: Instant::now(), led: Mutex::default() })
+        let (posting, beginnings, correcting) = Default::default();
+        Arc::new(Self {
+            states,
+            dead_letters,
+            beginnings,
+            posting,
+            correcting,
+            begun: Instant::now(),
+            led: Mutex::default(),
+        })
     }
 
     fn now_ms(&self) -> i64 {
@@ -212,7 +222,7 @@ impl ShareLeaders {
 
         let began = Instant::now();
         let image = self.dead_letters.quorum_leader.cluster.image();
-        lost_tails::correct(&self.states, &image, id, partition).await.map_err(told)?;
+        lost_tails::correct(&self.states, &self.correcting, &image, id, partition).await.map_err(told)?;
         let state = self.states.read(id.clone(), leader_epoch).await.map_err(told)?;
         let start = match state.start_offset {
             NOT_BEGUN => beginning.await?,

@@ -2,6 +2,7 @@
 //! count as acknowledged, because they have the offsets of the lost ones.
 
 use kafka_protocol::ResponseError;
+use tokio::sync::Mutex;
 use tracing::warn;
 
 use super::SharePartitionId;
@@ -12,6 +13,7 @@ use crate::replica::Partition;
 /// For the partition's leader, before it reads the state: that overwrites the epoch of the leader before.
 pub(super) async fn correct(
     states: &Persister,
+    turn: &Mutex<()>,
     image: &MetadataImage,
     id: &SharePartitionId,
     partition: &Partition,
@@ -26,6 +28,13 @@ pub(super) async fn correct(
     let Some((_, resumed_at)) = end else { return Ok(()) };
     let state = states.read(id.clone(), progress.leader_epoch).await?;
     if state.start_offset <= resumed_at && state.batches.iter().all(|batch| batch.last_offset < resumed_at) {
+        return Ok(());
+    }
+
+    // Another member's request may have done it meanwhile, and its acknowledgements must stay.
+    let _turn = turn.lock().await;
+    let now = states.progress(vec![id.clone()]).await.pop().transpose()?;
+    if now.is_none_or(|now| now.leader_epoch != progress.leader_epoch) {
         return Ok(());
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use tracing::warn;
 
 use super::{Followup, GroupEffects, GroupShard};
-use crate::cluster::MetadataImage;
+use crate::cluster::{MetadataImage, NO_LEADER};
 use crate::group::offsets::OffsetKey;
 use crate::group::records::{CommittedOffset, offset_record};
 use crate::types::{LeaderEpoch, TopicIdPartition};
@@ -19,6 +19,7 @@ pub(in crate::group) struct Losses {
 
 pub(in crate::group) struct Outdated {
     pub key: OffsetKey,
+    pub offset: i64,
     pub losses: Losses,
 }
 
@@ -32,18 +33,22 @@ impl GroupShard {
         if !image.has_lost_tails() {
             return None;
         }
+
+        let id = partition_id(image, key)?;
+        let is_offline = image.partition(&id)?.leader == NO_LEADER;
         match self.offsets.get(&key.group, &key.topic, key.partition) {
-            // Consumers repeat their position while its partition is offline.
-            Some(before) if before.value.offset == offset => before.value.known_loss,
-            _ => image.last_lost_tail(&partition_id(image, key)?),
+            // The consumer may have read nothing since the loss.
+            Some(before) if is_offline || before.value.offset == offset => before.value.known_loss,
+            _ => image.last_lost_tail(&id),
         }
     }
 
-    fn unknown_losses(&self, image: &MetadataImage, key: &OffsetKey) -> Option<Losses> {
+    fn outdated(&self, image: &MetadataImage, key: OffsetKey) -> Option<Outdated> {
         let value = &self.offsets.get(&key.group, &key.topic, key.partition)?.value;
-        let id = partition_id(image, key)?;
+        let id = partition_id(image, &key)?;
         let known_epoch = value.known_loss.unwrap_or(-1).max(value.leader_epoch);
-        Some(Losses { id, first: image.lost_tail_after(&id, known_epoch)?, last: image.last_lost_tail(&id)? })
+        let losses = Losses { id, first: image.lost_tail_after(&id, known_epoch)?, last: image.last_lost_tail(&id)? };
+        Some(Outdated { key, offset: value.offset, losses })
     }
 
     /// Of one group, or of all.
@@ -51,19 +56,25 @@ impl GroupShard {
         let topics = self.environment.topics();
         let groups: Vec<&Arc<str>> = only.map_or_else(|| self.groups.keys().collect(), |group| vec![group]);
         let keys = groups.into_iter().flat_map(|group| self.offsets.keys_of(group));
-        keys.filter_map(|key| Some(Outdated { losses: self.unknown_losses(&topics.image, &key)?, key })).collect()
+        keys.filter_map(|key| self.outdated(&topics.image, key)).collect()
     }
 
-    /// `resumed_at` is the offset of the first record after the losses. Does nothing if the group has moved meanwhile.
-    pub(in crate::group) fn correct_offset(&mut self, outdated: Outdated, resumed_at: i64, effects: &mut GroupEffects) {
-        let Outdated { key, losses } = outdated;
+    /// `resumed_at` is the offset of the first record after the losses. Returns false if the group stays ahead of it.
+    pub(in crate::group) fn correct_offset(
+        &mut self,
+        asked: Outdated,
+        resumed_at: i64,
+        effects: &mut GroupEffects,
+    ) -> bool {
+        let Some(Outdated { key, offset, losses }) = self.outdated(&self.environment.topics().image, asked.key) else {
+            return true;
+        };
         // A later plain commit would win over the offset of an open transaction.
-        let must_wait = self.offsets.has_pending(&key.group, &key.topic, key.partition);
-        if must_wait || self.unknown_losses(&self.environment.topics().image, &key) != Some(losses) {
-            return;
+        if losses != asked.losses || self.offsets.has_pending(&key.group, &key.topic, key.partition) {
+            return offset <= resumed_at;
         }
 
-        let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { return };
+        let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { return true };
         let mut value = CommittedOffset { known_loss: Some(losses.last), ..before.value.clone() };
         if value.offset > resumed_at {
             warn!(group = %key.group, topic = %key.topic, partition = key.partition, from = value.offset, to = resumed_at, "the partition has lost records that this group had read. Its offset goes back, so that it skips no new ones");
@@ -74,5 +85,6 @@ impl GroupShard {
         effects.append(offset_record(&key.group, &key.topic, key.partition, &value));
         effects.follow_up(Followup::Offset(self.offsets.put(key, value)));
         effects.cut();
+        true
     }
 }
