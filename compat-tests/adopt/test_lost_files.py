@@ -258,6 +258,7 @@ def test_a_note_with_one_changed_character_is_not_believed(name: str, text: byte
 def test_both_ways_are_open_with_a_damaged_list_of_adopted_logs(step: str, tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
         expected = write_one(site)
-        os.truncate(site.node.folders[0] / HOME / "adopted-logs", 30)
+        note = site.node.folders[0] / HOME / "adopted-logs"
+        note.write_text(note.read_text().replace('"plain-0"', '"plain-1"'))
         site.node.adopt(step)
         assert served(site) == expected

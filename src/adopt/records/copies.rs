@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use super::import::{ORIGINS, Origin};
+use super::import::read_origins;
 use super::listing::partition_of;
 use super::side_files::{self, EPOCHS};
-use super::{RecordsError, if_there, parent, read_note};
+use super::{RecordsError, if_there, parent};
 use crate::log::epochs::Epochs;
 use crate::types::TopicIdPartition;
 
@@ -18,7 +18,7 @@ pub struct KafkasCopy {
 
 pub fn kafkas_copies(store_dir: &Path) -> Result<Vec<(TopicIdPartition, KafkasCopy)>, RecordsError> {
     let mut copies = Vec::new();
-    for origin in read_note::<Vec<Origin>>(&store_dir.join(ORIGINS))?.unwrap_or_default() {
+    for origin in read_origins(store_dir)?.unwrap_or_default() {
         let Some((_, partition)) = partition_of(&origin.folder) else { continue };
         let checkpoint = if_there(&parent(store_dir).join(&origin.folder).join(EPOCHS), fs::read)?;
         let epochs = checkpoint.and_then(|bytes| side_files::epochs(&bytes)).unwrap_or_default();

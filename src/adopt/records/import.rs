@@ -19,6 +19,7 @@ use crate::replica::rows::{ADOPTED_AT, HIGH_WATERMARK, row};
 use crate::store::{
     AdoptedLog, Append, Durability, LocalId, RecordStore, Segment, StateKind, StateRow, StoreError, Write,
 };
+use crate::types::crc::crc32c;
 use crate::types::limits::{DECOMPRESSED_BATCH_MAX_BYTES, RUN_TARGET_BYTES};
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
@@ -46,14 +47,44 @@ pub(super) struct Origin {
     #[serde(default)]
     pub clean_end: i64,
     pub leader_epoch: LeaderEpoch,
+    /// `None` from Ottla 0.2.
+    crc32c: Option<u32>,
+}
+
+impl Origin {
+    fn new(log: &KafkaLog, topic_id: Uuid, leader_epoch: LeaderEpoch) -> Self {
+        let clean_end = log.clean_end.unwrap_or(0);
+        let origin = Self {
+            folder: log.folder_name(),
+            topic_id,
+            end_offset: log.end_offset,
+            clean_end,
+            leader_epoch,
+            crc32c: None,
+        };
+        Self { crc32c: Some(origin.checksum()), ..origin }
+    }
+
+    fn checksum(&self) -> u32 {
+        let Self { folder, topic_id, end_offset, clean_end, leader_epoch, crc32c: _ } = self;
+        crc32c(format!("{folder} {topic_id} {end_offset} {clean_end} {leader_epoch}").as_bytes())
+    }
+
+    fn is_intact(&self) -> bool {
+        self.crc32c.is_none_or(|stored| stored == self.checksum())
+    }
 }
 
 pub(super) fn read_origins(store_dir: &Path) -> Result<Option<Vec<Origin>>, RecordsError> {
     let path = store_dir.join(ORIGINS);
-    let parsed = if_there(&path, fs::read)?.map(|bytes| serde_json::from_slice(&bytes)).transpose();
-    parsed.map_err(|error| {
-        damaged(&path, format!("is damaged ({error}). Put it back, let this command reach ZooKeeper, or copy the records with MirrorMaker"))
-    })
+    let Some(bytes) = if_there(&path, fs::read)? else { return Ok(None) };
+    match serde_json::from_slice::<Vec<Origin>>(&bytes) {
+        Ok(origins) if origins.iter().all(Origin::is_intact) => Ok(Some(origins)),
+        _ => Err(damaged(
+            &path,
+            "is damaged. Put it back, let this command reach ZooKeeper, or copy the records with MirrorMaker",
+        )),
+    }
 }
 
 /// Whether this store has adopted Kafka's logs, and has not finished that. A backup has not.
@@ -82,13 +113,7 @@ pub fn import(
         writes.push(Write::Create { local_id, id: TopicIdPartition { topic_id, partition: log.partition } });
         let rows = state_rows(log, now_ms);
         writes.extend(rows.chunks(ROWS_AT_ONCE).map(|rows| Write::State { local_id, state: rows.to_vec() }));
-        origins.push(Origin {
-            folder: log.folder_name(),
-            topic_id,
-            end_offset: log.end_offset,
-            clean_end: log.clean_end.unwrap_or(0),
-            leader_epoch,
-        });
+        origins.push(Origin::new(log, topic_id, leader_epoch));
         logs.push((local_id, log));
     }
     write(store, writes)?;
