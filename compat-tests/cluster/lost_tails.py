@@ -164,4 +164,5 @@ def test_a_share_group_skips_nothing_after_a_restore() -> None:
         cluster.restart(holder)
         until("it leads", lambda: set(in_sync(first, TOPIC)) == {1})
         write(first, TOPIC, "new", 8)
-        assert handle_all(first, b"new-7") == [b"new-%d" % number for number in range(8)]
+        handled = handle_all(first, b"new-7")
+        assert handled == [b"new-%d" % number for number in range(8)], handled

@@ -6,7 +6,7 @@ use tokio::sync::Mutex;
 use tracing::warn;
 
 use super::SharePartitionId;
-use super::persister::Persister;
+use super::persister::{Persister, Stored};
 use crate::cluster::MetadataImage;
 use crate::replica::Partition;
 
@@ -38,9 +38,20 @@ pub(super) async fn correct(
         return Ok(());
     }
 
-    // A write cannot take an acknowledgement back. So all records from the start on are delivered again.
-    let start_offset = state.start_offset.min(resumed_at);
+    // A write cannot take an acknowledgement back. So all records from the first unfinished one on are delivered again.
+    let start_offset = first_unfinished(&state).min(resumed_at);
     states.initialize(vec![(id.clone(), (state.state_epoch, start_offset))]).await.pop().transpose()?;
     warn!(share_partition = %id, start_offset, "the partition has lost records that this share group had read. It goes back, so that it skips no new ones");
     Ok(())
+}
+
+/// The stored start is from before the last acknowledgements.
+fn first_unfinished(state: &Stored) -> i64 {
+    let mut offset = state.start_offset;
+    for batch in &state.batches {
+        if batch.first_offset == offset && batch.fate.is_final() {
+            offset = batch.last_offset + 1;
+        }
+    }
+    offset
 }
