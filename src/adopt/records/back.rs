@@ -2,6 +2,7 @@
 //!
 //! They get no indexes. Kafka then reads them at its start, and learns their producers and transactions.
 
+use bytes::BytesMut;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read as _, Write as _};
@@ -10,7 +11,7 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::runtime::Runtime;
 
-use super::damage::{Common, Finding};
+use super::damage::{Common, Finding, corrected_epoch};
 use super::dialect::{Dialect, Translator};
 use super::import::{ORIGINS, Origin, read_origins};
 use super::install::{PLAN, Removal, STAGE};
@@ -30,7 +31,8 @@ use crate::log::patch::MENDED;
 use crate::log::producers::ProducerEntry;
 use crate::log::transactions::AbortedTransaction;
 use crate::metadata::derived_id;
-use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::protocol::batch_error::BatchError;
+use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, stamp};
 use crate::replica::rows::rank_of_copy;
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
 use crate::types::id::uuid_text;
@@ -480,6 +482,7 @@ impl Back<'_> {
         let broken = |error| damaged(&stage.target, format!("cannot get one of its new batches: {error}"));
         let mut at_offset = from_offset.max(log_start_offset);
         let mut segments = Segments { stage, current: None, next_offset: at_offset };
+        let epochs = epochs_of(replica)?;
         let (mut offsets, mut bytes) = (0, 0);
         while at_offset < end_offset {
             let runs = self.read(replica, at_offset..end_offset)?;
@@ -488,7 +491,7 @@ impl Back<'_> {
                 for batch in run.pieces.iter().flat_map(|piece| Batches::new(piece)) {
                     let batch = batch.map_err(broken)?;
                     if (at_offset..=run.info.last_offset).contains(&batch.header.last_offset()) {
-                        segments.append(&batch.header, &translator.translate(&batch).map_err(broken)?)?;
+                        segments.append(&batch.header, &for_kafka(&batch, translator, &epochs).map_err(broken)?)?;
                         offsets += i64::from(batch.header.record_count);
                         bytes += batch.bytes.len() as u64;
                     }
@@ -503,6 +506,15 @@ impl Back<'_> {
         self.given.bytes += bytes;
         segments.end_at(end_offset).map(|()| true)
     }
+}
+
+fn for_kafka(batch: &BatchView<'_>, translator: &Translator<'_>, epochs: &Epochs) -> Result<BytesMut, BatchError> {
+    let header = &batch.header;
+    let Some(epoch) = corrected_epoch(header, epochs) else { return translator.translate(batch) };
+
+    let mut bytes = BytesMut::from(batch.bytes);
+    stamp(&mut bytes, header.base_offset, epoch, header.timestamp_type(), header.max_timestamp_ms)?;
+    translator.translate(&BatchView::parse(&bytes)?)
 }
 
 /// Kafka does not learn the epochs when it builds an index. A leader without them would make its followers truncate
@@ -533,6 +545,7 @@ fn common_part(replica: &Replica<'_>, end_offset: i64, dialect: Dialect) -> Resu
         offsets: replica.row.log_start_offset..end_offset,
         aborted: aborts.iter().filter_map(|(key, value)| AbortedTransaction::from_row(key, value)).collect(),
         has_open_transaction: open.any(|first_offset| first_offset < end_offset),
+        epochs: epochs_of(replica)?,
         dialect,
     })
 }

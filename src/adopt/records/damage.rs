@@ -13,7 +13,10 @@ use super::recovery::KafkaSegment;
 use super::survey::KafkaLog;
 use super::walk::Walk;
 use super::{RecordsError, side_files};
+use crate::log::epochs::Epochs;
 use crate::log::transactions::AbortedTransaction;
+use crate::protocol::record_batch::BatchHeader;
+use crate::types::LeaderEpoch;
 
 /// The part of a log that stays in Kafka's files, as Ottla knows it.
 pub(super) struct Common {
@@ -22,6 +25,7 @@ pub(super) struct Common {
     pub aborted: Vec<AbortedTransaction>,
     pub has_open_transaction: bool,
     pub dialect: Dialect,
+    pub epochs: Epochs,
 }
 
 pub(super) enum Finding {
@@ -30,6 +34,12 @@ pub(super) enum Finding {
     Intact {
         gaps: Vec<Range<i64>>,
     },
+}
+
+/// The leader epoch of a batch that names a higher one. No checksum covers that field. Kafka would forget all later
+/// epochs for it, and its followers would truncate.
+pub(super) fn corrected_epoch(header: &BatchHeader, epochs: &Epochs) -> Option<LeaderEpoch> {
+    epochs.epoch_at(header.last_offset()).filter(|epoch| *epoch < header.leader_epoch)
 }
 
 impl Common {
@@ -93,6 +103,9 @@ impl Common {
                 indexes.add(walk.position, &batch);
             }
             if batch.last_offset < self.offsets.end {
+                if batch.header.is_some_and(|header| corrected_epoch(&header, &self.epochs).is_some()) {
+                    return Ok(None);
+                }
                 end_offset = batch.last_offset + 1;
             }
             walk.pass(&batch);

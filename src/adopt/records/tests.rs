@@ -397,3 +397,12 @@ fn a_lost_checkpoint_of_epochs_is_not_taken_for_a_truncation() {
     assert_eq!(volume.go_back(store), batches(0..END, "old"));
     assert_eq!(volume.log().unwrap().last_epoch, Some(EPOCH));
 }
+
+#[test]
+fn kafka_gets_no_batch_whose_leader_epoch_has_risen() {
+    let volume = Volume::with(&files(true));
+    let store = volume.adopt();
+    let changed = [batches(0..4, "old"), batch(4, EPOCH + 256, "old"), batches(5..10, "old")].concat();
+    fs::write(volume.path(&name(0, "log")), changed).unwrap();
+    assert_eq!(volume.go_back(store), batches(0..END, "old"));
+}
