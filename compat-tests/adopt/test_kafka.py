@@ -93,3 +93,28 @@ def test_a_zookeeper_that_starts_late(tmp_path: pathlib.Path) -> None:
         with site.running([broker]):
             assert content.observe(site.bootstrap) == site.expected["content"]
             check_metadata(site)
+
+
+def test_a_kafka_that_was_killed_keeps_its_last_segment_after_the_way_back(tmp_path: pathlib.Path) -> None:
+    """The partition had no write since Kafka's start, so its recovery point is the first offset of Ottla's segment."""
+    with Site.stored("4.3", tmp_path) as site:
+        site.node.changes |= {"log.retention.check.interval.ms": "200", "log.initial.task.delay.ms": "0"}
+
+        def set_retention(topic: str, retention_ms: int) -> None:
+            ottla("configs", "--bootstrap-server", site.bootstrap, "--alter", "--topic", topic, "--add-config", f"retention.ms={retention_ms}")
+
+        with site.kafka() as [kafka]:
+            kafka.kill()
+        with site.ottla():
+            content.write(site.bootstrap, "again", ["by Ottla"])
+            expected = content.values(site.bootstrap, "again")
+        site.node.adopt("--back")
+
+        with site.kafka() as [kafka]:
+            # Only a segment that seems to be from 1970 is older than this.
+            set_retention("again", 50 * 365 * 86_400_000)
+            for topic in ["plain", "txn"]:
+                set_retention(topic, 1)
+                until("retention has run", lambda: any(any(folder.glob(f"{topic}-0/*.deleted")) for folder in site.node.folders))
+            assert content.values(site.bootstrap, "again") == expected
+            kafka.kill()

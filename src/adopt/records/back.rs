@@ -191,6 +191,7 @@ impl Directory {
             self.plan.push(Removal { folder: ".".into(), files: vec![CLEAN_STOP.into()], cut: None });
         }
 
+        let has_crashed = !self.stage.target.join(CLEAN_STOP).exists();
         for name in [LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS, CLEAN_ENDS] {
             let before = match read_offsets(&self.stage.target.join(name)) {
                 Err(RecordsError::Damaged { .. }) if name != LOG_STARTS => {
@@ -205,7 +206,7 @@ impl Directory {
 
             if name == LOG_STARTS {
                 offsets.append(&mut self.log_starts);
-            } else if name == RECOVERY_POINTS && must_recover {
+            } else if name == RECOVERY_POINTS && (must_recover || has_crashed) {
                 // Without a recovery point, Kafka reads the whole partition.
                 limit(&mut offsets, &self.changed_from);
             } else if name == CLEAN_ENDS {
@@ -359,7 +360,8 @@ impl Back<'_> {
             };
             let (stage, from_offset) = self.stage_partition(&directory.stage, replica, log, &translator, common_end)?;
             let mut removal = removal(&folder, log, from_offset)?;
-            directory.changed_from.insert(key, from_offset - i64::from(removal.cut.is_some()));
+            let needs_recovery = removal.cut.is_some() || follows_unsynced_segment(log, from_offset);
+            directory.changed_from.insert(key, from_offset - i64::from(needs_recovery));
             copy_instead_of_cut(&mut removal, log, &stage)?;
             directory.plan.push(removal);
             staged = Some(stage);
@@ -572,6 +574,13 @@ fn common_end(log: &KafkaLog, origin: &Origin, replica: &Replica<'_>) -> Result<
     let changes = ours.entries().iter().chain(theirs.entries()).map(|entry| entry.start_offset.max(start_offset));
     let differences = changes.filter(|offset| ours.epoch_at(*offset) != theirs.epoch_at(*offset));
     Ok(differences.fold(origin.end_offset.min(log.end_offset).min(replica.row.log_end_offset), i64::min))
+}
+
+/// Kafka recovers only from the segment with its recovery point on, which may be the first new one. But a crash leaves
+/// zeros at the end of a time index, and for those Kafka's retention would delete the segment before it.
+fn follows_unsynced_segment(log: &KafkaLog, offset: i64) -> bool {
+    let before = log.recovered.segments.iter().rfind(|segment| segment.files.base_offset < offset);
+    before.is_some_and(|segment| segment.is_unsynced)
 }
 
 /// What makes Kafka's log end at `end_offset`. At a torn end, Kafka would delete all later segments.
