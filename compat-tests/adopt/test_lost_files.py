@@ -263,3 +263,14 @@ def test_both_ways_are_open_with_a_damaged_list_of_adopted_logs(step: str, tmp_p
         note.write_text(note.read_text().replace('"plain-0"', '"plain-1"'))
         site.node.adopt(step)
         assert served(site) == expected
+
+
+def test_kafka_recovers_a_partition_that_it_got_anew_if_its_first_start_is_killed(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        write_one(site)
+        segment = segments(site, "plain-0")[0]
+        assert (segment.parents[1] / ".kafka_cleanshutdown").exists()
+        segment.with_suffix(".timeindex").unlink()
+
+        site.node.adopt("--back")
+        assert "plain 0 0" in (segment.parents[1] / "recovery-point-offset-checkpoint").read_text().splitlines()

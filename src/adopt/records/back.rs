@@ -162,7 +162,7 @@ struct Directory {
     stage: Stage,
     dialect: Dialect,
     plan: Vec<Removal>,
-    /// Those that have changed.
+    /// Those that have changed. [`Self::complete`] adds the others.
     log_starts: Offsets,
     /// How far Kafka had compacted at the swap. Below a higher offset, it would drop tombstones and keep their keys.
     clean_ends: Offsets,
@@ -184,14 +184,27 @@ impl Directory {
         Ok(())
     }
 
+    /// Without a recovery point, Kafka reads the whole partition.
+    fn fit_recovery_points(&self, points: &mut Offsets) {
+        // If Kafka is killed while it builds an index, its next start must build that again.
+        limit(points, &self.changed_from);
+
+        // Kafka 1.1 fails to recover a segment below the log start (KAFKA-7401).
+        if self.dialect == Dialect::Before2_4 {
+            for (partition, start_offset) in self.log_starts.iter().filter(|(_, offset)| **offset > 0) {
+                let point = points.entry(partition.clone()).or_default();
+                *point = (*point).max(*start_offset);
+            }
+        }
+    }
+
     fn complete(mut self) -> Result<(), RecordsError> {
         // Kafka 1.1 takes missing indexes for empty ones, and would show aborted records. It reads a segment only after a crash.
-        let must_recover = self.dialect == Dialect::Before2_4 && !self.changed_from.is_empty();
-        if must_recover {
+        // Up to 2.6, the mark would also outlast a kill while Kafka builds the indexes.
+        if self.dialect != Dialect::Current && !self.changed_from.is_empty() {
             self.plan.push(Removal { folder: ".".into(), files: vec![CLEAN_STOP.into()], cut: None });
         }
 
-        let has_crashed = !self.stage.target.join(CLEAN_STOP).exists();
         for name in [LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS, CLEAN_ENDS] {
             let before = match read_offsets(&self.stage.target.join(name)) {
                 Err(RecordsError::Damaged { .. }) if name != LOG_STARTS => {
@@ -206,9 +219,9 @@ impl Directory {
 
             if name == LOG_STARTS {
                 offsets.append(&mut self.log_starts);
-            } else if name == RECOVERY_POINTS && (must_recover || has_crashed) {
-                // Without a recovery point, Kafka reads the whole partition.
-                limit(&mut offsets, &self.changed_from);
+                self.log_starts.clone_from(&offsets);
+            } else if name == RECOVERY_POINTS {
+                self.fit_recovery_points(&mut offsets);
             } else if name == CLEAN_ENDS {
                 limit(&mut offsets, &self.clean_ends);
             }

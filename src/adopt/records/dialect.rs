@@ -66,6 +66,11 @@ impl Translator<'_> {
     /// Returns batches for the same offsets.
     pub(super) fn translate(&self, batch: &BatchView<'_>) -> Result<BytesMut, BatchError> {
         let header = &batch.header;
+        if self.dialect == Dialect::Before2_4 && header.attributes.is_control() && header.record_count == 0 {
+            // Compaction leaves that of a marker, and Kafka 1.1 does not start with it (KAFKA-7467).
+            let plain = empty_batch(header.base_offset, header.last_offset(), header.leader_epoch);
+            return self.translate(&BatchView::parse(&plain)?);
+        }
         if header.leader_epoch <= self.leader_epoch {
             return Ok(batch.bytes.into());
         }
