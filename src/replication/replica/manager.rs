@@ -9,6 +9,7 @@ mod stock;
 mod strays;
 #[cfg(test)]
 mod tests;
+mod unfinished_copy;
 
 use arc_swap::ArcSwap;
 use metrics::Gauge;

@@ -20,7 +20,7 @@ use crate::store::{Health, TRUNCATED};
 use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
 
-/// For records that are known to be committed, unless their topic allows unclean elections. Either a person has elected
+/// For records that count as committed, unless their topic allows unclean elections. Either a person has elected
 /// another replica, or the controllers have forgotten this one in a restore. The follower cannot tell which.
 const KEPT: &str = ".committed.log";
 /// The largest of the other files. Other partitions of the same leader are not copied while it is written.
@@ -28,7 +28,7 @@ const MOST_BYTES: u64 = 1024 * 1024 * 1024;
 /// Such a file takes at most one of so many parts of the free space.
 const FREE_SPACE_PARTS: u64 = 10;
 /// Each attempt to save records may write half of the free space.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Saves the records that following this leader removes. If that fails, replication goes on, unless
 /// they must stay and the disk has no room for them.
@@ -45,6 +45,7 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
     let is_copied_anew = partition.config().cleanup_compact
         && leader.location == Location::Diverges { epoch, end_offset: log.start_offset() }
         && log.end_offset() < leader.high_watermark;
+
     let was_committed = cut.max(log.start_offset()) < partition.high_watermark();
     save_from(partition, cut, was_committed, is_copied_anew).await
 }
@@ -57,11 +58,10 @@ pub(super) async fn save_fork(partition: &Partition, cut: i64) -> Result<(), Log
 async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copied_anew: bool) -> Result<(), LogError> {
     let log = partition.log();
     let offsets = cut.max(log.start_offset())..log.end_offset();
-    let log_dir = log.place().store.path().to_owned();
-    // A store in memory has no folder.
-    if offsets.is_empty() || !may_block(|| log_dir.join("records").is_dir()) {
+    if offsets.is_empty() {
         return Ok(());
     }
+    let Some(log_dir) = log_dir_of(log) else { return Ok(()) };
 
     let topic = partition.topic();
     let index = partition.id().partition;
@@ -101,6 +101,30 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
         }
     }
     Ok(())
+}
+
+/// Saves records of a move's unfinished copy, in the log directory of that copy.
+pub(super) async fn save_copy(partition: &Partition, copy: &PartitionLog, offsets: Range<i64>) -> io::Result<()> {
+    let Some(log_dir) = log_dir_of(copy) else { return Ok(()) };
+    let topic = partition.topic();
+    let index = partition.id().partition;
+    let name = format!("{TRUNCATED}/{topic}-{index}/{:020}.move", offsets.start);
+    let path = may_block(|| free_path(&log_dir, &name, KEPT));
+    let path = path.ok_or_else(|| io::Error::other("the last attempt was interrupted"))?;
+
+    if let Err(error) = write(copy, offsets.clone(), &path, true).await {
+        // This only frees the space.
+        let _ = may_block(|| fs::remove_file(&path));
+        return Err(error);
+    }
+    warn!(%topic, partition = index, ?offsets, file = %path.display(), "saved records that may be only in the unfinished copy of a move; `ottla dump-log --print-data-log --files FILE` prints them");
+    may_block(|| remove_earlier_attempts(&path))
+}
+
+/// A store in memory has no folder.
+fn log_dir_of(log: &PartitionLog) -> Option<PathBuf> {
+    let log_dir = log.place().store.path().to_owned();
+    may_block(|| log_dir.join("records").is_dir()).then_some(log_dir)
 }
 
 /// Deletes the files beside `saved` that are a beginning of it. Each truncation that is interrupted leaves one.

@@ -120,6 +120,18 @@ impl FutureLog {
         self.place.store.size_bytes(self.place.local_id)
     }
 
+    /// What is copied so far. Only for reading.
+    pub fn as_log(&self) -> PartitionLog {
+        let row = PartitionRow {
+            local_id: self.place.local_id,
+            id: self.log.id,
+            log_start_offset: self.start_offset.load(Ordering::Acquire),
+            log_end_offset: self.end_offset(),
+            size_bytes: self.size_bytes(),
+        };
+        PartitionLog::open(Arc::clone(self.store()), &row, Arc::new(Unheard::default()))
+    }
+
     /// Deletes the copy.
     pub fn discard(&self) {
         self.place.leave();

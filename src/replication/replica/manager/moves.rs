@@ -10,12 +10,12 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{Found, ReplicaManager, SharedConfig, submit_and_wait};
+use super::{Found, ReplicaManager, SharedConfig, submit_and_wait, unfinished_copy};
 use crate::cluster::MetadataImage;
 use crate::log::LogError;
 use crate::log::partition_log::{Content, FutureLog};
-use crate::replica::Partition;
 use crate::replica::space::DiskSpace;
+use crate::replica::{Partition, truncated};
 use crate::store::{Health, RecordStore, StoreError, Write};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Budget;
@@ -146,9 +146,16 @@ impl Shared {
             // The next start continues.
             Some(Err(LogError::Store(StoreError::Closed))) => {}
             Some(Err(error)) if !partition.is_gone() => {
-                future.discard();
                 partition.read_failed(&error);
                 error!(%topic, partition = id.partition, %to, %error, "cannot move a replica to another log directory; it stays where it is");
+                if !error.is_low_space() {
+                    tokio::select! {
+                        biased;
+                        _ = cancelled.wait_for(|is_cancelled| *is_cancelled) => {}
+                        () = self.save_last_records(moving) => {}
+                    }
+                }
+                future.discard();
             }
             None | Some(Err(_)) => {
                 future.discard();
@@ -161,8 +168,24 @@ impl Shared {
         }
     }
 
+    /// Returns when the copy may be deleted.
+    async fn save_last_records(&self, moving: &Move) {
+        let Move { partition, future, .. } = moving;
+        while future.end_offset() > 0 {
+            let worker = self.workers.acquire().await;
+            let Err(error) = unfinished_copy::save_last_records(partition, future).await else { return };
+            drop(worker);
+
+            error!(topic = %partition.topic(), partition = partition.id().partition, log_dir = %future.store().path().display(), %error, "cannot save records that only the unfinished copy of a move has, so the copy stays. Free some space, or give them up by cancelling the move");
+            tokio::time::sleep(truncated::RETRY_AFTER).await;
+        }
+    }
+
     /// Copies all records but the newest ones.
     async fn copy(&self, moving: &Move) -> Result<(Content, SemaphorePermit<'_>), LogError> {
+        // After a restart, the copy begins anew.
+        self.save_last_records(moving).await;
+
         let future = &moving.future;
         let worker = self.workers.acquire().await.map_err(|_| StoreError::Closed)?;
         let content = future.begin().await?;
@@ -263,7 +286,7 @@ impl ReplicaManager {
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let log_dir = store.path().display();
             if self.may_be_last_copy(image, &id) {
-                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose log directory is missing, until you begin that partition anew. `ottla dump-log --print-data-log --files FILE` prints each file in records/");
+                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose log directory is missing. If you begin that partition anew, the next start saves the copy's records in truncated/");
                 continue;
             }
 

@@ -1,0 +1,92 @@
+//! People move replicas away from failing disks. So the unfinished copy of a move can be the last one of its records.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::ops::Range;
+
+use crate::log::partition_log::FutureLog;
+use crate::log::read::ReadRange;
+use crate::log::{LogError, PartitionLog};
+use crate::protocol::record_batch::Batches;
+use crate::replica::{Partition, truncated};
+use crate::store::Health;
+use crate::types::limits::RUN_TARGET_BYTES;
+
+/// The last offset and the checksum of each batch that has records.
+type Checksums = BTreeSet<(i64, u32)>;
+
+/// Saves the records of the copy that the partition's log has lost, unless another replica is in sync.
+pub(super) async fn save_last_records(partition: &Partition, future: &FutureLog) -> io::Result<()> {
+    let source = partition.log();
+    let copy = future.as_log();
+    let offsets = copy.start_offset().max(source.start_offset())..copy.end_offset();
+    // A store that has failed deletes nothing.
+    if offsets.is_empty() || partition.leadership().in_sync > 1 || has_failed(&copy) {
+        return Ok(());
+    }
+
+    // Reads of a failed disk prove nothing: they may come from the page cache.
+    let lost = if has_failed(source) { Some(offsets) } else { lost_offsets(source, &copy, offsets).await };
+    match lost {
+        Some(lost) => truncated::save_copy(partition, &copy, lost).await,
+        None => Ok(()),
+    }
+}
+
+fn has_failed(log: &PartitionLog) -> bool {
+    matches!(log.place().store.health(), Health::ReadOnly { .. })
+}
+
+/// One range with all batches of the copy that cannot be read from the source.
+async fn lost_offsets(source: &PartitionLog, copy: &PartitionLog, mut left: Range<i64>) -> Option<Range<i64>> {
+    let mut lost: Option<Range<i64>> = None;
+    while !left.is_empty() {
+        let (end_offset, is_shared) = match read_some(copy, left.clone()).await {
+            Ok((end_offset, batches)) => (end_offset, has_all(source, left.start..end_offset, batches).await),
+            Err(_) => (left.end, false),
+        };
+        if !is_shared {
+            lost.get_or_insert(left.clone()).end = end_offset;
+        }
+        left.start = end_offset;
+    }
+    lost
+}
+
+async fn has_all(log: &PartitionLog, mut left: Range<i64>, mut wanted: Checksums) -> bool {
+    left = left.start.max(log.start_offset())..left.end.min(log.end_offset());
+    while !left.is_empty()
+        && let Ok((end_offset, found)) = read_some(log, left.clone()).await
+    {
+        wanted.retain(|batch| !found.contains(batch));
+        left.start = end_offset;
+    }
+
+    // Retention goes on meanwhile.
+    wanted.iter().all(|(last_offset, _)| *last_offset < log.start_offset())
+}
+
+/// The first batches of these offsets, and where the next read begins.
+async fn read_some(log: &PartitionLog, offsets: Range<i64>) -> Result<(i64, Checksums), LogError> {
+    let range = ReadRange {
+        from_offset: offsets.start,
+        end_offset: offsets.end,
+        max_bytes: RUN_TARGET_BYTES,
+        at_least_one: true,
+        most_bytes: usize::MAX,
+    };
+    let records = log.read_once(&range).await?;
+
+    let mut checksums = Checksums::new();
+    for piece in &records.pieces {
+        for batch in Batches::new(piece) {
+            let header = batch?.header;
+            if header.record_count > 0 {
+                checksums.insert((header.last_offset(), header.crc));
+            }
+        }
+    }
+
+    let end_offset = if records.end_offset > offsets.start { records.end_offset } else { offsets.end };
+    Ok((end_offset, checksums))
+}
