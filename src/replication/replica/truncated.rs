@@ -46,7 +46,8 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
         && leader.location == Location::Diverges { epoch, end_offset: log.start_offset() }
         && log.end_offset() < leader.high_watermark;
 
-    let was_committed = cut.max(log.start_offset()) < partition.high_watermark();
+    // A leader that may lack committed records proves nothing about those above this replica's high watermark.
+    let was_committed = cut.max(log.start_offset()) < partition.high_watermark() || partition.was_rewound_after(epoch);
     save_from(partition, cut, was_committed, is_copied_anew).await
 }
 

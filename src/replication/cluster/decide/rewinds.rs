@@ -38,7 +38,7 @@ pub enum Rewind {
     Partial,
 }
 
-/// Only transactions and groups need to know.
+/// Only transactions and groups need to know what a registration shows.
 fn are_noted(image: &MetadataImage) -> bool {
     let is_needed = [TRANSACTION_STATE_TOPIC, GROUP_METADATA_TOPIC].iter().any(|name| image.topic(name).is_some());
     image.format_version() >= REWINDS_SINCE && is_needed
@@ -65,7 +65,8 @@ pub fn after_changes(
     records: &[Record],
     is_proven: impl Fn(&TopicIdPartition) -> bool,
 ) -> Option<Record> {
-    if !are_noted(image) {
+    // Also without transactions and groups: a replica that returns must keep its tail (`replica/truncated.rs`).
+    if image.format_version() < REWINDS_SINCE {
         return None;
     }
 

@@ -41,6 +41,11 @@ impl Partition {
         self.rewound_in.store(leader_epoch.unwrap_or(0), Ordering::Release);
     }
 
+    /// Whether a later leader than that of this epoch has gone on without committed records.
+    pub(crate) fn was_rewound_after(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.rewound_in.load(Ordering::Acquire) > leader_epoch.max(0)
+    }
+
     /// The offset to which the log was last rewound. Committed records that followed may be lost. May block for an index read.
     pub fn rewound_to(&self) -> Result<Option<i64>, LogError> {
         let leader_epoch = self.rewound_in.load(Ordering::Acquire);
