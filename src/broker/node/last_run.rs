@@ -81,7 +81,7 @@ pub(super) fn has_lost_power(directory: &Path) -> bool {
 }
 
 /// Whether a directory that seems to be a killed broker's may be an earlier state of it.
-fn is_kill_unproven(directory: &Path) -> bool {
+pub(super) fn is_kill_unproven(directory: &Path) -> bool {
     was_killed(directory) && (!continuity::is_proven(directory) || generation::was_put_back(directory))
 }
 
@@ -136,11 +136,11 @@ pub fn begin_all(
         let has_files = || directory.join(LAST_RUN).exists() || directory.join(LAST_REGISTRATION).exists();
         let whole_since = match is_older && !has_files() {
             true => vec![ANY_REGISTRATION],
-            false if directory.join(LOST_END).exists() => Vec::new(),
             false if needs_proof && is_kill_unproven(directory) => {
                 tracing::info!(directory = %directory.display(), "nothing proves that this directory has not gone back to a snapshot, so the unclean shutdown counts as a power failure");
                 Vec::new()
             }
+            false if directory.join(LOST_END).exists() => Vec::new(),
             false => whole_since(directory),
         };
         begin(directory, incarnation, &whole_since);

@@ -372,7 +372,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
-    let rewind = rewinds::find(&config.log_dirs());
+    let rewind = rewinds::find(&config.log_dirs(), needs_proof);
     let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id(), needs_proof)?;
     let mut features = features::supported();
     if config.starts_cordoned() {

@@ -10,8 +10,8 @@ use crate::cluster::decide::rewinds::Rewind;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
 
-/// Call it before [`last_run::begin_all`], which removes the signs.
-pub(super) fn find(log_dirs: &[PathBuf]) -> Option<Rewind> {
+/// Call it before [`last_run::begin_all`], which removes the signs, and with the same `needs_proof`.
+pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
     let of_directory = |path: &PathBuf| {
         if Mark::LostWrites.is_in(path) {
             return Some(if log_dirs.len() > 1 { Rewind::Partial } else { Rewind::Whole });
@@ -25,7 +25,8 @@ pub(super) fn find(log_dirs: &[PathBuf]) -> Option<Rewind> {
             return Some(Rewind::Whole);
         }
 
-        let has_lost_power = last_run::has_lost_power(path);
+        // A snapshot lacks the newest writes as a power failure does.
+        let has_lost_power = last_run::has_lost_power(path) || (needs_proof && last_run::is_kill_unproven(path));
         if has_lost_power && let Err(error) = File::create(path.join(LOST_END)) {
             warn!(path = %path.display(), %error, "cannot note the power failure; only this start knows of it");
         }
