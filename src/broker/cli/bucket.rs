@@ -1,4 +1,4 @@
-//! `ottla bucket`: asks a running cluster to check or to claim its bucket. It needs no keys of the bucket itself.
+//! `ottla bucket`: asks a running cluster to check or to claim its bucket. That needs no keys of the bucket itself.
 
 use clap::{Args, Subcommand};
 use std::fmt::Write;
@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
+use super::salvage::Salvage;
 use super::{FAILED, print, refused};
 use crate::archive::keeper::check::CheckReport;
 use crate::archive::keeper::claim::ClaimReport;
@@ -36,6 +37,8 @@ pub enum BucketCommand {
         #[command(flatten)]
         options: Options,
     },
+    /// Copy records that the bucket has and the cluster lacks into a new topic. Run it after a restore, before a claim.
+    Salvage(Salvage),
 }
 
 #[derive(Args, Debug)]
@@ -73,8 +76,9 @@ impl Options {
 }
 
 impl BucketCommand {
-    pub fn run(self) -> ExitCode {
+    pub fn run(self, environment: Vec<(String, String)>) -> ExitCode {
         let (task, options) = match self {
+            Self::Salvage(salvage) => return salvage.run(environment),
             Self::Check { read_all, options } => (Task::Check { reads_all: read_all }, options),
             Self::Claim { yes: true, options } => (Task::Claim, options),
             Self::Claim { yes: false, options } => (Task::PreviewClaim, options),
@@ -163,13 +167,13 @@ fn claim_text(report: &ClaimReport) -> String {
     let will = if report.claimed { "will" } else { "would" };
     let _ = writeln!(
         out,
-        "This cluster {will} delete {} objects ({} bytes) that it does not need, beginning in {} s. After a restore or a lost disk, they may be the only copy of records.",
+        "This cluster {will} delete {} objects ({} bytes) that it does not need, beginning in {} s. After a restore or a lost disk, they may be the only copy of records: `ottla bucket salvage` copies those into a new topic.",
         report.rest.unneeded_objects, report.rest.unneeded_bytes, report.deletes_after_seconds
     );
     if report.rest.ahead_objects > 0 {
         let _ = writeln!(
             out,
-            "{} more objects are newer than this cluster's metadata. It {will} delete them when it has uploaded its own records with their offsets. If its disks have lost these records, copy the bucket first.",
+            "{} more objects are newer than this cluster's metadata. It {will} delete them when it has uploaded its own records with their offsets. If its disks have lost these records, salvage them first.",
             report.rest.ahead_objects
         );
     }

@@ -15,6 +15,7 @@ mod mounts;
 mod registry_port;
 pub mod registry_proxy;
 mod registry_users;
+mod salvage;
 mod secure;
 mod server_start;
 mod store;
@@ -98,7 +99,7 @@ enum Command {
     /// Back up log directories. Find damaged records in them and remove them.
     #[command(subcommand)]
     Store(StoreCommand),
-    /// Check the bucket of a running cluster, or claim it.
+    /// Check the bucket of a running cluster, claim it, or salvage records from it.
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
     /// Check Apache Kafka's log directories before a swap, give them back, or keep them for good.
@@ -181,7 +182,7 @@ pub fn run<E: Display>(
         Some(Command::Completions { shell }) => return print_completions(&shell),
         Some(Command::Man { tool }) => return print_man(tool.as_deref()),
         Some(Command::Adopt(asked)) => return asked.run(environment, rehearse),
-        Some(Command::Bucket(command)) => return command.run(),
+        Some(Command::Bucket(command)) => return command.run(environment),
         Some(Command::Compose { image }) => return print_override(&image),
         Some(Command::Why(asked)) => return why::run(&asked),
         Some(Command::Nodes(asked)) => return ExitCode::from(asked.run(&mut Terminal::standard())),
@@ -318,16 +319,26 @@ fn for_container(command: ContainerCommand, environment: Vec<(String, String)>) 
     }
 }
 
-/// A configuration with nothing but the folders. The rest may be incomplete without `--secure`, which would write new files beside a running broker.
 fn folders_only(file: Option<PathBuf>, environment: Vec<(String, String)>) -> Result<BrokerConfig, ConfigError> {
-    let (mut given, mut folders) = (settings_of(file, environment, &[])?, Settings::default());
+    only_keys(file, environment, |key| ["log.dirs", "log.dir", "metadata.log.dir"].contains(&key))
+}
+
+/// A configuration with nothing but some keys. The rest may be incomplete without `--secure`, which would write new files beside a running broker.
+fn only_keys(
+    file: Option<PathBuf>,
+    environment: Vec<(String, String)>,
+    is_wanted: fn(&str) -> bool,
+) -> Result<BrokerConfig, ConfigError> {
+    let mut given = settings_of(file, environment, &[])?;
     given.resolve()?;
+
+    let mut wanted = Settings::default();
     for (key, value, origin) in given.entries() {
-        if ["log.dirs", "log.dir", "metadata.log.dir"].contains(&key) {
-            folders.set(key, value, origin);
+        if is_wanted(key) {
+            wanted.set(key, value, origin);
         }
     }
-    BrokerConfig::new(folders)
+    BrokerConfig::new(wanted)
 }
 
 /// A broker without a properties file is usually a developer's own, unless it runs in Kubernetes.

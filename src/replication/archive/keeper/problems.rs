@@ -38,12 +38,12 @@ impl Problem {
             Standing::Restored => (
                 "bucket_restored",
                 "this cluster has started from a backup or a copied folder, and its original may need objects in the bucket: uploads go on, but nothing is deleted there",
-                "if the original is gone for good, run `ottla bucket claim`",
+                "if the original is gone for good, save its newer records with `ottla bucket salvage`, and run `ottla bucket claim`",
             ),
             Standing::Foreign => (
                 "bucket_foreign",
                 "the bucket belongs to another cluster, or this one is an old backup or copy: nothing is uploaded or deleted there, and all records stay on the disks",
-                "give a new cluster its own ottla.bucket.url. A restored one needs this bucket: if its original is gone for good, run `ottla bucket claim`",
+                "give a new cluster its own ottla.bucket.url. A restored one needs this bucket: if its original is gone for good, save its newer records with `ottla bucket salvage`, and run `ottla bucket claim`",
             ),
             Standing::Ousted => (
                 "bucket_ousted",

@@ -1,0 +1,113 @@
+"""`ottla bucket salvage` gets back what only the bucket has, after a restore or the loss of all disks."""
+
+import re
+import shutil
+
+from kit import COLD, FIRST_MS, LATEST, LIMIT_S, Site, Topic, first_offset, number_of, ottla, same, says
+from nodes import ROOT, eventually
+from runner import Schedule
+from test_last_copies import spoil_record
+from test_owners import back_up
+from test_page import blocks, typed
+
+
+def salvage(site, *arguments, code=0):
+    return site.bucket("salvage", "--config", site.node.write_properties(), *arguments, code=code)
+
+
+def restore(site):
+    site.node.kill()
+    site.node.empty()
+    shutil.copytree(site.folder / "backup", site.node.folder / "data")
+    site.start_again()
+
+
+@Schedule(seconds=12)
+def test_the_records_after_a_backup_outlast_the_claim(store):
+    [commands] = [block for block in blocks("sh", (ROOT / "docs" / "backups.md").read_text()) if "salvage" in block]
+    with Site(store) as site:
+        topic = site.create("orders", COLD)
+        topic.fill_cold(1)
+        back_up(site, site.folder / "backup")
+        topic.write(range(100, 200))
+        topic.until_evicted(200)
+        later = {key for key in topic.segments(store) if first_offset(key) >= 100}
+        site.delete_records(topic, 1)
+        says(salvage(site, "--topic", "orders"), "Found 0 records")
+
+        restore(site)
+        # Half of the lost offsets get other records.
+        topic.write(range(1000, 1050), topic.producer())
+        says(site.bucket("claim", code=1), "ottla bucket salvage")
+        says(typed(site, commands.replace("server.properties", str(site.node.write_properties()))), "Copied 100 records")
+        says(salvage(site, "--topic", "orders", "--to", "orders", code=1), "exists already")
+
+        site.bucket("claim", "--yes")
+        topic.write(range(1050, 1100), topic.producer())
+        eventually("their objects are deleted", lambda: later.isdisjoint(topic.segments(store)))
+        copies = Topic(site.node.bootstrap, "orders-salvaged").messages()
+        found = [(number_of(one.value()), one.key(), one.timestamp()[1], one.headers()) for one in copies]
+        same(found, [(number, b"%d" % (number % 10), FIRST_MS + number, [("ottla.original.offset", b"%d" % number)]) for number in range(100, 200)])
+
+
+@Schedule(seconds=10)
+def test_salvage_follows_the_outcome_that_producers_were_told(folder):
+    with Site(folder) as site:
+        topic = site.create("orders", COLD)
+        topic.fill_cold(1)
+        producer = topic.transactional("shop")
+        for first, end in [(100, producer.commit_transaction), (300, producer.abort_transaction), (500, producer.commit_transaction)]:
+            producer.begin_transaction()
+            topic.write(range(first, first + 200), producer)
+            if first == 100:
+                back_up(site, site.folder / "backup")
+            end(LIMIT_S)
+        topic.until_archived(703)
+
+        restore(site)
+        # This aborts the transaction that is open in the backup.
+        topic.transactional("shop")
+        salvage(site, "--topic", "orders", "--to", "saved")
+        topic.check(range(100))
+        Topic(site.node.bootstrap, "saved").check([*range(100, 300), *range(500, 700)])
+
+
+def test_another_cluster_salvages_what_is_left_of_a_bucket(folder):
+    with Site(folder) as lost:
+        topic = lost.create("orders", COLD)
+        topic.fill_cold(4)
+        keys = topic.segments(folder)
+
+    for key in keys:
+        hundred = first_offset(key) // 100
+        if hundred == 0:
+            # As an upload that was repeated.
+            folder.put(key[:-16] + "0" * 16, folder.get(key))
+        elif hundred == 1:
+            folder.delete(key)
+        elif hundred == 2:
+            folder.put(key, spoil_record(folder.get(key), first_offset(key)))
+
+    with Site(None, {"log.retention.ms": 1000, "log.message.timestamp.type": "LogAppendTime", "message.max.bytes": 5000}) as site:
+        says(salvage(site, code=2), "ottla.bucket.url is not set")
+        file = site.folder / "bucket.properties"
+        file.write_text("".join(f"{key}={value}\n" for key, value in folder.settings.items()))
+        command = ("bucket", "salvage", "--config", file, "--bootstrap-server", site.node.bootstrap)
+        [topic_id] = re.findall(r"(?m)^(\S+) .*\(unknown\)$", ottla(*command))
+
+        said = ottla(*command, "--topic-id", topic_id, "--to", "saved", code=1)
+        says(said, "no object has offsets 100 to 199", "wrong checksum", "Copied 200 records")
+        Topic(site.node.bootstrap, "saved").check([*range(100), *range(300, 400)])
+
+
+def test_a_compacted_topic_is_salvaged_whole_with_its_tombstones(folder):
+    with Site(folder) as site:
+        topic = site.create("table", {"cleanup.policy": "compact", "segment.ms": 1})
+        topic.write(range(10))
+        topic.writer.produce(topic.name, None, b"gone", 0, headers=[("why", b"asked"), ("empty", None)])
+        same(topic.writer.flush(LIMIT_S), 0)
+        topic.until_archived(topic.offset(LATEST))
+
+        says(salvage(site, "--topic", "table", "--to", "saved"), "is compacted", "Copied 11 records")
+        *_, last = Topic(site.node.bootstrap, "saved").messages()
+        same((last.key(), last.value(), last.headers()[:2]), (b"gone", None, [("why", b"asked"), ("empty", None)]))

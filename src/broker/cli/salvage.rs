@@ -1,0 +1,266 @@
+//! `ottla bucket salvage`: copies records that the bucket has and the cluster lacks into a new topic.
+//!
+//! They cannot return to their offsets. The cluster may have given those to other records, and its groups and
+//! transactions are from the time of its backup. The command is a plain client, and reads the bucket with its own
+//! credentials. So it works with any cluster, and with a copy of the bucket.
+
+mod archived;
+mod live;
+mod records;
+mod target;
+
+use arc_swap::ArcSwap;
+use clap::Args;
+use futures_util::TryStreamExt;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use thiserror::Error;
+use uuid::Uuid;
+
+use super::{FAILED, print, refused};
+use crate::bucket::cloud::Cloud;
+use crate::bucket::inventory::Object;
+use crate::bucket::segment::{SEGMENTS, SegmentName};
+use crate::bucket::{Bucket, BucketError};
+use crate::client::admin::{self, Listing};
+use crate::client::producer::SendError;
+use crate::client::{Client, ClientError, ClientProperties};
+use crate::config::{BrokerConfig, ConfigError};
+use crate::metrics::Registry;
+use crate::protocol::batch_error::BatchError;
+use crate::tools::{self, Fault, progress::Progress};
+use crate::types::id::{uuid_from_text, uuid_text};
+use archived::ArchivedPartition;
+use live::LivePartition;
+use target::Target;
+
+#[derive(Args, Debug)]
+#[command(group = clap::ArgGroup::new("source").args(["topic", "topic_id"]))]
+pub struct Salvage {
+    /// A broker's properties file, for its ottla.bucket.* settings. The environment counts too.
+    #[arg(long, value_name = "server.properties")]
+    config: Option<PathBuf>,
+    /// One or more brokers, separated by commas. The default is that of --command-config, or localhost:9092.
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+    /// A client's properties file, as for Kafka's tools.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// The topic that lacks records. Without a topic, the command lists those in the bucket.
+    #[arg(long, value_name = "NAME")]
+    topic: Option<String>,
+    /// The same by its id, also if the cluster does not know it.
+    #[arg(long, value_name = "ID", allow_hyphen_values = true, value_parser = topic_id)]
+    topic_id: Option<Uuid>,
+    /// The topic to create for the records. Without this, the command only counts them.
+    #[arg(long, value_name = "NEW_TOPIC", requires = "source")]
+    to: Option<String>,
+    /// Take all that the bucket has of the topic, also records that the cluster has, or has deleted.
+    #[arg(long, requires = "source")]
+    all: bool,
+}
+
+/// As Kafka's tools print it, or as it stands in the names of objects.
+fn topic_id(text: &str) -> Result<Uuid, &'static str> {
+    text.parse().ok().or_else(|| uuid_from_text(text)).ok_or("this is no topic id")
+}
+
+#[derive(Debug, Error)]
+enum SalvageError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error(transparent)]
+    Bucket(#[from] BucketError),
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    #[error("cannot write to the new topic: {0}")]
+    Send(#[from] SendError),
+    #[error("cannot read {topic}-{partition} at offset {offset}: {why}\nWith --all, nothing is compared.")]
+    Unreadable { topic: String, partition: i32, offset: i64, why: String },
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// The objects of a topic, by partition.
+type Partitions = BTreeMap<i32, Vec<Object>>;
+
+struct Job<'a> {
+    options: &'a Salvage,
+    properties: ClientProperties,
+    client: Client,
+    bucket: Bucket,
+}
+
+#[derive(Default)]
+struct Tally {
+    records: u64,
+    /// Objects and blocks that could not be read.
+    losses: usize,
+}
+
+impl Salvage {
+    pub(super) fn run(&self, environment: Vec<(String, String)>) -> ExitCode {
+        let job = match self.prepare(environment) {
+            Ok(job) => job,
+            Err(error) => return refused(error),
+        };
+        let work = async { job.run().await.map_err(|error| Fault::thrown(error.to_string())) };
+        tools::block_on(work).unwrap_or_else(|fault| {
+            eprintln!("ottla: {}", fault.message(""));
+            ExitCode::from(FAILED)
+        })
+    }
+
+    fn prepare(&self, environment: Vec<(String, String)>) -> Result<Job<'_>, SalvageError> {
+        let config = super::only_keys(self.config.clone(), environment, |key| key.starts_with("ottla.bucket."))?;
+
+        let mut properties =
+            self.command_config.as_deref().map(ClientProperties::load).transpose()?.unwrap_or_default();
+        if let Some(servers) = &self.bootstrap_server {
+            properties.set("bootstrap.servers", servers);
+        }
+        properties.set_default("bootstrap.servers", "localhost:9092");
+        properties.set_default("client.id", "ottla-bucket");
+        let client = Client::new(&properties)?.on_notice(Arc::new(|text| eprintln!("ottla: {text}")));
+
+        Ok(Job { options: self, properties, client, bucket: open_bucket(config)? })
+    }
+}
+
+fn open_bucket(config: BrokerConfig) -> Result<Bucket, SalvageError> {
+    let Some(url) = &config.bucket_url else {
+        return Err(SalvageError::Refused("ottla.bucket.url is not set: name a broker's file with --config".into()));
+    };
+    let cloud = Cloud::open(url, &config, &Registry::new()).map_err(SalvageError::Refused)?;
+    // Only uploads need the cluster's id.
+    Ok(Bucket::new(Arc::new(cloud), Arc::default(), Arc::new(ArcSwap::from_pointee(config))).retrying())
+}
+
+impl Job<'_> {
+    async fn run(&self) -> Result<ExitCode, SalvageError> {
+        let topics = admin::list_topics(&self.client).await?;
+        let Some(id) = self.source_id(&topics)? else {
+            return Ok(print(&overview(&self.objects(SEGMENTS).await?, &topics)));
+        };
+        let partitions = self.objects(&format!("{SEGMENTS}{id}/")).await?.remove(&id).unwrap_or_default();
+        let compared = self.topic_to_compare(topics.iter().find(|topic| topic.id == id)).await?;
+
+        let Some(name) = &self.options.to else {
+            let tally = self.take_all(&partitions, compared, None).await?;
+            return Ok(tally.report(&format!("Found {} records. To copy them, add --to NEW_TOPIC.", tally.records)));
+        };
+
+        let count = partitions.keys().last().map_or(1, |last| last.saturating_add(1));
+        let target = Target::create(&self.client, &self.properties, name, count).await?;
+        let tally = self.take_all(&partitions, compared, Some(&target)).await.inspect_err(|_| {
+            eprintln!("ottla: {name} is incomplete. Delete it before you try again");
+        })?;
+        Ok(tally.report(&format!("Copied {} records to {name}.", tally.records)))
+    }
+
+    fn source_id(&self, topics: &[Listing]) -> Result<Option<Uuid>, SalvageError> {
+        let Some(name) = &self.options.topic else { return Ok(self.options.topic_id) };
+        match topics.iter().find(|topic| topic.name == *name) {
+            Some(topic) => Ok(Some(topic.id)),
+            None => Err(SalvageError::Refused(format!(
+                "the cluster shows no topic {name}, and the bucket has only ids. List them without --topic, and use --topic-id"
+            ))),
+        }
+    }
+
+    /// The segments in this folder of the bucket, by topic.
+    async fn objects(&self, folder: &str) -> Result<BTreeMap<Uuid, Partitions>, SalvageError> {
+        let mut topics = BTreeMap::<Uuid, Partitions>::new();
+        let mut listing = self.bucket.objects().scan(folder);
+        while let Some(listed) = listing.try_next().await? {
+            if let Some(name) = SegmentName::parse(&listed.key) {
+                let objects = topics.entry(name.id.topic_id).or_default().entry(name.id.partition).or_default();
+                objects.push(Object { name, size_bytes: listed.size_bytes });
+            }
+        }
+
+        // A mistyped URL must not look as if nothing were lost.
+        if topics.is_empty() {
+            return Err(SalvageError::Refused(format!(
+                "the bucket has no segment in {folder}: check ottla.bucket.url"
+            )));
+        }
+        Ok(topics)
+    }
+
+    async fn topic_to_compare<'a>(&self, topic: Option<&'a Listing>) -> Result<Option<&'a str>, SalvageError> {
+        let Some(topic) = topic.filter(|_| !self.options.all) else { return Ok(None) };
+        if live::is_compacted(&self.client, &topic.name).await? {
+            // It also lacks the values that were replaced. Without their successors, they would look current.
+            eprintln!("ottla: {} is compacted, so all its records in the bucket count", topic.name);
+            return Ok(None);
+        }
+        Ok(Some(&topic.name))
+    }
+
+    /// Counts the records that `compared` lacks, and writes them to the target.
+    async fn take_all(
+        &self,
+        partitions: &Partitions,
+        compared: Option<&str>,
+        target: Option<&Target>,
+    ) -> Result<Tally, SalvageError> {
+        let mut tally = Tally::default();
+        let mut progress = Progress::new(false);
+        for (&index, objects) in partitions {
+            let mut archived = ArchivedPartition::open(&self.bucket, objects).await?;
+            let mut live = match compared {
+                Some(topic) => LivePartition::open(&self.client, topic, index).await?,
+                None => None,
+            };
+
+            while let Some(record) = archived.next().await? {
+                progress.show(|| format!("partition {index}, offset {}", record.offset));
+                if let Some(live) = &mut live
+                    && !live.lacks(&record).await?
+                {
+                    continue;
+                }
+                if let Some(target) = target {
+                    target.send(index, &record)?;
+                }
+                tally.records += 1;
+            }
+
+            for loss in &archived.losses {
+                eprintln!("ottla: partition {index}: {loss}");
+            }
+            tally.losses += archived.losses.len();
+        }
+
+        target.map(Target::flush).transpose()?;
+        Ok(tally)
+    }
+}
+
+impl Tally {
+    fn report(&self, sentence: &str) -> ExitCode {
+        let printed = print(&format!("{sentence}\n"));
+        if self.losses == 0 {
+            return printed;
+        }
+        eprintln!("ottla: the bucket lacks records in {} places, which are named above", self.losses);
+        ExitCode::from(FAILED)
+    }
+}
+
+fn overview(archived: &BTreeMap<Uuid, Partitions>, topics: &[Listing]) -> String {
+    let names: BTreeMap<Uuid, &str> = topics.iter().map(|topic| (topic.id, topic.name.as_str())).collect();
+    let mut out = format!("{:22}  {:>10}  {:>15}  TOPIC\n", "TOPIC-ID", "PARTITIONS", "BYTES");
+    for (id, partitions) in archived {
+        let bytes: u64 = partitions.values().flatten().map(|object| object.size_bytes).sum();
+        let name = names.get(id).unwrap_or(&"(unknown)");
+        let _ = writeln!(out, "{:22}  {:>10}  {bytes:>15}  {name}", uuid_text(*id), partitions.len());
+    }
+    out
+}
