@@ -207,14 +207,11 @@ impl Directory {
 
         for name in [LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS, CLEAN_ENDS] {
             let before = match read_offsets(&self.stage.target.join(name)) {
-                Err(RecordsError::Damaged { .. }) if name != LOG_STARTS => {
-                    // Kafka can do without their content, but would take the directory offline.
-                    self.stage.write_offsets(name, &Offsets::new())?;
-                    continue;
-                }
-                read => read?,
+                // Kafka can do without their content, but would take the directory offline.
+                Err(RecordsError::Damaged { .. }) if name != LOG_STARTS => None,
+                read => Some(read?),
             };
-            let mut offsets = before.clone();
+            let mut offsets = before.clone().unwrap_or_default();
             offsets.retain(|partition, _| !self.outdated.contains(partition));
 
             if name == LOG_STARTS {
@@ -225,7 +222,7 @@ impl Directory {
             } else if name == CLEAN_ENDS {
                 limit(&mut offsets, &self.clean_ends);
             }
-            if offsets != before {
+            if Some(&offsets) != before.as_ref() {
                 self.stage.write_offsets(name, &offsets)?;
             }
         }
