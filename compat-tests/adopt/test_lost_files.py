@@ -1,5 +1,6 @@
 """One file of an adopted folder is lost or damaged. What is missing must not count as empty."""
 
+import contextlib
 import json
 import os
 import pathlib
@@ -274,3 +275,20 @@ def test_kafka_recovers_a_partition_that_it_got_anew_if_its_first_start_is_kille
 
         site.node.adopt("--back")
         assert "plain 0 0" in (segment.parents[1] / "recovery-point-offset-checkpoint").read_text().splitlines()
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_finish_keeps_the_way_back_while_a_store_is_read_only(is_running: bool, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        at_the_swap = write_one(site)[:-1]
+        # A store opens read-only if its last file has less than its index knows.
+        [path] = [path for path in site.node.folders[0].glob(f"{HOME}/records/*.rec") if b"written by Ottla" in path.read_bytes()]
+        os.truncate(path, path.read_bytes().index(b"written by Ottla"))
+        kafkas_files = site.files()
+
+        with site.ottla() if is_running else contextlib.nullcontext():
+            assert "read-only" in site.node.adopt("--finish", code=2 if is_running else 1)
+        assert site.files() == kafkas_files
+
+        site.node.adopt("--keep", "kafka")
+        assert served(site) == at_the_swap
