@@ -17,7 +17,6 @@ use crate::bucket::inventory::{Inventory, Object, unless_lost};
 use crate::bucket::segment::{Earlier, Footer, Link, Segment};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::{Archive, Chain};
-use crate::log::epochs::Epochs;
 use crate::replica::Partition;
 use crate::types::LeaderEpoch;
 
@@ -105,7 +104,7 @@ impl Rebuild<'_> {
                 if segment.max_timestamp_ms < 0 {
                     segment.max_timestamp_ms = self.archiver.clock.wall_ms();
                 }
-                if have_same_history(&self.copies.epochs, &epochs_of(&footer), segment.offsets()) {
+                if self.copies.epochs.first_difference(&epochs_of(&footer), segment.offsets()).is_none() {
                     usable.push(segment);
                 }
             }
@@ -322,11 +321,4 @@ fn invariants(segments: &[Segment], offsets: &Range<i64>) {
     }
     assert!(segments.first().is_some_and(|first| first.base_offset <= offsets.start), "the start of {offsets:?}");
     assert!(segments.last().is_some_and(|last| last.end_offset >= offsets.end), "the end of {offsets:?}");
-}
-
-/// Whether both have the same leader epoch at each of these offsets, as far as they know it.
-fn have_same_history(one: &Epochs, other: &Epochs, offsets: Range<i64>) -> bool {
-    let changes = one.entries().iter().chain(other.entries()).map(|entry| entry.start_offset);
-    let mut places = changes.chain([offsets.start]).filter(|offset| offsets.contains(offset));
-    places.all(|offset| one.epoch_at(offset).zip(other.epoch_at(offset)).is_none_or(|(one, other)| one == other))
 }

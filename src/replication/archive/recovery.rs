@@ -30,6 +30,7 @@ use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
 use crate::replica::handover::verify_objects;
+use crate::replica::truncated::save_unarchived;
 use crate::types::LeaderEpoch;
 use crate::types::task::JoinSet;
 
@@ -113,6 +114,7 @@ async fn skip_archive(archiver: &Archiver, partition: &Partition) -> Result<(), 
 
     // A fast leader may have evicted more meanwhile. Then it says so, and the replica skips again.
     if from < to && partition.is_tiered() {
+        save_unarchived(partition, archive.start_offset..to, &history.epochs).await?;
         partition.start_over(leader_epoch, to, history, reason).await?;
         info!(topic = %partition.topic(), partition = partition.id().partition, from, to, "the bucket has these records; copying only those after them");
     }
@@ -247,6 +249,7 @@ async fn start_at_end(
     }
 
     let seen_end = archive.end_offset();
+    save_unarchived(partition, archive.start_offset..seen_end, &history.epochs).await?;
     Ok(partition.start_over(leader_epoch, seen_end, history, Reason::Evicted { seen_end }).await?)
 }
 
@@ -351,6 +354,7 @@ async fn download(
         for segment in segments.iter().filter(|segment| segment.base_offset <= last_offset) {
             bucket.verify(id, segment).await?;
         }
+        save_unarchived(partition, start_offset..chain.end_offset(), &epochs_of(&newest)).await?;
         partition.start_over(leader_epoch, start_offset, History::default(), Reason::LogStart).await?;
     }
     for segment in segments {

@@ -1,6 +1,7 @@
 //! The leader epoch of each offset (KIP-101, KIP-320).
 
 use bytes::Bytes;
+use std::ops::Range;
 
 use crate::types::LeaderEpoch;
 
@@ -101,6 +102,14 @@ impl Epochs {
     pub fn epoch_at(&self, offset: i64) -> Option<LeaderEpoch> {
         let above = self.entries.partition_point(|e| e.start_offset <= offset);
         above.checked_sub(1).and_then(|i| self.entries.get(i)).map(|e| e.epoch)
+    }
+
+    /// The first of these offsets at which both know the epoch, and have another one.
+    pub fn first_difference(&self, other: &Self, offsets: Range<i64>) -> Option<i64> {
+        let changes = self.entries.iter().chain(&other.entries).map(|entry| entry.start_offset);
+        let places = changes.chain([offsets.start]).filter(|offset| offsets.contains(offset));
+        let differs = |&offset: &i64| self.epoch_at(offset).zip(other.epoch_at(offset)).is_some_and(|(a, b)| a != b);
+        places.filter(differs).min()
     }
 }
 

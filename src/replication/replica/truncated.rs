@@ -14,6 +14,7 @@ use tracing::{error, info, warn};
 use super::Partition;
 use super::partition::{LeaderLog, Location};
 use crate::config::TopicConfig;
+use crate::log::epochs::Epochs;
 use crate::log::read::{ReadRange, Records};
 use crate::log::{LogError, PartitionLog};
 use crate::store::{Health, TRUNCATED};
@@ -54,6 +55,27 @@ pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<()
 /// As [`save`], for records that the leader's machine has forgotten. Any of them may have been acknowledged.
 pub(super) async fn save_fork(partition: &Partition, cut: i64) -> Result<(), LogError> {
     save_from(partition, cut, true, false).await
+}
+
+/// As [`save`], before a replica starts over from an archive with these offsets and epochs. After an unclean election,
+/// the archive can have other records at the same offsets.
+pub(crate) async fn save_unarchived(
+    partition: &Partition,
+    archived: Range<i64>,
+    epochs: &Epochs,
+) -> Result<(), LogError> {
+    let log = partition.log();
+    let own_epochs = log.epochs()?;
+    let start_offset = archived.start.max(log.start_offset());
+    let has_missed_rewind = own_epochs.latest().is_some_and(|latest| partition.was_rewound_after(latest.epoch));
+
+    let cut = if has_missed_rewind && epochs.epoch_at(start_offset).is_none() {
+        // The footer with the epochs is lost.
+        start_offset
+    } else {
+        own_epochs.first_difference(epochs, start_offset..archived.end).unwrap_or(archived.end)
+    };
+    save_from(partition, cut, has_missed_rewind || cut < partition.high_watermark(), false).await
 }
 
 async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copied_anew: bool) -> Result<(), LogError> {

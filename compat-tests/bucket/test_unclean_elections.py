@@ -1,0 +1,61 @@
+"""A replica returns after an unclean election, and the bucket has other records at its offsets. Its own must stay."""
+
+import contextlib
+import re
+
+from kit import Site, same
+from nodes import eventually
+from runner import Schedule
+from test_replicas import until_in_sync
+
+LOST = range(10, 50)
+
+
+def elect(site, node):
+    def leads():
+        site.tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", check=False)
+        return f"Leader: {node.node_id}" in site.tool("topics", "--describe", "--topic", "letters")
+
+    eventually("it leads", leads)
+
+
+@contextlib.contextmanager
+def without_former_leader(folder, policy="delete"):
+    """Only node 2 has the LOST records, and is stopped. Node 3 has uploaded others."""
+    with Site(folder, outside=2) as site:
+        _, former, other = site.nodes.values()
+        topic = site.create("letters", {"cleanup.policy": policy, "min.insync.replicas": 1}, replicas="2:3")
+        topic.write(range(10), keys=2000)
+        same(other.stop(), 0)
+        topic.write(LOST, keys=2000)
+        same(former.stop(), 0)
+
+        site.restart(other)
+        elect(site, other)
+        topic.write(range(1000, 1100), topic.producer(), keys=2000)
+        site.alter(topic, "local.retention.ms=1" if policy == "delete" else "segment.ms=1")
+        topic.until_archived(110)
+        yield site, topic
+
+        topic.check([*range(10), *range(1000, 1100)])
+        [saved] = former.folder.glob("data/truncated/letters-0/*.committed.log")
+        same([int(number) for number in re.findall(rb"record(\d{9}) ", saved.read_bytes())], list(LOST))
+
+
+@Schedule(seconds=10)
+def test_a_follower_saves_its_own_records_before_it_skips_the_archive(folder):
+    with without_former_leader(folder) as (site, topic):
+        topic.until_evicted(110)
+        site.restart(site.nodes[2])
+        until_in_sync(topic, {2, 3})
+
+
+@Schedule(seconds=15)
+def test_a_new_leader_saves_its_own_records_before_the_archive_wins(folder):
+    for policy in ("delete", "compact"):
+        for key in folder.sizes():
+            folder.delete(key)
+        with without_former_leader(folder, policy) as (site, _):
+            same(site.nodes[3].stop(), 0)
+            site.restart(site.nodes[2])
+            elect(site, site.nodes[2])
