@@ -476,7 +476,7 @@ impl ReplicaManager {
         creating.remove(id);
         let gone = self.partitions.write().remove(id);
         if let Some(partition) = gone {
-            if strays::may_delete_at_once(image, id) {
+            if strays::may_delete_at_once(image, &partition) {
                 changes.gone.push(partition);
             } else {
                 self.suspend(image, partition);

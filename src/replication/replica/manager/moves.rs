@@ -10,7 +10,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
-use super::{Found, ReplicaManager, SharedConfig, submit_and_wait, unfinished_copy};
+use super::{Found, ReplicaManager, SharedConfig, strays, submit_and_wait, unfinished_copy};
 use crate::cluster::MetadataImage;
 use crate::log::LogError;
 use crate::log::partition_log::{Content, FutureLog};
@@ -280,13 +280,20 @@ impl ReplicaManager {
     }
 
     /// Deletes future replicas whose partitions are not on this broker any more.
-    pub(super) async fn delete_lost_futures(&self, image: &MetadataImage) {
+    pub(super) async fn delete_lost_futures(&self, image: &MetadataImage, now_ms: i64) {
         let lost = std::mem::take(&mut *self.moves.found.lock());
         for (id, found) in lost {
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let log_dir = store.path().display();
             if self.may_be_last_copy(image, &id) {
                 warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose log directory is missing. If you begin that partition anew, the next start saves the copy's records in truncated/");
+                continue;
+            }
+
+            if !strays::accounts_for(image, &id) || self.has_missed_rewind(image, &found) {
+                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose records the cluster may have lost. `ottla dump-log --print-data-log --files FILE` prints each file in records/, and `ottla store strays --remove` removes the copy");
+                // The next start tries again.
+                let _ = submit_and_wait(store, vec![strays::mark_as_kept(found.row.local_id, now_ms)]).await;
                 continue;
             }
 

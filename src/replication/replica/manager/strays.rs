@@ -8,6 +8,8 @@
 //! The handover of a reassignment (`../handover.rs`) leaves out a broker that is away, which that broker cannot know. So
 //! each downloads the objects of a replica that has moved away, and keeps the replica if one is lost.
 //!
+//! A replica also stays if it has missed an unclean election: no leader has compared its records with its own.
+//!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
 
@@ -19,7 +21,8 @@ use super::super::rows::{self, CREATED_AT, STRAY_KEPT, STRAY_SINCE, row};
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::store::{Durability, LocalId, PartitionRow, StoreError, Write};
+use crate::log::epochs::Epochs;
+use crate::store::{Durability, LocalId, PartitionRow, StateKind, StoreError, Write};
 use crate::types::TopicIdPartition;
 
 /// If the metadata comes from an old copy, the other brokers may have added this many records before this one registers.
@@ -37,11 +40,13 @@ pub(super) struct Stray {
     verified_end: i64,
     /// Whether the object with the next record is lost.
     has_last_copy: bool,
+    /// Whether the log has said that it stays because of an unclean election.
+    is_reported: bool,
 }
 
 impl Stray {
     fn new(since_ms: i64, is_over: bool) -> Self {
-        Self { since_ms, is_over, verified_end: 0, has_last_copy: false }
+        Self { since_ms, is_over, verified_end: 0, has_last_copy: false, is_reported: false }
     }
 
     pub(super) fn lost_offset(self) -> Option<i64> {
@@ -50,19 +55,25 @@ impl Stray {
 }
 
 /// Whether the metadata knows the partition, or its deletion.
-fn accounts_for(image: &MetadataImage, id: &TopicIdPartition) -> bool {
+pub(super) fn accounts_for(image: &MetadataImage, id: &TopicIdPartition) -> bool {
     image.partition(id).is_some() || image.was_deleted(&id.topic_id)
 }
 
 /// For a replica that the image has just taken from this broker.
-pub(super) fn may_delete_at_once(image: &MetadataImage, id: &TopicIdPartition) -> bool {
+pub(super) fn may_delete_at_once(image: &MetadataImage, partition: &Partition) -> bool {
+    let id = &partition.id();
     let relies_on_bucket = image.archive(id).is_some_and(|archive| archive.tiered().is_some());
-    accounts_for(image, id) && !relies_on_bucket
+    accounts_for(image, id) && !relies_on_bucket && image.rewound_in(id) <= Some(partition.agreed_in())
 }
 
 /// Stored when a partition is created.
 pub(super) fn note_creation(local_id: LocalId, metadata_offset: i64) -> Write {
     Write::State { local_id, state: vec![row(CREATED_AT, Some(metadata_offset))] }
+}
+
+/// Lets `ottla store strays` list and remove it.
+pub(super) fn mark_as_kept(local_id: LocalId, now_ms: i64) -> Write {
+    Write::State { local_id, state: vec![row(STRAY_SINCE, Some(now_ms)), row(STRAY_KEPT, Some(1))] }
 }
 
 /// Removes the mark of a stray, because the metadata contains the partition.
@@ -74,7 +85,7 @@ impl ReplicaManager {
     /// Sets aside all partitions that no image contains. `image` must have everything that was committed before this
     /// broker started. Returns the number of strays.
     pub async fn set_strays_aside(&self, image: &MetadataImage, now_ms: i64) -> Result<usize, StoreError> {
-        self.delete_lost_futures(image).await;
+        self.delete_lost_futures(image, now_ms).await;
         let unclaimed: Vec<(TopicIdPartition, Found)> = {
             let found = self.found.read();
             let strays = found.iter().filter(|(id, found)| found.suspended.is_none() && !self.is_given(image, id));
@@ -188,6 +199,38 @@ impl ReplicaManager {
         Ok(true)
     }
 
+    /// Whether its partition has gone on without committed records that it may have, and the topic does not allow that.
+    pub(super) fn has_missed_rewind(&self, image: &MetadataImage, found: &Found) -> bool {
+        let PartitionRow { id, local_id, log_start_offset, log_end_offset, .. } = found.row;
+        let (Some(rewound_in), Some(topic)) = (image.rewound_in(&id), image.topic_name(&id.topic_id)) else {
+            return false;
+        };
+        if log_start_offset == log_end_offset
+            || (self.options.resolve_config)(image, topic).unclean_leader_election_enable
+        {
+            return false;
+        }
+
+        // Epochs that cannot be read prove nothing.
+        let store = self.options.stores.get(found.store);
+        let rows = store.and_then(|store| store.state(local_id, StateKind::LeaderEpoch).ok());
+        let written_in = rows.and_then(|rows| Epochs::from_rows(&rows)?.latest()).map(|latest| latest.epoch);
+        let agreed_in = found.suspended.as_ref().map(|partition| partition.agreed_in());
+        written_in.max(agreed_in) < Some(rewound_in)
+    }
+
+    fn report_missed_rewind(&self, image: &MetadataImage, id: &TopicIdPartition) {
+        let mut found = self.found.write();
+        let stray = found.get_mut(id).and_then(|found| found.stray.as_mut());
+        if stray.is_some_and(|stray| !std::mem::replace(&mut stray.is_reported, true)) {
+            error!(
+                topic = image.topic_name(&id.topic_id).map_or("", |name| &**name),
+                partition = id.partition,
+                "a former replica on this broker may have records that its partition has lost in an unclean election or a restore, so it stays. Add this broker to the partition with `ottla reassign-partitions`: it then saves them in truncated/. Or give them up with `ottla store strays --remove`"
+            );
+        }
+    }
+
     /// The metadata are from a backup, so they prove nothing. Call it just before [`Self::set_strays_aside`].
     pub fn keep_all_strays(&self) {
         self.recognised.lock().take();
@@ -229,6 +272,10 @@ impl ReplicaManager {
         };
         let mut removed = 0;
         for (id, stray) in &due {
+            if self.has_missed_rewind(image, stray) {
+                self.report_missed_rewind(image, id);
+                continue;
+            }
             match self.is_in_bucket(image, stray).await {
                 Ok(true) => {}
                 Ok(false) => continue,

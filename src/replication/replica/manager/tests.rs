@@ -13,6 +13,7 @@ use uuid::Uuid;
 
 use super::{ReplicaManager, ReplicaOptions, submit_and_wait};
 use crate::cluster::metadata::apply::apply;
+use crate::cluster::metadata::format::FEATURE;
 use crate::cluster::metadata::record::{BrokerState, PartitionState, Record};
 use crate::cluster::quorum::quorum_world::Quorum;
 use crate::cluster::{ConfigResource, Decision, Delta, MetadataImage};
@@ -295,6 +296,53 @@ async fn an_unfinished_copy_stays_while_its_source_is_offline() {
     world.restart().await;
     world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
     assert_eq!(world.stored(0), [partition.id()]);
+}
+
+#[tokio::test]
+async fn an_unfinished_copy_stays_if_older_metadata_do_not_know_its_topic() {
+    let mut world = World::new(2);
+    world.follow(&[Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 }]).await;
+    let backup = world.image.clone();
+    let partition = with_a_record(&mut world).await;
+    let _future = FutureLog::create(Arc::clone(partition.log()), world.stores[1].clone()).await.unwrap();
+
+    world.stores.remove(0);
+    world.image = backup;
+    world.restart().await;
+    world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+    assert_eq!(world.stored(0), [partition.id()]);
+}
+
+#[tokio::test]
+async fn a_removed_replica_stays_only_if_it_has_missed_an_unclean_election() {
+    for (is_stopped, has_rejoined) in [(true, false), (false, false), (false, true)] {
+        let mut world = World::new(1);
+        let id = with_a_record(&mut world).await.id();
+        world.follow(&[created(Uuid::new_v4(), "other", 1)]).await;
+        let changed = |epoch, replicas: &[BrokerId], isr: &[BrokerId]| {
+            let state = PartitionState::new(replicas.iter().copied().collect(), isr.iter().copied().collect()).unwrap();
+            let state = PartitionState { leader_epoch: epoch, partition_epoch: epoch, ..state };
+            Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }
+        };
+
+        world.follow(&[changed(1, &[2, BROKER], &[2]), Record::LogsRewound { partitions: vec![id] }]).await;
+        if has_rejoined {
+            world.follow(&[changed(2, &[2, BROKER], &[2, BROKER])]).await;
+        }
+        if is_stopped {
+            world.miss(&[changed(3, &[2], &[2])]);
+            world.restart().await;
+            world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+        } else {
+            world.follow(&[changed(3, &[2], &[2])]).await;
+        }
+        world.replicas.remove_strays(&world.image, 1, 0).await.unwrap();
+        assert_eq!(world.stored(0).contains(&id), !has_rejoined, "stopped: {is_stopped}");
+
+        world.follow(&[Record::TopicDeleted { id: id.topic_id }]).await;
+        world.replicas.remove_strays(&world.image, 1, 0).await.unwrap();
+        assert!(!world.stored(0).contains(&id));
+    }
 }
 
 #[tokio::test]

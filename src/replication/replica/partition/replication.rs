@@ -294,6 +294,7 @@ impl Partition {
             self.lost_tail.rule_out();
             match leader.location {
                 Location::Continues => {
+                    self.agreed_in.store(leader_epoch, Ordering::Relaxed);
                     let committed = leader.high_watermark.min(end_offset);
                     if committed > self.high_watermark() {
                         self.progress.commit(committed, 1);
@@ -325,6 +326,11 @@ impl Partition {
             log.advance_start_offset(leader.log_start_offset.min(log.end_offset()), Reason::LogStart).await?;
         }
         Ok(())
+    }
+
+    /// The last leader epoch in which this replica has followed or led, since the start of the process.
+    pub(in crate::replica) fn agreed_in(&self) -> LeaderEpoch {
+        self.agreed_in.load(Ordering::Relaxed)
     }
 
     /// How many committed records this follower lacks, as Kafka counts them. `None` if it does not follow another broker.
