@@ -68,6 +68,15 @@ def test_a_failed_move_saves_what_it_has_copied() -> None:
         assert f"{TEXT}-0\n" in subprocess.check_output([OTTLA, "dump-log", "--print-data-log", "--files", saved], text=True)
 
 
+def test_a_cancelled_move_saves_what_the_old_disk_has_lost() -> None:
+    with Cluster(voters=1, log_dirs=2) as cluster:
+        node, old, new, copied = begin_move(cluster)
+        for path in old.glob("records/*.rec"):
+            os.truncate(path, 0)
+        tool("reassign-partitions", "--cancel", "--preserve-throttles", "--reassignment-json-file", cluster.folder / "plan.json", node=node)
+        eventually("they are saved", lambda: copied <= numbers_in(new / "truncated"))
+
+
 def test_a_continued_move_saves_what_a_repair_has_removed() -> None:
     with Cluster(voters=1, log_dirs=2) as cluster:
         node, old, new, _ = begin_move(cluster)

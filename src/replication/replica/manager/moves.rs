@@ -66,6 +66,14 @@ impl Move {
     fn cancel(&self) {
         self.is_cancelled.send_replace(true);
     }
+
+    /// Whoever has cancelled it may not know that the old disk fails.
+    async fn discard_cancelled(&self) {
+        if let Err(error) = unfinished_copy::save_last_records(&self.partition, &self.future).await {
+            error!(partition = %self.partition.id(), %error, "cannot save records that only the copy of a cancelled move has");
+        }
+        self.future.discard();
+    }
 }
 
 impl Moves {
@@ -116,14 +124,19 @@ impl Moves {
         while tasks.try_join_next().is_some() {}
         let shared = Arc::clone(&self.shared);
         tasks.spawn(async move {
-            shared.carry_out(&begun).await;
+            let was_cancelled = shared.carry_out(&begun).await;
+            // The request that has cancelled it does not wait for the comparison.
             drop(ends);
+            if was_cancelled {
+                begun.discard_cancelled().await;
+            }
         });
     }
 }
 
 impl Shared {
-    async fn carry_out(&self, moving: &Arc<Move>) {
+    /// Returns whether the move was cancelled. Then its copy is still there.
+    async fn carry_out(&self, moving: &Arc<Move>) -> bool {
         let (partition, future, begun) = (&moving.partition, &moving.future, Instant::now());
         let (id, topic, to) = (partition.id(), partition.topic(), future.store().path().display().to_string());
         let mut cancelled = moving.is_cancelled.subscribe();
@@ -138,6 +151,7 @@ impl Shared {
             Some(Err(error)) => Some(Err(error)),
             None => None,
         };
+        let mut was_cancelled = false;
         match done {
             Some(Ok(())) => {
                 let (took_ms, size_bytes) = (begun.elapsed().as_millis(), partition.log().size_bytes());
@@ -148,17 +162,17 @@ impl Shared {
             Some(Err(error)) if !partition.is_gone() => {
                 partition.read_failed(&error);
                 error!(%topic, partition = id.partition, %to, %error, "cannot move a replica to another log directory; it stays where it is");
-                if !error.is_low_space() {
-                    tokio::select! {
-                        biased;
-                        _ = cancelled.wait_for(|is_cancelled| *is_cancelled) => {}
-                        () = self.save_last_records(moving) => {}
-                    }
+                was_cancelled = tokio::select! {
+                    biased;
+                    _ = cancelled.wait_for(|is_cancelled| *is_cancelled) => true,
+                    () = self.save_last_records(moving) => false,
+                };
+                if !was_cancelled {
+                    future.discard();
                 }
-                future.discard();
             }
             None | Some(Err(_)) => {
-                future.discard();
+                was_cancelled = true;
                 info!(%topic, partition = id.partition, %to, "ended the move of a replica to another log directory");
             }
         }
@@ -166,16 +180,13 @@ impl Shared {
         if under_way.get(&id).is_some_and(|newest| Arc::ptr_eq(newest, moving)) {
             under_way.remove(&id);
         }
+        was_cancelled
     }
 
     /// Returns when the copy may be deleted.
     async fn save_last_records(&self, moving: &Move) {
         let Move { partition, future, .. } = moving;
-        while future.end_offset() > 0 {
-            let worker = self.workers.acquire().await;
-            let Err(error) = unfinished_copy::save_last_records(partition, future).await else { return };
-            drop(worker);
-
+        while let Err(error) = unfinished_copy::save_last_records(partition, future).await {
             error!(topic = %partition.topic(), partition = partition.id().partition, log_dir = %future.store().path().display(), %error, "cannot save records that only the unfinished copy of a move has, so the copy stays. Free some space, or give them up by cancelling the move");
             tokio::time::sleep(truncated::RETRY_AFTER).await;
         }

@@ -21,13 +21,14 @@ pub(super) async fn save_last_records(partition: &Partition, future: &FutureLog)
     let copy = future.as_log();
     let offsets = copy.start_offset().max(source.start_offset())..copy.end_offset();
     // A store that has failed deletes nothing.
-    if offsets.is_empty() || partition.leadership().in_sync > 1 || has_failed(&copy) {
+    if offsets.is_empty() || partition.is_gone() || partition.leadership().in_sync > 1 || has_failed(&copy) {
         return Ok(());
     }
 
     // Reads of a failed disk prove nothing: they may come from the page cache.
     let lost = if has_failed(source) { Some(offsets) } else { lost_offsets(source, &copy, offsets).await };
-    match lost {
+    // Its topic may have been deleted meanwhile.
+    match lost.filter(|_| !partition.is_gone()) {
         Some(lost) => truncated::save_copy(partition, &copy, lost).await,
         None => Ok(()),
     }
