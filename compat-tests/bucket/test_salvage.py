@@ -32,7 +32,6 @@ def test_the_records_after_a_backup_outlast_the_claim(store):
         topic.write(range(100, 200))
         topic.until_evicted(200)
         later = {key for key in topic.segments(store) if first_offset(key) >= 100}
-        site.delete_records(topic, 1)
         says(salvage(site, "--topic", "orders"), "Found 0 records")
 
         restore(site)
@@ -98,6 +97,20 @@ def test_another_cluster_salvages_what_is_left_of_a_bucket(folder):
         said = ottla(*command, "--topic-id", topic_id, "--to", "saved", code=1)
         says(said, "no object has offsets 100 to 199", "wrong checksum", "Copied 200 records")
         Topic(site.node.bootstrap, "saved").check([*range(100), *range(300, 400)])
+
+
+def test_salvage_keeps_the_layout_and_tells_of_deleted_offsets(folder):
+    with Site(folder, {"default.replication.factor": 1}, outside=1) as site:
+        topic = site.create("orders", {}, partitions=3)
+        topic.write(range(100))
+        # Only now, so that all are in one object.
+        site.alter(topic, "segment.ms=1")
+        topic.until_archived(100)
+        site.delete_records(topic, 40)
+
+        says(salvage(site, "--topic", "orders"), "Found 0 records", "40 records below")
+        says(salvage(site, "--topic", "orders", "--all", "--to", "saved"), "Copied 100 records")
+        says(site.tool("topics", "--describe", "--topic", "saved"), "PartitionCount: 3", "ReplicationFactor: 2")
 
 
 def test_a_compacted_topic_is_salvaged_whole_with_its_tombstones(folder):

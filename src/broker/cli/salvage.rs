@@ -34,8 +34,8 @@ use crate::protocol::batch_error::BatchError;
 use crate::tools::{self, Fault, progress::Progress};
 use crate::types::id::{uuid_from_text, uuid_text};
 use archived::ArchivedPartition;
-use live::LivePartition;
-use target::Target;
+use live::{LivePartition, Presence};
+use target::{Layout, Target};
 
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("source").args(["topic", "topic_id"]))]
@@ -99,6 +99,7 @@ struct Job<'a> {
 #[derive(Default)]
 struct Tally {
     records: u64,
+    below_log_start: u64,
     /// Objects and blocks that could not be read.
     losses: usize,
 }
@@ -148,7 +149,8 @@ impl Job<'_> {
             return Ok(print(&overview(&self.objects(SEGMENTS).await?, &topics)));
         };
         let partitions = self.objects(&format!("{SEGMENTS}{id}/")).await?.remove(&id).unwrap_or_default();
-        let compared = self.topic_to_compare(topics.iter().find(|topic| topic.id == id)).await?;
+        let source = topics.iter().find(|topic| topic.id == id);
+        let compared = self.topic_to_compare(source).await?;
 
         let Some(name) = &self.options.to else {
             let tally = self.take_all(&partitions, compared, None).await?;
@@ -156,7 +158,9 @@ impl Job<'_> {
         };
 
         let count = partitions.keys().last().map_or(1, |last| last.saturating_add(1));
-        let target = Target::create(&self.client, &self.properties, name, count).await?;
+        let layout = Layout::of(&self.client, source, count).await?;
+        let target = Target::create(&self.client, &self.properties, name, layout).await?;
+        eprintln!("ottla: created {name}. If the copying is interrupted, delete it and begin again");
         let tally = self.take_all(&partitions, compared, Some(&target)).await.inspect_err(|_| {
             eprintln!("ottla: {name} is incomplete. Delete it before you try again");
         })?;
@@ -187,7 +191,7 @@ impl Job<'_> {
         // A mistyped URL must not look as if nothing were lost.
         if topics.is_empty() {
             return Err(SalvageError::Refused(format!(
-                "the bucket has no segment in {folder}: check ottla.bucket.url"
+                "the bucket has no segment in {folder}. Check ottla.bucket.url. If a topic was created again, its earlier records have another id"
             )));
         }
         Ok(topics)
@@ -195,7 +199,9 @@ impl Job<'_> {
 
     async fn topic_to_compare<'a>(&self, topic: Option<&'a Listing>) -> Result<Option<&'a str>, SalvageError> {
         let Some(topic) = topic.filter(|_| !self.options.all) else { return Ok(None) };
-        if live::is_compacted(&self.client, &topic.name).await? {
+        let unknown =
+            |error| SalvageError::Refused(format!("cannot describe the configuration of {}: {error}", topic.name));
+        if live::is_compacted(&self.client, &topic.name).await.map_err(unknown)? {
             // It also lacks the values that were replaced. Without their successors, they would look current.
             eprintln!("ottla: {} is compacted, so all its records in the bucket count", topic.name);
             return Ok(None);
@@ -221,15 +227,18 @@ impl Job<'_> {
 
             while let Some(record) = archived.next().await? {
                 progress.show(|| format!("partition {index}, offset {}", record.offset));
-                if let Some(live) = &mut live
-                    && !live.lacks(&record).await?
-                {
-                    continue;
+                let presence = match &mut live {
+                    Some(live) => live.look_up(&record).await?,
+                    None => Presence::Missing,
+                };
+                match presence {
+                    Presence::Present => {}
+                    Presence::BelowLogStart => tally.below_log_start += 1,
+                    Presence::Missing => {
+                        target.map(|target| target.send(index, &record)).transpose()?;
+                        tally.records += 1;
+                    }
                 }
-                if let Some(target) = target {
-                    target.send(index, &record)?;
-                }
-                tally.records += 1;
             }
 
             for loss in &archived.losses {
@@ -246,6 +255,12 @@ impl Job<'_> {
 impl Tally {
     fn report(&self, sentence: &str) -> ExitCode {
         let printed = print(&format!("{sentence}\n"));
+        if self.below_log_start > 0 {
+            eprintln!(
+                "ottla: {} records below the topic's log start are left out. It has deleted them, or others with their offsets. --all takes them too",
+                self.below_log_start
+            );
+        }
         if self.losses == 0 {
             return printed;
         }

@@ -29,6 +29,13 @@ pub(super) async fn is_compacted(client: &Client, topic: &str) -> Result<bool, C
     Ok(policy.and_then(|entry| entry.value.as_deref()).is_some_and(|policy| policy.contains("compact")))
 }
 
+pub(super) enum Presence {
+    Present,
+    Missing,
+    /// Nothing tells whether the cluster had this record, or another one in its place.
+    BelowLogStart,
+}
+
 pub(super) struct LivePartition<'a> {
     client: &'a Client,
     partition: Partition,
@@ -51,8 +58,8 @@ impl<'a> LivePartition<'a> {
         Ok(Some(this))
     }
 
-    /// Ask in the order of the offsets. Records below the log start were deleted on purpose, so they do not count.
-    pub async fn lacks(&mut self, record: &Record) -> Result<bool, SalvageError> {
+    /// Ask in the order of the offsets.
+    pub async fn look_up(&mut self, record: &Record) -> Result<Presence, SalvageError> {
         let offset = record.offset;
         let mut deadline = None;
         while self.offsets.contains(&offset) && offset >= self.fetched_end {
@@ -62,7 +69,8 @@ impl<'a> LivePartition<'a> {
                     if offset < self.fetched_end {
                         break;
                     }
-                    "the broker sends no records. A transaction may be open there".to_owned()
+                    "the broker sends no records. If a transaction is open there, end it with `ottla transactions`"
+                        .to_owned()
                 }
                 Err(error) if error.server_code() == Some(ResponseError::OffsetOutOfRange) => {
                     self.offsets.start = self.list_offset(EARLIEST).await?;
@@ -81,7 +89,10 @@ impl<'a> LivePartition<'a> {
             sleep(RETRY_AFTER).await;
         }
 
-        Ok(offset >= self.offsets.start && !self.fetched.contains(record))
+        if offset < self.offsets.start {
+            return Ok(Presence::BelowLogStart);
+        }
+        Ok(if self.fetched.contains(record) { Presence::Present } else { Presence::Missing })
     }
 
     fn take(&mut self, data: PartitionData) -> Result<(), SalvageError> {

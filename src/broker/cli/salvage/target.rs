@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 
 use super::SalvageError;
 use super::records::Record;
-use crate::client::admin::{self, text, topic_name};
+use crate::client::admin::{self, Listing, text, topic_name};
 use crate::client::producer::{NewRecord, OnDone, Producer, SendError};
-use crate::client::{Client, ClientProperties};
+use crate::client::{Client, ClientError, ClientProperties};
 
 /// The header with a record's offset in its own topic.
 const OFFSET_HEADER: &[u8] = b"ottla.original.offset";
@@ -28,6 +28,32 @@ const TOPIC_CONFIGS: [(&str, &str); 7] = [
     ("message.timestamp.after.max.ms", ANY_TIME_MS),
 ];
 
+const DEFAULT_REPLICATION: i16 = -1;
+const PARTITIONS_PER_REQUEST: i32 = 2000;
+
+#[derive(Clone, Copy)]
+pub(super) struct Layout {
+    partitions: i32,
+    replication_factor: i16,
+}
+
+impl Layout {
+    /// As the source, if the cluster has it and enough brokers. The bucket may have more partitions.
+    pub async fn of(client: &Client, source: Option<&Listing>, least_partitions: i32) -> Result<Self, ClientError> {
+        let mut layout = Self { partitions: least_partitions, replication_factor: DEFAULT_REPLICATION };
+        let Some(source) = source else { return Ok(layout) };
+
+        let described =
+            admin::describe_topics(client, std::slice::from_ref(&source.name), PARTITIONS_PER_REQUEST).await?;
+        if let Some(last) = described.first().and_then(|topic| topic.partitions.last()) {
+            let replicas = last.replicas.len().min(client.view().await?.nodes.len());
+            layout.partitions = least_partitions.max(last.index.saturating_add(1));
+            layout.replication_factor = i16::try_from(replicas).unwrap_or(DEFAULT_REPLICATION);
+        }
+        Ok(layout)
+    }
+}
+
 pub(super) struct Target {
     name: String,
     producer: Producer<()>,
@@ -40,7 +66,7 @@ impl Target {
         client: &Client,
         properties: &ClientProperties,
         name: &str,
-        partitions: i32,
+        layout: Layout,
     ) -> Result<Self, SalvageError> {
         let first_error = Arc::new(OnceLock::new());
         let producer = start_producer(properties.clone(), Arc::clone(&first_error))?;
@@ -50,8 +76,8 @@ impl Target {
         };
         let topic = CreatableTopic::default()
             .with_name(topic_name(name))
-            .with_num_partitions(partitions)
-            .with_replication_factor(-1)
+            .with_num_partitions(layout.partitions)
+            .with_replication_factor(layout.replication_factor)
             .with_configs(TOPIC_CONFIGS.map(config).into());
         match admin::create_topic(client, topic, client.request_timeout()).await {
             Ok(()) => Ok(Self { name: name.to_owned(), producer, first_error }),
