@@ -4,6 +4,7 @@ import pathlib
 import struct
 
 import content
+import pytest
 from confluent_kafka import Producer, TopicPartition, admin
 from harness import LIMIT_S, Site, until
 from test_records import configure
@@ -65,7 +66,8 @@ def test_a_compacted_marker_does_not_go_back_as_an_empty_control_batch(tmp_path:
         assert not [offset for offset, attributes in batches.items() if attributes & CONTROL_FLAG]
 
 
-def test_the_recovery_point_is_not_below_the_log_start(tmp_path: pathlib.Path) -> None:
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_the_recovery_point_is_not_below_the_log_start(is_damaged: bool, tmp_path: pathlib.Path) -> None:
     """Kafka fails to recover a segment that ends before the log start (KAFKA-7401)."""
     with Site.stored("1.1", tmp_path) as site:
         end_at_swap = len(site.expected["content"]["records"]["plain-0"])
@@ -81,6 +83,8 @@ def test_the_recovery_point_is_not_below_the_log_start(tmp_path: pathlib.Path) -
             manager = admin.AdminClient(content.client(site.bootstrap))
             content.results(manager.delete_records([TopicPartition("plain", 0, start_offset)]))
 
+        if is_damaged:
+            points.write_text("damaged")
         site.node.adopt("--back")
         assert checkpoint(site, "log-start")["plain-0"] == start_offset
         # With a higher one, Kafka would trust segments that it has not synced.

@@ -184,7 +184,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Without a recovery point, Kafka reads the whole partition.
+    /// Makes Kafka recover what has changed. Without a recovery point, it reads the whole partition.
     fn fit_recovery_points(&self, points: &mut Offsets) {
         // If Kafka is killed while it builds an index, its next start must build that again.
         limit(points, &self.changed_from);
@@ -200,7 +200,7 @@ impl Directory {
 
     fn complete(mut self) -> Result<(), RecordsError> {
         // Kafka 1.1 takes missing indexes for empty ones, and would show aborted records. It reads a segment only after a crash.
-        // Up to 2.6, the mark would also outlast a kill while Kafka builds the indexes.
+        // Up to 2.6, the mark would also outlast a kill while Kafka builds the indexes. A folder does not tell 2.6 from 3.6.
         if self.dialect != Dialect::Current && !self.changed_from.is_empty() {
             self.plan.push(Removal { folder: ".".into(), files: vec![CLEAN_STOP.into()], cut: None });
         }

@@ -67,7 +67,8 @@ impl Translator<'_> {
     pub(super) fn translate(&self, batch: &BatchView<'_>) -> Result<BytesMut, BatchError> {
         let header = &batch.header;
         if self.dialect == Dialect::Before2_4 && header.attributes.is_control() && header.record_count == 0 {
-            // Compaction leaves that of a marker, and Kafka 1.1 does not start with it (KAFKA-7467).
+            // Compaction keeps the header of a marker for its producer's epoch. Kafka 1.1 does not start with such a batch
+            // (KAFKA-7467), so the partition must do without that epoch.
             let plain = empty_batch(header.base_offset, header.last_offset(), header.leader_epoch);
             return self.translate(&BatchView::parse(&plain)?);
         }
