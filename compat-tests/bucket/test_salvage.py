@@ -71,6 +71,18 @@ def test_salvage_follows_the_outcome_that_producers_were_told(folder):
         Topic(site.node.bootstrap, "saved").check([*range(100, 300), *range(500, 700)])
 
 
+def test_salvage_names_the_gap_between_the_backup_and_the_oldest_object(folder):
+    with Site(folder) as site:
+        topic = site.create("orders", COLD)
+        back_up(site, site.folder / "backup")
+        topic.fill_cold(2)
+        site.delete_records(topic, 100)
+        eventually("their objects are deleted", lambda: first_offset(topic.segments(folder)[0]) == 100)
+
+        restore(site)
+        says(salvage(site, "--topic", "orders", code=1), "no object has offsets 0 to 99", "Found 100 records")
+
+
 def test_another_cluster_salvages_what_is_left_of_a_bucket(folder):
     with Site(folder) as lost:
         topic = lost.create("orders", COLD)

@@ -78,7 +78,7 @@ enum SalvageError {
     Bucket(#[from] BucketError),
     #[error(transparent)]
     Batch(#[from] BatchError),
-    #[error("cannot write to the new topic: {0}")]
+    #[error("cannot write to the new topic: {0}\n`ottla why` tells whether a broker refuses records.")]
     Send(#[from] SendError),
     #[error("cannot read {topic}-{partition} at offset {offset}: {why}\nWith --all, nothing is compared.")]
     Unreadable { topic: String, partition: i32, offset: i64, why: String },
@@ -224,6 +224,9 @@ impl Job<'_> {
                 Some(topic) => LivePartition::open(&self.client, topic, index).await?,
                 None => None,
             };
+            if let Some(live) = &live {
+                archived.expect_from(live.end_offset());
+            }
 
             while let Some(record) = archived.next().await? {
                 progress.show(|| format!("partition {index}, offset {}", record.offset));

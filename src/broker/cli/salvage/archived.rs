@@ -50,6 +50,11 @@ impl<'a> ArchivedPartition<'a> {
         Ok(this)
     }
 
+    /// Counts it as a gap if the first object begins after this offset. Call it before [`Self::next`].
+    pub fn expect_from(&mut self, offset: i64) {
+        self.end_offset = self.unread.last().map(|first| first.block.base_offset.min(offset));
+    }
+
     /// The records, in the order of their offsets.
     pub async fn next(&mut self) -> Result<Option<Record>, BucketError> {
         loop {

@@ -58,6 +58,10 @@ impl<'a> LivePartition<'a> {
         Ok(Some(this))
     }
 
+    pub fn end_offset(&self) -> i64 {
+        self.offsets.end
+    }
+
     /// Ask in the order of the offsets.
     pub async fn look_up(&mut self, record: &Record) -> Result<Presence, SalvageError> {
         let offset = record.offset;

@@ -33,7 +33,7 @@ impl Problem {
             Standing::Shared => (
                 "bucket_shared",
                 "another cluster has written to the bucket, probably a copy or the original of this one: uploads go on, but nothing is deleted there",
-                "stop the one that you do not need, and run `ottla bucket claim` on the one that stays",
+                "stop the one that you do not need, and run `ottla bucket claim` on the one that stays; before that, `ottla bucket salvage` can save the records of the other",
             ),
             Standing::Restored => (
                 "bucket_restored",
