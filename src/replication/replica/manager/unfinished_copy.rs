@@ -15,13 +15,15 @@ use crate::types::limits::RUN_TARGET_BYTES;
 /// The last offset and the checksum of each batch that has records.
 type Checksums = BTreeSet<(i64, u32)>;
 
-/// Saves the records of the copy that the partition's log has lost, unless another replica is in sync.
+/// Saves the records of the copy that the partition's log has lost, unless another replica has them.
 pub(super) async fn save_last_records(partition: &Partition, future: &FutureLog) -> io::Result<()> {
     let source = partition.log();
     let copy = future.as_log();
     let offsets = copy.start_offset().max(source.start_offset())..copy.end_offset();
+    // After an unclean election, the whole ISR may lack records.
+    let is_replicated = partition.leadership().in_sync > 1 && !partition.was_rewound_after(0);
     // A store that has failed deletes nothing.
-    if offsets.is_empty() || partition.is_gone() || partition.leadership().in_sync > 1 || has_failed(&copy) {
+    if offsets.is_empty() || partition.is_gone() || is_replicated || has_failed(&copy) {
         return Ok(());
     }
 
