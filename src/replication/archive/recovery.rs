@@ -323,11 +323,7 @@ fn history_without_footer(chain: &Chain) -> History {
 }
 
 pub(super) fn epochs_of(footer: &Footer) -> Epochs {
-    let mut epochs = Epochs::default();
-    for (epoch, start_offset) in &footer.epochs {
-        epochs.assign(*epoch, *start_offset);
-    }
-    epochs
+    Epochs::from_starts(&footer.epochs)
 }
 
 /// Appends what the log lacks of the chain.

@@ -32,6 +32,15 @@ impl Epochs {
         Some(epochs)
     }
 
+    /// From each epoch with its first offset, as a segment's footer has them.
+    pub fn from_starts(starts: &[(LeaderEpoch, i64)]) -> Self {
+        let mut epochs = Self::default();
+        for &(epoch, start_offset) in starts {
+            epochs.assign(epoch, start_offset);
+        }
+        epochs
+    }
+
     /// What always holds between two steps. Debug builds check it.
     pub fn invariants(&self, next_offset: i64) {
         let rises = |pair: &[EpochEntry]| matches!(pair, [one, other] if one.epoch < other.epoch && one.start_offset < other.start_offset);

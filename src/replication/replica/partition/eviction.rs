@@ -15,10 +15,11 @@ use tokio::time::{Instant, timeout};
 
 use super::Partition;
 use crate::bucket::inventory::unless_lost;
-use crate::bucket::segment::Segment;
+use crate::bucket::segment::{Footer, Segment};
 use crate::bucket::{Bucket, BucketError};
-use crate::cluster::metadata::archive::Chain;
+use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::log::LogError;
+use crate::log::epochs::Epochs;
 use crate::log::removal::Reason;
 use crate::store::Retention;
 
@@ -163,7 +164,7 @@ impl Partition {
         let written_bytes = self.written_bytes();
 
         match self.evict_below(offset).await {
-            Err(LogError::Bucket(_)) if known.archiving.is_in_outage() => {
+            Err(LogError::Bucket(_)) if known.archiving.is_in_outage() && !self.may_have_lost_tail(&known.archive) => {
                 let reason = Reason::EvictedInOutage { archive_end: self.evictable_end() };
                 self.log.advance_start_offset(offset, reason).await?;
             }
@@ -252,6 +253,19 @@ impl Partition {
         Ok(end_offset)
     }
 
+    /// After an unclean election, a segment can have this log's offsets without having its records.
+    fn has_other_records(&self, chain: &Chain, segment: &Segment, footer: &Footer) -> bool {
+        let shared = segment.base_offset.max(self.log.start_offset())..segment.end_offset.min(self.log.end_offset());
+        let agrees = |own: Epochs| own.first_difference(&Epochs::from_starts(&footer.epochs), shared).is_none();
+        self.may_diverge_from(chain) && !self.log.epochs().is_ok_and(agrees)
+    }
+
+    /// Whether this log may end with records that its partition has lost. Only the footers could rule that out.
+    fn may_have_lost_tail(&self, archive: &Archive) -> bool {
+        let epoch = self.log.latest_epoch().ok().flatten().map_or(0, |latest| latest.epoch);
+        self.was_rewound_after(epoch) && archive.tiered().is_some_and(|chain| self.may_diverge_from(chain))
+    }
+
     /// The first segments with these offsets whose footers the bucket has. One request for each.
     async fn look_at_segments(
         &self,
@@ -275,6 +289,7 @@ impl Partition {
         let mut seen_end = offsets.start;
         for (segment, footer) in segments.iter().zip(footers) {
             match footer {
+                Ok(footer) if self.has_other_records(chain, segment, &footer) => break,
                 Ok(_) if !self.is_suspect(segment.offsets()) => seen_end = segment.end_offset,
                 Err(error) if !error.is_loss() && seen_end == offsets.start => return Err(error),
                 Err(error) if !error.is_loss() => break,
