@@ -67,7 +67,8 @@ impl Move {
         self.is_cancelled.send_replace(true);
     }
 
-    /// Whoever has cancelled it may not know that the old disk fails.
+    /// Whoever has cancelled it may not know that the old disk fails. Their request waits for this, because a restart
+    /// continues the move as long as its copy is there.
     async fn discard_cancelled(&self) {
         if let Err(error) = unfinished_copy::save_last_records(&self.partition, &self.future).await {
             error!(partition = %self.partition.id(), %error, "cannot save records that only the copy of a cancelled move has");
@@ -124,19 +125,14 @@ impl Moves {
         while tasks.try_join_next().is_some() {}
         let shared = Arc::clone(&self.shared);
         tasks.spawn(async move {
-            let was_cancelled = shared.carry_out(&begun).await;
-            // The request that has cancelled it does not wait for the comparison.
+            shared.carry_out(&begun).await;
             drop(ends);
-            if was_cancelled {
-                begun.discard_cancelled().await;
-            }
         });
     }
 }
 
 impl Shared {
-    /// Returns whether the move was cancelled. Then its copy is still there.
-    async fn carry_out(&self, moving: &Arc<Move>) -> bool {
+    async fn carry_out(&self, moving: &Arc<Move>) {
         let (partition, future, begun) = (&moving.partition, &moving.future, Instant::now());
         let (id, topic, to) = (partition.id(), partition.topic(), future.store().path().display().to_string());
         let mut cancelled = moving.is_cancelled.subscribe();
@@ -151,7 +147,6 @@ impl Shared {
             Some(Err(error)) => Some(Err(error)),
             None => None,
         };
-        let mut was_cancelled = false;
         match done {
             Some(Ok(())) => {
                 let (took_ms, size_bytes) = (begun.elapsed().as_millis(), partition.log().size_bytes());
@@ -162,17 +157,19 @@ impl Shared {
             Some(Err(error)) if !partition.is_gone() => {
                 partition.read_failed(&error);
                 error!(%topic, partition = id.partition, %to, %error, "cannot move a replica to another log directory; it stays where it is");
-                was_cancelled = tokio::select! {
+                let is_saved = tokio::select! {
                     biased;
-                    _ = cancelled.wait_for(|is_cancelled| *is_cancelled) => true,
-                    () = self.save_last_records(moving) => false,
+                    _ = cancelled.wait_for(|is_cancelled| *is_cancelled) => false,
+                    () = self.save_last_records(moving) => true,
                 };
-                if !was_cancelled {
+                if is_saved {
                     future.discard();
+                } else {
+                    moving.discard_cancelled().await;
                 }
             }
             None | Some(Err(_)) => {
-                was_cancelled = true;
+                moving.discard_cancelled().await;
                 info!(%topic, partition = id.partition, %to, "ended the move of a replica to another log directory");
             }
         }
@@ -180,7 +177,6 @@ impl Shared {
         if under_way.get(&id).is_some_and(|newest| Arc::ptr_eq(newest, moving)) {
             under_way.remove(&id);
         }
-        was_cancelled
     }
 
     /// Returns when the copy may be deleted.
