@@ -38,8 +38,9 @@ pub enum Rewind {
     Partial,
 }
 
-/// Only transactions and groups need to know what a registration shows.
-fn are_noted(image: &MetadataImage) -> bool {
+/// Only transactions and groups need to know of doubts. A rewind also concerns replicas that return with the lost
+/// records (`replica/truncated.rs`).
+fn are_doubts_noted(image: &MetadataImage) -> bool {
     let is_needed = [TRANSACTION_STATE_TOPIC, GROUP_METADATA_TOPIC].iter().any(|name| image.topic(name).is_some());
     image.format_version() >= REWINDS_SINCE && is_needed
 }
@@ -65,7 +66,6 @@ pub fn after_changes(
     records: &[Record],
     is_proven: impl Fn(&TopicIdPartition) -> bool,
 ) -> Option<Record> {
-    // Also without transactions and groups: a replica that returns must keep its tail (`replica/truncated.rs`).
     if image.format_version() < REWINDS_SINCE {
         return None;
     }
@@ -100,7 +100,7 @@ pub fn of_directories(image: &MetadataImage, id: BrokerId, found: &[FoundDirecto
 /// The records that follow those of a broker's registration: its partitions that no other broker has whole.
 pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerId, rewind: Rewind) -> Vec<Record> {
     let is_consistent = rewind != Rewind::Partial && image.brokers().all(|broker| broker.id == id);
-    if rewind == Rewind::Unsynced || is_consistent || !are_noted(image) {
+    if rewind == Rewind::Unsynced || is_consistent || image.format_version() < REWINDS_SINCE {
         return Vec::new();
     }
 
@@ -139,7 +139,7 @@ pub fn doubted_tails(
 ) -> Option<Record> {
     // One store keeps the order of its writes, so no commit of an offset outlasts its record.
     let is_only_store = broker.log_dirs.len() == 1 && image.brokers().all(|other| other.id == broker.id);
-    if rewind >= Rewind::Whole || is_only_store || !are_noted(image) {
+    if rewind >= Rewind::Whole || is_only_store || !are_doubts_noted(image) {
         return None;
     }
 
@@ -152,7 +152,7 @@ pub fn doubted_tails(
 
 /// The record that follows the registration of a broker that may lack records.
 pub fn doubts_after_registration(image: &MetadataImage, records: &[Record], id: BrokerId) -> Option<Record> {
-    if !are_noted(image) {
+    if !are_doubts_noted(image) {
         return None;
     }
 

@@ -8,7 +8,8 @@
 //! The handover of a reassignment (`../handover.rs`) leaves out a broker that is away, which that broker cannot know. So
 //! each downloads the objects of a replica that has moved away, and keeps the replica if one is lost.
 //!
-//! A replica also stays if it has missed an unclean election: no leader has compared its records with its own.
+//! A replica also stays while its partition is offline, and if it has missed an unclean election: no leader has
+//! compared its records with its own.
 //!
 //! Callers pass an image that contains everything that was committed before the start, so no partition in use is
 //! touched.
@@ -59,11 +60,17 @@ pub(super) fn accounts_for(image: &MetadataImage, id: &TopicIdPartition) -> bool
     image.partition(id).is_some() || image.was_deleted(&id.topic_id)
 }
 
+/// Without a leader, nobody knows whether the partition's replicas still have its records.
+pub(super) fn is_offline(image: &MetadataImage, id: &TopicIdPartition) -> bool {
+    image.partition(id).is_some_and(|state| !state.has_leader())
+}
+
 /// For a replica that the image has just taken from this broker.
 pub(super) fn may_delete_at_once(image: &MetadataImage, partition: &Partition) -> bool {
     let id = &partition.id();
     let relies_on_bucket = image.archive(id).is_some_and(|archive| archive.tiered().is_some());
-    accounts_for(image, id) && !relies_on_bucket && image.rewound_in(id) <= Some(partition.agreed_in())
+    let has_leader_got_all = !is_offline(image, id) && image.rewound_in(id) <= Some(partition.agreed_in());
+    accounts_for(image, id) && !relies_on_bucket && has_leader_got_all
 }
 
 /// Stored when a partition is created.
@@ -267,7 +274,7 @@ impl ReplicaManager {
             let due = found
                 .iter()
                 .filter(|(id, found)| found.stray.as_ref().is_some_and(is_due) && !self.is_given(image, id))
-                .filter(|(id, _)| accounts_for(image, id));
+                .filter(|(id, _)| accounts_for(image, id) && !is_offline(image, id));
             due.map(|(id, found)| (*id, found.clone())).collect()
         };
         let mut removed = 0;

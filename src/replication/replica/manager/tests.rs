@@ -14,7 +14,7 @@ use uuid::Uuid;
 use super::{ReplicaManager, ReplicaOptions, submit_and_wait};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::format::FEATURE;
-use crate::cluster::metadata::record::{BrokerState, PartitionState, Record};
+use crate::cluster::metadata::record::{BrokerState, NO_LEADER, PartitionState, Record};
 use crate::cluster::quorum::quorum_world::Quorum;
 use crate::cluster::{ConfigResource, Decision, Delta, MetadataImage};
 use crate::config::{BrokerConfig, Settings, TopicConfig};
@@ -342,6 +342,20 @@ async fn a_removed_replica_stays_only_if_it_has_missed_an_unclean_election() {
         world.follow(&[Record::TopicDeleted { id: id.topic_id }]).await;
         world.replicas.remove_strays(&world.image, 1, 0).await.unwrap();
         assert!(!world.stored(0).contains(&id));
+    }
+}
+
+#[tokio::test]
+async fn a_removed_replica_stays_while_its_partition_has_no_leader() {
+    let mut world = World::new(1);
+    let id = with_a_record(&mut world).await.id();
+    for (epoch, leader) in [(1, NO_LEADER), (2, 2)] {
+        let state = PartitionState::new([2].into_iter().collect(), [2].into_iter().collect()).unwrap();
+        let state = PartitionState { leader, leader_epoch: epoch, partition_epoch: epoch, ..state };
+        world.follow(&[Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }]).await;
+
+        world.replicas.remove_strays(&world.image, 1, 0).await.unwrap();
+        assert_eq!(world.stored(0).contains(&id), leader == NO_LEADER);
     }
 }
 
