@@ -89,9 +89,12 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
     let topic = partition.topic();
     let index = partition.id().partition;
     let epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
-    let must_stay = was_committed && !is_copied_anew && !partition.config().unclean_leader_election_enable;
-    let ending = if must_stay { KEPT } else { ".log" };
     let name = format!("{TRUNCATED}/{topic}-{index}/{:020}.{epoch}", offsets.start);
+    let may_be_needed = !is_copied_anew && !partition.config().unclean_leader_election_enable;
+    // An earlier attempt may have found the tail too long.
+    let was_committed = was_committed || may_block(|| log_dir.join(format!("{name}{KEPT}")).exists());
+    let must_stay = was_committed && may_be_needed;
+    let ending = if must_stay { KEPT } else { ".log" };
     let Some(path) = may_block(|| free_path(&log_dir, &name, ending)) else {
         return Err(LogError::Truncating(partition.id()));
     };
@@ -115,6 +118,11 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
             // This frees the space, and notes the time of the attempt.
             let _ = may_block(|| File::create(&path));
             return Err(LogError::Truncating(partition.id()));
+        }
+        Err(error) if may_be_needed && error.kind() == io::ErrorKind::FileTooLarge => {
+            // No failover leaves so much. An only replica stores no high watermark, and restored metadata can forget it.
+            let _ = may_block(|| fs::remove_file(&path));
+            return Box::pin(save_from(partition, cut, true, is_copied_anew)).await;
         }
         Err(error) if was_committed => {
             error!(%topic, partition = index, ?offsets, %file, %error, "cannot save all committed records before truncating them");
@@ -215,7 +223,9 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
 
         let is_writable = log.place().store.health() == Health::Writable;
         let left_bytes = room_bytes.checked_sub(records.bytes as u64).filter(|_| is_writable);
-        room_bytes = left_bytes.ok_or_else(|| io::Error::other(format!("no room from offset {} on", offsets.start)))?;
+        let kind = if is_writable { io::ErrorKind::FileTooLarge } else { io::ErrorKind::StorageFull };
+        room_bytes =
+            left_bytes.ok_or_else(|| io::Error::new(kind, format!("no room from offset {} on", offsets.start)))?;
         may_block(|| records.pieces.iter().try_for_each(|piece| file.write_all(piece)))?;
         offsets.start = records.end_offset;
     }
