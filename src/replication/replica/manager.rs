@@ -128,7 +128,7 @@ impl ReplicaManager {
                 let mut held = Found { store: index, row, standing, stray: None, suspended: None };
                 if let Some(other) = same.remove(&held.row.id) {
                     let (kept, left) = newer(&options.stores, held, other)?;
-                    leave(&options.stores, &kept, &left);
+                    leave(&options, &kept, &left);
                     held = kept;
                 }
                 same.insert(held.row.id, held);
@@ -555,13 +555,29 @@ fn rank(stores: &[Arc<dyn RecordStore>], found: &Found) -> Result<rows::CopyRank
     rows::rank_of_copy(&**store, &found.row, found.standing)
 }
 
+/// In directories from different times, a copy from before a move can have got records since. A mark tells later starts
+/// that. Returns whether it stays.
+fn keep_if_restored(options: &ReplicaOptions, copy: &Found) -> bool {
+    let Some(store) = options.stores.get(copy.store) else { return true };
+    if !options.config.load().restore_partial {
+        return !rows::read(&**store, copy.row.local_id).is_ok_and(|rows| rows.number(rows::STRAY_KEPT).is_none());
+    }
+
+    if let Err(error) = store.submit(strays::mark_as_kept(copy.row.local_id), Durability::Synced, Box::new(|_| {})) {
+        warn!(partition = %copy.row.id, %error, "cannot mark a copy as kept; leave ottla.restore.partial set");
+    }
+    true
+}
+
 /// Removes a copy of a partition that is served from another log directory, if it is empty or from before a move. Another copy with records stays.
-fn leave(stores: &[Arc<dyn RecordStore>], kept: &Found, left: &Found) {
+fn leave(options: &ReplicaOptions, kept: &Found, left: &Found) {
+    let stores = &options.stores;
     let path = |found: &Found| stores.get(found.store).map(|store| store.path().display().to_string());
     let (id, serves, other) = (left.row.id, path(kept), path(left));
 
     let has_moved = matches!((rank(stores, left), rank(stores, kept)), (Ok(left), Ok(kept)) if left.has_moved_to(kept));
-    if left.row.log_end_offset > 0 && !has_moved && left.standing != Standing::Future {
+    let has_records = left.row.log_end_offset > 0 && left.standing != Standing::Future;
+    if has_records && (!has_moved || keep_if_restored(options, left)) {
         warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the newer copy and keeping the other one");
         return;
     }

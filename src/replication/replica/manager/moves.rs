@@ -287,7 +287,7 @@ impl ReplicaManager {
     }
 
     /// Deletes future replicas whose partitions are not on this broker any more.
-    pub(super) async fn delete_lost_futures(&self, image: &MetadataImage, now_ms: i64) {
+    pub(super) async fn delete_lost_futures(&self, image: &MetadataImage) {
         let lost = std::mem::take(&mut *self.moves.found.lock());
         for (id, found) in lost {
             let Some(store) = self.options.stores.get(found.store) else { continue };
@@ -303,7 +303,7 @@ impl ReplicaManager {
             {
                 warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose records the cluster may have lost. `ottla dump-log --print-data-log --files FILE` prints each file in records/, and `ottla store strays --remove` removes the copy");
                 // The next start tries again.
-                let _ = submit_and_wait(store, vec![strays::mark_as_kept(found.row.local_id, now_ms)]).await;
+                let _ = submit_and_wait(store, vec![strays::mark_as_kept(found.row.local_id)]).await;
                 continue;
             }
 

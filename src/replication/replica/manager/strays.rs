@@ -79,8 +79,8 @@ pub(super) fn note_creation(local_id: LocalId, metadata_offset: i64) -> Write {
 }
 
 /// Lets `ottla store strays` list and remove it.
-pub(super) fn mark_as_kept(local_id: LocalId, now_ms: i64) -> Write {
-    Write::State { local_id, state: vec![row(STRAY_SINCE, Some(now_ms)), row(STRAY_KEPT, Some(1))] }
+pub(super) fn mark_as_kept(local_id: LocalId) -> Write {
+    Write::State { local_id, state: vec![row(STRAY_SINCE, Some(MOVED_AWAY)), row(STRAY_KEPT, Some(1))] }
 }
 
 /// Removes the mark of a stray, because the metadata contains the partition.
@@ -92,7 +92,7 @@ impl ReplicaManager {
     /// Sets aside all partitions that no image contains. `image` must have everything that was committed before this
     /// broker started. Returns the number of strays.
     pub async fn set_strays_aside(&self, image: &MetadataImage, now_ms: i64) -> Result<usize, StoreError> {
-        self.delete_lost_futures(image, now_ms).await;
+        self.delete_lost_futures(image).await;
         let unclaimed: Vec<(TopicIdPartition, Found)> = {
             let found = self.found.read();
             let strays = found.iter().filter(|(id, found)| found.suspended.is_none() && !self.is_given(image, id));
