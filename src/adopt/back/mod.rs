@@ -241,6 +241,14 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
     lines.push(format!(
         "Stop all clients before you start Kafka. Keep {homes} until all nodes have gone back and you have read the newest records from Kafka: `ottla adopt --keep ottla` undoes this command with those files. Then remove them, because they also hold the space of segments that Kafka deletes."
     ));
+
+    let saved = node.adopted.iter().map(|folder| folder.home.join(crate::store::TRUNCATED));
+    for path in saved.filter(|path| path.read_dir().is_ok_and(|mut entries| entries.next().is_some())) {
+        lines.push(format!(
+            "{} has truncated records that Kafka does not get. Move it out first if you need them.",
+            path.display()
+        ));
+    }
     Ok(lines)
 }
 

@@ -206,6 +206,13 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
         .map_err(|error| format!("cannot back up: {error}"))?;
     for (backup::Place { from, to }, bytes) in places.iter().zip(sizes) {
         println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());
+        let truncated = from.join(crate::store::TRUNCATED);
+        if truncated.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+            println!(
+                "{} has truncated records that are not in the backup: copy it if you need them",
+                truncated.display()
+            );
+        }
         if to.join("secure").exists() {
             println!("{} has the passwords of this broker: keep it to yourself", to.display());
         }
