@@ -24,6 +24,7 @@ mod overrules;
 mod producer_limit;
 mod quorum_note;
 pub mod rehearsal;
+mod retention_note;
 mod rewinds;
 #[cfg(test)]
 mod share_tests;
@@ -431,6 +432,9 @@ impl Node {
         }
         let follower = Follower::start(Arc::clone(&broker), Arc::clone(channels), image, subscription, limits).await;
         tasks.spawn(follower.run());
+        if !knows_last_run {
+            retention_note::check(&broker).map_err(ClusterError::Start)?;
+        }
         let witness = adoption::witness(&adopted, &broker).await;
         let (replicas, cluster) = (Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
         let options = replicator_options(&config);
@@ -470,6 +474,7 @@ impl Node {
             }
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
             tasks.spawn(quorum_note::keep_position(Arc::clone(&config), Arc::clone(&broker.cluster)));
+            tasks.spawn(retention_note::keep(Arc::clone(&broker)));
             progress.takes(Step::MakingDeclaredTopics);
             if let Some(presence) = presence {
                 presence.joined();

@@ -1,0 +1,57 @@
+"""Controllers from a backup bring back settings that would delete the records of an intact broker."""
+
+import re
+import shlex
+import shutil
+import subprocess
+
+from disks import store
+from losses import RECORDS, create, log_dirs, read, write
+from nodes import OTTLA, Cluster, Node, eventually, tool
+
+
+def refusal(cluster: Cluster) -> tuple[Node, str]:
+    """Restores the controller to a shorter retention. Returns the broker, and why it does not start."""
+    controller, holder = cluster.nodes.values()
+    create(controller, "raised", "2", "--config", "retention.ms=1")
+    create(controller, "lowered", "2", "--config", "retention.ms=-1")
+    create(controller, "table", "2", "--config", "cleanup.policy=compact")
+    store(controller, "backup", str(cluster.folder / "backup"))
+
+    for topic, config in [("table", "cleanup.policy=delete"), ("lowered", "retention.ms=1"), ("raised", "retention.ms=987654321")]:
+        tool("configs", "--alter", "--topic", topic, "--add-config", config, node=controller)
+    note = log_dirs(holder)[0] / "history" / "retention.json"
+    eventually("the broker knows it", lambda: note.exists() and "987654321" in note.read_text())
+    write(controller, "raised", "kept")
+
+    assert holder.stop() == 0 and controller.stop() == 0
+    shutil.rmtree(log_dirs(controller)[0])
+    shutil.move(cluster.folder / "backup", log_dirs(controller)[0])
+    cluster.restart(controller)
+    for _ in range(2):
+        refused = subprocess.run([OTTLA, "serve", holder.write_properties()], capture_output=True, text=True, timeout=60)
+        assert sorted(re.findall(r"--topic (\S+)", refused.stderr)) == ["raised", "table"], refused.stderr
+    return holder, refused.stderr
+
+
+def new_cluster() -> Cluster:
+    return Cluster(voters=1, outside=1, settings={"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0})
+
+
+def test_the_printed_commands_undo_a_restored_retention() -> None:
+    with new_cluster() as cluster:
+        holder, said = refusal(cluster)
+        [address] = re.findall(r"CONTROLLER://([^,]+)", cluster.nodes[1].settings["listeners"])
+        for command in re.findall(r"(?m)^ottla (configs .*)$", said):
+            subprocess.run([OTTLA, *shlex.split(command.replace("CONTROLLER", address))], check=True, capture_output=True)
+        cluster.restart(holder)
+        assert read(holder, "raised", "kept") == RECORDS
+
+
+def test_a_person_can_accept_a_restored_retention() -> None:
+    with new_cluster() as cluster:
+        holder, said = refusal(cluster)
+        [note] = re.findall(r"remove (\S+)$", said)
+        subprocess.run(["rm", note], check=True)
+        cluster.restart(holder)
+        eventually("they are deleted", lambda: f"raised:0:{RECORDS}" in tool("get-offsets", "--topic", "raised", "--time", "earliest", node=holder))
