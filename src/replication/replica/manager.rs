@@ -365,7 +365,7 @@ impl ReplicaManager {
             return;
         }
         if let Some(found) = self.found.write().remove(&id) {
-            if found.stray.is_some() {
+            if found.stray.is_some() || self.is_marked(&found) {
                 self.unmark(&found);
             }
             self.recognise();

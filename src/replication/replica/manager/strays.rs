@@ -243,6 +243,12 @@ impl ReplicaManager {
         self.recognised.lock().take();
     }
 
+    /// Whether an earlier process may have set it aside. `ottla store strays --remove` goes only by that mark.
+    pub(super) fn is_marked(&self, found: &Found) -> bool {
+        let Some(store) = self.options.stores.get(found.store) else { return false };
+        !rows::read(&**store, found.row.local_id).is_ok_and(|rows| rows.number(STRAY_SINCE).is_none())
+    }
+
     /// Notes that the metadata contains a partition that a store had at the start.
     pub(super) fn recognise(&self) {
         if let Some(recognised) = &mut *self.recognised.lock() {

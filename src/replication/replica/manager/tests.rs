@@ -28,6 +28,7 @@ use crate::replica::Partition;
 use crate::replica::leaders::{LeaderConnection, LeaderFuture, Leaders};
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::replicator::{Replicator, ReplicatorOptions};
+use crate::replica::rows;
 use crate::replica::waiters::OffsetWait;
 use crate::sim::broker;
 use crate::sim::memory_store::MemoryStore;
@@ -356,6 +357,22 @@ async fn a_removed_replica_stays_while_its_partition_has_no_leader() {
 
         world.replicas.remove_strays(&world.image, 1, 0).await.unwrap();
         assert_eq!(world.stored(0).contains(&id), leader == NO_LEADER);
+    }
+}
+
+#[tokio::test]
+async fn a_stray_loses_its_mark_if_the_next_start_has_the_right_metadata() {
+    let mut world = World::new(1);
+    let backup = world.image.clone();
+    let local_id = with_a_record(&mut world).await.log().place().local_id;
+
+    for (image, is_stray) in [(backup, true), (world.image.clone(), false)] {
+        world.image = image;
+        world.restart().await;
+        world.replicas.set_strays_aside(&world.image, 0).await.unwrap();
+        submit_and_wait(&world.replicas.stores()[0], vec![Write::Barrier]).await.unwrap();
+        let mark = rows::read(&*world.stores[0], local_id).unwrap().number(rows::STRAY_SINCE);
+        assert_eq!(mark.is_some(), is_stray);
     }
 }
 
