@@ -64,7 +64,8 @@ impl Progress {
     /// The number of records that the group has not finished. `None` if it has no position yet.
     pub fn lag(&self, end_offset: i64) -> Option<i64> {
         (self.start_offset >= 0 && self.complete >= 0)
-            .then(|| end_offset - self.start_offset - i64::from(self.complete))
+            // A request can set any start.
+            .then(|| end_offset.saturating_sub(self.start_offset).saturating_sub(i64::from(self.complete)))
     }
 }
 
@@ -224,3 +225,14 @@ impl ShareCoordinator {
 
 #[cfg(test)]
 mod tests;
+
+#[cfg(test)]
+mod progress_tests {
+    use super::Progress;
+
+    #[test]
+    fn the_lag_does_not_overflow_for_the_highest_start() {
+        let progress = Progress { state_epoch: 0, leader_epoch: 0, start_offset: i64::MAX, complete: 7 };
+        assert_eq!(progress.lag(0), Some(i64::MIN));
+    }
+}
