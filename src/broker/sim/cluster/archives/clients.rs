@@ -11,8 +11,10 @@ use crate::log::LogError;
 use crate::log::append::TransactionEnd;
 use crate::log::archived::Archived;
 use crate::log::compaction::pass::{Order, compact};
+use crate::log::producers::ProducerError;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::end_marker::EndMarker;
+use crate::replica::partition::ReplicaError;
 use crate::types::budget::Budget;
 
 /// Of each partition. The first one is only idempotent. The transactions of the others overlap.
@@ -223,9 +225,23 @@ impl Client {
             None => None,
         };
         let info = BatchInfo { guard, ..*info };
-        let (appended, wait) = leader.append(records.clone(), &[info], origin, Acks::All, -1, None).ok()?;
+        let appended = leader.append(records.clone(), &[info], origin, Acks::All, -1, None);
+        if let Err(ReplicaError::Log(LogError::Producer(ProducerError::InDoubt { .. }))) = appended {
+            self.end_by_hand(leader, records).await;
+        }
+
+        let (appended, wait) = appended.ok()?;
         self.all.ledger(self.partition).appended(appended.base_offset, records.len());
         wait.done().await.ok().map(|()| appended.base_offset)
+    }
+
+    /// After a rewind, an open transaction waits for a person. This one knows how the batch's transaction was to end.
+    async fn end_by_hand(&self, leader: &Partition, refused: &BytesMut) {
+        let header = BatchView::parse(refused).expect("a batch").header;
+        let value = self.all.value(Value(header.max_timestamp_ms).is_aborted());
+        let (marker, mut info) = marker_of(header.producer_id, header.producer_epoch, value);
+        info.ends = info.ends.map(|end| TransactionEnd { is_manual: true, ..end });
+        Box::pin(self.append(leader, &marker, &info)).await;
     }
 
     /// Reads anywhere on any replica, and often around its local start.
