@@ -263,7 +263,10 @@ pub fn note_backup(paths: &[PathBuf]) -> io::Result<()> {
 }
 
 /// Replaces a file in [`FOLDER`], whole or not at all.
-pub(super) fn write(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
+///
+/// # Errors
+/// The folder cannot be written.
+pub fn write(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
     let folder = directory.join(FOLDER);
     if !folder.try_exists()? {
         fs::create_dir(&folder)?;

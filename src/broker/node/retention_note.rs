@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
@@ -121,19 +121,10 @@ async fn update(broker: &Broker, noted: &mut Option<Note>) -> io::Result<()> {
     let partitions = broker.replicas.partitions();
     let note: Note = partitions.iter().map(|one| (one.id().topic_id, Policy::of(&one.config()))).collect();
     if noted.as_ref() != Some(&note) {
-        let path = path_of(broker);
-        let bytes = serde_json::to_vec(&note)?;
-        tokio::task::spawn_blocking(move || replace(&path, &bytes)).await??;
+        let directory = broker.config().metadata_log_dir();
+        let content = note.clone();
+        tokio::task::spawn_blocking(move || directory_history::write(&directory, FILE, &content)).await??;
         *noted = Some(note);
     }
     Ok(())
-}
-
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let beside = path.with_extension("tmp");
-    let mut file = File::create(&beside)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(beside, path)?;
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
