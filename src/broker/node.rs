@@ -17,6 +17,7 @@ mod follow;
 mod generation;
 mod health_checks;
 mod http;
+mod inherited_retention;
 pub mod last_run;
 mod logging;
 mod membership;
@@ -475,6 +476,7 @@ impl Node {
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
             tasks.spawn(quorum_note::keep_position(Arc::clone(&config), Arc::clone(&broker.cluster)));
             tasks.spawn(retention_note::keep(Arc::clone(&broker)));
+            tasks.spawn(inherited_retention::publish_if_longer(Arc::clone(&broker)));
             progress.takes(Step::MakingDeclaredTopics);
             if let Some(presence) = presence {
                 presence.joined();

@@ -4,12 +4,12 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{NodeError, last_run, rehearsal};
+use super::{NodeError, inherited_retention, last_run, rehearsal};
 use crate::adopt::back::{Ancestry, Witness};
 use crate::adopt::meeting::{self, Met, Presence};
 use crate::adopt::{self, AdoptError, Adopted};
 use crate::api::Broker;
-use crate::cluster::{Decision, MetadataImage, static_retention};
+use crate::cluster::{Decision, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::status::Status;
 
@@ -131,7 +131,11 @@ pub(super) async fn keep_way_back(folders: Vec<adopt::Folder>, broker: Arc<Broke
     }
 
     let following = async {
-        tokio::join!(follow_metadata(&broker, &witness), store_ancestry(&folders, &broker), note_retention(&broker))
+        tokio::join!(
+            follow_metadata(&broker, &witness),
+            store_ancestry(&folders, &broker),
+            inherited_retention::publish(&broker)
+        )
     };
     tokio::select! {
         _ = following => {}
@@ -162,17 +166,6 @@ async fn store_ancestry(folders: &[adopt::Folder], broker: &Broker) {
             // After a failure, the next turn tries again.
             let _ = broker.cluster.propose(move |_| Decision { records, reply: () }).await;
         }
-        tokio::time::sleep(LOOK).await;
-    }
-}
-
-async fn note_retention(broker: &Broker) {
-    let config = broker.config();
-    let Some(defaults) = adopt::back::retention_text(&config) else { return };
-
-    while static_retention::noted(&broker.cluster.image(), config.node_id) != Some(defaults.as_str()) {
-        // After a failure, the next turn tries again.
-        let _ = broker.cluster.note_retention(defaults.clone()).await;
         tokio::time::sleep(LOOK).await;
     }
 }

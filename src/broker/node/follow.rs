@@ -13,11 +13,11 @@ use tracing::{error, warn};
 use uuid::Uuid;
 
 use super::channel_security::{self, ChannelSecurity};
-use super::{coordinators, started};
+use super::{coordinators, inherited_retention, started};
 use crate::api::Broker;
 use crate::cluster::metadata::quota::{QuotaEntity, QuotaKey};
 use crate::cluster::metadata::record::ResourceKind;
-use crate::cluster::{ConfigResource, Delta, MetadataImage, Publication, Subscription};
+use crate::cluster::{ConfigResource, Delta, MetadataImage, Publication, Subscription, static_retention};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::group::config::GroupConfig;
 use crate::metrics::table;
@@ -40,6 +40,7 @@ pub(super) struct Follower {
     unfinished: VecDeque<Unfinished>,
     limits: [Arc<ConnectionLimits>; 2],
     unclean_elections: Counter,
+    inherited: inherited_retention::Settings,
 }
 
 /// An image that is not acknowledged yet.
@@ -62,8 +63,9 @@ impl Follower {
         let nothing = Arc::new(MetadataImage::default());
         let delta = Arc::new(Delta::between(&nothing, &image));
         let unfinished = VecDeque::new();
+        let inherited = inherited_retention::Settings::new();
         let mut follower =
-            Self { broker, channels, subscription, image: nothing, unfinished, limits, unclean_elections };
+            Self { broker, channels, subscription, image: nothing, unfinished, limits, unclean_elections, inherited };
         follower.follow(Publication { image, delta });
         let offset = finished(&mut follower.unfinished).await;
         follower.subscription.acknowledge(offset);
@@ -90,10 +92,33 @@ impl Follower {
         }
     }
 
-    fn follow(&mut self, Publication { image, delta }: Publication) {
+    /// Returns whether the inherited settings have changed.
+    fn inherit_retention(&mut self, image: &MetadataImage) -> bool {
+        let settings = inherited_retention::settings(&self.broker.config(), image);
+        if settings == self.inherited {
+            return false;
+        }
+
+        if settings.is_empty() {
+            warn!("no other broker's properties keep records longer any more, so this broker's own retention applies");
+        } else {
+            warn!(
+                ?settings,
+                "other brokers' properties keep records longer than this broker's defaults. It uses these settings while those brokers are registered, unless there are dynamic ones. Give all brokers the same retention"
+            );
+        }
+        self.inherited = settings;
+        true
+    }
+
+    fn follow(&mut self, Publication { image, mut delta }: Publication) {
+        if static_retention::may_have_changed(&delta) && self.inherit_retention(&image) {
+            Arc::make_mut(&mut delta).configs.insert(ConfigResource::all_brokers());
+        }
+
         let broker = &self.broker;
         let limits = changes_brokers(&delta).then(|| {
-            follow_configuration(broker, &image);
+            follow_configuration(broker, &image, &self.inherited);
             tokio::spawn(limit_connections(Arc::clone(broker), self.limits.clone()))
         });
         let key_stores = changes_brokers(&delta)
@@ -170,8 +195,9 @@ fn changes_brokers(delta: &Delta) -> bool {
     delta.configs.iter().any(|resource| resource.kind == ResourceKind::Broker)
 }
 
-fn follow_configuration(broker: &Broker, image: &MetadataImage) {
-    let all = overrides(image, &ConfigResource::all_brokers());
+fn follow_configuration(broker: &Broker, image: &MetadataImage, inherited: &inherited_retention::Settings) {
+    let mut all = inherited.clone();
+    all.extend(overrides(image, &ConfigResource::all_brokers()));
     let own = overrides(image, &ConfigResource::broker(broker.id));
     match broker.config().with_fitting_dynamic(&all, &own) {
         Ok((config, left_out)) => {

@@ -1,0 +1,52 @@
+"""The properties of one broker lack the line by which the other keeps old records."""
+
+import time
+
+from confluent_kafka import Producer
+from load import flush
+from losses import create
+from nodes import Cluster, Node, eventually, tool
+
+MONTH_MS = 30 * 24 * 3600 * 1000
+
+
+def write_old_record(node: Node, topic: str) -> None:
+    producer = Producer({"bootstrap.servers": node.bootstrap})
+    producer.produce(topic, b"old", b"key", timestamp=int(time.time() * 1000) - MONTH_MS)
+    flush(producer)
+
+
+def start_offset(node: Node, topic: str) -> int:
+    return int(tool("get-offsets", "--topic", topic, "--time", "earliest", node=node).rsplit(":", 1)[1])
+
+
+def test_a_broker_inherits_a_longer_retention_until_a_person_shortens_it() -> None:
+    for key, value in [("log.retention.hours", -1), ("log.cleanup.policy", "compact")]:
+        cluster = Cluster(voters=1, outside=1, settings={"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0})
+        first, added = cluster.nodes.values()
+        first.settings[key] = value
+        with cluster:
+            check_kept(added)
+            if key == "log.cleanup.policy":
+                tool("configs", "--alter", "--broker", "2", "--add-config", f"{key}=delete", node=added)
+            else:
+                assert first.stop() == 0
+                del first.settings[key]
+                cluster.restart(first)
+            until_deleted(added, "history", 1)
+
+
+def until_deleted(node: Node, topic: str, count: int) -> None:
+    eventually("retention deletes", lambda: start_offset(node, topic) == count)
+
+
+def check_kept(added: Node) -> None:
+    eventually("it warns", lambda: "Give all brokers the same retention" in added.log)
+    create(added, "history", "2:1")
+    create(added, "short", "2", "--config", "retention.ms=1", "--config", "cleanup.policy=delete")
+    write_old_record(added, "history")
+    # After three deletions, a whole check has run since.
+    for count in (1, 2, 3):
+        write_old_record(added, "short")
+        until_deleted(added, "short", count)
+    assert start_offset(added, "history") == 0

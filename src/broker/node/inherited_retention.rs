@@ -1,0 +1,119 @@
+//! A broker with Kafka's default retention takes a longer one from the properties of the other brokers.
+//!
+//! People forget such a setting when they add a broker. It would then delete old records of each partition that it gets,
+//! and the other replicas would follow its log start.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::adopt::back::retention_text;
+use crate::api::Broker;
+use crate::cluster::{MetadataImage, static_retention};
+use crate::config::BrokerConfig;
+
+/// Seven days. The properties in Kafka's images name it, so it counts as not set.
+const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
+const RETRY_AFTER: Duration = Duration::from_millis(500);
+
+pub(super) type Settings = BTreeMap<String, String>;
+
+/// What a broker's properties say about topics without settings of their own.
+struct Defaults {
+    /// `i64::MAX`: for ever.
+    retention_ms: i64,
+    policy: String,
+}
+
+impl Defaults {
+    fn parse(text: &str) -> Option<Self> {
+        let mut values: Settings = serde_json::from_str(text).ok()?;
+        let given_ms: i64 = values.get("retention.ms")?.parse().ok()?;
+        let retention_ms = if given_ms < 0 { i64::MAX } else { given_ms };
+        Some(Self { retention_ms, policy: values.remove("cleanup.policy")? })
+    }
+
+    fn keeps_more_than_kafkas(&self) -> bool {
+        self.retention_ms > DEFAULT_RETENTION_MS || !self.deletes()
+    }
+
+    fn deletes(&self) -> bool {
+        self.policy.contains("delete")
+    }
+
+    fn inherit(&self, others: &[Self]) -> Settings {
+        let mut settings = Settings::new();
+        let longest_ms = others.iter().map(|other| other.retention_ms).max().unwrap_or(0);
+        if self.retention_ms == DEFAULT_RETENTION_MS && longest_ms > DEFAULT_RETENTION_MS {
+            let value = if longest_ms == i64::MAX { -1 } else { longest_ms };
+            settings.insert("log.retention.ms".into(), value.to_string());
+        }
+
+        // Not `compact`: that would remove records that this broker has kept so far.
+        if self.policy == "delete" && !others.iter().all(Self::deletes) {
+            settings.insert("log.cleanup.policy".into(), String::new());
+        }
+        settings
+    }
+}
+
+/// They count more than this broker's properties, and less than each dynamic setting.
+pub(super) fn settings(config: &BrokerConfig, image: &MetadataImage) -> Settings {
+    let others = image.brokers().filter(|other| other.id != config.node_id);
+    let others: Vec<_> =
+        others.filter_map(|other| Defaults::parse(static_retention::noted(image, other.id)?)).collect();
+    if others.is_empty() {
+        return Settings::new();
+    }
+
+    let own = retention_text(config).and_then(|text| Defaults::parse(&text));
+    own.map(|own| own.inherit(&others)).unwrap_or_default()
+}
+
+/// As [`publish`], if other brokers can inherit something, or have done so until now.
+pub(super) async fn publish_if_longer(broker: Arc<Broker>) {
+    let own = retention_text(&broker.config()).and_then(|text| Defaults::parse(&text));
+    let was_published = static_retention::noted(&broker.cluster.image(), broker.id).is_some();
+    if was_published || own.is_some_and(|own| own.keeps_more_than_kafkas()) {
+        publish(&broker).await;
+    }
+}
+
+/// Returns when the metadata have the retention of this broker's properties. That needs a finalised upgrade.
+pub(super) async fn publish(broker: &Broker) {
+    let Some(defaults) = retention_text(&broker.config()) else { return };
+
+    while static_retention::noted(&broker.cluster.image(), broker.id) != Some(defaults.as_str()) {
+        // After a failure, the next turn tries again.
+        let _ = broker.cluster.note_retention(defaults.clone()).await;
+        tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn defaults(settings: &[&str]) -> Defaults {
+        let mut all = crate::config::Settings::default();
+        settings.iter().for_each(|setting| all.apply_override(setting).unwrap());
+        Defaults::parse(&retention_text(&BrokerConfig::new(all).unwrap()).unwrap()).unwrap()
+    }
+
+    #[test]
+    fn only_kafkas_default_gives_way_and_only_to_what_keeps_more() {
+        for (own, other, expected) in [
+            (&[][..], "log.retention.hours=-1", "log.retention.ms=-1"),
+            (&["log.retention.hours=168"], "log.retention.hours=1000", "log.retention.ms=3600000000"),
+            (&["log.retention.hours=24"], "log.retention.hours=-1", ""),
+            (&[], "log.retention.hours=1", ""),
+            (&[], "log.cleanup.policy=compact", "log.cleanup.policy="),
+            (&[], "log.cleanup.policy=compact,delete", ""),
+            (&["log.cleanup.policy=compact"], "log.cleanup.policy=compact", ""),
+        ] {
+            let inherited = defaults(own).inherit(&[defaults(&[]), defaults(&[other])]);
+            let inherited: Vec<_> = inherited.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            assert_eq!(inherited.join(" "), expected, "{own:?} beside {other}");
+        }
+    }
+}
