@@ -113,7 +113,6 @@ impl DiskStore {
         let borrowing = Arc::new(Borrowing::open(disk, &path).map_err(failed)?);
         let disk: Arc<dyn Disk> = borrowing.clone();
         check_spool(&*disk, &options)?;
-        replay(&*disk, &path, options.on_failure).map_err(refused)?;
         let (index, is_made_again) = open_index(&options, store_id, &*disk).map_err(refused)?;
         let opened_clean = take_clean_stop(&path).map_err(failed)? && !is_made_again;
         if properties.allows_packs() {
@@ -125,6 +124,8 @@ impl DiskStore {
         let index_is_lost = position.is_none() && damaged_index(&path).is_some();
         table.restore(index.partitions().map_err(refused)?);
         let files = index.files().map_err(refused)?;
+        let salt_of = |file_id| files.iter().find(|(id, _)| *id == file_id).map(|(_, file)| file.salt);
+        replay(&*disk, &path, &salt_of, options.on_failure).map_err(refused)?;
         let next_local_id = position.map_or(1, |position| position.next_local_id);
         let mut applier =
             Applier::new(index.clone(), table.clone(), files, next_local_id, disk.clone()).map_err(refused)?;
@@ -134,6 +135,9 @@ impl DiskStore {
         }
         let recovery = Recovery::new(&*disk, store_id, &mut applier, opened_clean, index_is_lost, &options);
         let recovered = recovery.run(position).map_err(refused)?;
+        if recovered.damage.is_none() {
+            replay::remove(&*disk, &path).map_err(failed)?;
+        }
         let end_mark =
             EndMark::open(&options, &recovered.end, |file_id| applier.salt(file_id), opened_clean).map_err(failed)?;
         index.end_recovery().map_err(refused)?;

@@ -403,7 +403,7 @@ fn empty_spool(from: &Path) -> io::Result<()> {
     match lock(from) {
         // The backup would not show that records are missing.
         Ok(_killed) if replay::is_lost(&disk, from)? => Err(io::Error::other(OpenError::lost_spool(from))),
-        Ok(_killed) => replay::replay(&disk, from, |_| {}).map_err(io::Error::other),
+        Ok(_killed) => replay::replay(&disk, from, &|_| None, |_| {}).map_err(io::Error::other),
         Err(OpenError::InUse { .. }) => replay::wait_until_drained(&disk, SPOOL_WAIT),
         Err(error) => Err(io::Error::other(error)),
     }

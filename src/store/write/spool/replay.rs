@@ -10,9 +10,12 @@ use super::{DRAIN_WAIT, MOST_SLOTS, SLOT_BYTES, place_in};
 use crate::StoreError;
 use crate::folder::{SPOOL, has_spool_mark, unmark_spool};
 use crate::format::new_file::aligned;
-use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, GroupHeader, file_name, padded};
+use crate::format::record_file::{FILE_HEADER_BYTES, FileHeader, GroupHeader, Seed, file_name, padded};
 use crate::format::walk::{Cursor, Walked};
 use crate::io::{BLOCK_BYTES, Disk, DiskFile, Through, WriteMode};
+
+/// The salt of a record file, if the index knows it.
+type SaltOf<'a> = &'a dyn Fn(u64) -> Option<u64>;
 
 /// The complete groups of one slot.
 struct Slot {
@@ -24,14 +27,14 @@ struct Slot {
 
 impl Slot {
     /// `None` if it names no record file that exists.
-    fn read(disk: &dyn Disk, spool: &dyn DiskFile, number: u64) -> io::Result<Option<Self>> {
+    fn read(disk: &dyn Disk, spool: &dyn DiskFile, number: u64, salt_of: SaltOf<'_>) -> io::Result<Option<Self>> {
         let start = number * SLOT_BYTES + BLOCK_BYTES as u64;
         let header = spool.read_at(number * SLOT_BYTES, BLOCK_BYTES)?;
         let Some((file_id, position)) = place_in(&header) else { return Ok(None) };
         let Some(file) = if_found(disk.open(&file_name(file_id)))? else { return Ok(None) };
-        let Ok(FileHeader { seed, .. }) = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?) else {
-            return Ok(None);
-        };
+        // The recovery goes on in a file whose header is damaged, so that file needs its groups too.
+        let own_seed = FileHeader::decode(&file.read_at(0, FILE_HEADER_BYTES)?).ok().map(|header| header.seed);
+        let Some(seed) = own_seed.or_else(|| Some(Seed { file_id, salt: salt_of(file_id)? })) else { return Ok(None) };
         // A start may have cut the file after it read this spool. Groups behind the end do not count.
         let mut walked = Walked::new(file.clone(), seed).map_err(io::Error::other)?;
         let mut bytes = Vec::new();
@@ -77,18 +80,18 @@ fn if_found<T>(opened: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Returns whether there is a spool.
-fn each_slot(disk: &dyn Disk, mut each: impl FnMut(Slot) -> io::Result<()>) -> io::Result<bool> {
+fn each_slot(disk: &dyn Disk, salt_of: SaltOf<'_>, mut each: impl FnMut(Slot) -> io::Result<()>) -> io::Result<bool> {
     let Some(spool) = if_found(disk.open_for_read(SPOOL, Through::Cache))? else { return Ok(false) };
     for number in 0..spool.len()?.div_ceil(SLOT_BYTES).min(MOST_SLOTS) {
-        Slot::read(disk, &*spool, number)?.map_or(Ok(()), &mut each)?;
+        Slot::read(disk, &*spool, number, salt_of)?.map_or(Ok(()), &mut each)?;
     }
     Ok(true)
 }
 
-/// Writes what the spool has to the record files, and removes it. The caller has locked the log directory `path`. It can be repeated after a crash.
+/// Writes what the spool has to the record files. The caller has locked the log directory `path`. It can be repeated after a crash.
 ///
 /// Calls `on_loss` if there should be a spool and is none.
-pub(crate) fn replay(disk: &dyn Disk, path: &Path, on_loss: fn(&Path)) -> Result<(), StoreError> {
+pub(crate) fn replay(disk: &dyn Disk, path: &Path, salt_of: SaltOf<'_>, on_loss: fn(&Path)) -> Result<(), StoreError> {
     let complete = |slot: Slot| {
         // After a failed sync, the page cache may have what the device lacks.
         slot.file.sync()?;
@@ -99,18 +102,28 @@ pub(crate) fn replay(disk: &dyn Disk, path: &Path, on_loss: fn(&Path)) -> Result
         }
         slot.file.sync()
     };
-    let replayed = each_slot(disk, complete).and_then(|is_there| {
+    let replayed = each_slot(disk, salt_of, complete).and_then(|is_there| {
         if !is_there && has_spool_mark(path) {
             tracing::error!(
                 path = %path.join("records").join(SPOOL).display(),
                 "this file was removed after the broker was killed, so the newest records of this log directory may be lost; partitions with other replicas copy them from there"
             );
             on_loss(path);
+            unmark_spool(path)?;
         }
-        unmark_spool(path)?;
-        if is_there { disk.remove(SPOOL).and_then(|()| disk.sync_names()) } else { Ok(()) }
+        Ok(())
     });
     replayed.map_err(|error| StoreError::Io { file: SPOOL.into(), what: error.to_string() })
+}
+
+/// After [`replay`]. That skips the groups of missing record files, so a start must first know that it needs none of those.
+pub(crate) fn remove(disk: &dyn Disk, path: &Path) -> io::Result<()> {
+    if if_found(disk.open_for_read(SPOOL, Through::Cache))?.is_some() {
+        unmark_spool(path)?;
+        disk.remove(SPOOL)?;
+        disk.sync_names()?;
+    }
+    Ok(())
 }
 
 /// Whether the last process left a spool that is gone now. The caller has locked the log directory `path`.
@@ -136,5 +149,5 @@ pub(crate) fn wait_until_drained(disk: &dyn Disk, longest: Duration) -> io::Resu
         }
         Ok(())
     };
-    each_slot(disk, wait).map(drop)
+    each_slot(disk, &|_| None, wait).map(drop)
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
 use super::*;
@@ -124,6 +124,38 @@ fn a_store_does_not_open_without_its_spool_and_loses_nothing_if_that_is_put_back
     }
 
     fs::rename(&away, &spool).expect("rename");
+    assert_whole(&open(folder.path()), local_id, end_offset);
+}
+
+/// As [`killed`], with an index that knows the record file. Also returns the record files.
+fn killed_after_a_checkpoint(path: &Path) -> (LocalId, i64, Vec<PathBuf>) {
+    let store = open(path);
+    create(&store, 1);
+    block_on(store.close()).expect("close");
+    drop(store);
+    let (local_id, end_offset) = killed(path);
+
+    let files = fs::read_dir(path.join("records")).expect("records").flatten().map(|entry| entry.path());
+    (local_id, end_offset, files.filter(|path| path.extension().is_some_and(|kind| kind == "rec")).collect())
+}
+
+#[test]
+fn a_start_that_lacks_the_record_files_keeps_the_spool() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (local_id, end_offset, files) = killed_after_a_checkpoint(folder.path());
+    files.iter().for_each(|path| fs::rename(path, path.with_extension("away")).expect("rename"));
+    assert!(DiskStore::open(StoreOptions::new(folder.path())).is_err());
+
+    files.iter().for_each(|path| fs::rename(path.with_extension("away"), path).expect("rename"));
+    assert_whole(&open(folder.path()), local_id, end_offset);
+}
+
+#[test]
+fn a_record_file_with_a_damaged_header_gets_its_groups_from_the_spool() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (local_id, end_offset, _) = killed_after_a_checkpoint(folder.path());
+    let file = fs::File::options().write(true).open(folder.path().join("records/1.rec")).expect("a record file");
+    file.write_all_at(b"damaged", 0).expect("write");
     assert_whole(&open(folder.path()), local_id, end_offset);
 }
 
