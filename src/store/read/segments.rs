@@ -6,10 +6,11 @@
 use ahash::HashMap;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use super::Reader;
 use crate::format::record_file::{FileKind, file_name, index_names};
-use crate::format::segment::{Indexes, Part, divide};
+use crate::format::segment::{Indexes, Part, are_intact, divide};
 use crate::index::values::{Row, RunValue};
 use crate::io::Through;
 use crate::io::errors::is_shortage;
@@ -19,19 +20,39 @@ use crate::{LocalId, RunInfo, StoreError};
 /// They take 40 MiB, and are enough for a thousand full segments.
 const MOST_KEPT_RUNS: usize = 1024 * 1024;
 
+/// A read error may pass, and somebody may be putting the file back.
+const INCOMPLETE_KEPT_FOR: Duration = Duration::from_secs(5);
+
 /// The runs of the segments that were read lately, by file id.
 #[derive(Default)]
-pub(super) struct Divisions(Mutex<HashMap<u64, Arc<[Part]>>>);
+pub(super) struct Divisions(Mutex<HashMap<u64, Division>>);
+
+struct Division {
+    runs: Arc<[Part]>,
+    expires_at: Option<Instant>,
+}
+
+/// Whether each byte of the segment is in a run.
+fn is_complete(runs: &[Part], segment: Part) -> bool {
+    runs.iter().map(|run| run.length_bytes).sum::<u64>() == segment.length_bytes
+}
 
 impl Divisions {
-    fn keep(&self, file_id: u64, runs: Arc<[Part]>) {
+    fn get(&self, file_id: u64) -> Option<Arc<[Part]>> {
+        let all = self.0.lock();
+        let known = all.get(&file_id).filter(|known| known.expires_at.is_none_or(|at| Instant::now() < at))?;
+        Some(known.runs.clone())
+    }
+
+    fn keep(&self, file_id: u64, runs: Arc<[Part]>, segment: Part) {
+        let expires_at = (!is_complete(&runs, segment)).then(|| Instant::now() + INCOMPLETE_KEPT_FOR);
         let mut all = self.0.lock();
         let mut count = runs.len();
-        all.retain(|_, runs| {
-            count += runs.len();
+        all.retain(|_, known| {
+            count += known.runs.len();
             count <= MOST_KEPT_RUNS
         });
-        all.insert(file_id, runs);
+        all.insert(file_id, Division { runs, expires_at });
     }
 
     pub(super) fn forget_file(&self, file_id: u64) {
@@ -89,9 +110,28 @@ impl Reader {
         }))
     }
 
+    /// Whether the runs of an undivided segment may go into the index for good. Those that leave bytes out may do so only
+    /// in a repair: the run at `replaced_offset` is damaged.
+    pub(crate) fn may_store_division(
+        &self,
+        (base_offset, row): Row,
+        replaced_offset: Option<i64>,
+    ) -> Result<bool, StoreError> {
+        let segment = row.part(base_offset);
+        let runs = self.division(row.file_id, segment)?;
+        if is_complete(&runs, segment) {
+            return Ok(true);
+        }
+
+        let Some(run) = runs.iter().find(|run| Some(run.base_offset) == replaced_offset) else { return Ok(false) };
+        let file = self.disk.open_for_read(&file_name(row.file_id), Through::Cache);
+        let bytes = file.and_then(|file| file.read_at(run.position, run.length_bytes as usize));
+        Ok(!bytes.is_ok_and(|bytes| are_intact(&bytes, run.base_offset..=run.last_offset)))
+    }
+
     fn division(&self, file_id: u64, segment: Part) -> Result<Arc<[Part]>, StoreError> {
-        if let Some(known) = self.divisions.0.lock().get(&file_id) {
-            return Ok(known.clone());
+        if let Some(known) = self.divisions.get(file_id) {
+            return Ok(known);
         }
         let failed = |error: std::io::Error| StoreError::Io { file: self.name_of(file_id), what: error.to_string() };
         let open = |name: String| self.disk.open_for_read(&name, Through::Cache);
@@ -104,7 +144,7 @@ impl Reader {
         let [offsets, times] = index_names(file_id).map(|name| open(name).ok());
         let indexes = Indexes::read(offsets.as_deref(), times.as_deref());
         let runs: Arc<[Part]> = divide(&*file, segment, &indexes, RUN_TARGET_BYTES as u64).map_err(failed)?.into();
-        self.divisions.keep(file_id, runs.clone());
+        self.divisions.keep(file_id, runs.clone(), segment);
         Ok(runs)
     }
 

@@ -43,9 +43,13 @@ fn start_at(store: &DiskStore, log_start_offset: i64) {
 
 impl Volume {
     fn adopted() -> (Self, DiskStore) {
+        Self::with_batches(&[200, 5, 200])
+    }
+
+    fn with_batches(counts: &[usize]) -> (Self, DiskStore) {
         let mut volume = Volume { folder: tempfile::tempdir().unwrap(), samples: Vec::new() };
         let (mut random, mut segments, mut end_offset) = (Random::new(1), Vec::new(), 0);
-        for count in [200, 5, 200] {
+        for &count in counts {
             let sample = Sample::new(&mut random, end_offset, count, 32_000, true);
             let [path, offsets, times] = sample.save(volume.folder.path()).map(|name| format!("../{name}"));
             let super::Part { base_offset, last_offset, length_bytes, max_timestamp_ms, .. } = sample.whole;
@@ -185,4 +189,34 @@ fn owned_segments_become_ordinary_files_even_after_crashes() {
     wait_until("all segments are copied", || !names("store/records").any(|name| name.contains("kafka")));
     assert!(names("").eq(["store"]) && bytes_from(&store, 0) == volume.bytes_from(1));
     assert_eq!((store.live_bytes(), store.borrowed_bytes()), (volume.bytes_from(1).len() as u64, 0));
+}
+
+#[test]
+fn a_segment_that_is_read_while_somebody_puts_it_back_loses_nothing() {
+    let (volume, store) = Volume::with_batches(&[600]);
+    let whole = volume.bytes_from(0);
+    let runs = || block_on(store.list_runs(ID, 0, usize::MAX)).unwrap();
+    let is_complete = || runs().iter().map(|run| run.length_bytes).sum::<u64>() == whole.len() as u64;
+    fs::write(volume.path("0.log"), &whole[..2 << 20]).unwrap();
+    assert!(!is_complete());
+
+    let compaction = Replacement { local_id: ID, replaced: vec![runs()[0]], runs: Vec::new(), state: Vec::new() };
+    assert!(block_on(store.replace(compaction)).is_err());
+
+    fs::write(volume.path("0.log"), &whole).unwrap();
+    wait_until("the segment is not divided again", is_complete);
+    assert!(bytes_from(&store, 0) == whole);
+}
+
+#[test]
+fn a_repair_can_remove_the_lost_end_of_a_long_segment() {
+    let (volume, store) = Volume::with_batches(&[600]);
+    let whole = volume.bytes_from(0);
+    fs::write(volume.path("0.log"), &whole[..2 << 20]).unwrap();
+
+    let replaced = Vec::from_iter(block_on(store.list_runs(ID, 0, usize::MAX)).unwrap().pop());
+    let repair = Replacement { local_id: ID, replaced, runs: Vec::new(), state: Vec::new() };
+    assert_eq!(block_on(store.replace(repair)), Ok(true));
+    let left = bytes_from(&store, 0);
+    assert!(!left.is_empty() && whole.starts_with(&left));
 }

@@ -5,14 +5,14 @@
 use bytes::Bytes;
 use std::io;
 
-use super::{Header, field};
+use super::{Header, are_intact, field};
 use crate::io::errors::is_loss;
 use crate::io::{BLOCK_BYTES, DiskFile};
 use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 
 /// A multiple of the entries of both indexes. After a crash, an index ends with megabytes of zeros.
 const INDEX_READ_BYTES: usize = 24 * 4096;
-/// Behind a broken header, nobody knows where the next batch begins. Such a run takes at most the room of so many runs.
+/// A run with a broken header reaches to the next intact batch, but takes at most the room of so many runs.
 const LONGEST_DAMAGE_RUNS: u64 = 4;
 
 /// A segment, or a run in it. Compaction may have left its first offsets without records, but not its last one.
@@ -186,7 +186,7 @@ impl Division<'_> {
     /// Makes runs of everything before `end`. If that is too much for one, it goes from header to header.
     fn take_up_to(&mut self, end: End, limit_ms: i64) -> io::Result<()> {
         let mut seen = End { last_offset: self.rest.base_offset - 1, position: self.rest.position };
-        let (mut seen_ms, mut most_bytes) = (-1, u64::MAX);
+        let mut seen_ms = -1;
         while end.position - self.rest.position > self.run_bytes && seen.position < end.position {
             let fits = |header: &Header| {
                 header.base_offset > seen.last_offset
@@ -194,8 +194,14 @@ impl Division<'_> {
                     && seen.position + header.size_bytes <= end.position
             };
             let Some(header) = self.header(seen.position)?.filter(fits) else {
-                most_bytes = seen.position - self.rest.position + LONGEST_DAMAGE_RUNS * self.run_bytes;
-                break;
+                let most_bytes = seen.position - self.rest.position + LONGEST_DAMAGE_RUNS * self.run_bytes;
+                let is_too_long = end.position - self.rest.position > most_bytes;
+                let found = if is_too_long { self.end_of_damage(seen.position + 1, end)? } else { None };
+                self.take(found.unwrap_or(end), limit_ms, most_bytes);
+
+                let Some(found) = found else { return Ok(()) };
+                (seen, seen_ms) = (found, -1);
+                continue;
             };
             let next = End { last_offset: header.last_offset, position: seen.position + header.size_bytes };
             if seen.position > self.rest.position && next.position - self.rest.position > self.run_bytes {
@@ -204,8 +210,51 @@ impl Division<'_> {
             }
             (seen, seen_ms) = (next, seen_ms.max(header.max_timestamp_ms));
         }
-        self.take(end, limit_ms, most_bytes);
+        self.take(end, limit_ms, u64::MAX);
         Ok(())
+    }
+
+    /// Searches for the next intact batch. Block by block, so that a bad sector takes nothing else with it.
+    fn end_of_damage(&mut self, from: u64, end: End) -> io::Result<Option<End>> {
+        for start in (from..end.position).step_by(BLOCK_BYTES) {
+            let block = match self.file.read_at(start, BLOCK_BYTES + RECORD_BATCH_HEADER_BYTES) {
+                Err(error) if is_loss(&error) => continue,
+                Ok(block) if block.is_empty() => break,
+                read => read?,
+            };
+            for (position, bytes) in (start..).zip(block.windows(RECORD_BATCH_HEADER_BYTES)) {
+                if let Some(header) = Header::parse(bytes)
+                    && self.is_batch_at(position, header, end)?
+                {
+                    return Ok(Some(End { last_offset: header.base_offset - 1, position }));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// A record's value can be a batch, too. But from there, the headers do not lead on for as long as a run.
+    fn is_batch_at(&mut self, position: u64, first: Header, end: End) -> io::Result<bool> {
+        if first.base_offset <= self.rest.base_offset || first.last_offset > end.last_offset {
+            return Ok(false);
+        }
+
+        let mut seen = End { last_offset: first.last_offset, position: position + first.size_bytes };
+        let far_enough = end.position.min(seen.position + self.run_bytes);
+        while seen.position < far_enough {
+            let Some(next) = self.header(seen.position)?.filter(|next| next.base_offset > seen.last_offset) else {
+                return Ok(false);
+            };
+            seen = End { last_offset: next.last_offset, position: seen.position + next.size_bytes };
+        }
+        if seen.position > end.position {
+            return Ok(false);
+        }
+
+        match self.file.read_at(position, first.size_bytes as usize) {
+            Err(error) if is_loss(&error) => Ok(false),
+            read => Ok(are_intact(&read?, first.base_offset..=first.last_offset)),
+        }
     }
 
     fn take(&mut self, End { last_offset, position }: End, max_timestamp_ms: i64, most_bytes: u64) {

@@ -147,3 +147,24 @@ fn a_changed_segment_gives_damage_and_never_a_wrong_batch() {
         }
     }
 }
+
+#[test]
+fn a_broken_header_costs_only_its_neighbours_also_without_an_index() {
+    for seed in 0..300 {
+        let mut random = Random::new(seed);
+        let original = Sample::new(&mut random, 500, 400, 600, false);
+        let mut sample = original.clone();
+        sample.files[1].clear();
+        // The offset, the length or the magic byte.
+        let field = [6, 7, 8, 11, 16][seed as usize % 5];
+        let at = original.batches[random.below(100) as usize].position + field;
+        sample.files[0][at as usize] ^= 1 << random.below(8);
+
+        let mut intact_bytes = 0;
+        for run in sample.divide().iter().filter(|run| sample.intact(run).is_some()) {
+            assert!(original.intact(run) == sample.intact(run), "seed {seed}");
+            intact_bytes += run.length_bytes;
+        }
+        assert!(intact_bytes + 2 * RUN_BYTES >= original.whole.length_bytes, "seed {seed}");
+    }
+}

@@ -8,20 +8,29 @@ use crate::io::Through;
 use crate::{LocalId, StoreError};
 
 impl Mover {
-    /// Puts the live runs of the undivided segments with these offsets into the index. Returns whether there was one.
+    /// Puts the live runs of the undivided segments into the index, before the runs at these offsets are replaced.
+    /// Returns whether there was one.
     pub(super) fn divide_segments_at(&mut self, local_id: LocalId, offsets: &[i64]) -> Result<bool, StoreError> {
-        let Some(value) = self.shared.table.value(local_id) else { return Ok(false) };
         let mut has_divided = false;
         for offset in offsets {
             if let Some(row) = self.shared.index.run_before(local_id, *offset)?.filter(|(_, run)| run.is_undivided()) {
-                let new = self.shared.reader.runs_of_segment(row, value.log_start_offset)?.collect();
-                let (old, state) = (vec![row], Vec::new());
-                self.relocations.push(Relocation { local_id, old, new, changes_content: false, state });
-                self.relocate()?;
+                self.divide(local_id, row, Some(*offset))?;
                 has_divided = true;
             }
         }
         Ok(has_divided)
+    }
+
+    fn divide(&mut self, local_id: LocalId, row: Row, replaced_offset: Option<i64>) -> Result<(), StoreError> {
+        let Some(value) = self.shared.table.value(local_id) else { return Ok(()) };
+        if !self.shared.reader.may_store_division(row, replaced_offset)? {
+            let what = "a part of this segment is missing or cannot be read".to_owned();
+            return Err(StoreError::Damaged { file: file_name(row.1.file_id), position: 0, what });
+        }
+
+        let new = self.shared.reader.runs_of_segment(row, value.log_start_offset)?.collect();
+        self.relocations.push(Relocation { local_id, old: vec![row], new, changes_content: false, state: Vec::new() });
+        self.relocate().map(drop)
     }
 
     /// Adds the live runs of a segment to the round.
@@ -32,9 +41,10 @@ impl Mover {
             return Err(StoreError::Damaged { file: file_name(file_id), position: 0, what: error.to_string() });
         }
         let mut rows = self.rows_in(file_id, local_id)?;
-        if let [(base_offset, _)] = rows[..]
-            && self.divide_segments_at(local_id, &[base_offset])?
+        if let [row] = rows[..]
+            && row.1.is_undivided()
         {
+            self.divide(local_id, row, None)?;
             rows = self.rows_in(file_id, local_id)?;
         }
         for (base_offset, row) in rows.into_iter().filter(|(_, run)| !run.is_undivided()) {
