@@ -363,6 +363,7 @@ impl Copier {
             return Err(Unmade::Damaged(error.into_string()));
         }
         self.current = Some(written?);
+        self.failed = None;
         Ok(())
     }
 
