@@ -270,6 +270,10 @@ impl LogStore for InstantStore {
         Box::pin(async { Err(StoreError::Closed) })
     }
 
+    fn sync_replacements(&self) -> BoxFuture<Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn replace(&self, _: Replacement) -> BoxFuture<Result<bool, StoreError>> {
         Box::pin(async { Err(StoreError::Closed) })
     }

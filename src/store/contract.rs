@@ -121,6 +121,9 @@ pub trait LogStore: StoreStatus {
     /// A crash may bring back the old content.
     fn replace(&self, replacement: Replacement) -> BoxFuture<Result<bool, StoreError>>;
 
+    /// Ends when no crash can take back the replacements that have ended so far. It goes on if the future is dropped.
+    fn sync_replacements(&self) -> BoxFuture<Result<(), StoreError>>;
+
     /// The state rows of one kind, in key order, after the last applied write. Blocks if the index has to read from the disk, but never waits for a write.
     fn state(&self, local_id: LocalId, kind: StateKind) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         self.state_from(local_id, kind, &[], usize::MAX)

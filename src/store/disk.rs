@@ -34,7 +34,7 @@ use super::io::pool::IoPool;
 use super::io::{Disk, Folder, sync_folder};
 use super::read::Reader;
 use super::reclaim::move_jobs::Job;
-use super::reclaim::mover::{Mover, MoverContext};
+use super::reclaim::mover::{Moved, Mover, MoverContext, WriterLink};
 use super::reclaim::spare;
 use super::recovery::Recovery;
 use super::recovery::rebuild::open_index;
@@ -453,6 +453,16 @@ impl LogStore for DiskStore {
         self.shared.moves.ask(Job::Replace(replacement, sender));
         // A mover that stops drops the sender.
         Box::pin(async move { receiver.await.unwrap_or(Err(StoreError::Closed)) })
+    }
+
+    fn sync_replacements(&self) -> BoxFuture<Result<(), StoreError>> {
+        let (sender, receiver) = tokio::sync::oneshot::channel();
+        let submitted = self.shared.submit_moved(Moved::Sync(sender));
+        Box::pin(async move {
+            submitted?;
+            // A writer that stops drops the sender.
+            receiver.await.map_err(|_| StoreError::Closed)
+        })
     }
 }
 

@@ -97,6 +97,10 @@ impl LogStore for OfflineStore {
         self.refuse()
     }
 
+    fn sync_replacements(&self) -> BoxFuture<Result<(), StoreError>> {
+        self.refuse()
+    }
+
     fn state_from(&self, _: LocalId, _: StateKind, _: &[u8], _: usize) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         Err(self.error())
     }

@@ -144,6 +144,9 @@ impl Verifier {
             return Err(Obstacle::Damaged);
         }
 
+        // Otherwise a crash could bring back damage that the other replicas have just mended.
+        let synced = timeout(READ_WITHIN, log.place().store.sync_replacements()).await;
+        synced.map_err(|_| Obstacle::Stalled)?.map_err(LogError::from)?;
         self.check_backfilled(&image, partition).await?;
         if let Err(error) = cluster.shrink(id, partition_epoch).await {
             debug!(partition = %id, %error, "the reassignment is not complete yet");

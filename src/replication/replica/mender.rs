@@ -465,6 +465,8 @@ impl<'a> Attempt<'a> {
                 .await?;
         }
         self.partition.note_checked(end_offset);
+        // Other copies may go from now on. Nobody waits for it here, because the disk may be full.
+        drop(place.store.sync_replacements());
         Ok(())
     }
 

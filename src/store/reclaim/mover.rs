@@ -46,6 +46,8 @@ pub(crate) enum Moved {
     /// The mover has finished this file.
     FileIsFull(u64),
     Segments(Adoption),
+    /// Answered when the index is flushed with all earlier changes.
+    Sync(tokio::sync::oneshot::Sender<()>),
 }
 
 /// What the mover asks of the writer, which changes the index and knows the free space.

@@ -628,6 +628,10 @@ impl LogStore for MemoryStore {
         Box::pin(async move { replaced })
     }
 
+    fn sync_replacements(&self) -> BoxFuture<Result<(), StoreError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     fn state_from(
         &self,
         local_id: LocalId,

@@ -118,6 +118,7 @@ pub(crate) struct Writer {
     burst: Burst,
     /// The checkpoint that waits for a sync.
     checkpoint: Option<Checkpoint>,
+    flush_waiters: checkpoint::FlushWaiters,
     since_checkpoint_bytes: u64,
     last_checkpoint: Instant,
     /// The space that the last flush needed. If it fails, the next one needs that, too.
@@ -193,6 +194,7 @@ impl Writer {
             next_sync: Instant::now(),
             burst: Burst::default(),
             checkpoint: None,
+            flush_waiters: checkpoint::FlushWaiters::default(),
             file_begun: Instant::now(),
             bytes_per_s: 0.0,
             end,
@@ -277,7 +279,7 @@ impl Writer {
         if self.syncing.is_some() {
             return Some(SHORTEST_WAIT);
         }
-        if !self.condemned.is_empty() || self.removing_bytes > 0 {
+        if !self.condemned.is_empty() || self.removing_bytes > 0 || !self.flush_waiters.is_empty() {
             return Some(Duration::from_millis(50));
         }
         let in_time = |since: Instant, wait: Duration| wait.saturating_sub(since.elapsed()).max(SHORTEST_WAIT);
@@ -495,10 +497,12 @@ impl Writer {
             self.wants_sync = false;
             self.begin_sync();
         }
+        self.answer_flush_waiters()?;
         let interval = self.shared.options.flush_interval;
         let rests = !busy && self.dirty_since.is_some_and(|since| since.elapsed() >= interval);
         if self.is_flush_due()
             || rests
+            || self.flush_waiters.need_checkpoint()
             || self.dirty_since.is_some_and(|since| since.elapsed() >= 2 * interval)
             || (self.applier.has_dead_file() && self.last_checkpoint.elapsed() >= self.dead_file_wait())
             || self.must_repeat_flush()?
@@ -547,6 +551,7 @@ impl Writer {
         self.shared.set_read_only(error);
         // Readers may wait for this. It is never flushed, because the checkpoint does not finish.
         let _ = self.shared.index.release();
+        self.flush_waiters = checkpoint::FlushWaiters::default();
         // The mover waits for an answer, and others for the mover.
         self.moved.clear();
         self.shared.drop_moved();

@@ -1,6 +1,7 @@
 //! Checkpoints: the index is flushed after the record files are synced.
 
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot::Sender;
 
 use super::{CHECKPOINT_BATCH_BYTES, Checkpoint, LogEnd, Writer};
 use crate::StoreError;
@@ -8,7 +9,54 @@ use crate::index::flush::FlushState;
 use crate::index::values::Position;
 use crate::reclaim::mover::WriterLink;
 
+/// The callers of [`crate::LogStore::sync_replacements`].
+#[derive(Default)]
+pub(super) struct FlushWaiters {
+    /// Whether runs were moved or replaced since the last checkpoint.
+    has_relocated: bool,
+    for_next: Vec<Sender<()>>,
+    for_last: Vec<Sender<()>>,
+}
+
+impl FlushWaiters {
+    pub(super) fn note_relocation(&mut self) {
+        self.has_relocated = true;
+    }
+
+    pub(super) fn add(&mut self, waiter: Sender<()>) {
+        if self.has_relocated { self.for_next.push(waiter) } else { self.for_last.push(waiter) }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.for_next.is_empty() && self.for_last.is_empty()
+    }
+
+    pub(super) fn need_checkpoint(&self) -> bool {
+        !self.for_next.is_empty()
+    }
+
+    fn note_checkpoint(&mut self) {
+        self.has_relocated = false;
+        self.for_last.append(&mut self.for_next);
+    }
+}
+
 impl Writer {
+    /// Call it only while no checkpoint waits for a sync.
+    pub(super) fn answer_flush_waiters(&mut self) -> Result<(), StoreError> {
+        let FlushWaiters { for_next, for_last, .. } = &mut self.flush_waiters;
+        if for_last.is_empty() {
+            return Ok(());
+        }
+
+        match self.shared.index.flush_state()? {
+            FlushState::Done => for_last.drain(..).for_each(|waiter| _ = waiter.send(())),
+            FlushState::Failed { .. } => for_next.append(for_last),
+            FlushState::Running => {}
+        }
+        Ok(())
+    }
+
     /// Whether there are so many changes that the index must be flushed.
     pub(super) fn is_flush_due(&self) -> bool {
         self.next_flush().is_some_and(|at| at <= Instant::now())
@@ -54,7 +102,7 @@ impl Writer {
         let flush_bytes = left_bytes + 2 * self.applier.batch_bytes() as u64;
         let frees_files = self.applier.has_dead_file() || !self.condemned.is_empty();
         // The disk may have filled up since the last look.
-        if wait || frees_files || self.shared.has_room_for(flush_bytes) {
+        if wait || frees_files || self.flush_waiters.need_checkpoint() || self.shared.has_room_for(flush_bytes) {
             self.shared.make_room_for(flush_bytes);
         }
         if !wait && !self.shared.has_room_for(flush_bytes) {
@@ -67,6 +115,7 @@ impl Writer {
         self.last_flush_bytes = flush_bytes;
         self.since_checkpoint_bytes = 0;
         self.dirty_since = None;
+        self.flush_waiters.note_checkpoint();
         self.checkpoint = Some(Checkpoint { below: self.end.sequence, dead });
         if self.synced_below < self.end.sequence {
             self.shared.index.hold();

@@ -44,10 +44,15 @@ impl Writer {
                     self.applier.begin_filling(seed, length_bytes);
                 }
                 let happened = self.applier.relocate(&relocations.items);
+                self.flush_waiters.note_relocation();
                 (relocations.done)(happened.clone());
                 happened?;
             }
             Moved::FileIsFull(file_id) => self.applier.end_filling(file_id),
+            Moved::Sync(waiter) => {
+                self.flush_waiters.add(waiter);
+                return Ok(());
+            }
             Moved::Segments(Adoption { partitions, done }) => {
                 let adopted = self.adopt(&partitions);
                 done(adopted.clone());
