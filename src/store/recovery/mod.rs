@@ -123,7 +123,7 @@ impl<'a> Recovery<'a> {
             }
             file_id => return Err(missing(file_id)),
         };
-        self.report_missing([&file_ids, &moved_file_ids, &segment_ids]);
+        let lacks_files = self.report_missing([&file_ids, &moved_file_ids, &segment_ids]);
         let lost_end = match &mut walked {
             Some(walked) => lost_end(walked, &cursor)?,
             None => None,
@@ -172,6 +172,9 @@ impl<'a> Recovery<'a> {
         if damage.is_none() {
             self.salvage(&file_ids, &cursor)?;
             leftovers = self.settle_moved_files(&moved_file_ids)?;
+            if lacks_files {
+                leftovers.drain(..).for_each(|file_id| self.keep_unindexed(file_id));
+            }
             leftovers.extend(segment_ids.iter().filter(|file_id| self.applier.salt(**file_id).is_none()));
             leftovers.extend(self.cut(&mut file_ids, indexed.map_or(0, |at| at.file_id), &cursor)?);
             current = match walked {
@@ -335,7 +338,9 @@ impl<'a> Recovery<'a> {
     }
 
     /// Says which files with live records are missing. Their readers get an error, and everything else is served.
-    fn report_missing(&self, there: [&BTreeSet<u64>; 3]) {
+    /// Returns whether there is one.
+    fn report_missing(&self, there: [&BTreeSet<u64>; 3]) -> bool {
+        let mut is_any_missing = false;
         for (file_id, live_bytes) in self.applier.live_files() {
             if !there.iter().any(|file_ids| file_ids.contains(&file_id)) {
                 let name = file_name(file_id);
@@ -344,6 +349,24 @@ impl<'a> Recovery<'a> {
                     bytes = live_bytes,
                     "a record file is missing; put it back, or let `ottla store repair` remove its records from the index"
                 );
+                is_any_missing = true;
+            }
+        }
+        is_any_missing
+    }
+
+    /// The runs of a missing file may have moved to this one. The link outlasts a repair, after which nothing is missing.
+    fn keep_unindexed(&self, file_id: u64) {
+        let name = file_name(file_id);
+        let file = self.options.path.join("records").join(&name);
+        let folder = self.options.path.join(crate::TRUNCATED).join("unindexed");
+        let link = folder.join(name);
+        match std::fs::create_dir_all(folder).and_then(|()| std::fs::hard_link(&file, &link)) {
+            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+                tracing::error!(file = %file.display(), %error, "cannot save a file that may have the missing records; copy it before a repair");
+            }
+            _ => {
+                tracing::warn!(file = %link.display(), "saved a file that may have the missing records; `ottla dump-log --print-data-log --files FILE` prints them");
             }
         }
     }

@@ -20,14 +20,25 @@ use crate::options::StoreOptions;
 /// An index of up to this size is read completely before the store opens. Larger ones are read in the background, and damage is repaired at the next start.
 const CHECKED_BYTES: u64 = 32 * 1024 * 1024;
 
+const UNFINISHED: &str = "index.new";
+
 /// Opens the index, and begins to keep a copy of it. Returns whether it was made again.
 pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk) -> Result<(Index, bool), StoreError> {
     let path = options.path.join("index");
+    let mut usable_sequence = None;
     let why = match damaged_index(&options.path) {
         Some(why) => why,
         None if !path.join("CURRENT").exists() => "it is missing".to_owned(),
         None => match open_checked(options, store_id) {
-            Ok(index) if fits(&index, disk)? => return Ok((index, false)),
+            Ok(index) if fits(&index, disk)? => {
+                let there = record_files(disk).map_err(|error| failed(&path, &error))?;
+                if first_missing(&index, &there)?.is_none() {
+                    return Ok((index, false));
+                }
+                // Either the file is lost, or the index is from before its runs were moved.
+                usable_sequence = Some(sequence_of(&index)?);
+                "it needs a record file whose records have moved".to_owned()
+            }
             Ok(_) => "it is older than the record files".to_owned(),
             // That says nothing about the index.
             Err(error) if tells_of_shortage(&error.to_string()) => return Err(error),
@@ -35,8 +46,19 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
         },
     };
     let begun = Instant::now();
-    let is_made = make_again(options, store_id, disk).map_err(|error| failed(&path, &error))?;
-    if !is_made && !path.join("CURRENT").exists() && has_record_files(disk).map_err(|error| failed(&path, &error))? {
+    let is_made = match make_again(options, store_id, disk, usable_sequence) {
+        // A full disk must not keep the other records from being served.
+        Err(error) if usable_sequence.is_some() && path.join("CURRENT").exists() => {
+            tracing::warn!(path = %path.display(), %error, "cannot compare the index with its copy");
+            remove_folder(&options.path.join(UNFINISHED)).map_err(|error| failed(&path, &error))?;
+            false
+        }
+        made => made.map_err(|error| failed(&path, &error))?,
+    };
+    if !is_made
+        && !path.join("CURRENT").exists()
+        && !record_files(disk).map_err(|error| failed(&path, &error))?.is_empty()
+    {
         // An empty index looks like a new one at the next start.
         note_lost_index(&options.path).map_err(|error| failed(&path, &error))?;
     }
@@ -63,8 +85,12 @@ fn fits(index: &Index, disk: &dyn Disk) -> Result<bool, StoreError> {
     Ok(names.contains(&file_name(file_id)))
 }
 
-fn has_record_files(disk: &dyn Disk) -> io::Result<bool> {
-    Ok(disk.list()?.iter().any(|name| file_id_of(name).is_some()))
+fn record_files(disk: &dyn Disk) -> io::Result<HashSet<u64>> {
+    Ok(disk.list()?.iter().filter_map(|name| file_id_of(name)).collect())
+}
+
+fn sequence_of(index: &Index) -> Result<u64, StoreError> {
+    Ok(index.position()?.map_or(0, |position| position.sequence))
 }
 
 fn failed(path: &Path, error: &io::Error) -> StoreError {
@@ -84,17 +110,26 @@ fn open_checked(options: &StoreOptions, store_id: Uuid) -> Result<Index, StoreEr
 }
 
 /// Puts a new index in the place of the old one. Returns false if there is no copy that can be used.
-fn make_again(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk) -> io::Result<bool> {
-    let (path, unfinished) = (options.path.join("index"), options.path.join("index.new"));
-    let there: HashSet<u64> = disk.list()?.iter().filter_map(|name| file_id_of(name)).collect();
+/// `usable_sequence`: the position of an old one that works. Then the copy must be as new, and lack no file.
+fn make_again(
+    options: &StoreOptions,
+    store_id: Uuid,
+    disk: &dyn Disk,
+    usable_sequence: Option<u64>,
+) -> io::Result<bool> {
+    let (path, unfinished) = (options.path.join("index"), options.path.join(UNFINISHED));
+    let there = record_files(disk)?;
     for copy in copy::find(&options.path, store_id)? {
         remove_folder(&unfinished)?;
-        let missing = {
+        let (missing, sequence) = {
             let index = Index::open(&unfinished, options.index_cache_bytes).map_err(io::Error::other)?;
             copy.replay(|changes| index.apply_copied(changes).map_err(io::Error::other))?;
             index.flush(true).map_err(io::Error::other)?;
-            first_missing(&index, &there).map_err(io::Error::other)?
+            (first_missing(&index, &there).map_err(io::Error::other)?, sequence_of(&index).map_err(io::Error::other)?)
         };
+        if usable_sequence.is_some_and(|usable| missing.is_some() || sequence < usable) {
+            continue;
+        }
         if let Some(file_id) = missing.filter(|_| !options.cut_damage) {
             tracing::error!(copy = %copy.path.display(), missing = file_name(file_id), "cannot make the index again from this copy: a record file that it needs is missing");
             continue;

@@ -358,3 +358,79 @@ fn no_file_of_a_backup_changes_when_the_store_syncs() {
     assert!(saved.len() > 1 && files_ending_in(&to.join("records"), ".rec") == saved);
     assert!(everything(&open(&to)) == content);
 }
+
+/// Writes the same runs to another place, as the mender does.
+fn rewrite(store: &DiskStore, local_id: LocalId) {
+    for run in read(store, local_id, 0) {
+        let RunInfo { base_offset, last_offset, max_timestamp_ms, .. } = run.info;
+        let runs = vec![NewRun { base_offset, last_offset, max_timestamp_ms, batches: run.pieces.concat().into() }];
+        let replacement = Replacement { local_id, replaced: vec![run.info], runs, state: Vec::new() };
+        assert!(block_on(store.replace(replacement)).expect("replace"));
+    }
+}
+
+/// Puts back an index that needs the first record file, whose runs have moved since. Its log file is still there.
+fn with_index_from_before_a_move(path: &Path) -> Content {
+    let store = open_with_idle_mover(path);
+    let (moved, staying) = (create(&store, 0), create(&store, 1));
+    for offset in 0..10 {
+        write(&store, Write::Append(append_of(moved, offset, 1, 50_000))).expect("append");
+    }
+    write(&store, Write::Append(append_of(staying, 0, 1, 50))).expect("append");
+    let content = everything(&store);
+    block_on(store.close()).expect("close");
+    drop(store);
+    let outdated = files_ending_in(&path.join("index"), "");
+
+    let store = open_with_idle_mover(path);
+    rewrite(&store, moved);
+    block_on(store.close()).expect("close");
+    drop(store);
+    assert!(!path.join("records/1.rec").exists());
+
+    put_back(&path.join("index"), "", &outdated);
+    content
+}
+
+#[test]
+fn an_index_from_before_runs_have_moved_is_made_again() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let before = with_index_from_before_a_move(folder.path());
+    assert!(everything(&open(folder.path())) == before);
+}
+
+#[test]
+fn moved_runs_that_no_index_knows_are_saved_while_a_file_is_missing() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    with_index_from_before_a_move(path);
+    put_back(&path.join("records"), ".index", &Default::default());
+    let moved = files_ending_in(&path.join("records"), ".moved");
+
+    block_on(open(path).close()).expect("close");
+    assert!(!moved.is_empty());
+    for (file, bytes) in moved {
+        let saved = path.join("truncated/unindexed").join(file.file_name().expect("a name"));
+        assert!(fs::read(saved).expect("saved") == bytes && file.exists());
+    }
+}
+
+#[test]
+fn a_replacement_outlasts_a_kill_only_if_it_is_synced() {
+    for is_synced in [false, true] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let flush_interval = Duration::from_secs(3600);
+        let store = DiskStore::open(StoreOptions { flush_interval, ..options(folder.path()) }).expect("open");
+        let local_id = create(&store, 0);
+        let state = vec![row("mended", Some("yes"))];
+        let replacement = Replacement { local_id, replaced: Vec::new(), runs: Vec::new(), state };
+        assert!(block_on(store.replace(replacement)).expect("replace"));
+        if is_synced {
+            block_on(store.sync_replacements()).expect("sync");
+        }
+
+        drop(store);
+        let rows = open(folder.path()).state(local_id, StateKind::Producer).expect("state");
+        assert_eq!(rows.len(), usize::from(is_synced));
+    }
+}
