@@ -292,3 +292,35 @@ def test_finish_keeps_the_way_back_while_a_store_is_read_only(is_running: bool, 
 
         site.node.adopt("--keep", "kafka")
         assert served(site) == at_the_swap
+
+
+def test_the_unfinished_copy_of_kafkas_move_is_never_deleted(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        segment = segments(site, "plain-0")[0]
+        intact = segment.read_bytes()
+        copy = segment.parent.rename(segment.parent.with_name(f"plain-0.{'a' * 32}-future"))
+        assert "in none of these folders: plain-0" in site.node.adopt("--check", code=1)
+
+        shutil.copytree(copy, segment.parent)
+        expected = write_one(site)
+        assert copy.name in site.node.adopt("--finish")
+        assert not segment.parent.exists()
+        assert served(site) == expected
+        assert (copy / segment.name).read_bytes() == intact
+
+
+@pytest.mark.parametrize("is_running", [False, True])
+def test_finish_keeps_a_segment_that_was_put_back_after_a_repair(is_running: bool, tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        write_one(site)
+        segment = segments(site, "plain-0")[0]
+        intact = segment.read_bytes()
+        os.truncate(segment, 100)
+        repair(site)
+        segment.write_bytes(intact)
+        expected = served(site)
+
+        with site.ottla() if is_running else contextlib.nullcontext():
+            assert "plain-0.repaired" in site.node.adopt("--finish")
+        assert served(site) == expected
+        assert [path.read_bytes() for path in segment.parents[1].glob("*.repaired/*")] == [intact]

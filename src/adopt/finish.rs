@@ -82,6 +82,16 @@ pub fn run(config: &BrokerConfig, is_forced: bool) -> Result<Vec<String>, AdoptE
         "While the broker runs, it copies the adopted records into its own files. Its log shows the progress."
             .to_owned(),
     ];
+    for folder in &folders {
+        let kept = records::kept_folders(&folder.path)?;
+        if !kept.is_empty() {
+            lines.push(format!(
+                "These folders in {} may have records that Ottla does not serve: {}. `ottla dump-log --print-data-log --files FILE` prints them. Remove the folders if their topics lack no records and `ottla store check` finds no damage.",
+                folder.path.display(),
+                kept.join(", ")
+            ));
+        }
+    }
     lines.extend(super::defaults::were_old(&folders)?.then(|| super::defaults::ENDED.to_owned()));
     Ok(lines)
 }

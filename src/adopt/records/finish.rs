@@ -8,14 +8,12 @@ use super::install::{OTHER_STAGE, STAGE};
 use super::listing::{is_leftover, names, partition_of};
 use super::side_files::{CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, RECOVERY_POINTS};
 use super::undo::incomplete_partitions;
-use super::{RecordsError, if_there, parent, sync_names};
+use super::{RecordsError, if_there, parent, repaired, sync_names};
 use crate::store::RecordStore;
 use crate::store::io::borrowed::{KEPT, is_segment};
 
 /// The store may be in use. Partitions that were not adopted stay, because nobody else has their records.
 pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
-    store.own_segments()?;
-    if_there(&store.path().join(KEPT), fs::remove_dir_all)?;
     let (note, log_dir) = (store.path().join(ORIGINS), parent(store.path()));
     let origins = match read_origins(store.path()) {
         Err(RecordsError::Damaged { .. }) => {
@@ -24,14 +22,20 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
         }
         origins => origins?,
     };
+    repaired::keep_segments(store.path(), origins.as_deref().unwrap_or_default())?;
+    store.own_segments()?;
+    if_there(&store.path().join(KEPT), fs::remove_dir_all)?;
+
     let Some(origins) = origins else { return Ok(()) };
     let adopted = origins.into_iter().map(|origin| origin.folder).filter(|name| partition_of(name).is_some());
     let incomplete = incomplete_partitions(store.path())?;
     for name in adopted.chain(names(log_dir)?.into_iter().filter(|name| is_leftover(name))) {
         let folder = log_dir.join(&name);
-        if incomplete.contains(&name) && has_records(&folder)? {
-            // People may have restored a segment there after the store had chosen its link.
-            tracing::warn!(path = %folder.display(), "this folder has segments that Ottla does not use. Remove it if `ottla store check` finds no damage");
+        // People may have restored a segment after the store had chosen its link. And they move replicas away from
+        // failing disks, so the unfinished copy may have records that the adopted one has lost.
+        let may_be_last_copy = incomplete.contains(&name) || name.ends_with("-future");
+        if may_be_last_copy && has_records(&folder)? {
+            tracing::warn!(path = %folder.display(), "this folder has segments that Ottla does not use. Remove it if the topic lacks no records and `ottla store check` finds no damage");
         } else {
             if_there(&folder, fs::remove_dir_all)?;
         }
@@ -43,6 +47,14 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
     if_there(&store.path().join(OTHER_STAGE), fs::remove_dir_all)?;
     sync_names(log_dir)?;
     if_there(&note, fs::remove_file).map(drop)
+}
+
+/// The names of Kafka's folders with records that [`finish`] has left in a log directory.
+pub fn kept_folders(log_dir: &Path) -> Result<Vec<String>, RecordsError> {
+    let all = names(log_dir)?
+        .into_iter()
+        .filter(|name| partition_of(name).is_some() || is_leftover(name) || name.ends_with(repaired::SUFFIX));
+    Ok(all.filter(|name| has_records(&log_dir.join(name)).unwrap_or(false)).collect())
 }
 
 fn has_records(folder: &Path) -> Result<bool, RecordsError> {

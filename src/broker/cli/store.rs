@@ -407,6 +407,7 @@ fn cut_at_loss(path: &Path) -> Result<DiskStore, String> {
 /// Removes what is broken, and notes what is missing.
 fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -> Result<u8, String> {
     store.mark_repaired().map_err(|error| error.to_string())?;
+    crate::adopt::records::note_repair(path, broken).map_err(|error| error.to_string())?;
     let store = Arc::new(store);
     let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
     let removed = block_on(remove_damaged(store.clone(), &places))?.map_err(|error| error.to_string())?;
