@@ -40,14 +40,26 @@ pub(super) enum StoreCommand {
         #[command(flatten)]
         folders: Folders,
     },
-    /// List partitions that were set aside because the metadata does not know their topics.
+    /// List replicas that were set aside: of unknown topics, or with records that their partition may have lost.
     Strays {
         #[command(flatten)]
         folders: Folders,
         /// Remove them, with their records.
         #[arg(long)]
         remove: bool,
+        #[command(flatten)]
+        only: StrayFilter,
     },
+}
+
+#[derive(Args, Debug)]
+pub(super) struct StrayFilter {
+    /// Only those of this topic, by the id that the list shows.
+    #[arg(long, value_name = "ID")]
+    topic_id: Option<uuid::Uuid>,
+    /// Only this partition of that topic.
+    #[arg(long, value_name = "N", requires = "topic_id")]
+    partition: Option<i32>,
 }
 
 #[derive(Args, Debug)]
@@ -101,7 +113,7 @@ impl StoreCommand {
                     None => keeping_manifest(path, || repair(path, *yes)),
                 },
                 Self::Backup { to, .. } => back_up(&paths, to),
-                Self::Strays { remove, .. } => keeping_manifest(path, || strays(path, *remove)),
+                Self::Strays { remove, only, .. } => keeping_manifest(path, || strays(path, *remove, only)),
             };
             code = code.max(result.unwrap_or_else(|error| {
                 eprintln!("ottla: {error}");
@@ -227,13 +239,14 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
     Ok(0)
 }
 
-fn strays(path: &Path, remove: bool) -> Result<u8, String> {
+fn strays(path: &Path, remove: bool, only: &StrayFilter) -> Result<u8, String> {
     let store = open(path, false)?;
     let failed = |error: StoreError| error.to_string();
     let mut found = Vec::new();
     for row in store.partitions().map_err(failed)? {
-        if rows::read(&store, row.local_id).map_err(failed)?.number(rows::STRAY_SINCE).is_some() {
-            let (topic, partition) = (row.id.topic_id, row.id.partition);
+        let (topic, partition) = (row.id.topic_id, row.id.partition);
+        let is_chosen = only.topic_id.is_none_or(|id| id == topic) && only.partition.is_none_or(|one| one == partition);
+        if is_chosen && rows::read(&store, row.local_id).map_err(failed)?.number(rows::STRAY_SINCE).is_some() {
             println!("{}: topic id {topic} partition {partition}, {} bytes", path.display(), row.size_bytes);
             found.push(row.local_id);
         }

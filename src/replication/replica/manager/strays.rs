@@ -232,8 +232,9 @@ impl ReplicaManager {
         if stray.is_some_and(|stray| !std::mem::replace(&mut stray.is_reported, true)) {
             error!(
                 topic = image.topic_name(&id.topic_id).map_or("", |name| &**name),
+                topic_id = %id.topic_id,
                 partition = id.partition,
-                "a former replica on this broker may have records that its partition has lost in an unclean election or a restore, so it stays. Add this broker to the partition with `ottla reassign-partitions`: it then saves them in truncated/. Or give them up with `ottla store strays --remove`"
+                "a former replica on this broker may have records that its partition has lost in an unclean election or a restore, so it stays. Add this broker to the partition with `ottla reassign-partitions`: it then saves them in truncated/. Or give them up with `ottla store strays --remove --topic-id ID --partition N`"
             );
         }
     }
