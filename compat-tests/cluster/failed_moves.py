@@ -54,7 +54,13 @@ def begin_move(cluster: Cluster) -> tuple[Node, pathlib.Path, pathlib.Path, set[
 def until_saved(node: Node, directory: pathlib.Path, numbers: set[int]) -> None:
     throttle(node, 1 << 30)
     eventually("the move has ended", lambda: not copies(node))
-    assert numbers <= numbers_in(directory / "truncated"), node.log[-3000:]
+    eventually("they are saved", lambda: numbers <= numbers_in(directory / "truncated"))
+
+
+def cancel_on_failed_disk(cluster: Cluster, old: pathlib.Path) -> None:
+    for path in old.glob("records/*.rec"):
+        os.truncate(path, 0)
+    tool("reassign-partitions", "--cancel", "--preserve-throttles", "--reassignment-json-file", cluster.folder / "plan.json", node=cluster.nodes[1])
 
 
 def test_a_failed_move_saves_what_it_has_copied() -> None:
@@ -70,11 +76,42 @@ def test_a_failed_move_saves_what_it_has_copied() -> None:
 
 def test_a_cancelled_move_saves_what_the_old_disk_has_lost() -> None:
     with Cluster(voters=1, log_dirs=2) as cluster:
-        node, old, new, copied = begin_move(cluster)
-        for path in old.glob("records/*.rec"):
-            os.truncate(path, 0)
-        tool("reassign-partitions", "--cancel", "--preserve-throttles", "--reassignment-json-file", cluster.folder / "plan.json", node=node)
+        _, old, new, copied = begin_move(cluster)
+        cancel_on_failed_disk(cluster, old)
         eventually("they are saved", lambda: copied <= numbers_in(new / "truncated"))
+
+
+def leave_unsaved_copy(cluster: Cluster) -> tuple[Node, pathlib.Path, set[int]]:
+    """Cancels a move while nothing can be saved, and stops the node. Returns it, the new directory, and what is copied."""
+    node, old, new, copied = begin_move(cluster)
+    (new / "truncated").write_text("not a folder")
+    cancel_on_failed_disk(cluster, old)
+    eventually("it has tried", lambda: "cannot save records" in node.log)
+    node.stop()
+    (new / "truncated").unlink()
+    return node, new, copied
+
+
+def test_a_cancelled_move_saves_its_copy_after_a_restart() -> None:
+    with Cluster(voters=1, log_dirs=2) as cluster:
+        node, new, copied = leave_unsaved_copy(cluster)
+        cluster.restart(node)
+        eventually("they are saved", lambda: copied <= numbers_in(new / "truncated"))
+        assert "continuing to move" not in node.log
+
+
+def test_a_person_can_give_up_the_copy_of_a_move() -> None:
+    with Cluster(voters=1, log_dirs=2) as cluster:
+        _, new, _ = leave_unsaved_copy(cluster)
+
+        def strays(*options: str) -> list[str]:
+            return re.findall(r"topic id (\S+)", subprocess.check_output([OTTLA, "store", "strays", *options, new], text=True))
+
+        [topic_id] = strays()
+        assert not strays("--remove", "--topic-id", "0" * 32)
+        assert not strays("--remove", "--topic-id", topic_id, "--partition", "1")
+        assert strays("--remove", "--topic-id", topic_id, "--partition", "0") == [topic_id]
+        assert not strays()
 
 
 def test_a_continued_move_saves_what_a_repair_has_removed() -> None:

@@ -120,18 +120,22 @@ struct Found {
 impl ReplicaManager {
     /// Reads the partitions of the stores. Blocks.
     pub fn open(options: ReplicaOptions) -> Result<Self, StoreError> {
-        let (mut found, mut futures): (HashMap<_, Found, _>, HashMap<_, Found, _>) = Default::default();
+        let (mut found, mut futures): (HashMap<_, Found, _>, HashMap<_, Vec<Found>, _>) = Default::default();
         for (index, store) in options.stores.iter().enumerate() {
             for row in store.partitions()? {
                 let standing = Standing::read(&**store, row.local_id)?;
-                let same = if standing == Standing::Future { &mut futures } else { &mut found };
                 let mut held = Found { store: index, row, standing, stray: None, suspended: None };
-                if let Some(other) = same.remove(&held.row.id) {
+                if standing == Standing::Future {
+                    futures.entry(held.row.id).or_default().push(held);
+                    continue;
+                }
+
+                if let Some(other) = found.remove(&held.row.id) {
                     let (kept, left) = newer(&options.stores, held, other)?;
                     leave(&options, &kept, &left);
                     held = kept;
                 }
-                same.insert(held.row.id, held);
+                found.insert(held.row.id, held);
             }
         }
         let throttles = Arc::new(Throttles::default());
@@ -576,9 +580,9 @@ fn leave(options: &ReplicaOptions, kept: &Found, left: &Found) {
     let (id, serves, other) = (left.row.id, path(kept), path(left));
 
     let has_moved = matches!((rank(stores, left), rank(stores, kept)), (Ok(left), Ok(kept)) if left.has_moved_to(kept));
-    let has_records = left.row.log_end_offset > 0 && left.standing != Standing::Future;
+    let has_records = left.row.log_end_offset > 0;
     if has_records && (!has_moved || keep_if_restored(options, left)) {
-        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the newer copy and keeping the other one");
+        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the copy that was made last. The other one stays, and may have records that this one lacks");
         return;
     }
     let done = move |result: Result<(), StoreError>| {

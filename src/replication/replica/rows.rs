@@ -14,6 +14,10 @@ pub const ADOPTED_AT: &[u8] = b"adopted-at";
 pub const STRAY_SINCE: &[u8] = b"stray-since";
 /// Set on a partition that was set aside although its topic may never have been deleted. It is never removed.
 pub const STRAY_KEPT: &[u8] = b"stray-kept";
+/// Set on the unfinished copy of a move that has ended. No start continues that move.
+pub const MOVE_ENDED: &[u8] = b"move-ended";
+/// An epoch after the partition's last rewind whose leader had all records of this log.
+pub const MATCHED_EPOCH: &[u8] = b"matched-epoch";
 /// The high watermark at the last append, of a partition with several replicas.
 pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 /// The first offset that may be missing within the log, because `ottla store repair` has removed records. The replica copies them from another one.

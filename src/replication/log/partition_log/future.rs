@@ -10,7 +10,7 @@ pub(super) mod backfill;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use tokio::sync::{OwnedMutexGuard, oneshot};
 
 use super::place::is_of_standing;
@@ -20,7 +20,7 @@ use crate::log::read::{ReadRange, Records};
 use crate::log::unstable::Unstable;
 use crate::protocol::record_batch::{NO_TIMESTAMP, empty_batch};
 use crate::store::{
-    Append, Done, Durability, LogStore, PartitionRow, StateKind, StateRow, StoreError, StoreStatus, Write,
+    Append, Done, Durability, LocalId, LogStore, PartitionRow, StateKind, StateRow, StoreError, StoreStatus, Write,
 };
 use crate::types::budget::{Budget, Reservation};
 
@@ -43,11 +43,12 @@ pub struct FutureLog {
     end_offset: AtomicI64,
     /// Set if the copy begins before the log does.
     prefix: Option<backfill::Prefix>,
+    has_released_log: AtomicBool,
 }
 
 impl Drop for FutureLog {
     fn drop(&mut self) {
-        self.log.futures.fetch_sub(1, Ordering::AcqRel);
+        self.release_log();
     }
 }
 
@@ -100,11 +101,16 @@ impl FutureLog {
             start_offset: AtomicI64::new(row.log_start_offset),
             end_offset: AtomicI64::new(row.log_end_offset),
             prefix: None,
+            has_released_log: AtomicBool::new(false),
         }
     }
 
     pub fn store(&self) -> &Arc<dyn LogStore> {
         &self.place.store
+    }
+
+    pub fn local_id(&self) -> LocalId {
+        self.place.local_id
     }
 
     pub fn is_in(&self, store: &Arc<impl StoreStatus + ?Sized>) -> bool {
@@ -130,6 +136,13 @@ impl FutureLog {
             size_bytes: self.size_bytes(),
         };
         PartitionLog::open(Arc::clone(self.store()), &row, Arc::new(Unheard::default()))
+    }
+
+    /// The copy will never take over, so the log may be compacted and mended again.
+    pub fn release_log(&self) {
+        if !self.has_released_log.swap(true, Ordering::AcqRel) {
+            self.log.futures.fetch_sub(1, Ordering::AcqRel);
+        }
     }
 
     /// Deletes the copy.

@@ -3,6 +3,7 @@
 //! A future replica in a store is also the order to move: a start continues the moves that it finds. If a move fails, the old replica stays in use.
 
 use parking_lot::Mutex;
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,8 +15,8 @@ use super::{Found, ReplicaManager, SharedConfig, strays, submit_and_wait, unfini
 use crate::cluster::MetadataImage;
 use crate::log::LogError;
 use crate::log::partition_log::{Content, FutureLog};
+use crate::replica::Partition;
 use crate::replica::space::DiskSpace;
-use crate::replica::{Partition, truncated};
 use crate::store::{Health, RecordStore, StoreError, Write};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Budget;
@@ -31,7 +32,7 @@ pub(super) struct Moves {
     /// Requests are handled one after the other, as in Kafka.
     requests: tokio::sync::Mutex<()>,
     /// Future replicas from before the start. Their partitions are not served yet.
-    found: Mutex<ById<Found>>,
+    found: Mutex<ById<Vec<Found>>>,
     /// The log directories (by index) that requests have named for partitions that are not on this broker yet.
     wanted_directories: Mutex<ById<usize>>,
 }
@@ -53,7 +54,7 @@ pub struct Move {
     /// Up to this size, the copy also keeps to `ottla.balance.rate.bytes`. Not beyond, or it might never catch up.
     balanced_bytes: AtomicU64,
     is_cancelled: watch::Sender<bool>,
-    /// Closes when the task ends.
+    /// Closes when the move has ended.
     over: watch::Receiver<()>,
 }
 
@@ -66,19 +67,10 @@ impl Move {
     fn cancel(&self) {
         self.is_cancelled.send_replace(true);
     }
-
-    /// Whoever has cancelled it may not know that the old disk fails. Their request waits for this, because a restart
-    /// continues the move as long as its copy is there.
-    async fn discard_cancelled(&self) {
-        if let Err(error) = unfinished_copy::save_last_records(&self.partition, &self.future).await {
-            error!(partition = %self.partition.id(), %error, "cannot save records that only the copy of a cancelled move has");
-        }
-        self.future.discard();
-    }
 }
 
 impl Moves {
-    pub(super) fn new(config: SharedConfig, space: Arc<DiskSpace>, found: ById<Found>) -> Self {
+    pub(super) fn new(config: SharedConfig, space: Arc<DiskSpace>, found: ById<Vec<Found>>) -> Self {
         let log_dirs = space.directories.len();
         let workers = config.load().num_replica_alter_log_dirs_threads;
         let workers = workers.and_then(|workers| usize::try_from(workers).ok()).unwrap_or(log_dirs).max(1);
@@ -121,18 +113,27 @@ impl Moves {
             over,
         });
         self.shared.under_way.lock().insert(begun.partition.id(), Arc::clone(&begun));
+        let shared = Arc::clone(&self.shared);
+        self.spawn(async move {
+            let has_left_copy = shared.carry_out(&begun).await;
+            // The old disk may hang, so no request waits for the rest.
+            drop(ends);
+            if has_left_copy {
+                unfinished_copy::discard(&begun.partition, &begun.future).await;
+            }
+        });
+    }
+
+    fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let mut tasks = self.tasks.lock();
         while tasks.try_join_next().is_some() {}
-        let shared = Arc::clone(&self.shared);
-        tasks.spawn(async move {
-            shared.carry_out(&begun).await;
-            drop(ends);
-        });
+        tasks.spawn(task);
     }
 }
 
 impl Shared {
-    async fn carry_out(&self, moving: &Arc<Move>) {
+    /// Returns whether the move has ended with an unfinished copy.
+    async fn carry_out(&self, moving: &Arc<Move>) -> bool {
         let (partition, future, begun) = (&moving.partition, &moving.future, Instant::now());
         let (id, topic, to) = (partition.id(), partition.topic(), future.store().path().display().to_string());
         let mut cancelled = moving.is_cancelled.subscribe();
@@ -147,51 +148,39 @@ impl Shared {
             Some(Err(error)) => Some(Err(error)),
             None => None,
         };
-        match done {
+        let has_left_copy = match done {
             Some(Ok(())) => {
                 let (took_ms, size_bytes) = (begun.elapsed().as_millis(), partition.log().size_bytes());
                 info!(%topic, partition = id.partition, %to, size_bytes, took_ms, "moved a replica to another log directory");
+                false
             }
             // The next start continues.
-            Some(Err(LogError::Store(StoreError::Closed))) => {}
+            Some(Err(LogError::Store(StoreError::Closed))) => false,
             Some(Err(error)) if !partition.is_gone() => {
                 partition.read_failed(&error);
                 error!(%topic, partition = id.partition, %to, %error, "cannot move a replica to another log directory; it stays where it is");
-                let is_saved = tokio::select! {
-                    biased;
-                    _ = cancelled.wait_for(|is_cancelled| *is_cancelled) => false,
-                    () = self.save_last_records(moving) => true,
-                };
-                if is_saved {
-                    future.discard();
-                } else {
-                    moving.discard_cancelled().await;
-                }
+                true
             }
             None | Some(Err(_)) => {
-                moving.discard_cancelled().await;
                 info!(%topic, partition = id.partition, %to, "ended the move of a replica to another log directory");
+                true
             }
+        };
+        if has_left_copy {
+            unfinished_copy::mark_as_ended(future);
         }
+
         let mut under_way = self.under_way.lock();
         if under_way.get(&id).is_some_and(|newest| Arc::ptr_eq(newest, moving)) {
             under_way.remove(&id);
         }
-    }
-
-    /// Returns when the copy may be deleted.
-    async fn save_last_records(&self, moving: &Move) {
-        let Move { partition, future, .. } = moving;
-        while let Err(error) = unfinished_copy::save_last_records(partition, future).await {
-            error!(topic = %partition.topic(), partition = partition.id().partition, log_dir = %future.store().path().display(), %error, "cannot save records that only the unfinished copy of a move has, so the copy stays. Free some space, or give them up by cancelling the move");
-            tokio::time::sleep(truncated::RETRY_AFTER).await;
-        }
+        has_left_copy
     }
 
     /// Copies all records but the newest ones.
     async fn copy(&self, moving: &Move) -> Result<(Content, SemaphorePermit<'_>), LogError> {
         // After a restart, the copy begins anew.
-        self.save_last_records(moving).await;
+        unfinished_copy::save_last_records(&moving.partition, &moving.future).await;
 
         let future = &moving.future;
         let worker = self.workers.acquire().await.map_err(|_| StoreError::Closed)?;
@@ -277,19 +266,33 @@ impl ReplicaManager {
         self.moves.wanted_directories.lock().insert(id, directory);
     }
 
-    /// Continues a move from before the start.
+    /// Continues a move from before the start. There can be several copies: a move was replaced by another one, or its
+    /// directory was away.
     pub(super) fn continue_move(&self, partition: &Arc<Partition>) {
-        let Some(found) = self.moves.found.lock().remove(&partition.id()) else { return };
-        let Some(store) = self.options.stores.get(found.store) else { return };
-        let future = FutureLog::open(Arc::clone(partition.log()), store.clone(), &found.row);
-        info!(topic = %partition.topic(), partition = partition.id().partition, to = %store.path().display(), "continuing to move a replica to another log directory");
-        self.moves.start(Arc::clone(partition), future);
+        let Some(mut copies) = self.moves.found.lock().remove(&partition.id()) else { return };
+        copies.sort_by_key(|found| Reverse(found.row.log_end_offset));
+
+        let mut is_moving = false;
+        for found in copies {
+            let Some(store) = self.options.stores.get(found.store) else { continue };
+            let future = FutureLog::open(Arc::clone(partition.log()), store.clone(), &found.row);
+            let partition = Arc::clone(partition);
+            if is_moving || unfinished_copy::has_ended(&future) {
+                unfinished_copy::mark_as_ended(&future);
+                self.moves.spawn(async move { unfinished_copy::discard(&partition, &future).await });
+            } else {
+                info!(topic = %partition.topic(), partition = partition.id().partition, to = %store.path().display(), "continuing to move a replica to another log directory");
+                self.moves.start(partition, future);
+                is_moving = true;
+            }
+        }
     }
 
     /// Deletes future replicas whose partitions are not on this broker any more.
     pub(super) async fn delete_lost_futures(&self, image: &MetadataImage) {
         let lost = std::mem::take(&mut *self.moves.found.lock());
-        for (id, found) in lost {
+        for found in lost.into_values().flatten() {
+            let id = found.row.id;
             let Some(store) = self.options.stores.get(found.store) else { continue };
             let log_dir = store.path().display();
             if self.may_be_last_copy(image, &id) {

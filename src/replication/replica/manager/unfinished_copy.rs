@@ -3,20 +3,54 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
+use tracing::error;
 
+use super::strays;
 use crate::log::partition_log::FutureLog;
 use crate::log::read::ReadRange;
 use crate::log::{LogError, PartitionLog};
 use crate::protocol::record_batch::Batches;
-use crate::replica::{Partition, truncated};
-use crate::store::Health;
+use crate::replica::{Partition, rows, truncated};
+use crate::store::{Durability, Health, Write};
 use crate::types::limits::RUN_TARGET_BYTES;
 
 /// The last offset and the checksum of each batch that has records.
 type Checksums = BTreeSet<(i64, u32)>;
 
-/// Saves the records of the copy that the partition's log has lost, unless another replica has them.
-pub(super) async fn save_last_records(partition: &Partition, future: &FutureLog) -> io::Result<()> {
+/// Keeps a restart from continuing the move, and lets a person give the copy up.
+pub(super) fn mark_as_ended(future: &FutureLog) {
+    let local_id = future.local_id();
+    let ended = Write::State { local_id, state: vec![rows::row(rows::MOVE_ENDED, Some(1))] };
+    // If this fails, the next start continues the move, which loses nothing.
+    let _ =
+        future.store().submit_all(vec![ended, strays::mark_as_kept(local_id)], Durability::Written, Box::new(|_| {}));
+}
+
+/// May block for an index read.
+pub(super) fn has_ended(future: &FutureLog) -> bool {
+    rows::read(&**future.store(), future.local_id()).is_ok_and(|rows| rows.number(rows::MOVE_ENDED).is_some())
+}
+
+/// Deletes the copy as soon as that loses nothing.
+pub(super) async fn discard(partition: &Partition, future: &FutureLog) {
+    // Compaction waits for the first attempt, because the records that it removes would count as lost.
+    if try_to_save(partition, future).await.is_err() {
+        future.release_log();
+        save_last_records(partition, future).await;
+    }
+    future.discard();
+}
+
+/// Saves the records of the copy that the partition's log has lost, unless another replica has them. Waits for room.
+pub(super) async fn save_last_records(partition: &Partition, future: &FutureLog) {
+    while let Err(error) = try_to_save(partition, future).await {
+        let id = partition.id();
+        error!(topic = %partition.topic(), topic_id = %id.topic_id, partition = id.partition, log_dir = %future.store().path().display(), %error, "cannot save records that only the unfinished copy of a move has, so the copy stays. Free some space. To give them up, cancel the move, stop the broker, and run `ottla store strays --remove --topic-id ID --partition N`");
+        tokio::time::sleep(truncated::RETRY_AFTER).await;
+    }
+}
+
+async fn try_to_save(partition: &Partition, future: &FutureLog) -> io::Result<()> {
     let source = partition.log();
     let copy = future.as_log();
     let offsets = copy.start_offset().max(source.start_offset())..copy.end_offset();
