@@ -20,7 +20,7 @@ def elect(site, node):
 
 
 @contextlib.contextmanager
-def without_former_leader(folder, policy="delete"):
+def without_former_leader(folder, policy="delete", deleted_to=0):
     """Only node 2 has the LOST records, and is stopped. Node 3 has uploaded others."""
     with Site(folder, outside=2) as site:
         _, former, other = site.nodes.values()
@@ -35,11 +35,15 @@ def without_former_leader(folder, policy="delete"):
         topic.write(range(1000, 1100), topic.producer(), keys=2000)
         site.alter(topic, "local.retention.ms=1" if policy == "delete" else "segment.ms=1")
         topic.until_archived(110)
+        if deleted_to:
+            site.delete_records(topic, deleted_to)
         yield site, topic
 
-        topic.check([*range(10), *range(1000, 1100)])
+        if not deleted_to:
+            topic.check([*range(10), *range(1000, 1100)])
+        expected = range(LOST.stop) if deleted_to else LOST
         [saved] = former.folder.glob("data/truncated/letters-0/*.committed.log")
-        same([int(number) for number in re.findall(rb"record(\d{9}) ", saved.read_bytes())], list(LOST))
+        same([int(number) for number in re.findall(rb"record(\d{9}) ", saved.read_bytes())], list(expected))
 
 
 @Schedule(seconds=10)
@@ -59,3 +63,14 @@ def test_a_new_leader_saves_its_own_records_before_the_archive_wins(folder):
             same(site.nodes[3].stop(), 0)
             site.restart(site.nodes[2])
             elect(site, site.nodes[2])
+
+
+@Schedule(seconds=15)
+def test_a_follower_saves_its_own_records_below_the_start_of_the_archive(folder):
+    for deleted_to in (30, 80):
+        for key in folder.sizes():
+            folder.delete(key)
+        with without_former_leader(folder, deleted_to=deleted_to) as (site, topic):
+            topic.until_evicted(110)
+            site.restart(site.nodes[2])
+            until_in_sync(topic, {2, 3})

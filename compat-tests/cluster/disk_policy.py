@@ -19,13 +19,13 @@ DELETE = {"ottla.disk.full.policy": "delete"}
 
 
 @contextlib.contextmanager
-def small_disk(settings: dict[str, str], outside: int = 0, log_dirs: int = 1) -> Iterator[Cluster]:
-    """The first log directory of node 1 has 64 MiB, which is about 220 records."""
+def small_disk(settings: dict[str, str], outside: int = 0, log_dirs: int = 1, node_id: int = 1) -> Iterator[Cluster]:
+    """The first log directory of this node has 64 MiB, which is about 220 records."""
     require_root("mount a small file system")
     common = {"offsets.topic.num.partitions": 1, "offsets.topic.replication.factor": 1}
     cluster = Cluster(1, outside, common | settings, log_dirs=log_dirs)
     cluster.nodes[1].settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
-    disk = cluster.nodes[1].folder / "data"
+    disk = cluster.nodes[node_id].folder / "data"
     disk.mkdir(parents=True)
 
     with contextlib.ExitStack() as stack:

@@ -161,29 +161,6 @@ def test_after_an_unclean_election_all_get_in_sync() -> None:
         assert "lost-0" in printed.stdout and "before" not in printed.stdout, printed.stdout
 
 
-def test_after_a_persons_election_the_tail_above_the_high_watermark_is_kept() -> None:
-    """A replica stores its high watermark with the next write, so it never covers the last acknowledged one."""
-    with Cluster(voters=1, outside=2) as cluster:
-        quorum, first, second = cluster.nodes.values()
-        create(quorum, "records", "2:3", "--config", "min.insync.replicas=1")
-        write(quorum, "records", "before")
-        second.kill()
-        eventually("it is fenced", lambda: in_sync(quorum, "records") == [1])
-        write(quorum, "records", "lost", 1)
-        first.kill()
-        cluster.restart(second)
-
-        def leads() -> bool:
-            tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=quorum, check=False)
-            return "Leader: 3" in tool("topics", "--describe", "--topic", "records", node=quorum)
-
-        eventually("it leads", leads)
-        cluster.restart(first)
-        until_in_sync(cluster, 2, "records")
-        (saved,) = log_dirs(first)[0].glob("truncated/records-0/*.committed.log")
-        assert b"lost-0" in saved.read_bytes()
-
-
 def test_a_lost_disk_and_no_power_at_the_same_time() -> None:
     """Nobody is left that was in sync for sure. Two replicas must have each record, so the other two have all of them together."""
     with Cluster(voters=1, outside=3) as cluster:

@@ -42,7 +42,9 @@ pub(super) async fn keep(archiver: &Archiver) {
 /// Returns whether the next round must look at the partition again.
 async fn try_to_evict(archiver: &Archiver, partition: &Partition) -> bool {
     let Some(archive) = partition.archive() else { return false };
-    let is_behind = partition.high_watermark() < archive.end_offset() || partition.gap().is_some();
+    let is_behind = partition.high_watermark() < archive.end_offset()
+        || partition.gap().is_some()
+        || partition.must_keep_deleted_offsets();
     let awaited_follower = partition.awaits_follower();
 
     match evict(archiver, partition, archive.start_offset).await {
@@ -59,7 +61,9 @@ async fn try_to_evict(archiver: &Archiver, partition: &Partition) -> bool {
 
 async fn evict(archiver: &Archiver, partition: &Partition, start_offset: i64) -> Result<(), LogError> {
     let (log, config) = (partition.log(), partition.config());
-    log.advance_start_offset(start_offset.min(partition.high_watermark()), Reason::LogStart).await?;
+    if !partition.must_keep_deleted_offsets() {
+        log.advance_start_offset(start_offset.min(partition.high_watermark()), Reason::LogStart).await?;
+    }
     if partition.gap().is_some() {
         // The leader may have nothing left to compare this log with.
         partition.skip_archive();

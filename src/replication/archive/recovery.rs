@@ -268,6 +268,7 @@ async fn prepare_leader(
     let (log_end, archive_end) = (log.end_offset(), archive.end_offset());
     match &archive.chain {
         None if log_end < archive_end => {
+            save_unarchived(partition, archive_end..archive_end, &Epochs::default()).await?;
             partition.start_over(leader_epoch, archive_end, History::default(), Reason::LogStart).await?
         }
         Some(chain) if log_end < archive_end || diverges(partition, chain).await? => {

@@ -36,6 +36,8 @@ pub struct Patch {
     pub offsets: Range<i64>,
     /// Why its runs cannot be read. Either all of them can, or none.
     pub damage: Option<LogError>,
+    /// Whether added batches replace those of which compaction has left other records, even if these are more.
+    pub replaces_compacted: bool,
     place: Arc<Place>,
     runs: Vec<RunInfo>,
     /// By base offset. They do not overlap.
@@ -68,6 +70,11 @@ impl Batch {
         Ok(Batch { header: BatchView::parse(&bytes)?.header, bytes })
     }
 
+    fn is_compacted_otherwise_than(&self, other: &Self) -> bool {
+        let lacks_records = i64::from(self.header.record_count) <= self.header.last_offset() - self.header.base_offset;
+        lacks_records && other.header.record_count > 0 && !other.is_stand_in() && self.header.crc != other.header.crc
+    }
+
     fn is_stand_in(&self) -> bool {
         self.header.max_timestamp_ms == NO_TIMESTAMP && (self.header.attributes.is_control() || self.is_filler())
     }
@@ -97,6 +104,7 @@ impl PartitionLog {
             batches: BTreeMap::new(),
             aborted: Vec::new(),
             added_bytes: 0,
+            replaces_compacted: false,
             truncations: self.truncations(),
         };
         match read_runs(&patch.place, offsets.clone(), PATCH_BYTES).await {
@@ -248,7 +256,8 @@ impl Patch {
         let before = self.batches.range(..=batch.header.last_offset()).rev().map(|(_, other)| other);
         let overlapping: Vec<&Batch> =
             before.take_while(|other| other.header.last_offset() >= batch.header.base_offset).collect();
-        if overlapping.iter().any(|other| other.rank() >= batch.rank()) {
+        let is_outdated = |other: &Batch| self.replaces_compacted && other.is_compacted_otherwise_than(&batch);
+        if overlapping.iter().any(|other| other.rank() >= batch.rank() && !is_outdated(other)) {
             return false;
         }
         let replaced: Vec<i64> = overlapping.iter().map(|other| other.header.base_offset).collect();

@@ -223,7 +223,8 @@ impl Followers {
         follower.longer_end = None;
         follower.broker_epoch = fetch.broker_epoch;
         follower.log_start_offset = fetch.log_start_offset;
-        let is_empty = fetch.fetch_offset <= fetch.log_start_offset;
+        // A follower with a gap at its log start asks from there, too.
+        let is_empty = fetch.fetch_offset <= fetch.log_start_offset && fetch.last_fetched_epoch < 0;
         follower.is_new_copy = is_empty || (follower.is_new_copy && !self.isr.contains(&follower.id));
         if is_absent {
             return;

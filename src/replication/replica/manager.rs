@@ -280,6 +280,8 @@ impl ReplicaManager {
             if let Some(creating) = self.creating.lock().get_mut(id) {
                 creating.wanted.archive = Some(Arc::clone(archive));
             } else if let Some(partition) = self.partition(id.topic_id, id.partition) {
+                // The eviction must know that before it sees a later log start.
+                partition.set_rewound_in(image.rewound_in(id));
                 partition.set_archive(archive, &self.archiving);
                 self.archiving.to_evict.add(*id);
             }
@@ -448,7 +450,7 @@ impl ReplicaManager {
                 partition.skip_archive();
             }
         }
-        if (partition.config().cleanup_compact || partition.stays_whole())
+        if (partition.config().cleanup_compact || partition.stays_whole() || wanted.rewound_in.is_some())
             && row.log_end_offset > 0
             && let Err(error) = partition.resume_following()
         {

@@ -198,6 +198,7 @@ impl<'a> Attempt<'a> {
         if partition.gap().is_some() && self.others.contains(&self.state.leader) {
             self.follows_leader = self.compare_with_leader().await?;
         }
+        self.is_compacted |= !partition.damage().follows_replicas.is_empty();
         for mut offsets in partition.damage().awaited.into_iter().chain(partition.take_wanted()) {
             while !offsets.is_empty() {
                 let Some(next) = self.step(offsets.clone()).await? else { return Ok(()) };
@@ -356,16 +357,25 @@ impl<'a> Attempt<'a> {
         #[cfg(any(test, feature = "testing"))]
         let lacks_tombstones = lacks_tombstones && !crate::sim::old_bugs::OldBug::MissedTombstones.is_back();
 
+        // After a rewind, this log may lack values that it has compacted away (`Partition::plan_refill`).
+        let is_refill = self.partition.was_rewound_after(0) && !self.partition.damage().follows_replicas.is_empty();
+        let mut is_refilled = false;
         let mut answers = Vec::new();
         for source in self.others.clone() {
-            let is_followed = lacks_tombstones && self.partition.damage().follows_replicas.contains(&source);
-            let lacks_offsets = patch.first_missing(patch.offsets.start).is_some();
+            let needs_source = lacks_tombstones || (is_refill && !is_refilled);
+            let is_followed = needs_source && self.partition.damage().follows_replicas.contains(&source);
+            let lacks_offsets = !is_refilled && patch.first_missing(patch.offsets.start).is_some();
             if !(is_followed || lacks_offsets || (self.is_compacted && answers.is_empty())) {
                 continue;
             }
 
             let bytes_before = patch.added_bytes();
+            let is_leader = self.follows_leader && source == self.state.leader;
+            patch.replaces_compacted = is_refill && is_leader;
             let answer = self.copy(source, patch).await?;
+            patch.replaces_compacted = false;
+            is_refilled |= is_refill && is_leader && answer == Answer::Whole;
+
             let has_added = lacks_tombstones && patch.added_bytes() > bytes_before;
             if has_added {
                 self.to_follow.push(source);

@@ -17,6 +17,7 @@ mod listeners;
 mod lost_tail;
 mod recovery;
 mod replication;
+mod rewinds;
 mod space;
 #[cfg(test)]
 mod tests;
@@ -286,7 +287,7 @@ pub struct Partition {
     /// Committed records of the leader epochs below this one may be lost.
     rewound_in: AtomicI32,
     /// The last leader epoch in which this process has seen that the leader has all records of this log.
-    agreed_in: AtomicI32,
+    matched_epoch: AtomicI32,
     /// The leader epoch in which this follower needs no comparison with its leader any more, if not negative.
     compared_in: AtomicI32,
     gap: Gap,
@@ -378,7 +379,7 @@ impl Partition {
             will_be_alone: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),
-            agreed_in: AtomicI32::new(0),
+            matched_epoch: AtomicI32::new(0),
             compared_in: AtomicI32::new(-1),
             gap: Gap::default(),
             lost_tail: lost_tail::LostTail::default(),
@@ -453,7 +454,7 @@ impl Partition {
         }
         self.is_counted_on.store(is_counted_on(state, self.broker_id), Ordering::Release);
         if state.isr.contains(&self.broker_id) {
-            self.agreed_in.store(state.leader_epoch, Ordering::Relaxed);
+            self.note_match(state.leader_epoch);
         }
         let (was_alone, is_alone) = (before.replicas == 1, next.replicas == 1);
         if before.replicas > 0 && was_alone != is_alone && leads && self.sync_sole_replica {

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
+use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
 use crate::store::{LocalId, LogStore, PartitionRow, StateKind, StateRow, StoreError};
-use crate::types::BrokerId;
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// The metadata offset at which the partition was created.
 pub const CREATED_AT: &[u8] = b"created-at";
@@ -51,6 +52,14 @@ pub struct Rows(Vec<(Bytes, Bytes)>);
 /// Reads the index, so it may block.
 pub fn read(store: &dyn LogStore, local_id: LocalId) -> Result<Rows, StoreError> {
     store.state(local_id, StateKind::Partition).map(Rows)
+}
+
+/// The last epoch whose leader is known to have had all records of a stored log. Rows that cannot be read prove nothing.
+pub fn matched_epoch(store: &dyn LogStore, local_id: LocalId) -> Option<LeaderEpoch> {
+    let epochs = store.state(local_id, StateKind::LeaderEpoch).ok();
+    let written_in = epochs.and_then(|rows| Epochs::from_rows(&rows)?.latest()).map(|latest| latest.epoch);
+    let noted = read(store, local_id).ok().and_then(|rows| rows.number(MATCHED_EPOCH)?.try_into().ok());
+    written_in.max(noted)
 }
 
 impl Rows {

@@ -8,7 +8,8 @@ use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, SystemTime};
 use tracing::{error, info, warn};
 
 use super::Partition;
@@ -20,6 +21,7 @@ use crate::log::{LogError, PartitionLog};
 use crate::store::{Health, TRUNCATED};
 use crate::types::blocking::may_block;
 use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::topic_name::is_internal;
 
 /// For records that count as committed, unless their topic allows unclean elections. Either a person has elected
 /// another replica, or the controllers have forgotten this one in a restore. The follower cannot tell which.
@@ -28,24 +30,26 @@ const KEPT: &str = ".committed.log";
 const MOST_BYTES: u64 = 1024 * 1024 * 1024;
 /// Such a file takes at most one of so many parts of the free space.
 const FREE_SPACE_PARTS: u64 = 10;
+/// It leaves one of so many parts of a full disk's reserve. Followers may have used half of it.
+const RESERVE_PARTS: u64 = 3;
 /// Each attempt to save records may write half of the free space.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 /// Saves the records that following this leader removes. If that fails, replication goes on, unless
 /// they must stay and the disk has no room for them.
-pub(super) async fn save(partition: &Partition, leader: &LeaderLog) -> Result<(), LogError> {
+pub(super) async fn save(partition: &Partition, leader: &LeaderLog, mut cut: i64) -> Result<(), LogError> {
     let log = partition.log();
-    let cut = match leader.location {
-        Location::Continues => return Ok(()),
-        Location::Diverges { epoch, end_offset } => log.diverges_at(epoch, end_offset)?,
-        Location::Outside => leader.log_end_offset,
-    };
+    // Whoever has raised the leader's log start never saw the lost records, and nothing shows where they begin.
+    if cut.min(log.end_offset()) <= leader.log_start_offset && partition.has_missed_rewind() {
+        cut = log.start_offset();
+    }
 
     // It has missed tombstones, and the leader has all that is left of these records.
     let epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
-    let is_copied_anew = partition.config().cleanup_compact
+    let is_copied_anew = partition.may_be_compacted()?
         && leader.location == Location::Diverges { epoch, end_offset: log.start_offset() }
-        && log.end_offset() < leader.high_watermark;
+        && log.end_offset() < leader.high_watermark
+        && !partition.has_missed_rewind();
 
     // A leader that may lack committed records proves nothing about those above this replica's high watermark.
     let was_committed = cut.max(log.start_offset()) < partition.high_watermark() || partition.was_rewound_after(epoch);
@@ -69,12 +73,16 @@ pub(crate) async fn save_unarchived(
     let start_offset = archived.start.max(log.start_offset());
     let has_missed_rewind = own_epochs.latest().is_some_and(|latest| partition.was_rewound_after(latest.epoch));
 
-    let cut = if has_missed_rewind && epochs.epoch_at(start_offset).is_none() {
+    let mut cut = if has_missed_rewind && epochs.epoch_at(start_offset).is_none() {
         // The footer with the epochs is lost.
         start_offset
     } else {
         own_epochs.first_difference(epochs, start_offset..archived.end).unwrap_or(archived.end)
     };
+    if has_missed_rewind && cut.min(log.end_offset()) <= archived.start {
+        // The logs may differ below the archive's start, too.
+        cut = log.start_offset();
+    }
     save_from(partition, cut, has_missed_rewind || cut < partition.high_watermark(), false).await
 }
 
@@ -119,8 +127,8 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
             let _ = may_block(|| File::create(&path));
             return Err(LogError::Truncating(partition.id()));
         }
-        Err(error) if may_be_needed && error.kind() == io::ErrorKind::FileTooLarge => {
-            // No failover leaves so much. An only replica stores no high watermark, and restored metadata can forget it.
+        Err(error) if may_be_needed && must_wait_for_room(topic, &error) => {
+            // They may be acknowledged: an only replica stores no high watermark, and restored metadata can forget it.
             let _ = may_block(|| fs::remove_file(&path));
             return Box::pin(save_from(partition, cut, true, is_copied_anew)).await;
         }
@@ -132,6 +140,15 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
         }
     }
     Ok(())
+}
+
+/// Coordinators must go on with a full disk. But no failover leaves more than a file may take.
+fn must_wait_for_room(topic: &str, error: &io::Error) -> bool {
+    match error.kind() {
+        io::ErrorKind::FileTooLarge => true,
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => !is_internal(topic),
+        _ => false,
+    }
 }
 
 /// Saves records of a move's unfinished copy, in the log directory of that copy.
@@ -182,13 +199,19 @@ fn begins_with(whole: &Path, part: &Path) -> io::Result<bool> {
 
 /// A path that overwrites no records which must stay. `None` if an attempt to save them has just failed.
 fn free_path(log_dir: &Path, name: &str, ending: &str) -> Option<PathBuf> {
+    // A kill leaves an empty file too, so those of earlier processes do not count.
+    static FIRST_ATTEMPT: LazyLock<SystemTime> = LazyLock::new(SystemTime::now);
+    free_path_since(log_dir, name, ending, *FIRST_ATTEMPT)
+}
+
+fn free_path_since(log_dir: &Path, name: &str, ending: &str, since: SystemTime) -> Option<PathBuf> {
     let mut path = log_dir.join(format!("{name}{ending}"));
     let mut number = 1;
     while ending == KEPT
         && let Ok(found) = fs::metadata(&path)
     {
         if found.len() == 0 {
-            let age = found.modified().ok().and_then(|at| at.elapsed().ok());
+            let age = found.modified().ok().filter(|at| *at >= since).and_then(|at| at.elapsed().ok());
             return age.is_none_or(|age| age >= RETRY_AFTER).then_some(path);
         }
 
@@ -221,9 +244,17 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
             break;
         }
 
-        let is_writable = log.place().store.health() == Health::Writable;
-        let left_bytes = room_bytes.checked_sub(records.bytes as u64).filter(|_| is_writable);
-        let kind = if is_writable { io::ErrorKind::FileTooLarge } else { io::ErrorKind::StorageFull };
+        let health = log.place().store.health();
+        let may_write = match health {
+            Health::Writable => true,
+            // A failover must work on a full disk, so its short tails may use the reserve.
+            Health::LowSpace { needed_bytes, .. } if !is_kept(path) => {
+                may_block(|| free_bytes(&file))? >= needed_bytes / RESERVE_PARTS + records.bytes as u64
+            }
+            Health::LowSpace { .. } | Health::ReadOnly { .. } => false,
+        };
+        let left_bytes = room_bytes.checked_sub(records.bytes as u64).filter(|_| may_write);
+        let kind = if health == Health::Writable { io::ErrorKind::FileTooLarge } else { io::ErrorKind::StorageFull };
         room_bytes =
             left_bytes.ok_or_else(|| io::Error::new(kind, format!("no room from offset {} on", offsets.start)))?;
         may_block(|| records.pieces.iter().try_for_each(|piece| file.write_all(piece)))?;
@@ -254,10 +285,14 @@ fn io_error(error: LogError) -> io::Error {
 fn create(path: &Path) -> io::Result<(File, u64)> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
     let file = File::create(path)?;
-    let volume = rustix::fs::fstatvfs(&file)?;
-    let free_bytes = volume.f_bavail.saturating_mul(volume.f_frsize);
+    let free_bytes = free_bytes(&file)?;
     let room_bytes = if is_kept(path) { free_bytes / 2 } else { MOST_BYTES.min(free_bytes / FREE_SPACE_PARTS) };
     Ok((file, room_bytes))
+}
+
+fn free_bytes(file: &File) -> io::Result<u64> {
+    let volume = rustix::fs::fstatvfs(file)?;
+    Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 
 fn is_kept(path: &Path) -> bool {
@@ -304,16 +339,17 @@ pub fn remove_old(log_dir: &Path, delay_of: impl Fn(&str) -> Duration) -> io::Re
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::SystemTime;
 
     #[test]
     fn committed_records_are_not_overwritten_and_a_failed_attempt_is_repeated_later() {
         let log_dir = tempfile::tempdir().unwrap();
-        let next = || free_path(log_dir.path(), "0.0", KEPT);
+        let next = || free_path_since(log_dir.path(), "0.0", KEPT, SystemTime::UNIX_EPOCH);
         let first = next().unwrap();
         let mut file = File::create(&first).unwrap();
         file.set_modified(SystemTime::now() - Duration::from_secs(1)).unwrap();
         assert_eq!(next(), None);
+        let after_restart = free_path_since(log_dir.path(), "0.0", KEPT, SystemTime::now());
+        assert_eq!(after_restart.as_ref(), Some(&first));
 
         file.set_modified(SystemTime::now() - 2 * RETRY_AFTER).unwrap();
         assert_eq!(next().as_ref(), Some(&first));

@@ -24,6 +24,8 @@ pub enum OldBug {
     ForgottenHoles,
     /// Readers skipped the hole of a repair while a replica that had the records did not answer.
     SkippedHoles,
+    /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
+    CompactedBeforeRewind,
     /// A batch that came after the end of its transaction was taken, and opened one that nobody ended (KAFKA-14884).
     LateBatches,
     /// A marker that was sent again was refused, so its transaction was never complete (KAFKA-19999).

@@ -209,6 +209,50 @@ fn a_replica_from_a_backup_that_has_missed_tombstones_is_copied_anew() {
 }
 
 #[test]
+fn a_replica_from_a_backup_is_also_copied_anew_if_the_topic_is_not_compacted_any_more() {
+    check(OldBug::MissedTombstones, "replicas differ", async |world| {
+        let [leader, _, restored] = roles(world);
+        let backup = world.machines.lock()[&restored].copy_of_running();
+        write(world, "key", None).await;
+        let not_compacted = replica(world, leader).config();
+        compact_leader(world).await;
+        replica(world, leader).set_config(not_compacted);
+
+        world.stop(restored).await;
+        world.machines.lock().insert(restored, backup);
+        check_all_have(world, "key", None).await;
+    });
+}
+
+#[test]
+fn a_value_comes_back_if_an_unclean_election_loses_the_one_that_replaced_it() {
+    check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
+        let [old_leader, other, behind] = roles(world);
+        write(world, "later", Some("stays")).await;
+        world.stop(behind).await;
+        world.quorum.up(behind).await;
+        write(world, "key", Some("lost")).await;
+        compact_leader(world).await;
+
+        world.stop(other).await;
+        world.quorum.up(other).await;
+        world.stop(old_leader).await;
+        sleep(SETTLED).await;
+        world.quorum.down(behind).await;
+        world.start(behind).await;
+        sleep(SETTLED).await;
+        world.seen.lock().is_unclean = true;
+        let elect = |image: &MetadataImage| elect_unclean(image, &LogEnds::default(), |_| true, usize::MAX);
+        world.quorum.leader().await.propose(elect).await.expect("elected");
+        sleep(SETTLED).await;
+        assert_eq!(replica(world, behind).leadership().leader, behind);
+
+        world.quorum.down(other).await;
+        check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+#[test]
 fn a_mended_replica_gets_the_tombstones_of_the_values_that_came_back() {
     check(OldBug::MissedTombstones, "replicas differ", async |world| {
         write(world, "gone", Some("old")).await;

@@ -22,8 +22,7 @@ use super::super::rows::{self, CREATED_AT, STRAY_KEPT, STRAY_SINCE, row};
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::log::epochs::Epochs;
-use crate::store::{Durability, LocalId, PartitionRow, StateKind, StoreError, Write};
+use crate::store::{Durability, LocalId, PartitionRow, StoreError, Write};
 use crate::types::TopicIdPartition;
 
 /// If the metadata comes from an old copy, the other brokers may have added this many records before this one registers.
@@ -69,8 +68,8 @@ pub(super) fn is_offline(image: &MetadataImage, id: &TopicIdPartition) -> bool {
 pub(super) fn may_delete_at_once(image: &MetadataImage, partition: &Partition) -> bool {
     let id = &partition.id();
     let relies_on_bucket = image.archive(id).is_some_and(|archive| archive.tiered().is_some());
-    let has_leader_got_all = !is_offline(image, id) && image.rewound_in(id) <= Some(partition.agreed_in());
-    accounts_for(image, id) && !relies_on_bucket && has_leader_got_all
+    let matches_leader = !is_offline(image, id) && image.rewound_in(id) <= Some(partition.matched_epoch());
+    accounts_for(image, id) && !relies_on_bucket && matches_leader
 }
 
 /// Stored when a partition is created.
@@ -218,12 +217,9 @@ impl ReplicaManager {
             return false;
         }
 
-        // Epochs that cannot be read prove nothing.
-        let store = self.options.stores.get(found.store);
-        let rows = store.and_then(|store| store.state(local_id, StateKind::LeaderEpoch).ok());
-        let written_in = rows.and_then(|rows| Epochs::from_rows(&rows)?.latest()).map(|latest| latest.epoch);
-        let agreed_in = found.suspended.as_ref().map(|partition| partition.agreed_in());
-        written_in.max(agreed_in) < Some(rewound_in)
+        let stored = self.options.stores.get(found.store).and_then(|store| rows::matched_epoch(&**store, local_id));
+        let in_memory = found.suspended.as_ref().map(|partition| partition.matched_epoch());
+        stored.max(in_memory) < Some(rewound_in)
     }
 
     fn report_missed_rewind(&self, image: &MetadataImage, id: &TopicIdPartition) {

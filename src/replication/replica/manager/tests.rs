@@ -316,7 +316,7 @@ async fn an_unfinished_copy_stays_if_older_metadata_do_not_know_its_topic() {
 
 #[tokio::test]
 async fn a_removed_replica_stays_only_if_it_has_missed_an_unclean_election() {
-    for (is_stopped, has_rejoined) in [(true, false), (false, false), (false, true)] {
+    for (is_stopped, has_rejoined) in [(true, false), (true, true), (false, false), (false, true)] {
         let mut world = World::new(1);
         let id = with_a_record(&mut world).await.id();
         world.follow(&[created(Uuid::new_v4(), "other", 1)]).await;

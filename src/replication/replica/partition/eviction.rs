@@ -164,7 +164,9 @@ impl Partition {
         let written_bytes = self.written_bytes();
 
         match self.evict_below(offset).await {
-            Err(LogError::Bucket(_)) if known.archiving.is_in_outage() && !self.may_have_lost_tail(&known.archive) => {
+            Err(LogError::Bucket(_))
+                if known.archiving.is_in_outage() && !self.may_end_with_lost_records(&known.archive) =>
+            {
                 let reason = Reason::EvictedInOutage { archive_end: self.evictable_end() };
                 self.log.advance_start_offset(offset, reason).await?;
             }
@@ -216,7 +218,7 @@ impl Partition {
         }
         if offsets.start < known.archive.start_offset {
             // These are deleted, so they need no other copy.
-            return Ok(known.archive.start_offset);
+            return Ok(if self.must_keep_deleted_offsets() { 0 } else { known.archive.start_offset });
         }
         let last = self.archive.evidence.0.lock().seen.clone();
         if let Some((seen, _)) = last.filter(|(seen, at)| seen.contains(&offsets.start) && at.elapsed() < SEEN_FOR) {
@@ -261,7 +263,7 @@ impl Partition {
     }
 
     /// Whether this log may end with records that its partition has lost. Only the footers could rule that out.
-    fn may_have_lost_tail(&self, archive: &Archive) -> bool {
+    fn may_end_with_lost_records(&self, archive: &Archive) -> bool {
         let epoch = self.log.latest_epoch().ok().flatten().map_or(0, |latest| latest.epoch);
         self.was_rewound_after(epoch) && archive.tiered().is_some_and(|chain| self.may_diverge_from(chain))
     }

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use tracing::error;
 
 use super::{Partition, ReplicaError};
+use crate::log::LogError;
 use crate::replica::followers::{FollowerFetch, LEADER_WENT_BACK};
 use crate::replica::truncated;
 use crate::types::LeaderEpoch;
@@ -66,6 +67,7 @@ impl Partition {
         leader_epoch: LeaderEpoch,
     ) -> Result<(), ReplicaError> {
         truncated::save_fork(self, offset).await?;
+        let needs_refill = self.plan_refill(offset).await?;
 
         let truncated = {
             let _unchanged = self.check_follower(leader_epoch)?;
@@ -77,6 +79,9 @@ impl Partition {
         }
 
         truncated.await?;
+        if needs_refill {
+            self.resume_following().map_err(LogError::from)?;
+        }
         Ok(self.log.flush().await?)
     }
 }

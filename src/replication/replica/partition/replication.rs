@@ -277,11 +277,22 @@ impl Partition {
         queued
     }
 
+    /// `None` if the leader has all records of this log.
+    fn truncation_offset(&self, leader: &LeaderLog) -> Result<Option<i64>, LogError> {
+        match leader.location {
+            Location::Continues => Ok(None),
+            Location::Diverges { epoch, end_offset } => self.log.diverges_at(epoch, end_offset).map(Some),
+            Location::Outside => Ok(Some(leader.log_end_offset)),
+        }
+    }
+
     /// Adapts this log to the leader's: removes what the leader does not have, or takes over its high watermark and start.
     pub async fn follow_leader(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
-        if leader.location != Location::Continues {
-            // In a box, so that other answers need no space for it.
-            Box::pin(truncated::save(self, leader)).await?;
+        let mut needs_refill = false;
+        if let Some(cut) = self.truncation_offset(leader)? {
+            // In boxes, so that other answers need no space for them.
+            needs_refill = Box::pin(self.plan_refill(cut)).await?;
+            Box::pin(truncated::save(self, leader, cut)).await?;
         }
 
         let (id, log) = (self.id(), &self.log);
@@ -294,7 +305,7 @@ impl Partition {
             self.lost_tail.rule_out();
             match leader.location {
                 Location::Continues => {
-                    self.agreed_in.store(leader_epoch, Ordering::Relaxed);
+                    self.note_match(leader_epoch);
                     let committed = leader.high_watermark.min(end_offset);
                     if committed > self.high_watermark() {
                         self.progress.commit(committed, 1);
@@ -318,6 +329,9 @@ impl Partition {
         if let Some(changed) = changed {
             changed.await?;
         }
+        if needs_refill {
+            self.resume_following().map_err(LogError::from)?;
+        }
         if removes_epoch {
             // If a power failure brought it back, it could beat the older records that take its place.
             log.flush().await?;
@@ -326,11 +340,6 @@ impl Partition {
             log.advance_start_offset(leader.log_start_offset.min(log.end_offset()), Reason::LogStart).await?;
         }
         Ok(())
-    }
-
-    /// The last leader epoch in which this replica has followed or led, since the start of the process.
-    pub(in crate::replica) fn agreed_in(&self) -> LeaderEpoch {
-        self.agreed_in.load(Ordering::Relaxed)
     }
 
     /// How many committed records this follower lacks, as Kafka counts them. `None` if it does not follow another broker.

@@ -36,6 +36,11 @@ impl Partition {
         leadership.replicas != 1 && !all_are_in_sync
     }
 
+    /// The policy may have changed since. But a tiered log is copied only from the archive's end. May block for an index read.
+    pub(in crate::replica) fn may_be_compacted(&self) -> Result<bool, LogError> {
+        Ok(self.config.load().cleanup_compact || (!self.is_tiered() && self.log.clean_end()? > self.log.start_offset()))
+    }
+
     /// For a follower whose log is a beginning of this leader's. If it ends before tombstones that are gone here, it
     /// must copy the log anew. That happens if it comes from a backup, or has begun its copy at another leader.
     pub(super) fn locate_among_tombstones(&self, fetch: &FollowerFetch) -> Result<Location, LogError> {
@@ -46,12 +51,17 @@ impl Partition {
 
         // So no replica is ever emptied that could win a clean election.
         let lacks_committed = fetch.fetch_offset < self.high_watermark();
-        if !lacks_committed || fetch.last_fetched_epoch < 0 || !self.config.load().cleanup_compact {
+        if !lacks_committed || fetch.last_fetched_epoch < 0 {
             return Ok(Location::Continues);
         }
 
         let is_new_copy = self.progress.followers.lock().as_ref().is_none_or(|known| known.is_new_copy(fetch.replica));
         if is_new_copy || fetch.fetch_offset >= self.log.purged_end()? {
+            return Ok(Location::Continues);
+        }
+
+        // In a log that was never compacted, the gaps are from a repair.
+        if !self.may_be_compacted()? {
             return Ok(Location::Continues);
         }
 

@@ -1,6 +1,5 @@
 //! What transactions change of a partition: consumers with `isolation.level=read_committed` read only up to the last stable offset.
 
-use std::sync::atomic::Ordering;
 use tracing::warn;
 
 use super::{Acks, Partition, ReplicaError};
@@ -9,7 +8,6 @@ use crate::log::append::{BatchInfo, TransactionEnd};
 use crate::log::producers::{AppendOrigin, ProducerError};
 use crate::protocol::record_batch::BatchView;
 use crate::replica::waiters::OffsetWait;
-use crate::types::LeaderEpoch;
 use crate::types::time::{Clock, SystemClock};
 
 impl Partition {
@@ -34,27 +32,6 @@ impl Partition {
     pub fn shares_fate_with(&self, other: &Self) -> bool {
         let is_settled = |one: &Self| one.leadership().replicas == 1 && !one.log.is_moving();
         is_settled(self) && is_settled(other) && self.log.is_in(&other.log.place().store)
-    }
-
-    /// Takes [`crate::cluster::MetadataImage::rewound_in`], before the leadership of the same image.
-    pub fn set_rewound_in(&self, leader_epoch: Option<LeaderEpoch>) {
-        self.rewound_in.store(leader_epoch.unwrap_or(0), Ordering::Release);
-    }
-
-    /// Whether a later leader than that of this epoch has gone on without committed records.
-    pub(crate) fn was_rewound_after(&self, leader_epoch: LeaderEpoch) -> bool {
-        self.rewound_in.load(Ordering::Acquire) > leader_epoch.max(0)
-    }
-
-    /// The offset to which the log was last rewound. Committed records that followed may be lost. May block for an index read.
-    pub fn rewound_to(&self) -> Result<Option<i64>, LogError> {
-        let leader_epoch = self.rewound_in.load(Ordering::Acquire);
-        if leader_epoch == 0 {
-            return Ok(None);
-        }
-
-        let end = self.log.end_offset_for_epoch(leader_epoch - 1)?;
-        Ok(Some(end.map_or_else(|| self.log.end_offset(), |(_, offset)| offset)))
     }
 
     /// A transaction that was open where the log was rewound may have lost its marker. What its producer sends may

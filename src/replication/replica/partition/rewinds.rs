@@ -1,0 +1,91 @@
+//! A rewound partition goes on without its newest committed records (`cluster/decide/rewinds.rs`). A replica that was
+//! away may have them, until its log has matched that of a later leader.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::time::timeout;
+
+use super::{Partition, rows};
+use crate::log::LogError;
+use crate::store::Replacement;
+use crate::types::LeaderEpoch;
+
+/// The other partitions of the same leader wait meanwhile, and the disk may be full.
+const STORED_WITHIN: Duration = Duration::from_secs(5);
+
+impl Partition {
+    /// Takes [`crate::cluster::MetadataImage::rewound_in`], before the leadership of the same image.
+    pub fn set_rewound_in(&self, leader_epoch: Option<LeaderEpoch>) {
+        self.rewound_in.store(leader_epoch.unwrap_or(0), Ordering::Release);
+    }
+
+    /// Whether a later leader than that of this epoch has gone on without committed records.
+    pub(crate) fn was_rewound_after(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.rewound_in.load(Ordering::Acquire) > leader_epoch.max(0)
+    }
+
+    /// The offset to which the log was last rewound. Committed records that followed may be lost. May block for an index read.
+    pub fn rewound_to(&self) -> Result<Option<i64>, LogError> {
+        let leader_epoch = self.rewound_in.load(Ordering::Acquire);
+        if leader_epoch == 0 {
+            return Ok(None);
+        }
+
+        let end = self.log.end_offset_for_epoch(leader_epoch - 1)?;
+        Ok(Some(end.map_or_else(|| self.log.end_offset(), |(_, offset)| offset)))
+    }
+
+    /// The leader of this epoch has all records of this log.
+    pub(super) fn note_match(&self, leader_epoch: LeaderEpoch) {
+        let before = self.matched_epoch.swap(leader_epoch, Ordering::Relaxed);
+        if self.was_rewound_after(before) && !self.was_rewound_after(leader_epoch) {
+            // If this fails, the replica only keeps more than it must.
+            let _ = self.log.store_rows(vec![rows::row(rows::MATCHED_EPOCH, Some(leader_epoch.into()))]);
+        }
+    }
+
+    /// The last epoch of [`Self::note_match`] since the start of the process.
+    pub(in crate::replica) fn matched_epoch(&self) -> LeaderEpoch {
+        self.matched_epoch.load(Ordering::Relaxed)
+    }
+
+    /// Whether this log may have records that the partition has lost. May block for an index read.
+    pub(crate) fn has_missed_rewind(&self) -> bool {
+        let place = self.log.place();
+        self.was_rewound_after(self.matched_epoch())
+            && self.was_rewound_after(rows::matched_epoch(&*place.store, place.local_id).unwrap_or(0))
+    }
+
+    /// Below the archive's start, this log may have other records than those that were deleted. It must save them first.
+    pub(crate) fn must_keep_deleted_offsets(&self) -> bool {
+        self.has_missed_rewind() || (self.was_rewound_after(0) && self.elected_in().is_some())
+    }
+
+    /// Before a truncation. Compaction may have removed older values in favour of the records that go, and the leader
+    /// still has those values. Returns true if so. Then [`Self::resume_following`] or a restart has the mender copy them.
+    pub(super) async fn plan_refill(&self, cut: i64) -> Result<bool, LogError> {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::CompactedBeforeRewind.is_back() {
+            return Ok(false);
+        }
+
+        let start_offset = self.log.start_offset();
+        if !self.may_be_compacted()? || cut <= start_offset || cut >= self.log.end_offset() {
+            return Ok(false);
+        }
+        // A pass that was interrupted has stored no end.
+        if cut >= self.high_watermark().max(self.log.clean_end()?) && !self.has_missed_rewind() {
+            return Ok(false);
+        }
+
+        let place = self.log.place();
+        let state = vec![rows::follows_replica(self.leadership().leader, Some(start_offset))];
+        let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
+        let stored = async {
+            place.store.replace(change).await?;
+            place.store.sync_replacements().await
+        };
+        timeout(STORED_WITHIN, stored).await.map_err(|_| LogError::Truncating(self.id()))??;
+        Ok(true)
+    }
+}
