@@ -37,6 +37,15 @@ fn is_complete(runs: &[Part], segment: Part) -> bool {
     runs.iter().map(|run| run.length_bytes).sum::<u64>() == segment.length_bytes
 }
 
+fn live_runs(parts: Arc<[Part]>, segment: RunValue, from_offset: i64) -> impl Iterator<Item = Row> {
+    let first = parts.partition_point(|part| part.last_offset < from_offset);
+    (first..).map_while(move |at| {
+        let part = parts.get(at).filter(|part| part.base_offset.max(from_offset) <= segment.last_offset)?;
+        let (base_offset, run) = RunValue::in_segment(segment.file_id, part, false, segment.max_timestamp_so_far_ms)?;
+        Some((base_offset, RunValue { last_offset: run.last_offset.min(segment.last_offset), ..run }))
+    })
+}
+
 impl Divisions {
     fn get(&self, file_id: u64) -> Option<Arc<[Part]>> {
         let all = self.0.lock();
@@ -101,32 +110,28 @@ impl Reader {
         from_offset: i64,
     ) -> Result<impl Iterator<Item = Row> + use<>, StoreError> {
         let parts = self.division(segment.file_id, segment.part(base_offset))?;
-        let first = parts.partition_point(|part| part.last_offset < from_offset);
-        Ok((first..).map_while(move |at| {
-            let part = parts.get(at).filter(|part| part.base_offset.max(from_offset) <= segment.last_offset)?;
-            let (base_offset, run) =
-                RunValue::in_segment(segment.file_id, part, false, segment.max_timestamp_so_far_ms)?;
-            Some((base_offset, RunValue { last_offset: run.last_offset.min(segment.last_offset), ..run }))
-        }))
+        Ok(live_runs(parts, segment, from_offset))
     }
 
-    /// Whether the runs of an undivided segment may go into the index for good. Those that leave bytes out may do so only
+    /// As [`Self::runs_of_segment`], if they may go into the index for good. Runs that leave bytes out may do so only
     /// in a repair: the run at `replaced_offset` is damaged.
-    pub(crate) fn may_store_division(
+    pub(crate) fn storable_runs(
         &self,
         (base_offset, row): Row,
+        from_offset: i64,
         replaced_offset: Option<i64>,
-    ) -> Result<bool, StoreError> {
+    ) -> Result<Option<Vec<Row>>, StoreError> {
         let segment = row.part(base_offset);
         let runs = self.division(row.file_id, segment)?;
-        if is_complete(&runs, segment) {
-            return Ok(true);
-        }
+        let is_damaged = |run: &Part| {
+            let file = self.disk.open_for_read(&file_name(row.file_id), Through::Cache);
+            let bytes = file.and_then(|file| file.read_at(run.position, run.length_bytes as usize));
+            !bytes.is_ok_and(|bytes| are_intact(&bytes, run.base_offset..=run.last_offset))
+        };
 
-        let Some(run) = runs.iter().find(|run| Some(run.base_offset) == replaced_offset) else { return Ok(false) };
-        let file = self.disk.open_for_read(&file_name(row.file_id), Through::Cache);
-        let bytes = file.and_then(|file| file.read_at(run.position, run.length_bytes as usize));
-        Ok(!bytes.is_ok_and(|bytes| are_intact(&bytes, run.base_offset..=run.last_offset)))
+        let replaced = runs.iter().find(|run| Some(run.base_offset) == replaced_offset);
+        let may_store = is_complete(&runs, segment) || replaced.is_some_and(is_damaged);
+        Ok(may_store.then(|| live_runs(runs, row, from_offset).collect()))
     }
 
     fn division(&self, file_id: u64, segment: Part) -> Result<Arc<[Part]>, StoreError> {

@@ -285,20 +285,7 @@ impl Mover {
     /// Replaces runs with new content, if they have not changed since they were read. Returns whether it did.
     fn replace(&mut self, replacement: Replacement) -> Result<bool, StoreError> {
         let Replacement { local_id, replaced, runs, state } = replacement;
-        let base_offsets: Vec<i64> = replaced.iter().map(|info| info.base_offset).collect();
-        let mut rows = self.shared.index.runs_at(local_id, &base_offsets)?;
-        if rows.iter().any(|row| row.is_none_or(|row| row.is_undivided()))
-            && self.divide_segments_at(local_id, &base_offsets)?
-        {
-            rows = self.shared.index.runs_at(local_id, &base_offsets)?;
-        }
-        let mut old = Vec::with_capacity(replaced.len());
-        for (info, row) in replaced.iter().zip(rows) {
-            match row {
-                Some(row) if row.info(info.base_offset) == *info => old.push((info.base_offset, row)),
-                _ => return Ok(false),
-            }
-        }
+        let Some(old) = self.rows_to_replace(local_id, &replaced)? else { return Ok(false) };
         let so_far_ms = old.last().map_or(i64::MAX, |(_, row)| row.max_timestamp_so_far_ms);
         let mut relocation = Relocation { local_id, old, new: Vec::new(), changes_content: true, state };
         if runs.is_empty() {

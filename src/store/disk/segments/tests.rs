@@ -220,3 +220,18 @@ fn a_repair_can_remove_the_lost_end_of_a_long_segment() {
     let left = bytes_from(&store, 0);
     assert!(!left.is_empty() && whole.starts_with(&left));
 }
+
+#[test]
+fn a_missing_segment_can_be_put_back_after_its_replacement_has_failed() {
+    let (volume, store) = Volume::adopted();
+    fs::rename(volume.path("0.log"), volume.path("away")).unwrap();
+    let replaced = block_on(store.list_runs(ID, 0, 1)).unwrap();
+
+    // It reaches into the next segment, so the index refuses it at the last step.
+    let last_offset = replaced[0].last_offset + 1;
+    let runs = vec![NewRun { base_offset: 0, last_offset, max_timestamp_ms: 0, batches: Bytes::from_static(b"new") }];
+    assert_eq!(block_on(store.replace(Replacement { local_id: ID, replaced, runs, state: Vec::new() })), Ok(false));
+
+    fs::rename(volume.path("away"), volume.path("0.log")).unwrap();
+    assert!(bytes_from(&store, 0) == volume.bytes_from(0));
+}

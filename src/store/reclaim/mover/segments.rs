@@ -5,30 +5,58 @@ use super::{Mover, Relocation};
 use crate::format::record_file::{FileKind, file_name};
 use crate::index::values::Row;
 use crate::io::Through;
-use crate::{LocalId, StoreError};
+use crate::{LocalId, RunInfo, StoreError};
 
 impl Mover {
-    /// Puts the live runs of the undivided segments into the index, before the runs at these offsets are replaced.
-    /// Returns whether there was one.
-    pub(super) fn divide_segments_at(&mut self, local_id: LocalId, offsets: &[i64]) -> Result<bool, StoreError> {
-        let mut has_divided = false;
-        for offset in offsets {
-            if let Some(row) = self.shared.index.run_before(local_id, *offset)?.filter(|(_, run)| run.is_undivided()) {
-                self.divide(local_id, row, Some(*offset))?;
-                has_divided = true;
-            }
+    /// The rows of the runs that a replacement names. `None` if one of them has changed since it was read.
+    pub(super) fn rows_to_replace(
+        &mut self,
+        local_id: LocalId,
+        replaced: &[RunInfo],
+    ) -> Result<Option<Vec<Row>>, StoreError> {
+        let base_offsets: Vec<i64> = replaced.iter().map(|info| info.base_offset).collect();
+        let stored = self.shared.index.runs_at(local_id, &base_offsets)?;
+
+        let mut rows = Vec::with_capacity(replaced.len());
+        for (info, run) in replaced.iter().zip(stored) {
+            let row = match run.filter(|run| !run.is_undivided()) {
+                Some(run) => Some((info.base_offset, run)).filter(|row| is_row_of(row, info)),
+                None => self.row_in_segment(local_id, info)?,
+            };
+            let Some(row) = row else { return Ok(None) };
+            rows.push(row);
         }
-        Ok(has_divided)
+        Ok(Some(rows))
     }
 
-    fn divide(&mut self, local_id: LocalId, row: Row, replaced_offset: Option<i64>) -> Result<(), StoreError> {
-        let Some(value) = self.shared.table.value(local_id) else { return Ok(()) };
-        if !self.shared.reader.may_store_division(row, replaced_offset)? {
-            let what = "a part of this segment is missing or cannot be read".to_owned();
-            return Err(StoreError::Damaged { file: file_name(row.1.file_id), position: 0, what });
+    /// Gives this run a row of its own, if it is a part of an undivided segment.
+    fn row_in_segment(&mut self, local_id: LocalId, info: &RunInfo) -> Result<Option<Row>, StoreError> {
+        let Some(row) = self.shared.index.run_before(local_id, info.base_offset)? else { return Ok(None) };
+        if !row.1.is_undivided() {
+            return Ok(Some(row).filter(|row| is_row_of(row, info)));
         }
 
-        let new = self.shared.reader.runs_of_segment(row, value.log_start_offset)?.collect();
+        let runs = self.storable_runs(local_id, row, Some(info.base_offset))?;
+        let Some(own) = runs.iter().copied().find(|row| is_row_of(row, info)) else { return Ok(None) };
+        // A file that cannot be opened has one run, whose length is a guess. If the replacement fails, the index must
+        // still have the true length.
+        if runs.len() == 1 {
+            return Ok(Some(row));
+        }
+        self.divide(local_id, row, runs)?;
+        Ok(Some(own))
+    }
+
+    /// The live runs of an undivided segment.
+    fn storable_runs(&self, local_id: LocalId, row: Row, replaced_offset: Option<i64>) -> Result<Vec<Row>, StoreError> {
+        let Some(value) = self.shared.table.value(local_id) else { return Ok(Vec::new()) };
+        self.shared.reader.storable_runs(row, value.log_start_offset, replaced_offset)?.ok_or_else(|| {
+            let what = "a part of this segment is missing or cannot be read".to_owned();
+            StoreError::Damaged { file: file_name(row.1.file_id), position: 0, what }
+        })
+    }
+
+    fn divide(&mut self, local_id: LocalId, row: Row, new: Vec<Row>) -> Result<(), StoreError> {
         self.relocations.push(Relocation { local_id, old: vec![row], new, changes_content: false, state: Vec::new() });
         self.relocate().map(drop)
     }
@@ -44,7 +72,7 @@ impl Mover {
         if let [row] = rows[..]
             && row.1.is_undivided()
         {
-            self.divide(local_id, row, None)?;
+            self.divide(local_id, row, self.storable_runs(local_id, row, None)?)?;
             rows = self.rows_in(file_id, local_id)?;
         }
         for (base_offset, row) in rows.into_iter().filter(|(_, run)| !run.is_undivided()) {
@@ -67,4 +95,8 @@ impl Mover {
         }
         Ok(rows)
     }
+}
+
+fn is_row_of((base_offset, run): &Row, info: &RunInfo) -> bool {
+    run.info(*base_offset) == *info
 }
