@@ -18,11 +18,15 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
     let origins = match read_origins(store.path()) {
         Err(RecordsError::Damaged { .. }) => {
             tracing::warn!(file = %note.display(), "this file is damaged, so Kafka's folders of partitions stay. Remove them if `ottla store check` finds no damage");
+            repaired::keep_segments(store, None)?;
             Some(Vec::new())
         }
-        origins => origins?,
+        Ok(Some(origins)) => {
+            repaired::keep_segments(store, Some(&origins))?;
+            Some(origins)
+        }
+        other => other?,
     };
-    repaired::keep_segments(store.path(), origins.as_deref().unwrap_or_default())?;
     store.own_segments()?;
     if_there(&store.path().join(KEPT), fs::remove_dir_all)?;
 
@@ -54,7 +58,8 @@ pub fn kept_folders(log_dir: &Path) -> Result<Vec<String>, RecordsError> {
     let all = names(log_dir)?
         .into_iter()
         .filter(|name| partition_of(name).is_some() || is_leftover(name) || name.ends_with(repaired::SUFFIX));
-    Ok(all.filter(|name| has_records(&log_dir.join(name)).unwrap_or(false)).collect())
+    let may_have_records = |folder: &Path| folder.is_dir() && has_records(folder).unwrap_or(true);
+    Ok(all.filter(|name| may_have_records(&log_dir.join(name))).collect())
 }
 
 fn has_records(folder: &Path) -> Result<bool, RecordsError> {

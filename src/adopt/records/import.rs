@@ -70,6 +70,10 @@ impl Origin {
         crc32c(format!("{folder} {topic_id} {end_offset} {clean_end} {leader_epoch}").as_bytes())
     }
 
+    pub(super) fn is_from_0_2(&self) -> bool {
+        self.crc32c.is_none()
+    }
+
     fn is_intact(&self) -> bool {
         self.crc32c.is_none_or(|stored| stored == self.checksum())
     }

@@ -2,17 +2,19 @@
 //! read them again, so `--finish` must not delete that file.
 
 use serde::{Deserialize, Serialize};
+use std::collections::HashMap;
 use std::fs::{self, File};
 use std::ops::RangeInclusive;
 use std::path::Path;
 use uuid::Uuid;
 
 use super::import::{Origin, is_on_trial};
-use super::listing::{Listing, partition_of};
-use super::{RecordsError, at, parent, read_note, sync_names, write_note};
+use super::listing::{Listing, SegmentFiles, names, partition_of};
+use super::{RecordsError, at, if_there, parent, sync_names, write_note};
 use crate::folder::NOTE_BYTES;
 use crate::store::check::Broken;
-use crate::store::spare;
+use crate::store::{PartitionRow, RecordStore, spare};
+use crate::types::TopicIdPartition;
 
 /// A file in the store's folder, with all [`Removed`] offsets.
 const NOTE: &str = "repaired-offsets";
@@ -33,38 +35,119 @@ pub fn note_repair(store_dir: &Path, broken: &[Broken]) -> Result<(), RecordsErr
     }
 
     let path = store_dir.join(NOTE);
-    let mut all: Vec<Removed> = read_note(&path)?.unwrap_or_default();
+    // A damaged note stays so: that tells `--finish` not to rely on it.
+    let Some(mut all) = read_removed(&path)? else { return Ok(()) };
     for Broken { id, base_offset, last_offset, .. } in broken {
         all.push(Removed { topic_id: id.topic_id, partition: id.partition, offsets: *base_offset..=*last_offset });
     }
     spare::lend(store_dir, NOTE_BYTES, || write_note(&path, &all))
 }
 
-/// Call it before the store takes the segments.
-pub(super) fn keep_segments(store_dir: &Path, origins: &[Origin]) -> Result<(), RecordsError> {
-    let note = store_dir.join(NOTE);
-    let Some(all) = read_note::<Vec<Removed>>(&note)? else { return Ok(()) };
+/// `None` if the note is damaged.
+fn read_removed(note: &Path) -> Result<Option<Vec<Removed>>, RecordsError> {
+    Ok(if_there(note, fs::read)?.map_or(Some(Vec::new()), |bytes| serde_json::from_slice(&bytes).ok()))
+}
+
+/// Call it before the store takes the segments. `origins` is `None` if their note is damaged.
+pub(super) fn keep_segments(store: &dyn RecordStore, origins: Option<&[Origin]>) -> Result<(), RecordsError> {
+    let (note, log_dir) = (store.path().join(NOTE), parent(store.path()));
+    let removed = read_removed(&note)?;
+    let segments = match origins {
+        Some(origins) => repaired_segments(store, origins, removed.as_deref())?,
+        None => segments_of_any_topic(log_dir, removed.as_deref())?,
+    };
+
+    for Segment { folder, files, .. } in &segments {
+        let kept = log_dir.join(format!("{folder}{SUFFIX}")).join(&files.log);
+        spare::lend(store.path(), NOTE_BYTES, || keep(&log_dir.join(folder).join(&files.log), &kept))?;
+    }
+    sync_names(log_dir)?;
+    if_there(&note, fs::remove_file).map(drop)
+}
+
+struct Segment {
+    folder: String,
+    files: SegmentFiles,
+    end_offset: i64,
+}
+
+impl Segment {
+    fn overlaps(&self, removed: &Removed) -> bool {
+        *removed.offsets.start() < self.end_offset && *removed.offsets.end() >= self.files.base_offset
+    }
+}
+
+fn segments_in(log_dir: &Path, folder: &str, mut end_offset: i64) -> Result<Vec<Segment>, RecordsError> {
+    let mut segments = Vec::new();
+    if log_dir.join(folder).is_dir() {
+        for files in Listing::read(&log_dir.join(folder))?.segments.into_iter().rev() {
+            let base_offset = files.base_offset;
+            segments.push(Segment { folder: folder.to_owned(), files, end_offset });
+            end_offset = base_offset;
+        }
+    }
+    Ok(segments)
+}
+
+fn repaired_segments(
+    store: &dyn RecordStore,
+    origins: &[Origin],
+    removed: Option<&[Removed]>,
+) -> Result<Vec<Segment>, RecordsError> {
+    let rows: HashMap<_, _> = store.partitions()?.into_iter().map(|row| (row.id, row)).collect();
+    let mut repaired = Vec::new();
     for origin in origins {
-        let partition = partition_of(&origin.folder).map(|(_, partition)| partition);
-        let own = all.iter().filter(|one| one.topic_id == origin.topic_id && Some(one.partition) == partition);
-        let removed: Vec<_> = own.map(|one| &one.offsets).collect();
-        let folder = parent(store_dir).join(&origin.folder);
-        if removed.is_empty() || !folder.exists() {
+        let Some((_, partition)) = partition_of(&origin.folder) else { continue };
+        let topic_id = origin.topic_id;
+        let noted = removed.into_iter().flatten().filter(|one| (one.topic_id, one.partition) == (topic_id, partition));
+        let noted: Vec<_> = noted.collect();
+
+        // Ottla 0.2 did not note its repairs.
+        let may_lack_notes = removed.is_none() || origin.is_from_0_2();
+        let compared = rows.get(&TopicIdPartition { topic_id, partition }).filter(|_| may_lack_notes);
+        if noted.is_empty() && compared.is_none() {
             continue;
         }
 
-        let kept = folder.with_file_name(format!("{}{SUFFIX}", origin.folder));
-        let mut end_offset = origin.end_offset;
-        for segment in Listing::read(&folder)?.segments.iter().rev() {
-            if removed.iter().any(|offsets| *offsets.start() < end_offset && *offsets.end() >= segment.base_offset) {
-                keep(&folder.join(&segment.log), &kept.join(&segment.log))?;
+        for segment in segments_in(parent(store.path()), &origin.folder, origin.end_offset)? {
+            if noted.iter().any(|one| segment.overlaps(one))
+                || compared.map_or(Ok(false), |row| has_more_than_store(store, row, &segment))?
+            {
+                repaired.push(segment);
             }
-            end_offset = segment.base_offset;
         }
     }
+    Ok(repaired)
+}
 
-    sync_names(parent(store_dir))?;
-    fs::remove_file(&note).map_err(at(&note))
+/// For when nothing says which folder has which topic.
+fn segments_of_any_topic(log_dir: &Path, removed: Option<&[Removed]>) -> Result<Vec<Segment>, RecordsError> {
+    let mut repaired = Vec::new();
+    for folder in names(log_dir)? {
+        let Some((_, partition)) = partition_of(&folder) else { continue };
+        let may_be_repaired = |segment: &Segment| {
+            removed.is_none_or(|all| all.iter().any(|one| one.partition == partition && segment.overlaps(one)))
+        };
+        repaired.extend(segments_in(log_dir, &folder, i64::MAX)?.into_iter().filter(may_be_repaired));
+    }
+    Ok(repaired)
+}
+
+/// Compaction has that effect too. Then the segment stays without need.
+fn has_more_than_store(store: &dyn RecordStore, row: &PartitionRow, segment: &Segment) -> Result<bool, RecordsError> {
+    if segment.end_offset <= row.log_start_offset {
+        return Ok(false);
+    }
+
+    let runtime = tokio::runtime::Builder::new_current_thread().build().map_err(at(store.path()))?;
+    let (mut offset, mut stored_bytes) = (segment.files.base_offset, 0);
+    while let Some(run) = runtime.block_on(store.list_runs(row.local_id, offset, 1))?.pop()
+        && run.last_offset < segment.end_offset
+    {
+        stored_bytes += run.length_bytes;
+        offset = run.last_offset + 1;
+    }
+    Ok(stored_bytes < segment.files.file_bytes)
 }
 
 fn keep(segment: &Path, kept: &Path) -> Result<(), RecordsError> {
