@@ -8,8 +8,10 @@ import shutil
 import struct
 
 import content
+import harness
 import pytest
 from harness import CENTURY_MS, HOME, Site, ottla
+from test_back import releases
 from test_safeguard import segments
 from test_undo import wait_in_sync
 
@@ -309,18 +311,61 @@ def test_the_unfinished_copy_of_kafkas_move_is_never_deleted(tmp_path: pathlib.P
         assert (copy / segment.name).read_bytes() == intact
 
 
+def put_back_after_repair(site: Site) -> tuple[pathlib.Path, bytes]:
+    write_one(site)
+    segment = segments(site, "plain-0")[0]
+    intact = segment.read_bytes()
+    os.truncate(segment, 100)
+    repair(site)
+    segment.write_bytes(intact)
+    return segment, intact
+
+
 @pytest.mark.parametrize("is_running", [False, True])
 def test_finish_keeps_a_segment_that_was_put_back_after_a_repair(is_running: bool, tmp_path: pathlib.Path) -> None:
     with Site.stored("3.9", tmp_path) as site:
-        write_one(site)
-        segment = segments(site, "plain-0")[0]
-        intact = segment.read_bytes()
-        os.truncate(segment, 100)
-        repair(site)
-        segment.write_bytes(intact)
+        segment, intact = put_back_after_repair(site)
         expected = served(site)
 
         with site.ottla() if is_running else contextlib.nullcontext():
             assert "plain-0.repaired" in site.node.adopt("--finish")
         assert served(site) == expected
         assert [path.read_bytes() for path in segment.parents[1].glob("*.repaired/*")] == [intact]
+
+
+@pytest.mark.parametrize("notes", [["repaired-offsets"], ["adopted-logs"], ["repaired-offsets", "adopted-logs"]])
+def test_finish_keeps_that_segment_despite_damaged_notes(notes: list[str], tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        segment, intact = put_back_after_repair(site)
+        for note in notes:
+            os.truncate(segment.parents[1] / HOME / note, 5)
+        site.node.adopt("--finish")
+        assert (segment.parents[1] / "plain-0.repaired" / segment.name).read_bytes() == intact
+
+
+def test_finish_keeps_that_segment_after_a_repair_by_0_2(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with monkeypatch.context() as old:
+            old.setattr(harness, "OTTLA", releases.released(releases.VERSION_0_2))
+            segment, intact = put_back_after_repair(site)
+        with site.ottla():
+            site.node.adopt("--finish")
+        assert [path.read_bytes() for path in segment.parents[1].glob("plain-*.repaired/*")] == [intact]
+
+
+def test_undoing_the_way_back_takes_a_segment_that_was_restored_just_before(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        with site.ottla():
+            content.write(site.bootstrap, "again", ["written by Ottla"])
+            expected = content.values(site.bootstrap, "again")
+        [segment] = segments(site, "again-0")
+        intact = segment.read_bytes()
+        segment.write_bytes(intact.replace(b"second", b"fecond"))
+        segment.unlink()
+        segment.write_bytes(intact)
+
+        site.node.adopt("--back")
+        assert not any(b"fecond" in link.read_bytes() for link in segment.parents[1].glob(f"{HOME}/kept/*"))
+        site.node.adopt("--keep", "ottla")
+        with site.ottla():
+            assert content.values(site.bootstrap, "again") == expected

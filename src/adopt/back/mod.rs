@@ -219,10 +219,13 @@ pub fn run(config: &BrokerConfig, is_forced: bool, say: Say) -> Result<Vec<Strin
 
             let (plan, given) = stage(config, &node, is_forced, say)?;
             lines = describe(&node, plan.as_ref(), &given)?;
-            // A node that is left out can give Kafka the retention from the swap.
-            if !node.is_alone(plan.as_ref().map(|plan| &*plan.image))? {
-                for folder in &node.adopted {
-                    let unprotected = records::link_borrowed(&folder.home, &borrowed::update(folder)?)?;
+            let is_alone = node.is_alone(plan.as_ref().map(|plan| &*plan.image))?;
+            for folder in &node.adopted {
+                // `--keep ottla` trusts the links, and somebody may have restored a segment since the last start.
+                let paths = borrowed::update(folder)?;
+                // A node that is left out can give Kafka the retention from the swap.
+                if !is_alone {
+                    let unprotected = records::link_borrowed(&folder.home, &paths)?;
                     lines.extend((!unprotected.is_empty()).then(|| NOT_LINKED.to_owned()));
                 }
             }

@@ -23,7 +23,7 @@ const STEP_BYTES: u64 = 1 << 20;
 pub enum Verdict {
     /// It has all bytes of the link.
     Complete,
-    /// It is intact, and differs only where the link is damaged.
+    /// It is intact, and differs only where the link is damaged or has ended.
     Restored,
     /// It was deleted or truncated, or it was compacted and both files are intact.
     Cleaned,
@@ -54,10 +54,11 @@ pub(super) fn compare(kafkas: &Path, link: &Path) -> io::Result<Verdict> {
         return Ok(Verdict::Cleaned);
     }
 
-    if kafkas_bytes == link_bytes {
-        return Ok(if restores(&kafkas, &link, base_offset)? { Verdict::Restored } else { Verdict::Suspect });
+    if kafkas_bytes >= link_bytes && restores(&kafkas, &link, base_offset)? {
+        return Ok(Verdict::Restored);
     }
-    Ok(if is_intact(&link)? && is_intact(&kafkas)? { Verdict::Cleaned } else { Verdict::Suspect })
+    let is_compacted = kafkas_bytes != link_bytes && is_intact(&link)? && is_intact(&kafkas)?;
+    Ok(if is_compacted { Verdict::Cleaned } else { Verdict::Suspect })
 }
 
 /// Returns fewer bytes at the end of the file.
@@ -119,19 +120,28 @@ fn is_intact(segment: &File) -> io::Result<bool> {
 
 /// See [`Verdict::Restored`].
 fn restores(kafkas: &File, link: &File, mut next_offset: u64) -> io::Result<bool> {
+    let link_bytes = link.metadata()?.len();
+    let is_longer = kafkas.metadata()?.len() > link_bytes;
+
     let mut position = 0;
-    while let Some(batch) = Batch::read(kafkas, position)? {
-        if let Some(linked) = Batch::read(link, position)?.filter(|linked| linked.bytes != batch.bytes) {
+    while position < link_bytes
+        && let Some(batch) = Batch::read(kafkas, position)?
+    {
+        let follows_gap = batch.base_offset != next_offset;
+        let fits = match Batch::read(link, position)? {
+            Some(linked) if linked.bytes == batch.bytes => true,
             // The checksum does not cover the offset. Of two, the one without a gap is right.
-            let only_offset_differs = linked.bytes.get(LENGTH_AT..) == batch.bytes.get(LENGTH_AT..);
-            if !only_offset_differs || batch.base_offset != next_offset {
-                return Ok(false);
-            }
+            Some(linked) => linked.bytes.get(LENGTH_AT..) == batch.bytes.get(LENGTH_AT..) && !follows_gap,
+            // Compaction may have removed the damaged batch, and added the next segment.
+            None => !(is_longer && follows_gap),
+        };
+        if !fits {
+            return Ok(false);
         }
         position += batch.bytes.len() as u64;
         next_offset = batch.next_offset;
     }
-    Ok(position == kafkas.metadata()?.len())
+    Ok(position == link_bytes)
 }
 
 #[cfg(test)]
@@ -181,6 +191,7 @@ mod tests {
         for offsets in [&[0, 2][..], &[0, 2, 3], &[0, 2, 3, 4]] {
             assert_eq!(verdict(&segment(offsets), &link), Verdict::Suspect, "{offsets:?}");
         }
+        assert_eq!(verdict(&segment(&[0, 2, 3]), &link[..2 * BATCH_BYTES]), Verdict::Suspect);
     }
 
     #[test]
@@ -194,6 +205,7 @@ mod tests {
             let is_leader_epoch = matches!(position % BATCH_BYTES, 12..16);
             let expected = if is_leader_epoch { Verdict::Suspect } else { Verdict::Restored };
             assert_eq!(verdict(&intact, &damaged), expected, "{position}");
+            assert_eq!(verdict(&segment(&[0, 1, 2, 3]), &damaged).prefers_link(), is_leader_epoch, "{position}");
         }
     }
 }
