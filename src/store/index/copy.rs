@@ -16,6 +16,8 @@ use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, DBIterator, IteratorMode, ReadOptions, WriteBatch};
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -85,6 +87,7 @@ struct Shared {
     wants_new: AtomicBool,
     queued_bytes: AtomicUsize,
     is_stopping: AtomicBool,
+    index_is_damaged: AtomicBool,
 }
 
 /// Handle of the thread that writes the copy.
@@ -109,7 +112,6 @@ impl IndexCopy {
             current: None,
             is_settled: false,
             failed: None,
-            kept: Vec::new(),
         };
         let thread =
             std::thread::Builder::new().name("store-index-copy".into()).spawn(move || copier.run(&receiver))?;
@@ -177,7 +179,12 @@ impl IndexCopy {
         self.send(Message::Settle);
     }
 
-    /// Calls `then` when everything up to here is on stable storage.
+    /// The next start needs the copy. So it stays even if it cannot be continued, with the files that it names.
+    pub(crate) fn note_damaged_index(&self) {
+        self.shared.index_is_damaged.store(true, Ordering::Relaxed);
+    }
+
+    /// Calls `then` when everything up to here is on stable storage. Drops it if that needs a restart.
     pub(crate) fn when_durable(&self, then: Then) {
         self.send(Message::Then(then));
     }
@@ -262,8 +269,6 @@ struct Copier {
     is_settled: bool,
     /// When the last copy was given up.
     failed: Option<Instant>,
-    /// What must wait for the next start, because the index is damaged and the older copy is needed.
-    kept: Vec<Then>,
 }
 
 /// Why a copy is not made.
@@ -433,28 +438,29 @@ impl Copier {
     }
 
     fn then(&mut self, then: Then) -> io::Result<()> {
-        let synced = match &mut self.current {
-            Some(current) => current.sync(),
-            None if self.failed.is_some() => Ok(()),
-            None => {
-                self.kept.push(then);
-                return Ok(());
-            }
-        };
-        if let Err(error) = synced {
+        if let Some(Err(error)) = self.current.as_mut().map(Current::sync) {
             self.give_up(&error);
         }
-        then();
+
+        // Otherwise the index is damaged, and the next start needs the last copy with its files.
+        if self.current.is_some() || self.failed.is_some() {
+            then();
+        }
         Ok(())
     }
 
     /// Goes on without a copy.
     fn give_up(&mut self, error: &io::Error) {
-        tracing::warn!(path = %self.folder.display(), %error, "cannot keep a copy of the index; if the index is lost before the next try, records may be lost with it");
         self.shared.is_off.store(true, Ordering::Relaxed);
         if let Some(current) = self.current.take() {
             let _ = fs::remove_file(self.path(current.number, UNFINISHED));
         }
+        if self.shared.index_is_damaged.load(Ordering::Relaxed) {
+            tracing::error!(path = %self.folder.display(), %error, "cannot continue the copy of the damaged index, so no record file is deleted any more. Make room for a second index, and restart the broker");
+            return;
+        }
+
+        tracing::warn!(path = %self.folder.display(), %error, "cannot keep a copy of the index; if the index is lost before the next try, records may be lost with it");
         self.failed = Some(Instant::now());
         // Until the store is open, it may still find that it needs the older copy.
         if self.is_settled {
@@ -528,6 +534,20 @@ impl Found {
         Ok(until)
     }
 
+    /// Whether these bytes behind the last readable mark have another one. Then the copy is damaged, and the files
+    /// that the readable part needs may be gone.
+    pub(crate) fn has_mark_in(&self, rest: Range<u64>) -> io::Result<bool> {
+        let mut bytes = vec![0; (rest.end - rest.start) as usize];
+        File::open(&self.path)?.read_exact_at(&mut bytes, rest.start)?;
+
+        // The damage may be in the mark, so either half of it is enough.
+        Ok(bytes.windows(HEADER_BYTES).zip(rest).any(|(header, position)| {
+            let begins_as_mark = header[..4] == MAGIC && header[8] == Kind::Mark as u8;
+            let ends_as_mark = header[12..16] == [0; 4] && header[16..] == position.to_le_bytes();
+            begins_as_mark || ends_as_mark
+        }))
+    }
+
     /// Calls `apply` with all rows and changes, in order.
     pub(crate) fn replay<E: From<io::Error>>(&self, mut apply: impl FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut pieces = Pieces::open(&self.path)?;
@@ -576,5 +596,35 @@ impl Pieces {
         }
         self.position = end;
         Ok(Some((kind, payload)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_copy_of_a_damaged_index_stays_with_its_files_after_a_failure() {
+        for is_damaged in [false, true] {
+            let folder = tempfile::tempdir().unwrap();
+            fs::create_dir(folder.path().join("records")).unwrap();
+            let db = Arc::new(DB::open_default(folder.path().join("index")).unwrap());
+            let copy = IndexCopy::start(folder.path(), Uuid::nil(), db).unwrap();
+            copy.begin().recv().unwrap().unwrap();
+            copy.settle();
+            if is_damaged {
+                copy.note_damaged_index();
+            }
+
+            // As if the disk were too slow.
+            copy.shared.is_off.store(true, Ordering::Relaxed);
+            copy.add(vec![0]);
+            let (remove_files, removals) = channel();
+            copy.when_durable(Box::new(move || remove_files.send(()).unwrap()));
+            copy.finish();
+
+            assert_eq!(find(folder.path(), Uuid::nil()).unwrap().len(), usize::from(is_damaged));
+            assert_eq!(removals.try_recv().is_err(), is_damaged);
+        }
     }
 }

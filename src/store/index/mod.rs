@@ -189,8 +189,9 @@ impl Index {
 
     fn failed(&self, error: rocksdb::Error) -> StoreError {
         if error.kind() == ErrorKind::Corruption
-            && let Some(log_dir) = self.path.parent().filter(|_| self.copy.get().is_some())
+            && let Some((log_dir, copy)) = self.path.parent().zip(self.copy.get())
         {
+            copy.note_damaged_index();
             note_damaged_index(log_dir, error.as_ref());
         }
         StoreError::Io { file: self.name.clone(), what: error.to_string() }

@@ -443,7 +443,14 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
     for copy in copy::find_in(linked, store_id)? {
         let name = copy.path.file_name().and_then(|name| name.to_str()).unwrap_or_default().to_owned();
         let length = fs::read_to_string(linked.join(format!("{name}.length")))?;
-        whole = whole.or(copy.up_to(length.parse().map_err(io::Error::other)?)?.map(|until| (name, until)));
+        let length = length.parse().map_err(io::Error::other)?;
+        let Some(until) = copy.up_to(length)? else { continue };
+        if copy.has_mark_in(until..length)? {
+            let what = format!("records/{name} is damaged; restart the broker, which writes it anew, and try again");
+            return Err(io::Error::other(what));
+        }
+        whole = Some((name, until));
+        break;
     }
     let Some((index_name, index_bytes)) = whole else {
         let what = "there is no copy of the index yet; start the broker with this version of ottla once, and try again";

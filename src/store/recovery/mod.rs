@@ -162,6 +162,11 @@ impl<'a> Recovery<'a> {
             tracing::error!(%damage, "there are record files that the index does not know");
             return Err(missing_index(&cursor));
         }
+        // Adopted and mended records are in no other file.
+        if self.index_is_lost && !moved_file_ids.is_empty() && !self.options.cut_damage {
+            let what = "the index is lost, no copy of it can be used, and only it knew the records in records/*.moved. Nothing is removed. Put missing files back, restore the folder from a backup, or let `ottla store repair` go on with what is left".into();
+            return Err(StoreError::Io { file: "index".into(), what });
+        }
         let damage = damage.filter(|damage| {
             if self.options.cut_damage {
                 tracing::warn!(%damage, "removing everything after the damage");
@@ -172,7 +177,7 @@ impl<'a> Recovery<'a> {
         if damage.is_none() {
             self.salvage(&file_ids, &cursor)?;
             leftovers = self.settle_moved_files(&moved_file_ids)?;
-            if lacks_files {
+            if lacks_files || self.index_is_lost {
                 leftovers.drain(..).for_each(|file_id| self.keep_unindexed(file_id));
             }
             leftovers.extend(segment_ids.iter().filter(|file_id| self.applier.salt(**file_id).is_none()));

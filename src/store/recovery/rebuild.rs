@@ -2,7 +2,7 @@
 //!
 //! The new index is complete before it takes the place of the old one. So every step can be repeated after a crash.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -11,10 +11,11 @@ use uuid::Uuid;
 
 use crate::StoreError;
 use crate::folder::{damaged_index, forget_damaged_index, note_lost_index, take_clean_stop};
-use crate::format::record_file::{file_id_of, file_name};
+use crate::format::record_file::{FileKind, Seed, file_id_of, file_name};
+use crate::format::walk::Walked;
 use crate::index::copy;
 use crate::index::{Index, tells_of_shortage};
-use crate::io::{Disk, sync_folder};
+use crate::io::{Disk, Through, sync_folder};
 use crate::options::StoreOptions;
 
 /// An index of up to this size is read completely before the store opens. Larger ones are read in the background, and damage is repaired at the next start.
@@ -26,6 +27,7 @@ const UNFINISHED: &str = "index.new";
 pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk) -> Result<(Index, bool), StoreError> {
     let path = options.path.join("index");
     let mut usable_sequence = None;
+    let mut may_be_current = false;
     let why = match damaged_index(&options.path) {
         Some(why) => why,
         None if !path.join("CURRENT").exists() => "it is missing".to_owned(),
@@ -37,6 +39,7 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
                 }
                 // Either the file is lost, or the index is from before its runs were moved.
                 usable_sequence = Some(sequence_of(&index)?);
+                may_be_current = knows_moved_runs(&index, &there, disk)?;
                 "it needs a record file whose records have moved".to_owned()
             }
             Ok(_) => "it is older than the record files".to_owned(),
@@ -47,8 +50,8 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
     };
     let begun = Instant::now();
     let is_made = match make_again(options, store_id, disk, usable_sequence) {
-        // A full disk must not keep the other records from being served.
-        Err(error) if usable_sequence.is_some() && path.join("CURRENT").exists() => {
+        // A full disk must not keep the other records from being served. But an outdated index would replace its copy.
+        Err(error) if may_be_current && path.join("CURRENT").exists() => {
             tracing::warn!(path = %path.display(), %error, "cannot compare the index with its copy");
             remove_folder(&options.path.join(UNFINISHED)).map_err(|error| failed(&path, &error))?;
             false
@@ -83,6 +86,19 @@ fn fits(index: &Index, disk: &dyn Disk) -> Result<bool, StoreError> {
     };
     let names = disk.list().map_err(|error| failed(Path::new("records"), &error))?;
     Ok(names.contains(&file_name(file_id)))
+}
+
+/// Whether the mover has written nothing that the index lacks.
+fn knows_moved_runs(index: &Index, there: &HashSet<u64>, disk: &dyn Disk) -> Result<bool, StoreError> {
+    let known: HashMap<_, _> = index.files()?.into_iter().collect();
+    let knows_all_of = |file_id: u64| {
+        let indexed = known.get(&file_id)?;
+        let file = disk.open_for_read(&file_name(file_id), Through::Cache).ok()?;
+        let mut walked = Walked::new(file, Seed { file_id, salt: indexed.salt }).ok()?;
+        Some(walked.length <= indexed.length_bytes || walked.group_at(indexed.length_bytes).ok()?.is_none())
+    };
+    let mut moved = there.iter().filter(|file_id| FileKind::of(**file_id) == FileKind::Moved);
+    Ok(moved.all(|file_id| knows_all_of(*file_id) == Some(true)))
 }
 
 fn record_files(disk: &dyn Disk) -> io::Result<HashSet<u64>> {

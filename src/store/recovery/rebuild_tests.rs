@@ -434,3 +434,55 @@ fn a_replacement_outlasts_a_kill_only_if_it_is_synced() {
         assert_eq!(rows.len(), usize::from(is_synced));
     }
 }
+
+#[test]
+fn a_lost_index_deletes_no_moved_runs() {
+    for has_copy in [true, false] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path();
+        let store = open_with_idle_mover(path);
+        let local_id = create(&store, 0);
+        append_and_move(&store, local_id, 0);
+        block_on(store.close()).expect("close");
+        drop(store);
+
+        fs::remove_dir_all(path.join("index")).expect("remove");
+        put_back(&path.join("records"), if has_copy { ".rec" } else { ".index" }, &Default::default());
+        let error = DiskStore::open(options(path)).err().expect("refused").to_string();
+        assert!(error.contains("ottla store repair"), "{error}");
+
+        let store = DiskStore::open(StoreOptions { cut_damage: true, ..options(path) }).expect("open");
+        assert_eq!(read(&store, local_id, 0).len(), 1);
+        assert_eq!(path.join("truncated/unindexed").exists(), !has_copy);
+    }
+}
+
+#[test]
+fn an_index_from_before_a_move_does_not_replace_a_copy_that_cannot_be_read() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let before = with_index_from_before_a_move(folder.path());
+    let unreadable = folder.path().join("records/99.index");
+    std::os::unix::fs::symlink("nowhere", &unreadable).expect("a link");
+    assert!(DiskStore::open(options(folder.path())).is_err());
+
+    fs::remove_file(unreadable).expect("remove");
+    assert!(everything(&open(folder.path())) == before);
+}
+
+#[test]
+fn a_backup_fails_if_the_copy_of_the_index_is_damaged_after_its_first_mark() {
+    for from_end in [1, 24, 30] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let [path, to] = ["log", "backup"].map(|name| folder.path().join(name));
+        with_one_run(&path);
+        let (copy, mut bytes) = files_ending_in(&path.join("records"), ".index").pop_first().expect("a copy");
+        let position = bytes.len() - from_end;
+        bytes[position] ^= 1;
+        fs::write(copy, bytes).expect("write");
+        let error = backup::back_up(&path, &to, &[], &[]).expect_err("refused");
+        assert!(error.to_string().contains(".index is damaged"), "{error}");
+
+        block_on(open(&path).close()).expect("close");
+        backup::back_up(&path, &to, &[], &[]).expect("a backup");
+    }
+}
