@@ -340,6 +340,7 @@ impl Partition {
         // After a restart, the metadata name this broker as the leader until it has registered. Its log may be short.
         let only_seems_to_lead = last_epoch >= 0 && leader_epoch >= 0 && self.check_leader(leader_epoch).is_err();
         if only_seems_to_lead || self.went_back() {
+            self.give_way_if_gone_back();
             return Err(self.not_leader());
         }
         if last_epoch >= 0 {

@@ -52,12 +52,19 @@ impl Partition {
             }
 
             followers.fetched_longer(&FollowerFetch { fetch_offset: LEADER_WENT_BACK, ..*fetch }, is_absent);
-            if followers.is_successor_next() {
-                self.pending_changes.lost.add(self.id());
-            } else {
-                self.pending_changes.change.add(self.id());
-            }
         });
+        self.give_way_if_gone_back();
+    }
+
+    /// Takes the next step. A follower that compares its log again does not fetch, so its questions must do that too.
+    pub(super) fn give_way_if_gone_back(&self) {
+        let followers = self.progress.followers.lock();
+        let Some(followers) = followers.as_ref().filter(|followers| followers.leader_went_back()) else { return };
+        if followers.is_successor_next() {
+            self.pending_changes.lost.add(self.id());
+        } else {
+            self.pending_changes.change.add(self.id());
+        }
     }
 
     /// Moves the records from `offset` on to a file.
