@@ -357,8 +357,7 @@ impl<'a> Attempt<'a> {
         #[cfg(any(test, feature = "testing"))]
         let lacks_tombstones = lacks_tombstones && !crate::sim::old_bugs::OldBug::MissedTombstones.is_back();
 
-        // After a rewind, this log may lack values that it has compacted away (`Partition::plan_refill`).
-        let is_refill = self.partition.was_rewound_after(0) && !self.partition.damage().follows_replicas.is_empty();
+        let is_refill = self.is_refill()?;
         let mut is_refilled = false;
         let mut answers = Vec::new();
         for source in self.others.clone() {
@@ -387,6 +386,13 @@ impl<'a> Attempt<'a> {
             answers.push((source, answer));
         }
         Ok(Some(answers))
+    }
+
+    /// Whether this log may lack values that it has compacted away (`Partition::plan_refill`).
+    fn is_refill(&self) -> Result<bool, LogError> {
+        let place = self.partition.log().place();
+        let follows_replicas = !self.partition.damage().follows_replicas.is_empty();
+        Ok(follows_replicas && rows::read(&*place.store, place.local_id)?.number(rows::REFILLS).is_some())
     }
 
     /// Tells the transaction coordinator that records below this offset are lost for good.
@@ -471,8 +477,8 @@ impl<'a> Attempt<'a> {
             self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, None)]).await?;
         }
         if !damage.follows_replicas.is_empty() && damage.awaited.is_empty() {
-            self.store_rows(damage.follows_replicas.iter().map(|id| rows::follows_replica(*id, None)).collect())
-                .await?;
+            let followed = damage.follows_replicas.iter().map(|id| rows::follows_replica(*id, None));
+            self.store_rows(followed.chain([rows::row(rows::REFILLS, None)]).collect()).await?;
         }
         self.partition.note_checked(end_offset);
         // Other copies may go from now on. Nobody waits for it here, because the disk may be full.

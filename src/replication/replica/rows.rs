@@ -35,6 +35,8 @@ pub const LOST_DECISIONS: &[u8] = b"lost-decisions";
 pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
 /// The same for old values from another replica. Its broker id follows.
 const FOLLOWS_REPLICA: &[u8] = b"follows-replica";
+/// Set while a compacted log copies back the values that it had removed in favour of truncated records.
+pub const REFILLS: &[u8] = b"refills";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

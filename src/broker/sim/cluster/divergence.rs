@@ -31,8 +31,14 @@ pub(super) fn roles(world: &World) -> [BrokerId; 3] {
 }
 
 pub(super) fn begin_write(world: &World, key: &str, value: Option<&str>) -> OffsetWait {
+    begin_batch(world, &[key], value)
+}
+
+fn begin_batch(world: &World, keys: &[&str], value: Option<&str>) -> OffsetWait {
     let mut builder = BatchBuilder::default();
-    builder.add(1, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    for key in keys {
+        builder.add(1, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
+    }
     let batch = builder.build().expect("a batch");
     let info = BatchInfo::new(0, &BatchView::parse(&batch).expect("a batch").header, None);
 
@@ -50,19 +56,22 @@ fn set_compacted(replica: &Partition) {
     replica.set_config(Arc::new(config));
 }
 
-/// Compacts the leader's log until `delete.retention.ms` is over.
 async fn compact_leader(world: &World) {
-    let leader = replica(world, roles(world)[0]);
-    set_compacted(&leader);
+    compact_replica(&replica(world, roles(world)[0])).await;
+}
 
-    let log = leader.log();
+/// Compacts a log until `delete.retention.ms` is over.
+async fn compact_replica(replica: &Partition) {
+    set_compacted(replica);
+
+    let log = replica.log();
     for now_ms in [10, 20] {
         let order = Order {
             clean_end: log.clean_end().expect("rows"),
-            cleanable_end: leader.last_stable_offset(),
+            cleanable_end: replica.last_stable_offset(),
             now_ms,
             delete_retention_ms: 1,
-            purgeable_end: leader.purgeable_end(),
+            purgeable_end: replica.purgeable_end(),
             is_schemas_topic: false,
             key_bytes: 1 << 16,
             load_factor: 0.9,
@@ -249,6 +258,46 @@ fn a_value_comes_back_if_an_unclean_election_loses_the_one_that_replaced_it() {
 
         world.quorum.down(other).await;
         check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+/// One follower is cut off with a newer value, for which it has compacted the older one away. The others go back to
+/// snapshots of their memory, so the metadata know of no rewind. Returns where their logs end.
+async fn fork_after_compaction(world: &World) -> i64 {
+    let [leader, other, forked] = roles(world);
+    begin_batch(world, &["replaced", "neighbour"], Some("older")).done().await.expect("acknowledged");
+    let snapshot_end = replica(world, leader).log().end_offset();
+    write(world, "replaced", Some("newer")).await;
+    sleep(SETTLED).await;
+    compact_replica(&replica(world, forked)).await;
+    world.quorum.isolate(forked);
+    sleep(3 * SETTLED).await;
+
+    let truncations = [leader, other].map(|id| replica(world, id).log().truncate(snapshot_end));
+    world.settle();
+    truncations.into_iter().for_each(|truncated| now(truncated).expect("truncated"));
+    world.seen.lock().is_unclean = true;
+    world.processes.lock()[&leader].resets.fetch_add(1, Ordering::Relaxed);
+    snapshot_end
+}
+
+#[test]
+fn a_value_comes_back_into_its_batch_if_a_fork_loses_the_one_that_replaced_it() {
+    check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
+        let snapshot_end = fork_after_compaction(world).await;
+        super::memory_snapshots::forget_fetches_after(world, snapshot_end);
+        write(world, "later", Some("stays")).await;
+        check_all_have(world, "replaced", Some("older")).await;
+    });
+}
+
+#[test]
+fn a_leader_that_went_back_also_gives_way_to_a_follower_that_compares_its_log_again() {
+    check(OldBug::EpochsProveEquality, "replicas differ", async |world| {
+        fork_after_compaction(world).await;
+        // The follower is in the ISR again before it hears that it had left.
+        write(world, "later", Some("forked")).await;
+        check_all_have(world, "replaced", Some("newer")).await;
     });
 }
 

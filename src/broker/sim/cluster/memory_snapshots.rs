@@ -19,26 +19,27 @@ fn break_connections(world: &World, leader: BrokerId) {
     world.processes.lock()[&leader].resets.fetch_add(1, Ordering::Relaxed);
 }
 
+/// Puts back what the leader knows of its followers.
+pub(super) fn forget_fetches_after(world: &World, fetch_offset: i64) {
+    let [leader, followers @ ..] = roles(world);
+    for id in followers {
+        let broker_epoch = world.newest_image().expect("metadata").broker(id).expect("a broker").epoch;
+        let fetch =
+            FollowerFetch { replica: id, broker_epoch, fetch_offset, last_fetched_epoch: -1, log_start_offset: 0 };
+        replica(world, leader).locate(&fetch).expect("a follower");
+    }
+}
+
 /// It takes so many new records before a follower is back.
 fn put_leader_back(world: &World, new_records: usize) -> BrokerId {
-    let [leader, followers @ ..] = roles(world);
+    let [leader, ..] = roles(world);
     let partition = replica(world, leader);
     break_connections(world, leader);
 
     let truncated = partition.log().truncate(SNAPSHOT_END);
     world.settle();
     now(truncated).expect("truncated");
-    for id in followers {
-        let broker_epoch = world.newest_image().expect("metadata").broker(id).expect("a broker").epoch;
-        let fetch = FollowerFetch {
-            replica: id,
-            broker_epoch,
-            fetch_offset: SNAPSHOT_END,
-            last_fetched_epoch: -1,
-            log_start_offset: 0,
-        };
-        partition.locate(&fetch).expect("a follower");
-    }
+    forget_fetches_after(world, SNAPSHOT_END);
 
     (0..new_records).for_each(|_| drop(begin_write(world, "later", Some("failed"))));
     world.settle();

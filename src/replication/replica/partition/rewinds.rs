@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::timeout;
+use tracing::warn;
 
 use super::{Partition, rows};
 use crate::log::LogError;
@@ -79,13 +80,20 @@ impl Partition {
         }
 
         let place = self.log.place();
-        let state = vec![rows::follows_replica(self.leadership().leader, Some(start_offset))];
+        let state = vec![
+            rows::follows_replica(self.leadership().leader, Some(start_offset)),
+            rows::row(rows::REFILLS, Some(cut)),
+        ];
         let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
         let stored = async {
             place.store.replace(change).await?;
             place.store.sync_replacements().await
         };
-        timeout(STORED_WITHIN, stored).await.map_err(|_| LogError::Truncating(self.id()))??;
+        let Ok(stored) = timeout(STORED_WITHIN, stored).await else {
+            warn!(topic = %self.topic, partition = self.id().partition, "this replica cannot follow its leader before the index is flushed; the disk may be full or slow");
+            return Err(LogError::Truncating(self.id()));
+        };
+        stored?;
         Ok(true)
     }
 }
