@@ -127,7 +127,7 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
             let _ = may_block(|| File::create(&path));
             return Err(LogError::Truncating(partition.id()));
         }
-        Err(error) if may_be_needed && must_wait_for_room(topic, &error) => {
+        Err(error) if may_be_needed && lacks_room(&error) => {
             // They may be acknowledged: an only replica stores no high watermark, and restored metadata can forget it.
             let _ = may_block(|| fs::remove_file(&path));
             return Box::pin(save_from(partition, cut, true, is_copied_anew)).await;
@@ -142,13 +142,8 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
     Ok(())
 }
 
-/// Coordinators must go on with a full disk. But no failover leaves more than a file may take.
-fn must_wait_for_room(topic: &str, error: &io::Error) -> bool {
-    match error.kind() {
-        io::ErrorKind::FileTooLarge => true,
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => !is_internal(topic),
-        _ => false,
-    }
+fn lacks_room(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Saves records of a move's unfinished copy, in the log directory of that copy.
@@ -247,6 +242,10 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
         let health = log.place().store.health();
         let may_write = match health {
             Health::Writable => true,
+            // Coordinators may use all of the reserve.
+            Health::LowSpace { .. } if !is_kept(path) && path.parent().and_then(topic_of).is_some_and(is_internal) => {
+                true
+            }
             // A failover must work on a full disk, so its short tails may use the reserve.
             Health::LowSpace { needed_bytes, .. } if !is_kept(path) => {
                 may_block(|| free_bytes(&file))? >= needed_bytes / RESERVE_PARTS + records.bytes as u64
@@ -295,6 +294,11 @@ fn free_bytes(file: &File) -> io::Result<u64> {
     Ok(volume.f_bavail.saturating_mul(volume.f_frsize))
 }
 
+/// For a partition's folder in `truncated/`.
+fn topic_of(folder: &Path) -> Option<&str> {
+    folder.file_name()?.to_str()?.rsplit_once('-').map(|(topic, _)| topic)
+}
+
 fn is_kept(path: &Path) -> bool {
     path.to_string_lossy().ends_with(KEPT)
 }
@@ -320,8 +324,7 @@ pub fn remove_old(log_dir: &Path, delay_of: impl Fn(&str) -> Duration) -> io::Re
 
     for folder in fs::read_dir(root)? {
         let folder = folder?.path();
-        let name = folder.file_name().unwrap_or_default().to_string_lossy();
-        let delay = name.rsplit_once('-').map_or(Duration::MAX, |(topic, _)| delay_of(topic));
+        let delay = topic_of(&folder).map_or(Duration::MAX, &delay_of);
 
         for file in fs::read_dir(&folder)? {
             let file = file?;
