@@ -1,6 +1,6 @@
 """A replica without records copies only the tail, and can then lead."""
 
-from kit import COLD, EARLIEST, EARLIEST_LOCAL, LIMIT_S, MIB, Site, metric, same, why
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST, LIMIT_S, MIB, Site, metric, ottla, same, why
 from nodes import eventually, until
 from runner import Schedule
 
@@ -98,3 +98,31 @@ def test_an_unclean_leader_keeps_what_the_bucket_has(store):
         topic.write(range(300, 350))
         topic.until_evicted(350)
         topic.check(range(350))
+
+
+@Schedule(seconds=15)
+def test_a_replica_from_a_backup_serves_no_key_that_was_deleted_while_the_topic_was_compacted(folder):
+    with Site(folder, outside=1) as site:
+        compacted = {"cleanup.policy": "compact", "delete.retention.ms": 1, "min.cleanable.dirty.ratio": 0, "segment.ms": 1}
+        topic = site.create("table", compacted, replicas="1:2")
+        topic.write(range(2))
+        restored = site.nodes[2]
+        ottla("store", "backup", site.folder / "backup", "--config", restored.write_properties())
+
+        def keys():
+            topic.write([1])
+            return {message.key() for message in topic.messages()}
+
+        topic.writer.produce("table", None, b"0")
+        eventually("the tombstone is gone", lambda: keys() == {b"1"})
+        site.alter(topic, "cleanup.policy=delete")
+        topic.write([1])
+        topic.until_archived(topic.offset(LATEST))
+
+        assert restored.stop() == 0
+        restored.empty()
+        (site.folder / "backup").rename(restored.folder / "data")
+        site.restart(restored)
+        site.reassign(topic, [2])
+        until_in_sync(topic, {2})
+        same(keys(), {b"1"})

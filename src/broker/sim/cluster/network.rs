@@ -300,7 +300,7 @@ fn read(
         Location::Diverges { epoch, end_offset } => {
             data.with_diverging_epoch(EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset))
         }
-        Location::Outside if partition.is_evicted(wanted.fetch_offset) => {
+        Location::Outside if partition.is_in_tier(wanted.fetch_offset) => {
             data.with_error_code(ResponseError::OffsetMovedToTieredStorage.code())
         }
         Location::Outside => {

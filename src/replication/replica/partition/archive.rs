@@ -125,6 +125,12 @@ impl Partition {
         offset < self.log.start_offset() && offset >= self.start_offset()
     }
 
+    /// Whether a follower can leave the record at this offset to the bucket.
+    pub fn is_in_tier(&self, offset: i64) -> bool {
+        let end_offset = self.archive().and_then(|archive| Some(archive.tiered()?.end_offset()));
+        self.is_evicted(offset) || end_offset.is_some_and(|end| (self.start_offset()..end).contains(&offset))
+    }
+
     /// The bytes that the log has written since it was opened.
     pub fn written_bytes(&self) -> u64 {
         self.progress.written_bytes.load(Ordering::Relaxed)

@@ -30,7 +30,7 @@ pub enum Location {
     Continues,
     /// Both logs are equal up to the end of this epoch at most (KIP-595).
     Diverges { epoch: LeaderEpoch, end_offset: i64 },
-    /// The leader's log begins later, or ends earlier.
+    /// The leader's log begins later, or ends earlier. Or the follower must skip what the bucket has.
     Outside,
 }
 

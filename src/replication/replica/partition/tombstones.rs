@@ -36,7 +36,7 @@ impl Partition {
         leadership.replicas != 1 && !all_are_in_sync
     }
 
-    /// The policy may have changed since. But a tiered log is copied only from the archive's end. May block for an index read.
+    /// Whether the topic is compacted now, or was so earlier and has all records on the disk. May block for an index read.
     pub(in crate::replica) fn may_be_compacted(&self) -> Result<bool, LogError> {
         Ok(self.config.load().cleanup_compact || (!self.is_tiered() && self.log.clean_end()? > self.log.start_offset()))
     }
@@ -58,6 +58,16 @@ impl Partition {
         let is_new_copy = self.progress.followers.lock().as_ref().is_none_or(|known| known.is_new_copy(fetch.replica));
         if is_new_copy || fetch.fetch_offset >= self.log.purged_end()? {
             return Ok(Location::Continues);
+        }
+
+        if self.is_tiered() && self.log.clean_end()? > self.log.start_offset() {
+            // The follower's log may begin anywhere, so it starts over at the archive's end.
+            if self.gap().is_none() && self.is_in_tier(fetch.fetch_offset) {
+                return Ok(Location::Outside);
+            }
+            if self.gap().is_some() || self.config.load().remote == RemoteStorage::Copy {
+                return Err(LogError::Truncating(self.id()));
+            }
         }
 
         // In a log that was never compacted, the gaps are from a repair.

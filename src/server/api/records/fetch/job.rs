@@ -450,7 +450,7 @@ fn begin_one(
             match partition.locate(&fetch)? {
                 Location::Continues => {}
                 Location::Diverges { epoch, end_offset } => read.diverging = Some((epoch, end_offset)),
-                Location::Outside if partition.is_evicted(fetch_offset) => {
+                Location::Outside if partition.is_in_tier(fetch_offset) => {
                     read.error = ResponseError::OffsetMovedToTieredStorage.code();
                     return Ok(Begun { read, reading: None });
                 }
