@@ -47,7 +47,7 @@ pub struct Segment {
 }
 
 /// What the key of a segment says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SegmentName {
     pub id: TopicIdPartition,
     pub number: u64,

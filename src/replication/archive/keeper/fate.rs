@@ -9,10 +9,11 @@
 use futures_util::TryStreamExt;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 
 use super::Keeper;
 use super::bases::FIRST_GENERATION;
+use crate::archive::recovery::epochs_of;
 use crate::bucket::inventory::{Object, unless_lost};
 use crate::bucket::segment::{SEGMENTS, Segment, SegmentName};
 use crate::bucket::{Bucket, BucketError};
@@ -88,7 +89,7 @@ pub struct Rest {
     pub ahead_objects: u64,
 }
 
-fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName) -> Fate {
+fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName, was_committed: bool) -> Fate {
     let Some(partition) = image.partition(&name.id) else {
         let was_deleted = image.was_deleted(&name.id.topic_id);
         return Fate::Unneeded(if was_deleted { Unneeded::TopicDeleted } else { Unneeded::Foreign });
@@ -107,16 +108,27 @@ fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName) -> Fate {
         }
         return if may_be_committed { Fate::Uncommitted } else { Fate::Open };
     }
-    let chain = archive.and_then(|archive| archive.chain.as_ref()).filter(|chain| name.number >= chain.first_number);
-    let Some(chain) = chain else { return Fate::Unneeded(Unneeded::ChainEnded) };
+    let Some(chain) = archive.and_then(|archive| archive.chain.as_ref()) else {
+        return Fate::Unneeded(Unneeded::ChainEnded);
+    };
+    // A whole log begins new chains all the time. That frees only the objects of its own history.
+    if name.number < chain.first_number && (chain.whole.is_none() || was_committed) {
+        return Fate::Unneeded(Unneeded::ChainEnded);
+    }
     if *name == chain.newest.segment.name(name.id) { Fate::Needed } else { Fate::Open }
 }
 
-/// `image` must be newer than the list that has named the objects.
-pub(super) async fn judge(bucket: &Bucket, image: &MetadataImage, generation: u64, objects: Vec<Object>) -> Judged {
+/// `image` must be newer than the list that has named the objects. `committed` are known to have been in a chain.
+pub(super) async fn judge(
+    bucket: &Bucket,
+    image: &MetadataImage,
+    generation: u64,
+    objects: Vec<Object>,
+    committed: &HashSet<SegmentName>,
+) -> Judged {
     let (mut judged, mut open) = (Judged::default(), Vec::new());
     for object in objects {
-        match by_name(image, generation, &object.name) {
+        match by_name(image, generation, &object.name, committed.contains(&object.name)) {
             Fate::Needed => judged.needing.push(object.name.id),
             Fate::Uncommitted => {}
             Fate::Unneeded(reason) => judged.unneeded.push(Garbage { object, reason }),
@@ -183,7 +195,7 @@ async fn judge_orphan(
         return Ok(Some(Unneeded::BelowLogStart));
     }
 
-    let described = unless_lost(bucket.describe(object).await)?.map(|(segment, _)| segment);
+    let (described, footer) = unless_lost(bucket.describe(object).await)?.unzip();
     let end_offset = described.map_or(base_offset.saturating_add(1), |segment| segment.end_offset);
     if end_offset <= archive.start_offset {
         return Ok(Some(Unneeded::BelowLogStart));
@@ -192,7 +204,18 @@ async fn judge_orphan(
         return Ok(None);
     }
 
-    // Compaction changes batches. Such a log is whole on each disk anyway.
+    // Compaction changes batches, so only the leader epochs tell whose records a whole log's object has.
+    if let Some(chain) = archive.chain.filter(|chain| chain.whole.is_some()) {
+        let own_epochs = epochs_of(&*bucket.footer(id, &chain.newest.segment).await?);
+        let last = end_offset - 1..end_offset;
+        if footer.is_some_and(|footer| epochs_of(&footer).first_difference(&own_epochs, last).is_some()) {
+            return Ok(Some(Unneeded::Foreign));
+        }
+        if object.name.number < chain.first_number {
+            return Ok(Some(Unneeded::ChainEnded));
+        }
+    }
+
     let mut unseen = match described.filter(|_| archive.tiered().is_some()) {
         Some(orphan) => read_batches(bucket, id, &orphan).await?.batches,
         None => BTreeSet::new(),
@@ -250,7 +273,8 @@ impl Keeper {
             }
             if next.is_none() || batch.len() == BATCH_OBJECTS {
                 let mut judged =
-                    judge(&self.bucket, &self.cluster.image(), generation, std::mem::take(&mut batch)).await;
+                    judge(&self.bucket, &self.cluster.image(), generation, std::mem::take(&mut batch), &HashSet::new())
+                        .await;
                 if !is_claimed {
                     rest.foreign_objects += judged.keep_foreign() as u64;
                 }

@@ -3,6 +3,7 @@
 
 use futures_util::TryStreamExt;
 use metrics::Gauge;
+use std::collections::HashSet;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
@@ -58,11 +59,14 @@ impl Keeper {
     async fn delete_round(&self) -> Result<(), KeeperError> {
         let sweep_interval = milliseconds(self.config.load().bucket_sweep_interval_ms);
         let places = std::mem::take(&mut self.term.lock().freed.places);
-        let mut round = Round { keeper: self, batch: Vec::new() };
+        let mut round = Round { keeper: self, batch: Vec::new(), committed: HashSet::new() };
+        // Also before a sweep, which cannot tell that these objects were committed.
+        let deleted = round.delete_freed(&places).await;
+        deleted.inspect_err(|_| self.term.lock().freed.places.add_earlier(places))?;
         if !self.may_delete() || self.term.lock().swept_at.is_some_and(|at| at.elapsed() < sweep_interval) {
-            let deleted = round.delete_freed(&places).await;
-            return deleted.inspect_err(|_| self.term.lock().freed.places.add_earlier(places));
+            return Ok(());
         }
+
         // Set before the sweep, because a claim during it asks for another one.
         self.term.lock().swept_at = Some(Instant::now());
         round.sweep().await.inspect_err(|_| self.term.lock().swept_at = None)
@@ -73,6 +77,8 @@ struct Round<'a> {
     keeper: &'a Keeper,
     /// Objects that may be unneeded.
     batch: Vec<Object>,
+    /// Those of them that an earlier chain has named.
+    committed: HashSet<SegmentName>,
 }
 
 impl Round<'_> {
@@ -94,6 +100,7 @@ impl Round<'_> {
                 continue;
             };
             for segment in segments {
+                self.committed.insert(segment.name(*id));
                 self.add(Object { name: segment.name(*id), size_bytes: segment.object_bytes() }).await?;
             }
         }
@@ -134,7 +141,9 @@ impl Round<'_> {
         }
         let image = keeper.commit_standing(&bases).await?;
         drop(turn);
-        let mut judged = judge(&keeper.bucket, &image, bases.generation(), std::mem::take(&mut self.batch)).await;
+        let committed = std::mem::take(&mut self.committed);
+        let mut judged =
+            judge(&keeper.bucket, &image, bases.generation(), std::mem::take(&mut self.batch), &committed).await;
         let objects = if keeper.is_claimed() { 0 } else { judged.keep_foreign() };
         if objects > 0 {
             warn!(

@@ -9,7 +9,7 @@ use crate::bucket::Objects;
 use crate::bucket::segment::{Block, Earlier, Footer, Link, SEGMENTS, Segment};
 use crate::cluster::decide::archives::{self, ArchiveChange, ArchiveRequest};
 use crate::cluster::decide::brokers;
-use crate::cluster::metadata::archive::{Archive, Chain};
+use crate::cluster::metadata::archive::{Archive, Chain, Whole};
 use crate::cluster::metadata::format::FEATURE;
 use crate::cluster::metadata::owner::OwnerChange;
 use crate::cluster::metadata::record::Record;
@@ -110,7 +110,19 @@ impl Node {
     }
 
     async fn upload_block(&self, records: Bytes) -> Chain {
-        let archive = self.archive();
+        self.upload_after(&self.archive(), records).await
+    }
+
+    /// Commits the first ten offsets as a new chain.
+    async fn rewrite_whole_log(&self) -> Segment {
+        let without_chain = Archive { chain: None, ..*self.archive() };
+        let whole = Some(Whole { written_ms: 0, clean_end: 0 });
+        let chain = Chain { whole, ..self.upload_after(&without_chain, RECORDS.into()).await };
+        self.change(0, ArchiveChange::Commit(Box::new(chain))).await;
+        chain.oldest
+    }
+
+    async fn upload_after(&self, archive: &Archive, records: Bytes) -> Chain {
         let (base_offset, end_offset) = (archive.end_offset(), archive.end_offset() + 10);
         let previous = archive.chain.map(|chain| chain.newest.segment);
         let mut earlier = Earlier::default();
@@ -131,7 +143,8 @@ impl Node {
         };
         let (bytes, crc) = (records.len() as u32, crc32c(&records));
         let blocks = vec![Block { base_offset, end_offset, max_timestamp_ms: 0, position: 0, bytes, crc }];
-        let (aborted, epochs, producers) = Default::default();
+        let (aborted, producers) = Default::default();
+        let epochs = vec![(segment.leader_epoch, base_offset)];
         let footer = Footer { cluster_id: "test-cluster".into(), id: ID, blocks, aborted, epochs, producers, earlier };
         let parts = footer.seal(&mut segment, vec![records]).unwrap();
         self.objects.put(&segment.key(ID), parts).await.unwrap();
@@ -508,4 +521,21 @@ async fn a_check_names_missing_short_and_damaged_objects() {
     assert_eq!(node.faults(true).await[..2], ["damaged 10..20", "damaged 20..30"]);
     node.change(2560, ArchiveChange::Trim(None)).await;
     assert_eq!(node.faults(true).await, ["damaged 2590..2600"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_keeps_the_newer_records_of_a_compacted_log_until_a_claim() {
+    let (bucket, node, _) = with_segments(0).await;
+    let of_original = node.upload().await.oldest;
+    node.register().await;
+
+    for _ in 0..2 {
+        let own = node.rewrite_whole_log().await;
+        sleep(SWEEP_INTERVAL + INTERVAL).await;
+        assert_eq!(within(&bucket, SEGMENTS), keys(&[of_original, own]));
+    }
+
+    node.keeper.claim().await.unwrap();
+    rest().await;
+    assert_eq!(within(&bucket, SEGMENTS), keys(&[node.archive().chain.unwrap().oldest]));
 }
