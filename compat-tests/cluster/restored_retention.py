@@ -55,3 +55,41 @@ def test_a_person_can_accept_a_restored_retention() -> None:
         subprocess.run(["rm", note], check=True)
         cluster.restart(holder)
         eventually("they are deleted", lambda: f"raised:0:{RECORDS}" in tool("get-offsets", "--topic", "raised", "--time", "earliest", node=holder))
+
+
+def test_controllers_with_restored_metadata_set_the_later_retention_again() -> None:
+    for voters in (1, 3):
+        cluster = Cluster(voters, settings={"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0})
+        for node in cluster.nodes.values():
+            node.settings["metadata.log.dir"] = node.folder / "metadata"
+        with cluster:
+            check_reapplied(cluster)
+
+
+def check_reapplied(cluster: Cluster) -> None:
+    nodes = list(cluster.nodes.values())
+    create(nodes[0], "raised", ":".join(map(str, cluster.nodes)), "--config", "retention.ms=1")
+    for node in nodes:
+        store(node, "backup", str(node.folder / "backup"))
+    tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=987654321", node=nodes[0])
+    notes = [log_dirs(node)[0] / "history" / "controller-retention.json" for node in nodes]
+    eventually("all know it", lambda: all(note.exists() and "987654321" in note.read_text() for note in notes))
+    write(nodes[0], "raised", "kept")
+
+    for node in nodes:
+        node.kill()
+        shutil.rmtree(node.folder / "metadata")
+        [saved] = node.folder.glob("backup/*metadata")
+        saved.rename(node.folder / "metadata")
+        assert node.start().process.wait(60) != 0 and "ottla.restore.partial=true" in node.log
+        node.settings["ottla.restore.partial"] = "true"
+    for node in nodes:
+        node.start()
+    cluster.until_ready()
+    assert "retention.ms=987654321" in tool("configs", "--describe", "--topic", "raised", node=nodes[0])
+    assert read(nodes[0], "raised", "kept") == RECORDS
+
+    tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=12345", node=nodes[0])
+    assert nodes[0].stop() == 0
+    cluster.restart(nodes[0])
+    assert "retention.ms=12345" in tool("configs", "--describe", "--topic", "raised", node=nodes[0])

@@ -433,7 +433,12 @@ impl Node {
         }
         let follower = Follower::start(Arc::clone(&broker), Arc::clone(channels), image, subscription, limits).await;
         tasks.spawn(follower.run());
-        if !knows_last_run {
+        if config.is_controller() {
+            tokio::select! {
+                reapplied = retention_note::reapply_if_forgotten(&broker) => reapplied?,
+                why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
+            }
+        } else if !knows_last_run {
             retention_note::check(&broker).map_err(ClusterError::Start)?;
         }
         let witness = adoption::witness(&adopted, &broker).await;

@@ -91,10 +91,10 @@ fn refused(wanted: &DeclaredTopic, reason: impl Into<String>) -> DeclarationErro
 const TIMEOUT_MS: i32 = 30_000;
 
 /// Nothing when another node's code says that all is well.
-fn check(wanted: &DeclaredTopic, code: i16, message: Option<&StrBytes>) -> Result<(), DeclarationError> {
+fn check(code: i16, message: Option<&StrBytes>) -> Result<(), String> {
     match ResponseError::try_from_code(code) {
         None => Ok(()),
-        Some(error) => Err(refused(wanted, message.map_or_else(|| error.to_string(), ToString::to_string))),
+        Some(error) => Err(message.map_or_else(|| error.to_string(), ToString::to_string)),
     }
 }
 
@@ -148,7 +148,8 @@ async fn extend(broker: &Arc<Broker>, wanted: &DeclaredTopic, there: &Topic) -> 
     let more = CreatePartitionsTopic::default().with_name(topic_name(wanted)).with_count(count).with_assignments(None);
     let request = CreatePartitionsRequest::default().with_topics(vec![more.clone()]).with_timeout_ms(TIMEOUT_MS);
     if let Some(answer) = broker.quorum_leader.ask(&request, 3, Caller::NODE).await {
-        return answer.results.iter().try_for_each(|one| check(wanted, one.error_code, one.error_message.as_ref()));
+        let result = answer.results.iter().try_for_each(|one| check(one.error_code, one.error_message.as_ref()));
+        return result.map_err(|reason| refused(wanted, reason));
     }
     let nearly_full = broker.cluster.nearly_full_brokers();
     let proposal = broker.cluster.propose_at(move |image| {
@@ -194,6 +195,19 @@ async fn configure(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), D
     if changes.is_empty() {
         return Ok(());
     }
+    let keys: Vec<Arc<str>> = changes.keys().cloned().collect();
+    set_topic_configs(broker, &wanted.name, changes).await?.map_err(|reason| refused(wanted, reason))?;
+    info!(topic = wanted.name, ?keys, "changed the configuration of a declared topic");
+    Ok(())
+}
+
+/// The inner error says why the quorum's leader refuses the values.
+pub(super) async fn set_topic_configs(
+    broker: &Broker,
+    topic: &str,
+    changes: ConfigChanges,
+) -> Result<Result<(), String>, ClusterError> {
+    let resource = ConfigResource::topic(topic);
     let set = changes.iter().map(|(key, change)| {
         AlterableConfig::default()
             .with_name(StrBytes::from_string(key.to_string()))
@@ -201,23 +215,21 @@ async fn configure(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), D
     });
     let altered = AlterConfigsResource::default()
         .with_resource_type(resource.kind.code())
-        .with_resource_name(StrBytes::from_string(wanted.name.clone()))
+        .with_resource_name(StrBytes::from_string(topic.to_owned()))
         .with_configs(set.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![altered]);
     if let Some(answer) = broker.quorum_leader.ask(&request, 1, Caller::NODE).await {
-        return answer.responses.iter().try_for_each(|one| check(wanted, one.error_code, one.error_message.as_ref()));
+        return Ok(answer.responses.iter().try_for_each(|one| check(one.error_code, one.error_message.as_ref())));
     }
-    let keys: Vec<Arc<str>> = changes.keys().cloned().collect();
     let rules = broker.cluster.config_rules(broker.config());
     let resources = [(resource, changes)];
     let proposal = broker.cluster.propose_at(move |image| configs::incremental_alter(image, &rules, &resources, false));
     let (results, offset) = proposal.await?;
     if let Some(error) = results.into_iter().find_map(|(_, result)| result.err()) {
-        return Err(refused(wanted, error.to_string()));
+        return Ok(Err(error.to_string()));
     }
     broker.cluster.wait_published(offset).await;
-    info!(topic = wanted.name, ?keys, "changed the configuration of a declared topic");
-    Ok(())
+    Ok(Ok(()))
 }
 
 #[cfg(test)]

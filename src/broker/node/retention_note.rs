@@ -1,26 +1,42 @@
-//! A broker that is no controller notes what its topics keep.
+//! A broker notes what its topics keep.
 //!
 //! Controllers from a backup can bring back a shorter retention, while this broker has all records that the longer one
-//! kept. Nobody has asked to delete those, so the broker does not start until a person has chosen.
+//! kept. Nobody has asked to delete those, so the broker does not start until a person has chosen. A node that is also a
+//! controller sets the longer one again: nobody could do that while it is down.
 
+use futures_util::future::join_all;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-use super::follow;
+use super::{bootstrap, follow};
 use crate::api::Broker;
+use crate::cluster::ClusterError;
+use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
+use crate::cluster::metadata::lineage::Position;
 use crate::config::{TopicConfig, directory_history};
 
 const FILE: &str = "retention.json";
+/// Has a [`ControllerNote`].
+const CONTROLLER_FILE: &str = "controller-retention.json";
 const INTERVAL: Duration = Duration::from_millis(250);
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 /// By topic id.
 type Note = BTreeMap<Uuid, Policy>;
+
+#[derive(Serialize, Deserialize)]
+struct ControllerNote {
+    /// Of the metadata that had these settings.
+    position: Position,
+    topics: Note,
+}
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 struct Policy {
@@ -47,12 +63,16 @@ impl Policy {
             || limit(self.deletes, self.retention_bytes) < limit(other.deletes, other.retention_bytes)
     }
 
+    fn cleanup_policy(self) -> String {
+        let policies = [self.compacts.then_some("compact"), self.deletes.then_some("delete")];
+        policies.into_iter().flatten().collect::<Vec<_>>().join(",")
+    }
+
     fn command(self, topic: &str) -> String {
-        let Self { deletes, compacts, retention_ms, retention_bytes } = self;
-        let policies: Vec<_> = compacts.then_some("compact").into_iter().chain(deletes.then_some("delete")).collect();
+        let Self { retention_ms, retention_bytes, .. } = self;
         format!(
             "ottla configs --bootstrap-controller CONTROLLER --alter --topic {topic} --add-config 'cleanup.policy=[{}],retention.ms={retention_ms},retention.bytes={retention_bytes}'",
-            policies.join(",")
+            self.cleanup_policy()
         )
     }
 }
@@ -61,28 +81,85 @@ fn path_of(broker: &Broker) -> PathBuf {
     broker.config().metadata_log_dir().join(directory_history::FOLDER).join(FILE)
 }
 
+/// The log directories whose records can be newer than a controller's own metadata.
+fn directories_without_metadata(broker: &Broker) -> Vec<PathBuf> {
+    let metadata_dir = broker.config().metadata_log_dir();
+    let online = broker.replicas.stores().iter().filter(|store| store.offline().is_none());
+    online.map(|store| store.path().to_owned()).filter(|directory| *directory != metadata_dir).collect()
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    Ok(serde_json::from_slice(&fs::read(path)?)?)
+}
+
+/// The topics that now keep less than noted, with their noted settings.
+fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy)> {
+    let image = broker.cluster.image();
+    let resolve = follow::resolver(broker.shared_config());
+    let named = note.into_iter().filter_map(|(id, before)| Some((Arc::clone(image.topic_name(&id)?), before)));
+    named.filter(|(topic, before)| Policy::of(&resolve(&image, topic)).keeps_less_than(*before)).collect()
+}
+
+/// For each start of a controller, before anything is deleted.
+pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterError> {
+    let mut notes = Vec::new();
+    for directory in directories_without_metadata(broker) {
+        let path = directory.join(directory_history::FOLDER).join(CONTROLLER_FILE);
+        match read::<ControllerNote>(&path) {
+            Ok(note) => notes.push((note, path)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            // A lost disk must not keep the others from starting.
+            Err(error) => tracing::warn!(%error, file = %path.display(), "cannot read the topics' earlier retention"),
+        }
+    }
+
+    let newest = notes.into_iter().max_by_key(|(note, _)| (note.position.restored_at_ms, note.position.offset));
+    let Some((note, path)) = newest else { return Ok(()) };
+    // After a power failure, this node's image may only be behind.
+    while !note.position.is_within(&broker.cluster.image()) && !broker.cluster.has_caught_up() {
+        tokio::time::sleep(INTERVAL).await;
+    }
+    if note.position.is_within(&broker.cluster.image()) {
+        return Ok(());
+    }
+    broker.cluster.wait_published(broker.cluster.image().offset()).await;
+
+    for (topic, before) in shortened(broker, note.topics) {
+        let values = [
+            ("cleanup.policy", before.cleanup_policy()),
+            ("retention.ms", before.retention_ms.to_string()),
+            ("retention.bytes", before.retention_bytes.to_string()),
+        ];
+        tracing::warn!(%topic, ?values, "the restored metadata would delete records that this node has kept, so the topic gets its later settings again");
+
+        let set = |value: String| ConfigChange { op: ConfigOp::Set, value: Some(value.into()) };
+        let changes = values.into_iter().map(|(key, value)| (key.into(), set(value))).collect();
+        bootstrap::set_topic_configs(broker, &topic, changes).await?.map_err(|reason| {
+            ClusterError::Start(format!(
+                "cannot set the later retention of {topic} again: {reason}. {}",
+                overrule(&path)
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+fn overrule(note: &Path) -> String {
+    format!("To let the restored settings delete records, remove {}", note.display())
+}
+
 /// For a start with restored metadata, before anything is deleted. The error says why it must not go on.
 pub(super) fn check(broker: &Broker) -> Result<(), String> {
     let path = path_of(broker);
-    let overrule = format!("To let the restored settings delete records, remove {}", path.display());
-    let note: Note = match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
+    let overrule = overrule(&path);
+    let note: Note = match read(&path) {
         Ok(note) => note,
         // An older version ran last, or a person has removed it.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(error) => return Err(format!("cannot read the topics' earlier retention: {error}. {overrule}")),
     };
 
-    let image = broker.cluster.image();
-    let resolve = follow::resolver(broker.shared_config());
-    let mut commands = Vec::new();
-    for (id, before) in note {
-        if let Some(topic) = image.topic_name(&id)
-            && Policy::of(&resolve(&image, topic)).keeps_less_than(before)
-        {
-            commands.push(before.command(topic));
-        }
-    }
-
+    let commands: Vec<_> = shortened(broker, note).iter().map(|(topic, before)| before.command(topic)).collect();
     if commands.is_empty() {
         return Ok(());
     }
@@ -94,37 +171,49 @@ pub(super) fn check(broker: &Broker) -> Result<(), String> {
 
 /// Runs for ever, after [`check`].
 pub(super) async fn keep(broker: Arc<Broker>) {
-    if broker.config().is_controller() {
-        return;
-    }
+    let directories = match broker.config().is_controller() {
+        true => directories_without_metadata(&broker),
+        false => vec![broker.config().metadata_log_dir()],
+    };
+    // A disk that fails or hangs must not keep the note from the others.
+    join_all(directories.iter().map(|directory| keep_in(&broker, directory))).await;
+}
 
+async fn keep_in(broker: &Broker, directory: &Path) {
     let mut noted = None;
     let mut noted_changes = None;
     let mut has_warned = false;
     loop {
-        let changes = Some(broker.replicas.changes());
+        let changes = Some((broker.replicas.changes(), broker.cluster.image().format_version()));
         if changes != noted_changes {
-            match update(&broker, &mut noted).await {
+            match update(broker, directory.to_owned(), &mut noted).await {
                 Ok(()) => noted_changes = changes,
                 Err(error) if !has_warned => {
                     has_warned = true;
-                    tracing::warn!(%error, file = FILE, "cannot note the topics' retention; trying again");
+                    tracing::warn!(%error, log_dir = %directory.display(), "cannot note the topics' retention; trying again");
                 }
-                Err(_) => {}
+                Err(_) => tokio::time::sleep(RETRY_AFTER).await,
             }
         }
         tokio::time::sleep(INTERVAL).await;
     }
 }
 
-async fn update(broker: &Broker, noted: &mut Option<Note>) -> io::Result<()> {
+async fn update(broker: &Broker, directory: PathBuf, noted: &mut Option<Note>) -> io::Result<()> {
     let partitions = broker.replicas.partitions();
     let note: Note = partitions.iter().map(|one| (one.id().topic_id, Policy::of(&one.config()))).collect();
-    if noted.as_ref() != Some(&note) {
-        let directory = broker.config().metadata_log_dir();
-        let content = note.clone();
-        tokio::task::spawn_blocking(move || directory_history::write(&directory, FILE, &content)).await??;
-        *noted = Some(note);
+    if noted.as_ref() == Some(&note) {
+        return Ok(());
     }
+
+    let topics = note.clone();
+    if broker.config().is_controller() {
+        let Some(position) = Position::of(&broker.cluster.image()) else { return Ok(()) };
+        let content = ControllerNote { position, topics };
+        tokio::task::spawn_blocking(move || directory_history::write(&directory, CONTROLLER_FILE, &content)).await??;
+    } else {
+        tokio::task::spawn_blocking(move || directory_history::write(&directory, FILE, &topics)).await??;
+    }
+    *noted = Some(note);
     Ok(())
 }

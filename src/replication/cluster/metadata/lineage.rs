@@ -23,7 +23,7 @@ pub struct Writer {
 }
 
 /// The offset of an image, and who has written it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub offset: i64,
     pub writer_id: u64,
@@ -39,6 +39,11 @@ impl Position {
         let last = writers.back()?;
         let restored_at_ms = writers.iter().rev().find_map(|writer| writer.restored_at_ms).unwrap_or(0);
         Some(Self { offset: image.offset(), writer_id: last.id, writer_offset: last.first_offset, restored_at_ms })
+    }
+
+    /// Whether `image` has all changes up to here.
+    pub fn is_within(self, image: &MetadataImage) -> bool {
+        self.offset <= image.offset() && !Lineage::from(self).contradicts(image)
     }
 }
 
