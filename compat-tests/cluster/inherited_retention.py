@@ -2,12 +2,14 @@
 
 import time
 
+import releases
 from confluent_kafka import Producer
 from load import flush
 from losses import create
 from nodes import Cluster, Node, eventually, tool
 
 MONTH_MS = 30 * 24 * 3600 * 1000
+QUICK = {"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0}
 
 
 def write_old_record(node: Node, topic: str) -> None:
@@ -22,7 +24,7 @@ def start_offset(node: Node, topic: str) -> int:
 
 def test_a_broker_inherits_a_longer_retention_until_a_person_shortens_it() -> None:
     for key, value in [("log.retention.hours", -1), ("log.cleanup.policy", "compact")]:
-        cluster = Cluster(voters=1, outside=1, settings={"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0})
+        cluster = Cluster(voters=1, outside=1, settings=QUICK)
         first, added = cluster.nodes.values()
         first.settings[key] = value
         with cluster:
@@ -50,3 +52,53 @@ def check_kept(added: Node) -> None:
         write_old_record(added, "short")
         until_deleted(added, "short", count)
     assert start_offset(added, "history") == 0
+
+
+def test_the_retention_of_an_unregistered_broker_is_still_inherited() -> None:
+    for has_twin in (False, True):
+        cluster = Cluster(voters=1, outside=2, settings=QUICK)
+        first, added, removed = cluster.nodes.values()
+        removed.settings["log.retention.hours"] = -1
+        with cluster:
+            eventually("it inherits", lambda: "Give all brokers the same retention" in added.log)
+            assert removed.stop() == 0
+            tool("cluster", "unregister", "--id", 3, node=first)
+            # A new broker gets the same id, but not the setting.
+            removed.empty()
+            del removed.settings["log.retention.hours"]
+            cluster.restart(removed)
+            check_kept(added)
+
+            if has_twin:
+                shorten_same_retention(cluster, first)
+            else:
+                tool("configs", "--alter", "--broker-defaults", "--add-config", "log.retention.ms=1000", node=added)
+            until_deleted(added, "history", 1)
+
+
+def shorten_same_retention(cluster: Cluster, node: Node) -> None:
+    for hours in (-1, 168):
+        assert node.stop() == 0
+        node.settings["log.retention.hours"] = hours
+        cluster.restart(node)
+        # The quorum commits this after the node's note.
+        create(node, f"after{hours}", "1")
+
+
+def test_a_retention_is_inherited_before_the_upgrade_is_finalised() -> None:
+    cluster = Cluster(voters=1, outside=1, settings=QUICK, kind=releases.AnyNode)
+    first, added = cluster.nodes.values()
+    first.settings["log.retention.hours"] = -1
+    this_version, first.program = first.program, releases.released(releases.VERSION_0_2)
+    with cluster:
+        assert first.stop() == 0
+        first.program = this_version
+        cluster.restart(first)
+        check_kept(added)
+
+        assert first.stop() == 0
+        first.program = releases.released(releases.VERSION_0_2)
+        cluster.restart(first)
+        write_old_record(first, "short")
+        until_deleted(added, "short", 4)
+        assert start_offset(added, "history") == 0

@@ -91,7 +91,7 @@ impl Retention {
         node_id: BrokerId,
     ) -> Result<Self, AdoptError> {
         let mut ours = BTreeMap::new();
-        for broker in image.brokers() {
+        for broker in image.brokers().filter(|_| static_retention::are_current(image)) {
             if let Some(text) = static_retention::noted(image, broker.id) {
                 ours.insert(broker.id, serde_json::from_str::<Values>(text).map_err(failed)?);
             }

@@ -104,7 +104,7 @@ impl Follower {
         } else {
             warn!(
                 ?settings,
-                "other brokers' properties keep records longer than this broker's defaults. It uses these settings while those brokers are registered, unless there are dynamic ones. Give all brokers the same retention"
+                "other brokers' properties keep records longer than this broker's defaults. It uses these settings, also after those brokers have left, unless you set others with `ottla configs`. Give all brokers the same retention"
             );
         }
         self.inherited = settings;
@@ -112,7 +112,7 @@ impl Follower {
     }
 
     fn follow(&mut self, Publication { image, mut delta }: Publication) {
-        if static_retention::may_have_changed(&delta) && self.inherit_retention(&image) {
+        if static_retention::have_changed(&delta) && self.inherit_retention(&image) {
             Arc::make_mut(&mut delta).configs.insert(ConfigResource::all_brokers());
         }
 

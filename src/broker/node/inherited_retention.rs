@@ -59,9 +59,7 @@ impl Defaults {
 
 /// They count more than this broker's properties, and less than each dynamic setting.
 pub(super) fn settings(config: &BrokerConfig, image: &MetadataImage) -> Settings {
-    let others = image.brokers().filter(|other| other.id != config.node_id);
-    let others: Vec<_> =
-        others.filter_map(|other| Defaults::parse(static_retention::noted(image, other.id)?)).collect();
+    let others: Vec<_> = static_retention::of_others(image, config.node_id).filter_map(Defaults::parse).collect();
     if others.is_empty() {
         return Settings::new();
     }
@@ -79,7 +77,7 @@ pub(super) async fn publish_if_longer(broker: Arc<Broker>) {
     }
 }
 
-/// Returns when the metadata have the retention of this broker's properties. That needs a finalised upgrade.
+/// Returns when the metadata have the retention of this broker's properties. That needs an upgraded active controller.
 pub(super) async fn publish(broker: &Broker) {
     let Some(defaults) = retention_text(&broker.config()) else { return };
 

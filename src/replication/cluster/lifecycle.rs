@@ -117,7 +117,7 @@ impl Voter {
                 Ok(BrokerAnswer::NearlyFullNoted)
             }
             BrokerRequest::NoteRetention { id, defaults } => {
-                let decided = self.propose(move |_| super::static_retention::note(id, &defaults)).await;
+                let decided = self.propose(move |image| super::static_retention::note(image, id, &defaults)).await;
                 decided.map(|_| BrokerAnswer::RetentionNoted)
             }
             BrokerRequest::Usage { id, usage } => {

@@ -12,8 +12,7 @@ impl Cluster {
     /// After any of them, the ids may still be stored.
     pub async fn use_schema_ids(&self, ids: Vec<UsedId>) -> Result<(), ClusterError> {
         let request = BrokerRequest::UseSchemaIds(ids);
-        let leader_reads = self.leader().and_then(|leader| self.pulser.network.contacts.format_of(leader));
-        if leader_reads.is_some_and(|version| version < request.since()) {
+        if self.has_leader_older_than(request.since()) {
             return Ok(());
         }
 

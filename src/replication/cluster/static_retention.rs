@@ -9,29 +9,60 @@ use crate::types::BrokerId;
 /// No topic can have this name, so no client reaches its configuration.
 const RESOURCE_NAME: &str = "static retention";
 
+/// The format version since which a controller takes such notes.
+pub(super) const NOTES_SINCE: u8 = 7;
+
 pub fn noted(image: &MetadataImage, id: BrokerId) -> Option<&str> {
     image.configs(&ConfigResource::topic(RESOURCE_NAME))?.get(id.to_string().as_str()).map(|text| &**text)
 }
 
-/// Whether the notes of the registered brokers may have changed.
-pub fn may_have_changed(delta: &Delta) -> bool {
-    !delta.brokers.is_empty() || delta.configs.contains(&ConfigResource::topic(RESOURCE_NAME))
+/// The notes of all other brokers. Also of unregistered ones: their records have moved to those that stay.
+pub fn of_others(image: &MetadataImage, own_id: BrokerId) -> impl Iterator<Item = &str> {
+    let notes = image.configs(&ConfigResource::topic(RESOURCE_NAME)).into_iter().flat_map(|notes| notes.iter());
+    notes.filter(move |(key, _)| key.parse() != Ok(own_id)).map(|(_, text)| &**text)
 }
 
-pub(super) fn note(id: BrokerId, defaults: &str) -> Decision<()> {
+/// Until an upgrade is finalised, a broker may go back to a version that does not update its note.
+pub fn are_current(image: &MetadataImage) -> bool {
+    image.format_version() >= NOTES_SINCE
+}
+
+pub fn have_changed(delta: &Delta) -> bool {
+    delta.configs.contains(&ConfigResource::topic(RESOURCE_NAME))
+}
+
+pub(super) fn note(image: &MetadataImage, id: BrokerId, defaults: &str) -> Decision<()> {
+    // A person has replaced these values, and cannot do that for brokers that are gone.
+    let replaced = noted(image, id).filter(|before| *before != defaults);
+    let mut records = Vec::from_iter(replaced.map(|before| change(&key_of_unregistered(before), None)));
+    records.push(change(&id.to_string(), Some(defaults)));
+    Decision { records, reply: () }
+}
+
+/// Moves a broker's note to a key that a new broker with the same id does not overwrite.
+pub(super) fn unregister(image: &MetadataImage, id: BrokerId) -> Vec<Record> {
+    let Some(defaults) = noted(image, id) else { return Vec::new() };
+    vec![change(&key_of_unregistered(defaults), Some(defaults)), change(&id.to_string(), None)]
+}
+
+/// Brokers with the same values share it.
+fn key_of_unregistered(defaults: &str) -> String {
+    format!("unregistered {defaults}")
+}
+
+fn change(key: &str, defaults: Option<&str>) -> Record {
     let resource = ConfigResource::topic(RESOURCE_NAME);
-    let record = Record::ConfigChanged { resource, key: id.to_string().into(), value: Some(defaults.into()) };
-    Decision { records: vec![record], reply: () }
+    Record::ConfigChanged { resource, key: key.into(), value: defaults.map(Into::into) }
 }
 
 impl Cluster {
-    /// Does nothing while the cluster has an older format version.
+    /// Does nothing while an older version leads the quorum.
     ///
     /// # Errors
     /// If the quorum has no leader for long.
     pub async fn note_retention(&self, defaults: String) -> Result<(), ClusterError> {
         let request = BrokerRequest::NoteRetention { id: self.node_id, defaults };
-        if self.image().format_version() < request.since() {
+        if self.has_leader_older_than(request.since()) {
             return Ok(());
         }
 

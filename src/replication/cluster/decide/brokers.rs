@@ -126,6 +126,7 @@ pub fn unregister(image: &MetadataImage, id: BrokerId) -> Decision<Result<(), Ap
     };
     let mut records = fence(image, id, broker.epoch).records;
     records.push(Record::BrokerUnregistered { id, epoch: broker.epoch });
+    records.extend(crate::cluster::static_retention::unregister(image, id));
     Decision { records, reply: Ok(()) }
 }
 

@@ -72,6 +72,12 @@ pub fn for_all_members(mut records: Vec<Record>, raft: &Raft, contacts: &Contact
 }
 
 impl Cluster {
+    /// Whether the quorum's leader is known not to read this format version.
+    pub(crate) fn has_leader_older_than(&self, version: u8) -> bool {
+        let leader_reads = self.leader().and_then(|leader| self.pulser.network.contacts.format_of(leader));
+        leader_reads.is_some_and(|newest| newest < version)
+    }
+
     /// The other controllers, and the highest format version that each reads. `None` for one that has not answered this node, which leads the quorum.
     pub async fn controller_formats(&self) -> Vec<(BrokerId, Option<u8>)> {
         let deadline = Instant::now() + PATIENCE;
