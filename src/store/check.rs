@@ -21,6 +21,9 @@ pub const GAP: &[u8] = b"gap";
 /// A state row like [`GAP`], with the end of a log that may have been longer.
 pub const LOST_END: &[u8] = b"lost-end";
 
+/// A folder in `truncated/`, with record files that may have records which the index has lost.
+pub const UNINDEXED: &str = "unindexed";
+
 /// Records that nobody can read any more.
 #[derive(Clone, Debug)]
 pub struct Broken {

@@ -432,6 +432,13 @@ fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -
     if lost_writes {
         println!("{}: removed what was written after the loss.", path.display());
     }
+    let unindexed = path.join(crate::store::TRUNCATED).join(crate::store::check::UNINDEXED);
+    if unindexed.exists() {
+        println!(
+            "The files in {} may have records that the topics lack now. `ottla dump-log --print-data-log --files FILE` prints them.",
+            unindexed.display()
+        );
+    }
     println!(
         "Start the broker now. If other brokers have replicas of these partitions, it copies the missing records from them."
     );

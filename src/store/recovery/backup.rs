@@ -453,7 +453,7 @@ fn keep_whole(linked: &Path, saved: &Path, store_id: Uuid, log_end: WrittenEnd, 
         break;
     }
     let Some((index_name, index_bytes)) = whole else {
-        let what = "there is no copy of the index yet; start the broker with this version of ottla once, and try again";
+        let what = "there is no copy of the index yet; start the broker with this version of ottla once, and try again. If it does not start, copy the folder with `cp -a`";
         return Err(io::Error::other(what));
     };
     let names = names(linked)?;

@@ -364,7 +364,7 @@ impl<'a> Recovery<'a> {
     fn keep_unindexed(&self, file_id: u64) {
         let name = file_name(file_id);
         let file = self.options.path.join("records").join(&name);
-        let folder = self.options.path.join(crate::TRUNCATED).join("unindexed");
+        let folder = self.options.path.join(crate::TRUNCATED).join(crate::check::UNINDEXED);
         let link = folder.join(name);
         match std::fs::create_dir_all(folder).and_then(|()| std::fs::hard_link(&file, &link)) {
             Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
@@ -487,7 +487,7 @@ fn missing(file_id: u64) -> StoreError {
 
 fn missing_index(cursor: &Cursor) -> StoreError {
     let what = format!(
-        "the index is lost, there is no copy of it, and the record files alone do not say all it knew (group {} is not there). Nothing is removed. Restore the folder from a backup; or, if other brokers have replicas of everything in it, move it away and start with an empty one",
+        "the index is lost, there is no copy of it, and the record files alone do not say all it knew (group {} is not there). Nothing is removed. Restore the folder from a backup; or, if other brokers have replicas of everything in it, move it away and start with an empty one. `ottla dump-log --print-data-log --files FILE` prints each file in records/",
         cursor.sequence
     );
     StoreError::Io { file: "index".into(), what }

@@ -65,7 +65,13 @@ pub(crate) fn open_index(options: &StoreOptions, store_id: Uuid, disk: &dyn Disk
         // An empty index looks like a new one at the next start.
         note_lost_index(&options.path).map_err(|error| failed(&path, &error))?;
     }
-    let index = open_checked(options, store_id)?;
+    let index = open_checked(options, store_id).map_err(|error| match error {
+        StoreError::Io { file, what } if what.contains("Corruption") => {
+            let advice = "No copy of the index can be used. Restore the log directory from a backup, or move index/ out of it and run `ottla store repair`";
+            StoreError::Io { file, what: format!("{what}. {advice}") }
+        }
+        other => other,
+    })?;
     if is_made {
         let partitions = index.partitions()?.len();
         tracing::warn!(
