@@ -55,6 +55,24 @@ def test_a_broker_whose_disk_has_failed_does_not_lead_after_a_restart() -> None:
         assert read(quorum, "records", "before") == RECORDS
 
 
+def test_a_failed_disk_does_not_rejoin_the_isr_of_an_idle_partition() -> None:
+    cluster = Cluster(voters=1, outside=1, settings={"replica.lag.time.max.ms": 2000})
+    leader, failing = cluster.nodes.values()
+    failing.within = ("env", "--ignore-signal=XFSZ")
+    with cluster:
+        create(leader, "idle", "1:2")
+        create(leader, "busy", "1:2")
+        write(leader, "idle", "x" * 100, 5000)
+        until_in_sync(cluster, 2, "idle")
+        subprocess.run(["prlimit", "--pid", str(failing.process.pid), f"--fsize={LARGEST_FILE}"], check=True)
+        write(leader, "busy", "refused")
+        until("it has left", lambda: in_sync(leader, "idle") == [1])
+
+        # The leader looks at its ISRs every second.
+        time.sleep(3)
+        assert in_sync(leader, "idle") == [1]
+
+
 def damage_last(node: Node, text: bytes) -> None:
     """Changes one byte after the last place with this text in the record files."""
     files = sorted((log_dirs(node)[0] / "records").glob("*.rec"), key=lambda path: int(path.stem), reverse=True)

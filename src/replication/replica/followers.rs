@@ -36,6 +36,8 @@ struct Follower {
     last_fetch: Option<(Instant, i64)>,
     /// It has all its records from this leader, and has not been in sync with them yet.
     is_new_copy: bool,
+    /// It has left the ISR since its last fetch. It may be cut off or damaged, so that fetch does not let it in again.
+    owes_fetch: bool,
     /// Where its log ends, if it keeps records that this leader may have lost (`partition/lost_tail.rs`).
     longer_end: Option<i64>,
 }
@@ -50,6 +52,7 @@ impl Follower {
             caught_up_at,
             last_fetch: None,
             is_new_copy: false,
+            owes_fetch: false,
             longer_end: None,
         }
     }
@@ -144,6 +147,7 @@ impl Followers {
         }
         let gone: Replicas = self.isr.iter().copied().filter(|id| !state.isr.contains(id)).collect();
         gone.iter().for_each(|id| self.lost(*id));
+        self.set_owes_fetch(&gone, true);
         self.isr = state.isr.clone();
         self.set_min_in_sync(self.min_in_sync);
         self.invariants(own_id);
@@ -167,11 +171,22 @@ impl Followers {
     }
 
     /// The broker has left the in-sync replicas, or does not work. The high watermark waits for it only after its next fetch (KAFKA-15021). What its last fetch said stays
-    /// known, because that may be the first one of a new process, which names idle partitions only once.
+    /// known for [`Self::are_back`].
     pub fn lost(&mut self, id: BrokerId) {
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
             follower.caught_up_at = None;
             follower.last_fetch = None;
+        }
+    }
+
+    /// These brokers work again. Their last fetch may be the first one of a new process.
+    pub fn are_back(&mut self, ids: &[BrokerId]) {
+        self.set_owes_fetch(ids, false);
+    }
+
+    fn set_owes_fetch(&mut self, ids: &[BrokerId], owes_fetch: bool) {
+        for follower in self.followers.iter_mut().filter(|follower| ids.contains(&follower.id)) {
+            follower.owes_fetch = owes_fetch;
         }
     }
 
@@ -219,6 +234,9 @@ impl Followers {
             // An earlier process sent it before it ended. The new one may not name this partition again for long.
             return;
         }
+        // A new process may run on a backup.
+        follower.is_new_copy &= fetch.broker_epoch == follower.broker_epoch;
+        follower.owes_fetch = false;
         follower.end_offset = fetch.fetch_offset;
         follower.longer_end = None;
         follower.broker_epoch = fetch.broker_epoch;
@@ -340,6 +358,7 @@ impl Followers {
 
     fn is_newcomer(&self, follower: &Follower, high_watermark: i64) -> bool {
         !self.isr.contains(&follower.id)
+            && !follower.owes_fetch
             && follower.end_offset >= high_watermark
             && follower.end_offset >= self.epoch_start_offset
     }
@@ -460,6 +479,31 @@ mod tests {
         assert_eq!(followers.ask((ME, 9), (10, 10), |_, _| true), Some(vec![(1, 9), (3, 7)]));
         followers.refused();
         assert_eq!(followers.ask((ME, 9), (10, 10), |_, _| true), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_silent_followers_do_not_take_turns_in_the_isr() {
+        let mut followers = Followers::new(ME, &state(&[1, 2, 3]), LAG, 0);
+        followers.fetched(&fetch(2, 10), 10, false);
+        followers.fetched(&fetch(3, 10), 10, false);
+        followers.update(ME, &next(&[1, 3], 1));
+        tokio::time::advance(2 * LAG).await;
+        assert_eq!(followers.ask((ME, 9), (11, 10), |_, _| true), Some(vec![(ME, 9)]));
+
+        followers.update(ME, &next(&[1], 2));
+        followers.fetched(&fetch(2, 11), 11, false);
+        assert!(followers.has_newcomer(11));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_process_does_not_continue_a_new_copy() {
+        let mut followers = Followers::new(ME, &state(&[1]), LAG, 0);
+        followers.fetched(&FollowerFetch { last_fetched_epoch: -1, ..fetch(2, 0) }, 10, false);
+        followers.fetched(&fetch(2, 3), 10, false);
+        assert!(followers.is_new_copy(2));
+
+        followers.fetched(&FollowerFetch { broker_epoch: 8, ..fetch(2, 5) }, 10, false);
+        assert!(!followers.is_new_copy(2));
     }
 
     #[tokio::test(start_paused = true)]

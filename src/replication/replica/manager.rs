@@ -302,7 +302,7 @@ impl ReplicaManager {
         for partition in self.partitions() {
             lost.iter().for_each(|broker| partition.follower_lost(*broker));
             if !back.is_empty() {
-                partition.followers_are_back();
+                partition.followers_are_back(&back);
             }
         }
     }

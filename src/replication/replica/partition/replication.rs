@@ -16,8 +16,7 @@ use crate::replica::followers::{Awaited, FollowerFetch, Followers};
 use crate::replica::stalls;
 use crate::replica::truncated;
 use crate::replica::waiters::OffsetWait;
-use crate::store::BoxFuture;
-use crate::store::StoreError;
+use crate::store::{BoxFuture, Health, StoreError};
 use crate::types::topic_name::is_internal;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -162,7 +161,8 @@ impl Partition {
         if self.skips_archive() || self.has_unverified_log() {
             return RECOVERY_CHECK;
         }
-        if self.pending_changes.stalled.has(&self.log) {
+        let has_failed = matches!(self.log.place().store.health(), Health::ReadOnly { .. });
+        if has_failed || self.pending_changes.stalled.has(&self.log) {
             // The leader of an idle partition would take it back into the ISR.
             return stalls::CHECK_INTERVAL;
         }
@@ -208,13 +208,15 @@ impl Partition {
     }
 
     /// Other brokers are let in again. If they have caught up, they can be in sync. If they never can, one of them may take over.
-    pub fn followers_are_back(&self) {
+    pub fn followers_are_back(&self, brokers: &[BrokerId]) {
         if self.leadership().leader == self.broker_id && self.stops_followers() {
             self.tell_gap_again();
         }
-        let has_newcomer = |followers: &Followers| followers.has_newcomer(self.high_watermark());
-        if self.progress.followers.lock().as_deref().is_some_and(has_newcomer) {
-            self.pending_changes.change.add(self.id());
+        if let Some(followers) = self.progress.followers.lock().as_mut() {
+            followers.are_back(brokers);
+            if followers.has_newcomer(self.high_watermark()) {
+                self.pending_changes.change.add(self.id());
+            }
         }
     }
 
