@@ -102,7 +102,13 @@ def test_an_unclean_leader_keeps_what_the_bucket_has(store):
 
 @Schedule(seconds=15)
 def test_a_replica_from_a_backup_serves_no_key_that_was_deleted_while_the_topic_was_compacted(folder):
-    with Site(folder, outside=1) as site:
+    check_deleted_key(folder, leader=1)
+    # This leader has only copied the compacted log.
+    check_deleted_key(None, leader=3)
+
+
+def check_deleted_key(store, leader):
+    with Site(store, outside=2) as site:
         compacted = {"cleanup.policy": "compact", "delete.retention.ms": 1, "min.cleanable.dirty.ratio": 0, "segment.ms": 1}
         topic = site.create("table", compacted, replicas="1:2")
         topic.write(range(2))
@@ -117,7 +123,10 @@ def test_a_replica_from_a_backup_serves_no_key_that_was_deleted_while_the_topic_
         eventually("the tombstone is gone", lambda: keys() == {b"1"})
         site.alter(topic, "cleanup.policy=delete")
         topic.write([1])
-        topic.until_archived(topic.offset(LATEST))
+        if store:
+            topic.until_archived(topic.offset(LATEST))
+        site.reassign(topic, [leader, 2])
+        until_in_sync(topic, {leader, 2})
 
         assert restored.stop() == 0
         restored.empty()

@@ -180,6 +180,8 @@ pub enum CompressionType {
 pub struct TopicConfig {
     values: BTreeMap<&'static str, Value>,
     pub cleanup_compact: bool,
+    /// Whether the topic's own policy had `compact` earlier. The metadata say that, and no key.
+    pub was_compacted: bool,
     pub cleanup_delete: bool,
     pub compression: CompressionType,
     pub delete_retention_ms: i64,
@@ -275,6 +277,7 @@ impl TopicConfig {
         let internal_segment_bytes: Option<i32> = take(&values, "internal.segment.bytes")?;
         Ok(Self {
             cleanup_compact: has("compact"),
+            was_compacted: false,
             cleanup_delete: has("delete"),
             compression,
             delete_retention_ms: take(&values, "delete.retention.ms")?,

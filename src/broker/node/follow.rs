@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::channel_security::{self, ChannelSecurity};
 use super::{coordinators, inherited_retention, started};
 use crate::api::Broker;
+use crate::cluster::metadata::once_compacted;
 use crate::cluster::metadata::quota::{QuotaEntity, QuotaKey};
 use crate::cluster::metadata::record::ResourceKind;
 use crate::cluster::{ConfigResource, Delta, MetadataImage, Publication, Subscription, static_retention};
@@ -179,6 +180,9 @@ pub(super) fn resolver(config: Arc<ArcSwap<BrokerConfig>>) -> ResolveConfig {
         // People and tools create this topic with the default policy, which would delete the schemas after a week.
         if topic == SCHEMAS_TOPIC && config.registry_enable {
             Arc::make_mut(&mut resolved).cleanup_delete = false;
+        }
+        if image.topic_id(topic).is_some_and(|id| once_compacted::contains(image, id)) {
+            Arc::make_mut(&mut resolved).was_compacted = true;
         }
         resolved
     })

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::{ApiError, ConfigRules, Decision};
 use crate::cluster::metadata::change::MIN_IN_SYNC;
 use crate::cluster::metadata::image::{Configs, MetadataImage};
+use crate::cluster::metadata::once_compacted;
 use crate::cluster::metadata::record::{ConfigResource, Record, ResourceKind};
 use crate::types::topic_name::validate_topic_name;
 
@@ -130,6 +131,8 @@ fn collect<C>(
     if validate_only {
         records.clear();
     }
+    let noted: Vec<Record> = records.iter().filter_map(|record| once_compacted::follow(image, record)).collect();
+    records.extend(noted);
     if image.keeps_elr() {
         let cleared: Vec<Record> = records.iter().filter_map(|record| clears_eligible(image, record)).collect();
         records.extend(cleared);

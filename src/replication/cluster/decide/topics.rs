@@ -15,6 +15,7 @@ use super::{ApiError, ConfigRules, Decision, PartitionQuota, Randomness};
 use crate::cluster::decide::placement::{usable_brokers, with_room};
 use crate::cluster::metadata::balance::{BalanceChange, WantedFactor};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
+use crate::cluster::metadata::once_compacted;
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, Replicas};
 use crate::types::BrokerId;
 use crate::types::placement::place;
@@ -399,6 +400,8 @@ fn delete_one(
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
     quota(image.topic_by_id(&id).map_or(0, |topic| topic.partitions.len()))?;
-    records.push(Record::TopicDeleted { id });
+    let deleted = Record::TopicDeleted { id };
+    records.extend(once_compacted::follow(image, &deleted));
+    records.push(deleted);
     Ok(())
 }

@@ -13,6 +13,7 @@ pub mod image;
 pub mod lineage;
 mod lost_tails;
 pub mod members;
+pub mod once_compacted;
 pub mod owner;
 pub(super) mod publish;
 pub mod quota;

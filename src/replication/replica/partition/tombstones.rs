@@ -1,6 +1,7 @@
 //! Every replica must see each tombstone and each marker of a transaction. One that misses them keeps deleted keys, and
 //! takes aborted records for committed ones.
 
+use std::sync::atomic::Ordering;
 use tracing::debug;
 
 use super::{Location, Partition};
@@ -38,7 +39,20 @@ impl Partition {
 
     /// Whether the topic is compacted now, or was so earlier and has all records on the disk. May block for an index read.
     pub(in crate::replica) fn may_be_compacted(&self) -> Result<bool, LogError> {
-        Ok(self.config.load().cleanup_compact || (!self.is_tiered() && self.log.clean_end()? > self.log.start_offset()))
+        Ok(self.config.load().cleanup_compact || (!self.is_tiered() && self.has_compacted_part()?))
+    }
+
+    /// A replica that has copied or mended such a part has no end of its own compaction.
+    fn has_compacted_part(&self) -> Result<bool, LogError> {
+        let start_offset = self.log.start_offset();
+        let has_copied = self.config.load().was_compacted && self.log.purged_end()? > start_offset;
+        Ok(has_copied || self.log.clean_end()? > start_offset)
+    }
+
+    /// After a restart, the high watermark is from before the last append. But only committed records are compacted.
+    fn is_committed(&self, offset: i64) -> Result<bool, LogError> {
+        let is_from_earlier_epoch = offset < self.epoch_start_offset.load(Ordering::Acquire);
+        Ok(offset < self.high_watermark() || (is_from_earlier_epoch && offset < self.log.clean_end()?))
     }
 
     /// For a follower whose log is a beginning of this leader's. If it ends before tombstones that are gone here, it
@@ -50,7 +64,7 @@ impl Partition {
         }
 
         // So no replica is ever emptied that could win a clean election.
-        let lacks_committed = fetch.fetch_offset < self.high_watermark();
+        let lacks_committed = self.is_committed(fetch.fetch_offset)?;
         if !lacks_committed || fetch.last_fetched_epoch < 0 {
             return Ok(Location::Continues);
         }
@@ -60,7 +74,7 @@ impl Partition {
             return Ok(Location::Continues);
         }
 
-        if self.is_tiered() && self.log.clean_end()? > self.log.start_offset() {
+        if self.is_tiered() && self.has_compacted_part()? {
             // The follower's log may begin anywhere, so it starts over at the archive's end.
             if self.gap().is_none() && self.is_in_tier(fetch.fetch_offset) {
                 return Ok(Location::Outside);
