@@ -85,3 +85,4 @@ def test_a_restarted_leader_notices_that_a_backup_lacks_the_last_tombstone() -> 
 
         assert leader.stop() == 0
         assert "deleted" not in keyed_values(quorum)
+        assert not list(restored.folder.glob("data/truncated/*/*.committed.log"))

@@ -298,6 +298,7 @@ fn read(
             data.with_records(Some(records.pieces.concat().into()))
         }
         Location::Diverges { epoch, end_offset } => {
+            let data = data.with_high_watermark(partition.known_committed_end()?);
             data.with_diverging_epoch(EpochEndOffset::default().with_epoch(epoch).with_end_offset(end_offset))
         }
         Location::Outside if partition.is_in_tier(wanted.fetch_offset) => {

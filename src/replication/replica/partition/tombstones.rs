@@ -50,9 +50,14 @@ impl Partition {
     }
 
     /// After a restart, the high watermark is from before the last append. But only committed records are compacted.
-    fn is_committed(&self, offset: i64) -> Result<bool, LogError> {
-        let is_from_earlier_epoch = offset < self.epoch_start_offset.load(Ordering::Acquire);
-        Ok(offset < self.high_watermark() || (is_from_earlier_epoch && offset < self.log.clean_end()?))
+    /// May block for an index read.
+    pub fn known_committed_end(&self) -> Result<i64, LogError> {
+        let high_watermark = self.high_watermark();
+        let epoch_start_offset = self.epoch_start_offset.load(Ordering::Acquire);
+        if high_watermark >= epoch_start_offset {
+            return Ok(high_watermark);
+        }
+        Ok(self.log.clean_end()?.clamp(high_watermark, epoch_start_offset))
     }
 
     /// For a follower whose log is a beginning of this leader's. If it ends before tombstones that are gone here, it
@@ -64,7 +69,7 @@ impl Partition {
         }
 
         // So no replica is ever emptied that could win a clean election.
-        let lacks_committed = self.is_committed(fetch.fetch_offset)?;
+        let lacks_committed = fetch.fetch_offset < self.known_committed_end()?;
         if !lacks_committed || fetch.last_fetched_epoch < 0 {
             return Ok(Location::Continues);
         }

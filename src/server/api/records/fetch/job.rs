@@ -461,7 +461,11 @@ fn begin_one(
                     return Ok(Begun { read, reading: None });
                 }
             }
-            read.high_watermark = partition.high_watermark();
+            read.high_watermark = match read.diverging {
+                // By this, the follower judges whether the records that it drops must stay in a file.
+                Some(_) => partition.known_committed_end()?,
+                None => partition.high_watermark(),
+            };
             if read.diverging.is_none() && partition.holds_back(replica, wanted.fetch_offset) {
                 // The follower is there again with its next fetch.
                 return Ok(Begun { read, reading: None });
