@@ -84,5 +84,7 @@ def test_a_restarted_leader_notices_that_a_backup_lacks_the_last_tombstone() -> 
         until_in_sync(cluster, 2, "records")
 
         assert leader.stop() == 0
+        # The new leader may not have heard the last high watermark, and cannot move it below the minimum.
+        tool("configs", "--alter", "--topic", "records", "--add-config", "min.insync.replicas=1", node=quorum)
         assert "deleted" not in keyed_values(quorum)
         assert not list(restored.folder.glob("data/truncated/*/*.committed.log"))
