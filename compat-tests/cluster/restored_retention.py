@@ -71,7 +71,7 @@ def check_reapplied(cluster: Cluster) -> None:
     create(nodes[0], "raised", ":".join(map(str, cluster.nodes)), "--config", "retention.ms=1")
     for node in nodes:
         store(node, "backup", str(node.folder / "backup"))
-    tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=987654321", node=nodes[0])
+    tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=987654321,retention.bytes=99999999", node=nodes[0])
     notes = [log_dirs(node)[0] / "history" / "controller-retention.json" for node in nodes]
     eventually("all know it", lambda: all(note.exists() and "987654321" in note.read_text() for note in notes))
     write(nodes[0], "raised", "kept")
@@ -87,6 +87,7 @@ def check_reapplied(cluster: Cluster) -> None:
         node.start()
     cluster.until_ready()
     assert "retention.ms=987654321" in tool("configs", "--describe", "--topic", "raised", node=nodes[0])
+    assert "retention.bytes=99999999" not in tool("configs", "--describe", "--topic", "raised", node=nodes[0]), "no limit is lowered"
     assert read(nodes[0], "raised", "kept") == RECORDS
 
     tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=12345", node=nodes[0])

@@ -63,6 +63,17 @@ impl Policy {
             || limit(self.deletes, self.retention_bytes) < limit(other.deletes, other.retention_bytes)
     }
 
+    /// Keeps each record that one of the two keeps.
+    fn union(self, other: Self) -> Self {
+        let larger = |one: i64, other: i64| if one < 0 || other < 0 { -1 } else { one.max(other) };
+        Self {
+            deletes: self.deletes && other.deletes,
+            compacts: self.compacts && other.compacts,
+            retention_ms: larger(self.retention_ms, other.retention_ms),
+            retention_bytes: larger(self.retention_bytes, other.retention_bytes),
+        }
+    }
+
     fn cleanup_policy(self) -> String {
         let policies = [self.compacts.then_some("compact"), self.deletes.then_some("delete")];
         policies.into_iter().flatten().collect::<Vec<_>>().join(",")
@@ -124,13 +135,16 @@ pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterE
     }
     broker.cluster.wait_published(broker.cluster.image().offset()).await;
 
+    let resolve = follow::resolver(broker.shared_config());
     for (topic, before) in shortened(broker, note.topics) {
+        // Somebody may have raised another limit since the restore.
+        let policy = before.union(Policy::of(&resolve(&broker.cluster.image(), &topic)));
         let values = [
-            ("cleanup.policy", before.cleanup_policy()),
-            ("retention.ms", before.retention_ms.to_string()),
-            ("retention.bytes", before.retention_bytes.to_string()),
+            ("cleanup.policy", policy.cleanup_policy()),
+            ("retention.ms", policy.retention_ms.to_string()),
+            ("retention.bytes", policy.retention_bytes.to_string()),
         ];
-        tracing::warn!(%topic, ?values, "the restored metadata would delete records that this node has kept, so the topic gets its later settings again");
+        tracing::warn!(%topic, ?values, "the restored metadata would delete records that this node has kept, so the topic gets these settings. Check them with `ottla configs`");
 
         let set = |value: String| ConfigChange { op: ConfigOp::Set, value: Some(value.into()) };
         let changes = values.into_iter().map(|(key, value)| (key.into(), set(value))).collect();
