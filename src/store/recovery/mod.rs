@@ -99,6 +99,9 @@ impl<'a> Recovery<'a> {
             let what = "the index is lost, there is no copy of it, and only it knew the segments that were adopted from Kafka. Nothing is removed. Restore the folder from a backup, or go back to Kafka".into();
             return Err(StoreError::Io { file: "index".into(), what });
         }
+        if self.index_is_lost {
+            self.protect_moved_files(&moved_file_ids)?;
+        }
         // The index keeps the salt of a missing file, so a new one must not take its id.
         let indexed_ids = self.applier.files.keys().filter(|file_id| FileKind::of(**file_id) == FileKind::Moved);
         let next_moved_file_id =
@@ -162,11 +165,6 @@ impl<'a> Recovery<'a> {
             tracing::error!(%damage, "there are record files that the index does not know");
             return Err(missing_index(&cursor));
         }
-        // Adopted and mended records are in no other file.
-        if self.index_is_lost && !moved_file_ids.is_empty() && !self.options.cut_damage {
-            let what = "the index is lost, no copy of it can be used, and only it knew the records in records/*.moved. Nothing is removed. Put missing files back, restore the folder from a backup, or let `ottla store repair` go on with what is left".into();
-            return Err(StoreError::Io { file: "index".into(), what });
-        }
         let damage = damage.filter(|damage| {
             if self.options.cut_damage {
                 tracing::warn!(%damage, "removing everything after the damage");
@@ -177,8 +175,10 @@ impl<'a> Recovery<'a> {
         if damage.is_none() {
             self.salvage(&file_ids, &cursor)?;
             leftovers = self.settle_moved_files(&moved_file_ids)?;
-            if lacks_files || self.index_is_lost {
-                leftovers.drain(..).for_each(|file_id| self.keep_unindexed(file_id));
+            if lacks_files {
+                for file_id in leftovers.drain(..) {
+                    self.keep_unindexed(file_id);
+                }
             }
             leftovers.extend(segment_ids.iter().filter(|file_id| self.applier.salt(**file_id).is_none()));
             leftovers.extend(self.cut(&mut file_ids, indexed.map_or(0, |at| at.file_id), &cursor)?);
@@ -360,18 +360,37 @@ impl<'a> Recovery<'a> {
         is_any_missing
     }
 
+    /// Without the index, these files look unused. But adopted and mended records are in no other file.
+    fn protect_moved_files(&self, file_ids: &BTreeSet<u64>) -> Result<(), StoreError> {
+        if file_ids.iter().all(|file_id| self.options.cut_damage && self.keep_unindexed(*file_id)) {
+            return Ok(());
+        }
+
+        let advice = match self.options.cut_damage {
+            true => "They cannot be linked into truncated/unindexed/. Move them to a safe place, and repeat the repair",
+            false => "Put missing files back, restore the folder from a backup, or run `ottla store repair`",
+        };
+        let what = format!(
+            "the index is lost, no copy of it can be used, and only it knew the records in records/*.moved. Nothing is removed. {advice}"
+        );
+        Err(StoreError::Io { file: "index".into(), what })
+    }
+
     /// The runs of a missing file may have moved to this one. The link outlasts a repair, after which nothing is missing.
-    fn keep_unindexed(&self, file_id: u64) {
+    /// Returns whether the link is there.
+    fn keep_unindexed(&self, file_id: u64) -> bool {
         let name = file_name(file_id);
         let file = self.options.path.join("records").join(&name);
         let folder = self.options.path.join(crate::TRUNCATED).join(crate::check::UNINDEXED);
         let link = folder.join(name);
         match std::fs::create_dir_all(folder).and_then(|()| std::fs::hard_link(&file, &link)) {
-            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+            Err(error) if !crate::io::borrowed::is_same_file(&file, &link) => {
                 tracing::error!(file = %file.display(), %error, "cannot save a file that may have the missing records; copy it before a repair");
+                false
             }
             _ => {
                 tracing::warn!(file = %link.display(), "saved a file that may have the missing records; `ottla dump-log --print-data-log --files FILE` prints them");
+                true
             }
         }
     }

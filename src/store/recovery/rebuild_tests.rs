@@ -486,3 +486,17 @@ fn a_backup_fails_if_the_copy_of_the_index_is_damaged_after_its_first_mark() {
         backup::back_up(&path, &to, &[], &[]).expect("a backup");
     }
 }
+
+#[test]
+fn a_repair_without_an_index_stops_if_it_cannot_save_the_moved_runs() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path();
+    with_index_from_before_a_move(path);
+    fs::remove_dir_all(path.join("index")).expect("remove");
+    put_back(&path.join("records"), ".index", &Default::default());
+    fs::write(path.join("truncated"), "no folder").expect("write");
+
+    let error = DiskStore::open(StoreOptions { cut_damage: true, ..options(path) }).err().expect("refused");
+    assert!(error.to_string().contains("Move them to a safe place"), "{error}");
+    assert!(!files_ending_in(&path.join("records"), ".moved").is_empty());
+}
