@@ -343,6 +343,15 @@ def test_finish_keeps_that_segment_despite_damaged_notes(notes: list[str], tmp_p
         assert (segment.parents[1] / "plain-0.repaired" / segment.name).read_bytes() == intact
 
 
+def test_finish_keeps_that_segment_without_any_note(tmp_path: pathlib.Path) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        segment, intact = put_back_after_repair(site)
+        for note in ("repaired-offsets", "adopted-logs"):
+            (segment.parents[1] / HOME / note).unlink()
+        site.node.adopt("--finish")
+        assert (segment.parents[1] / "plain-0.repaired" / segment.name).read_bytes() == intact
+
+
 def test_finish_keeps_that_segment_after_a_repair_by_0_2(tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with Site.stored("3.9", tmp_path) as site:
         with monkeypatch.context() as old:
@@ -350,6 +359,23 @@ def test_finish_keeps_that_segment_after_a_repair_by_0_2(tmp_path: pathlib.Path,
             segment, intact = put_back_after_repair(site)
         with site.ottla():
             site.node.adopt("--finish")
+        assert [path.read_bytes() for path in segment.parents[1].glob("plain-*.repaired/*")] == [intact]
+
+
+@pytest.mark.parametrize("starts", [False, True])
+def test_finish_keeps_that_segment_if_0_2_has_only_repaired(starts: bool, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with Site.stored("3.9", tmp_path) as site:
+        write_one(site)
+        segment = segments(site, "plain-0")[0]
+        intact = segment.read_bytes()
+        os.truncate(segment, 100)
+        with monkeypatch.context() as old:
+            old.setattr(harness, "OTTLA", releases.released(releases.VERSION_0_2))
+            repair(site)
+        segment.write_bytes(intact)
+        if starts:
+            served(site)
+        site.node.adopt("--finish")
         assert [path.read_bytes() for path in segment.parents[1].glob("plain-*.repaired/*")] == [intact]
 
 

@@ -46,13 +46,15 @@ pub fn restore_borrowed(store_dir: &Path) -> Result<(), AdoptError> {
     restore(&folder)
 }
 
-/// Gives the list the entries that it has lost. Call it before the store opens.
+/// Gives the list the entries that it has lost, and notes a repair by Ottla 0.2. Call it before the store opens.
 pub(super) fn restore(folder: &Folder) -> Result<(), AdoptError> {
     let home = &folder.home;
     // Ottla 0.2 leaves the copy when it finishes the adoption.
     if !records::is_on_trial(home) {
         return Ok(());
     }
+
+    records::note_repair_by_0_2(home)?;
 
     let Some(mut lost) = folder.read::<Paths>(COPY)? else { return Ok(()) };
     let mut paths = match read_lent_paths(home) {

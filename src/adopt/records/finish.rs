@@ -10,7 +10,7 @@ use super::side_files::{CLEAN_ENDS, CLEAN_STOP, HIGH_WATERMARKS, LOG_STARTS, REC
 use super::undo::incomplete_partitions;
 use super::{RecordsError, if_there, parent, repaired, sync_names};
 use crate::store::RecordStore;
-use crate::store::io::borrowed::{KEPT, is_segment};
+use crate::store::io::borrowed::{KEPT, LIST, is_segment};
 
 /// The store may be in use. Partitions that were not adopted stay, because nobody else has their records.
 pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
@@ -24,6 +24,10 @@ pub fn finish(store: &dyn RecordStore) -> Result<(), RecordsError> {
         Ok(Some(origins)) => {
             repaired::keep_segments(store, Some(&origins))?;
             Some(origins)
+        }
+        Ok(None) if store.path().join(LIST).exists() => {
+            repaired::keep_segments(store, None)?;
+            None
         }
         other => other?,
     };

@@ -37,7 +37,7 @@ pub use finish::{finish, kept_folders};
 pub use import::{Target, import, is_on_trial};
 pub use install::{discard, install};
 pub use rate::bytes_per_hour;
-pub use repaired::note_repair;
+pub use repaired::{note_repair, note_repair_by_0_2};
 pub use stage::OtherFiles;
 pub use survey::{KafkaLog, Survey, survey};
 pub use undo::{link_borrowed, save_locations, take_replaced};

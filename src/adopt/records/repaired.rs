@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::import::{Origin, is_on_trial};
 use super::listing::{Listing, SegmentFiles, names, partition_of};
 use super::{RecordsError, at, if_there, parent, sync_names, write_note};
+use crate::config::meta_properties::REPAIRED;
 use crate::folder::NOTE_BYTES;
 use crate::store::check::Broken;
 use crate::store::{PartitionRow, RecordStore, spare};
@@ -35,7 +36,7 @@ pub fn note_repair(store_dir: &Path, broken: &[Broken]) -> Result<(), RecordsErr
     }
 
     let path = store_dir.join(NOTE);
-    // A damaged note stays so: that tells `--finish` not to rely on it.
+    // If earlier offsets are unknown, `--finish` compares all segments anyway.
     let Some(mut all) = read_removed(&path)? else { return Ok(()) };
     for Broken { id, base_offset, last_offset, .. } in broken {
         all.push(Removed { topic_id: id.topic_id, partition: id.partition, offsets: *base_offset..=*last_offset });
@@ -43,18 +44,27 @@ pub fn note_repair(store_dir: &Path, broken: &[Broken]) -> Result<(), RecordsErr
     spare::lend(store_dir, NOTE_BYTES, || write_note(&path, &all))
 }
 
-/// `None` if the note is damaged.
+/// A repair by Ottla 0.2 leaves only the store's mark, which the next start removes. Call this before the store opens.
+pub fn note_repair_by_0_2(store_dir: &Path) -> Result<(), RecordsError> {
+    let note = store_dir.join(NOTE);
+    let modified = |path: &Path| if_there(path, |path| fs::metadata(path)?.modified());
+    if modified(&store_dir.join(REPAIRED))? <= modified(&note)? {
+        return Ok(());
+    }
+    spare::lend(store_dir, NOTE_BYTES, || write_note(&note, &"unknown"))
+}
+
+/// `None` if the offsets are unknown, or the note is damaged.
 fn read_removed(note: &Path) -> Result<Option<Vec<Removed>>, RecordsError> {
     Ok(if_there(note, fs::read)?.map_or(Some(Vec::new()), |bytes| serde_json::from_slice(&bytes).ok()))
 }
 
-/// Call it before the store takes the segments. `origins` is `None` if their note is damaged.
+/// Call it before the store takes the segments. `origins` is `None` if their note is damaged or lost.
 pub(super) fn keep_segments(store: &dyn RecordStore, origins: Option<&[Origin]>) -> Result<(), RecordsError> {
     let (note, log_dir) = (store.path().join(NOTE), parent(store.path()));
-    let removed = read_removed(&note)?;
     let segments = match origins {
-        Some(origins) => repaired_segments(store, origins, removed.as_deref())?,
-        None => segments_of_any_topic(log_dir, removed.as_deref())?,
+        Some(origins) => repaired_segments(store, origins, read_removed(&note)?.as_deref())?,
+        None => all_segments(log_dir)?,
     };
 
     for Segment { folder, files, .. } in &segments {
@@ -120,20 +130,17 @@ fn repaired_segments(
     Ok(repaired)
 }
 
-/// For when nothing says which folder has which topic.
-fn segments_of_any_topic(log_dir: &Path, removed: Option<&[Removed]>) -> Result<Vec<Segment>, RecordsError> {
-    let mut repaired = Vec::new();
-    for folder in names(log_dir)? {
-        let Some((_, partition)) = partition_of(&folder) else { continue };
-        let may_be_repaired = |segment: &Segment| {
-            removed.is_none_or(|all| all.iter().any(|one| one.partition == partition && segment.overlaps(one)))
-        };
-        repaired.extend(segments_in(log_dir, &folder, i64::MAX)?.into_iter().filter(may_be_repaired));
+/// Without origins, nothing says which folder has which topic, or whether Ottla 0.2 has repaired it.
+fn all_segments(log_dir: &Path) -> Result<Vec<Segment>, RecordsError> {
+    let mut all = Vec::new();
+    for folder in names(log_dir)?.iter().filter(|name| partition_of(name).is_some()) {
+        all.extend(segments_in(log_dir, folder, i64::MAX)?);
     }
-    Ok(repaired)
+    all.retain(|segment| segment.files.file_bytes > 0);
+    Ok(all)
 }
 
-/// Compaction has that effect too. Then the segment stays without need.
+/// Whether Kafka's file has more bytes than the store has for its offsets. That is so after a repair or a compaction.
 fn has_more_than_store(store: &dyn RecordStore, row: &PartitionRow, segment: &Segment) -> Result<bool, RecordsError> {
     if segment.end_offset <= row.log_start_offset {
         return Ok(false);
