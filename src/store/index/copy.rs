@@ -11,6 +11,7 @@
 //! must still be there: a record file is removed only after the copy that does not need it any more is on stable storage ([`IndexCopy::when_durable`]).
 //!
 //! A thread of its own writes the copy. If that fails, the copy is removed and the store goes on without it: no copy is better than one that misses a change.
+//! Only the copy of a damaged index stays, and then no record file is removed until the next start.
 
 use parking_lot::Mutex;
 use rocksdb::{ColumnFamily, DB, DBIterator, IteratorMode, ReadOptions, WriteBatch};

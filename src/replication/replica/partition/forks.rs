@@ -56,7 +56,7 @@ impl Partition {
         self.give_way_if_gone_back();
     }
 
-    /// Takes the next step. A follower that compares its log again does not fetch, so its questions must do that too.
+    /// Continues the handover to the follower. Both its fetches and its comparisons call this, because it sends only one kind.
     pub(super) fn give_way_if_gone_back(&self) {
         let followers = self.progress.followers.lock();
         let Some(followers) = followers.as_ref().filter(|followers| followers.leader_went_back()) else { return };

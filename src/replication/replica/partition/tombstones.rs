@@ -42,7 +42,7 @@ impl Partition {
         Ok(self.config.load().cleanup_compact || (!self.is_tiered() && self.has_compacted_part()?))
     }
 
-    /// A replica that has copied or mended such a part has no end of its own compaction.
+    /// Whether this replica has compacted a part of the log, or has copied a part that another one had compacted.
     fn has_compacted_part(&self) -> Result<bool, LogError> {
         let start_offset = self.log.start_offset();
         let has_copied = self.config.load().was_compacted && self.log.purged_end()? > start_offset;
