@@ -24,7 +24,7 @@ def restore(site):
 
 @Schedule(seconds=12)
 def test_the_records_after_a_backup_outlast_the_claim(store):
-    [commands] = [block for block in blocks("sh", (ROOT / "docs" / "backups.md").read_text()) if "salvage" in block]
+    [commands] = [block for block in blocks("sh", (ROOT / "docs" / "backups.md").read_text()) if "bucket salvage" in block]
     with Site(store) as site:
         topic = site.create("orders", COLD)
         topic.fill_cold(1)

@@ -22,8 +22,8 @@ from replication import in_sync
 from runner import Schedule
 
 PAGE = (ROOT / "docs" / "backups.md").read_text()
-# compat-tests/bucket runs the last commands.
-BACK_UP, RESTORE, RESTORE_SEVERAL, _SALVAGE = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
+# compat-tests/bucket and salvage.py run the last commands.
+BACK_UP, RESTORE, RESTORE_SEVERAL, _SALVAGE_BUCKET, SALVAGE_FILES = re.findall(r"```sh\n(.*?)```", PAGE, re.DOTALL)
 
 
 class PageNode(Node):

@@ -11,6 +11,7 @@ use std::path::Path;
 
 use crate::config::meta_properties::REPAIRED;
 use crate::disk::DiskStore;
+use crate::index::values::RunValue;
 use crate::io::sync_folder;
 use crate::types::TopicIdPartition;
 use crate::{Durability, LocalId, LogStore, StateKind, StateRow, StoreError, StoreStatus, Write};
@@ -33,6 +34,7 @@ pub struct Broken {
     pub last_offset: i64,
     pub length_bytes: u64,
     pub error: StoreError,
+    pub(crate) run: RunValue,
 }
 
 impl DiskStore {
@@ -54,7 +56,7 @@ impl DiskStore {
                     }
                     let length_bytes = u64::from(run.length_bytes);
                     let (local_id, id, last_offset) = (row.local_id, row.id, run.last_offset);
-                    broken.push(Broken { local_id, id, base_offset, last_offset, length_bytes, error });
+                    broken.push(Broken { local_id, id, base_offset, last_offset, length_bytes, error, run });
                 }
                 progress(read_bytes, all_bytes);
             }

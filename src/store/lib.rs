@@ -14,6 +14,7 @@ use ottla_base::{config, metrics, types};
 pub mod check;
 pub mod continuity;
 mod contract;
+pub mod dead_runs;
 pub mod disk;
 mod folder;
 mod format;
@@ -38,7 +39,7 @@ pub(crate) mod conformance;
 pub use contract::{LogStore, RecordStore, StoreAdmin, StoreSpace, StoreStatus};
 
 // The folders are private, so that the compiler finds unused code. This is what other crates need of them.
-pub use format::dump;
+pub use format::{dump, loose_file};
 pub use index::{PREALLOCATED_BYTES, tells_of_shortage};
 pub use reclaim::spare;
 pub use recovery::salvage::TRUNCATED;

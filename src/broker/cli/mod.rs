@@ -38,7 +38,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use store::StoreCommand;
+use store::Store;
 use switches::{Switches, Wanted};
 
 /// Exit code if the broker or a command failed.
@@ -98,7 +98,7 @@ enum Command {
     Nodes(tools::Nodes),
     /// Back up log directories. Find damaged records in them and remove them.
     #[command(subcommand)]
-    Store(StoreCommand),
+    Store(Store),
     /// Check the bucket of a running cluster, claim it, or salvage records from it.
     #[command(subcommand)]
     Bucket(bucket::BucketCommand),
@@ -186,7 +186,10 @@ pub fn run<E: Display>(
         Some(Command::Compose { image }) => return print_override(&image),
         Some(Command::Why(asked)) => return why::run(&asked),
         Some(Command::Nodes(asked)) => return ExitCode::from(asked.run(&mut Terminal::standard())),
-        Some(Command::Store(command)) => return command.run(|| folders_only(command.config_file(), environment)),
+        Some(Command::Store(Store::Folders(command))) => {
+            return command.run(|| folders_only(command.config_file(), environment));
+        }
+        Some(Command::Store(Store::Salvage(command))) => return command.run(),
         Some(Command::Bench(workload)) => {
             return match bench::run(&workload) {
                 Ok(text) => print(&text),

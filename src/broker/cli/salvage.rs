@@ -5,8 +5,11 @@
 //! credentials. So it works with any cluster, and with a copy of the bucket.
 
 mod archived;
+pub(super) mod files;
 mod live;
+mod outcomes;
 mod records;
+mod stored;
 mod target;
 
 use arc_swap::ArcSwap;
@@ -43,12 +46,8 @@ pub struct Salvage {
     /// A broker's properties file, for its ottla.bucket.* settings. The environment counts too.
     #[arg(long, value_name = "server.properties")]
     config: Option<PathBuf>,
-    /// One or more brokers, separated by commas. The default is that of --command-config, or localhost:9092.
-    #[arg(long, value_name = "HOST:PORT")]
-    bootstrap_server: Option<String>,
-    /// A client's properties file, as for Kafka's tools.
-    #[arg(long, value_name = "FILE")]
-    command_config: Option<PathBuf>,
+    #[command(flatten)]
+    connection: Connection,
     /// The topic that lacks records. Without a topic, the command lists those in the bucket.
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
@@ -61,6 +60,30 @@ pub struct Salvage {
     /// Take all that the bucket has of the topic, also records that the cluster has, or has deleted.
     #[arg(long, requires = "source")]
     all: bool,
+}
+
+#[derive(Args, Debug)]
+struct Connection {
+    /// One or more brokers, separated by commas. The default is that of --command-config, or localhost:9092.
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+    /// A client's properties file, as for Kafka's tools.
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+}
+
+impl Connection {
+    fn open(&self, client_id: &str) -> Result<(ClientProperties, Client), SalvageError> {
+        let mut properties =
+            self.command_config.as_deref().map(ClientProperties::load).transpose()?.unwrap_or_default();
+        if let Some(servers) = &self.bootstrap_server {
+            properties.set("bootstrap.servers", servers);
+        }
+        properties.set_default("bootstrap.servers", "localhost:9092");
+        properties.set_default("client.id", client_id);
+        let client = Client::new(&properties)?.on_notice(Arc::new(|text| eprintln!("ottla: {text}")));
+        Ok((properties, client))
+    }
 }
 
 /// As Kafka's tools print it, or as it stands in the names of objects.
@@ -110,27 +133,21 @@ impl Salvage {
             Ok(job) => job,
             Err(error) => return refused(error),
         };
-        let work = async { job.run().await.map_err(|error| Fault::thrown(error.to_string())) };
-        tools::block_on(work).unwrap_or_else(|fault| {
-            eprintln!("ottla: {}", fault.message(""));
-            ExitCode::from(FAILED)
-        })
+        run_to_end(job.run())
     }
 
     fn prepare(&self, environment: Vec<(String, String)>) -> Result<Job<'_>, SalvageError> {
         let config = super::only_keys(self.config.clone(), environment, |key| key.starts_with("ottla.bucket."))?;
-
-        let mut properties =
-            self.command_config.as_deref().map(ClientProperties::load).transpose()?.unwrap_or_default();
-        if let Some(servers) = &self.bootstrap_server {
-            properties.set("bootstrap.servers", servers);
-        }
-        properties.set_default("bootstrap.servers", "localhost:9092");
-        properties.set_default("client.id", "ottla-bucket");
-        let client = Client::new(&properties)?.on_notice(Arc::new(|text| eprintln!("ottla: {text}")));
-
+        let (properties, client) = self.connection.open("ottla-bucket")?;
         Ok(Job { options: self, properties, client, bucket: open_bucket(config)? })
     }
+}
+
+fn run_to_end(work: impl Future<Output = Result<ExitCode, SalvageError>>) -> ExitCode {
+    tools::block_on(async { work.await.map_err(|error| Fault::thrown(error.to_string())) }).unwrap_or_else(|fault| {
+        eprintln!("ottla: {}", fault.message(""));
+        ExitCode::from(FAILED)
+    })
 }
 
 fn open_bucket(config: BrokerConfig) -> Result<Bucket, SalvageError> {

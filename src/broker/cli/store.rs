@@ -14,11 +14,20 @@ use crate::log::repair::remove_damaged;
 use crate::replica::rows;
 use crate::store::backup;
 use crate::store::check::Broken;
+use crate::store::dead_runs::DeadRuns;
 use crate::store::disk::{self, DiskStore, OpenError, StoreOptions};
 use crate::store::{Durability, Health, LogStore, PartitionRow, StoreAdmin, StoreError, StoreStatus, Write};
 use crate::store::{continuity, spare};
 use crate::tools::progress::Progress;
 use crate::types::id::uuid_text;
+
+#[derive(Subcommand, Debug)]
+pub(super) enum Store {
+    #[command(flatten)]
+    Folders(StoreCommand),
+    /// Copy records into a new topic: from the files in truncated/, or from record files that have lost their index.
+    Salvage(super::salvage::files::SalvageFiles),
+}
 
 #[derive(Subcommand, Debug)]
 pub(super) enum StoreCommand {
@@ -28,9 +37,8 @@ pub(super) enum StoreCommand {
     Repair {
         #[command(flatten)]
         folders: Folders,
-        /// Do not ask.
-        #[arg(long)]
-        yes: bool,
+        #[command(flatten)]
+        options: RepairOptions,
     },
     /// Copy the log directories to a new folder. The broker may run. To restore, put the copy in the place of the log directory and start the broker.
     Backup {
@@ -50,6 +58,16 @@ pub(super) enum StoreCommand {
         #[command(flatten)]
         only: StrayFilter,
     },
+}
+
+#[derive(Args, Clone, Copy, Debug)]
+pub(super) struct RepairOptions {
+    /// Do not ask.
+    #[arg(long)]
+    yes: bool,
+    /// Do not search the record files for old copies of the damaged records. For a disk with too little room for them.
+    #[arg(long)]
+    ignore_old_copies: bool,
 }
 
 #[derive(Args, Debug)]
@@ -108,9 +126,9 @@ impl StoreCommand {
         for path in paths.iter().take(count) {
             let result = match self {
                 Self::Check(_) => keeping_manifest(path, || check(path)),
-                Self::Repair { yes, .. } => match backup_manifest::lack(path) {
-                    Some(lack) => go_on_without(path, *yes, &lack),
-                    None => keeping_manifest(path, || repair(path, *yes)),
+                Self::Repair { options, .. } => match backup_manifest::lack(path) {
+                    Some(lack) => go_on_without(path, *options, &lack),
+                    None => keeping_manifest(path, || repair(path, *options)),
                 },
                 Self::Backup { to, .. } => back_up(&paths, to),
                 Self::Strays { remove, only, .. } => keeping_manifest(path, || strays(path, *remove, only)),
@@ -340,10 +358,10 @@ fn show(path: &Path, broken: &[Broken], partitions: &[PartitionRow]) {
     }
 }
 
-fn repair(path: &Path, yes: bool) -> Result<u8, String> {
+fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
     let store = match try_open(path, false)? {
         Ok(store) => store,
-        Err(error) => return go_on_without(path, yes, &error.to_string()),
+        Err(error) => return go_on_without(path, options, &error.to_string()),
     };
     let lost_writes = matches!(store.health(), Health::ReadOnly { .. });
     let before = store.partitions().map_err(|error| error.to_string())?;
@@ -353,6 +371,7 @@ fn repair(path: &Path, yes: bool) -> Result<u8, String> {
         close(&store)?;
         return Ok(0);
     }
+    let dead = find_dead_runs(&store, &broken, options)?;
     if !broken.is_empty() {
         show(path, &broken, &before);
         println!(
@@ -370,7 +389,7 @@ fn repair(path: &Path, yes: bool) -> Result<u8, String> {
         }
         println!("If other disks or brokers have a copy, restore from there instead.");
     }
-    if !yes && !is_confirmed()? {
+    if !options.yes && !is_confirmed()? {
         println!("Nothing was changed.");
         return Ok(REFUSED);
     }
@@ -381,16 +400,16 @@ fn repair(path: &Path, yes: bool) -> Result<u8, String> {
         }
         false => store,
     };
-    finish(path, store, &broken, lost_writes)
+    finish(path, store, &broken, &dead, lost_writes)
 }
 
 /// Repairs a log directory that does not open, because something is missing that cannot be made again.
-fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
+fn go_on_without(path: &Path, options: RepairOptions, error: &str) -> Result<u8, String> {
     println!("{error}");
     println!(
         "If you have a backup, or can put back what is missing, do that instead. A repair goes on with what is there."
     );
-    if !yes && !is_confirmed()? {
+    if !options.yes && !is_confirmed()? {
         println!("Nothing was changed.");
         return Ok(REFUSED);
     }
@@ -398,7 +417,8 @@ fn go_on_without(path: &Path, yes: bool, error: &str) -> Result<u8, String> {
     let store = cut_at_loss(path)?;
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
-    finish(path, store, &broken, true)
+    let dead = find_dead_runs(&store, &broken, options)?;
+    finish(path, store, &broken, &dead, true)
 }
 
 /// Opens the store without what follows a loss. That removes the signs of the loss, and the repair may be interrupted
@@ -417,13 +437,41 @@ fn cut_at_loss(path: &Path) -> Result<DiskStore, String> {
     Ok(store)
 }
 
+fn find_dead_runs(store: &DiskStore, broken: &[Broken], options: RepairOptions) -> Result<DeadRuns, String> {
+    let wanted = if options.ignore_old_copies { &[] } else { broken };
+    DeadRuns::find(store, wanted).map_err(without_old_copies)
+}
+
+/// Returns the runs that are still damaged.
+fn use_dead_runs(store: &DiskStore, broken: &[Broken], dead: &DeadRuns) -> Result<Vec<Broken>, String> {
+    let left = block_on(dead.put_back(store, broken))?.map_err(|error| error.to_string())?;
+    if left.len() < broken.len() {
+        println!("{}: replaced {} damaged parts with old copies.", store.path().display(), broken.len() - left.len());
+    }
+    for file in dead.save(store.path(), &left).map_err(|error| error.to_string())? {
+        println!("Saved old copies of damaged records. To get them, run: ottla store salvage {}", file.display());
+    }
+    Ok(left)
+}
+
+fn without_old_copies(error: impl std::fmt::Display) -> String {
+    format!(
+        "cannot save old copies of the damaged records: {error}. Remove the cause and repeat the command, or give them up with --ignore-old-copies"
+    )
+}
+
 /// Removes what is broken, and notes what is missing.
-fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -> Result<u8, String> {
+fn finish(path: &Path, store: DiskStore, broken: &[Broken], dead: &DeadRuns, lost_writes: bool) -> Result<u8, String> {
+    let broken = &use_dead_runs(&store, broken, dead).map_err(without_old_copies)?;
     store.mark_repaired().map_err(|error| error.to_string())?;
     crate::adopt::records::note_repair(path, broken).map_err(|error| error.to_string())?;
     let store = Arc::new(store);
     let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
-    let removed = block_on(remove_damaged(store.clone(), &places))?.map_err(|error| error.to_string())?;
+    let removed = block_on(remove_damaged(store.clone(), &places))?.map_err(|error| {
+        format!(
+            "cannot remove the damaged records: {error}. If the disk is full, free some space and repeat the command"
+        )
+    })?;
     block_on(store.close())?.map_err(|error| error.to_string())?;
     let records: i64 = broken.iter().map(|found| found.last_offset - found.base_offset + 1).sum();
     if removed > 0 {
@@ -435,7 +483,7 @@ fn finish(path: &Path, store: DiskStore, broken: &[Broken], lost_writes: bool) -
     let unindexed = path.join(crate::store::TRUNCATED).join(crate::store::check::UNINDEXED);
     if unindexed.exists() {
         println!(
-            "The files in {} may have records that the topics lack now. `ottla dump-log --print-data-log --files FILE` prints them.",
+            "The files in {} may have records that the topics lack now. `ottla store salvage FOLDER` reads them.",
             unindexed.display()
         );
     }

@@ -58,6 +58,21 @@ impl Seed {
     pub(crate) fn checksum(self, position: u64, bytes: &[u8]) -> u32 {
         crc32c_append(self.start(position), bytes)
     }
+
+    /// A seed for which this group header is intact. If the header is, it gives the same checksums as its file's seed.
+    ///
+    /// A CRC is linear. So the error that the salt 0 leaves can be run backwards, to the place of the salt.
+    pub(crate) fn fitting(file_id: u64, position: u64, header: &[u8]) -> Option<Self> {
+        const POLYNOMIAL: u32 = 0x82F6_3B78;
+        const SALT_AND_POSITION_BYTES: usize = 16;
+
+        let (crc, covered) = header.get(..GROUP_HEADER_BYTES)?.strip_prefix(&GROUP_MAGIC)?.split_first_chunk()?;
+        let mut error = u32::from_le_bytes(*crc) ^ Self { file_id, salt: 0 }.checksum(position, covered);
+        for _ in 0..8 * (SALT_AND_POSITION_BYTES + covered.len()) {
+            error = if error >> 31 == 1 { (error ^ POLYNOMIAL) << 1 | 1 } else { error << 1 };
+        }
+        Some(Self { file_id, salt: error.into() })
+    }
 }
 
 /// What a record file is for. Each kind has its own range of ids, so the id tells the kind.

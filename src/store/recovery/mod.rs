@@ -385,7 +385,7 @@ impl<'a> Recovery<'a> {
         let link = folder.join(name);
         match std::fs::create_dir_all(folder).and_then(|()| std::fs::hard_link(&file, &link)) {
             Err(error) if !crate::io::borrowed::is_same_file(&file, &link) => {
-                tracing::error!(file = %file.display(), %error, "cannot save a file that may have the missing records; copy it before a repair");
+                tracing::error!(file = %file.display(), %error, "cannot save a file that may have the missing records; it stays until a repair has searched it");
                 false
             }
             _ => {
@@ -506,7 +506,7 @@ fn missing(file_id: u64) -> StoreError {
 
 fn missing_index(cursor: &Cursor) -> StoreError {
     let what = format!(
-        "the index is lost, there is no copy of it, and the record files alone do not say all it knew (group {} is not there). Nothing is removed. Restore the folder from a backup; or, if other brokers have replicas of everything in it, move it away and start with an empty one. `ottla dump-log --print-data-log --files FILE` prints each file in records/",
+        "the index is lost, there is no copy of it, and the record files alone do not say all it knew (group {} is not there). Nothing is removed. Restore the folder from a backup. Or move records/ and index/ to a safe place, and run `ottla store repair`. The broker then copies what other replicas have, and `ottla store salvage FOLDER` reads the moved records",
         cursor.sequence
     );
     StoreError::Io { file: "index".into(), what }

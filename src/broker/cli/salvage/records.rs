@@ -35,7 +35,11 @@ pub(super) fn add_committed(
         return Ok(());
     }
     let is_aborted = header.attributes.is_transactional() && aborted.range(begun).next().is_some();
-    if is_aborted || header.record_count == 0 {
+    if is_aborted { Ok(()) } else { add_all(records, batch) }
+}
+
+pub(super) fn add_all(records: &mut BTreeSet<Record>, batch: &BatchView<'_>) -> Result<(), BatchError> {
+    if batch.header.record_count == 0 {
         return Ok(());
     }
 

@@ -1,0 +1,228 @@
+//! A run that was moved or compacted leaves its old bytes behind, until their file is freed. If the run is damaged,
+//! these **dead runs** may be the last copy. So a repair looks for them.
+//!
+//! They return to the log only if they have the damaged run's checksum. Others may have deleted keys and aborted
+//! transactions whose tombstones and markers are gone. Those go to `truncated/`.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use crate::check::Broken;
+use crate::disk::DiskStore;
+use crate::format::loose_file::{self, LooseFile, LooseRun};
+use crate::format::record_file::Seed;
+use crate::types::crc::crc32c_append;
+use crate::types::id::uuid_text;
+use crate::{LocalId, LogStore, NewRun, Replacement, StoreError, StoreStatus, TRUNCATED};
+
+/// The intact dead runs that share offsets with damaged ones. It keeps their files open, because the store may free them.
+#[derive(Default)]
+pub struct DeadRuns {
+    /// By the partition and the last offset of the damaged run. Each list is in the order of offsets, the newest first.
+    found: BTreeMap<(LocalId, i64), Vec<DeadRun>>,
+}
+
+struct DeadRun {
+    file: Rc<LooseFile>,
+    run: LooseRun,
+}
+
+impl DeadRuns {
+    /// Reads all record files, unless nothing is damaged. Blocks.
+    pub fn find(store: &DiskStore, broken: &[Broken]) -> Result<Self, StoreError> {
+        let mut this = Self::default();
+        if broken.is_empty() {
+            return Ok(this);
+        }
+
+        let wanted: BTreeMap<_, _> = broken.iter().map(|one| (key_of(one), one.base_offset)).collect();
+        let folder = store.path().join("records");
+        for path in loose_file::list(&folder).map_err(|error| failed(&folder, &error))?.iter().rev() {
+            let file = match LooseFile::open(path) {
+                Err(StoreError::Damaged { .. }) => continue,
+                Err(_) if !path.exists() => continue,
+                opened => Rc::new(opened?),
+            };
+            for run in file.contents()?.runs.into_iter().rev() {
+                let later = wanted.range((run.local_id, run.base_offset)..=(run.local_id, i64::MAX));
+                let overlapping = later.take_while(|(_, base_offset)| **base_offset <= run.last_offset);
+                for (key, _) in overlapping.filter(|_| file.read(&run).is_some()) {
+                    this.found.entry(*key).or_default().push(DeadRun { file: Rc::clone(&file), run });
+                }
+            }
+        }
+
+        this.found.values_mut().for_each(|runs| runs.sort_by_key(|dead| dead.run.base_offset));
+        Ok(this)
+    }
+
+    fn of(&self, broken: &Broken) -> &[DeadRun] {
+        self.found.get(&key_of(broken)).map_or(&[], Vec::as_slice)
+    }
+
+    /// Puts the exact copies into the log. Returns the runs that are still damaged.
+    pub async fn put_back(&self, store: &DiskStore, broken: &[Broken]) -> Result<Vec<Broken>, StoreError> {
+        let mut left = Vec::new();
+        let mut has_replaced = false;
+        let mut failure = None;
+        for one in broken {
+            let replaced = match self.exact_copy(store, one) {
+                Some(replacement) => store.replace(replacement).await,
+                None => Ok(false),
+            };
+            match replaced {
+                Ok(true) => has_replaced = true,
+                Ok(false) => left.push(one.clone()),
+                Err(error) => failure = Some(error),
+            }
+        }
+
+        // The repair may still fail, and the next one may ignore dead runs.
+        if has_replaced {
+            store.sync_replacements().await?;
+        }
+        failure.map_or(Ok(left), Err)
+    }
+
+    fn exact_copy(&self, store: &DiskStore, broken: &Broken) -> Option<Replacement> {
+        let Broken { local_id, base_offset, last_offset, ref run, .. } = *broken;
+
+        // The mover joins short runs.
+        let mut batches = Vec::new();
+        let mut next_offset = base_offset;
+        for dead in self.of(broken) {
+            if dead.run.base_offset >= next_offset && batches.len() < run.length_bytes as usize {
+                batches.extend_from_slice(&dead.file.read(&dead.run)?);
+                next_offset = dead.run.last_offset + 1;
+            }
+        }
+
+        let seed = Seed { file_id: run.file_id, salt: store.reader().salt(run.file_id)? };
+        if batches.len() != run.length_bytes as usize || seed.checksum(run.position, &batches) != run.crc {
+            return None;
+        }
+        let copy = NewRun { base_offset, last_offset, max_timestamp_ms: run.max_timestamp_ms, batches: batches.into() };
+        Some(Replacement { local_id, replaced: vec![run.info(base_offset)], runs: vec![copy], state: Vec::new() })
+    }
+
+    /// Writes one file for each partition, in the format of Kafka's segments. Only people delete them.
+    pub fn save(&self, log_dir: &Path, broken: &[Broken]) -> Result<Vec<PathBuf>, StoreError> {
+        let mut saved = Vec::new();
+        for of_partition in broken.chunk_by(|one, next| one.local_id == next.local_id) {
+            let mut runs: Vec<&DeadRun> = of_partition.iter().flat_map(|one| self.of(one)).collect();
+            runs.dedup_by_key(|dead| (Rc::as_ptr(&dead.file), dead.run.position));
+            let Some(first) = of_partition.first().filter(|_| !runs.is_empty()) else { continue };
+
+            let folder = format!("{}-{}", uuid_text(first.id.topic_id), first.id.partition);
+            // A repetition overwrites only a file with the same runs.
+            let crc = runs.iter().fold(0, |crc, dead| crc32c_append(crc, &dead.run.crc.to_le_bytes()));
+            let name = format!("{:020}.{crc:08x}.committed.log", first.base_offset);
+            let path = log_dir.join(TRUNCATED).join(folder).join(name);
+            if let Err(error) = write(&path, &runs) {
+                // This only frees the space.
+                let _ = fs::remove_file(&path);
+                return Err(failed(&path, &error));
+            }
+            saved.push(path);
+        }
+        Ok(saved)
+    }
+}
+
+fn key_of(broken: &Broken) -> (LocalId, i64) {
+    (broken.local_id, broken.last_offset)
+}
+
+fn write(path: &Path, runs: &[&DeadRun]) -> io::Result<()> {
+    fs::create_dir_all(path.parent().unwrap_or(path))?;
+    let mut file = File::create(path)?;
+    for dead in runs {
+        file.write_all(&dead.file.read(&dead.run).ok_or(io::ErrorKind::InvalidData)?)?;
+    }
+    // The file, and the three folders that may have a new entry.
+    path.ancestors().take(4).try_for_each(|path| File::open(path)?.sync_all())
+}
+
+fn failed(path: &Path, error: &io::Error) -> StoreError {
+    StoreError::Io { file: path.display().to_string(), what: error.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conformance::{append_of, block_on, content, create, read};
+    use crate::disk::StoreOptions;
+    use crate::io::BLOCK_BYTES;
+    use crate::{StoreAdmin, Write};
+    use std::os::unix::fs::FileExt;
+
+    const RUN_BYTES: usize = 500;
+
+    /// The first three of four runs were joined to one with these offsets, and its file is lost.
+    fn without_moved_file(path: &Path, offsets: &[i64]) -> (DiskStore, LocalId) {
+        let open = || DiskStore::open(StoreOptions { record_file_bytes: 1 << 20, ..StoreOptions::new(path) }).unwrap();
+        let store = open();
+        let local_id = create(&store, 0);
+        for offset in 0..4 {
+            crate::conformance::write(&store, Write::Append(append_of(local_id, offset, 1, RUN_BYTES))).unwrap();
+        }
+
+        let replaced = block_on(store.list_runs(local_id, 0, 3)).unwrap();
+        let batches = joined(local_id, offsets).into();
+        let runs = vec![NewRun { base_offset: 0, last_offset: 2, max_timestamp_ms: 0, batches }];
+        assert!(block_on(store.replace(Replacement { local_id, replaced, runs, state: Vec::new() })).unwrap());
+        block_on(store.close()).unwrap();
+        drop(store);
+
+        fs::remove_file(loose_file::list(&path.join("records")).unwrap().last().unwrap()).unwrap();
+        (open(), local_id)
+    }
+
+    fn joined(local_id: LocalId, offsets: &[i64]) -> Vec<u8> {
+        offsets.iter().flat_map(|offset| content(local_id, *offset, RUN_BYTES)).collect()
+    }
+
+    #[test]
+    fn the_originals_of_a_moved_run_take_its_place() {
+        let folder = tempfile::tempdir().unwrap();
+        let (store, local_id) = without_moved_file(folder.path(), &[0, 1, 2]);
+        let broken = store.check(|_, _| {}).unwrap();
+        assert_eq!(broken.len(), 1);
+
+        assert!(block_on(DeadRuns::find(&store, &broken).unwrap().put_back(&store, &broken)).unwrap().is_empty());
+        drop(store);
+        let store = DiskStore::open(StoreOptions::new(folder.path())).unwrap();
+        assert_eq!(read(&store, local_id, 0)[0].pieces.concat(), joined(local_id, &[0, 1, 2]));
+    }
+
+    #[test]
+    fn originals_are_found_in_a_file_whose_beginning_is_lost() {
+        // The first group only creates the partition.
+        for lost_bytes in [12, BLOCK_BYTES, 2 * BLOCK_BYTES] {
+            let folder = tempfile::tempdir().unwrap();
+            let (store, _) = without_moved_file(folder.path(), &[0, 1, 2]);
+            let file = File::options().write(true).open(folder.path().join("records/1.rec")).unwrap();
+            file.write_all_at(&vec![0; lost_bytes], 0).unwrap();
+
+            let broken = store.check(|_, _| {}).unwrap();
+            assert!(DeadRuns::find(&store, &broken).unwrap().exact_copy(&store, &broken[0]).is_some());
+        }
+    }
+
+    #[test]
+    fn originals_that_differ_are_only_saved() {
+        for offsets in [&[0, 2][..], &[0, 7, 2]] {
+            let folder = tempfile::tempdir().unwrap();
+            let (store, local_id) = without_moved_file(folder.path(), offsets);
+            let broken = store.check(|_, _| {}).unwrap();
+            let dead = DeadRuns::find(&store, &broken).unwrap();
+            assert_eq!(block_on(dead.put_back(&store, &broken)).unwrap().len(), 1);
+
+            let saved = dead.save(folder.path(), &broken).unwrap();
+            assert_eq!(fs::read(&saved[0]).unwrap(), joined(local_id, &[0, 1, 2]));
+        }
+    }
+}
