@@ -13,18 +13,19 @@ use super::writer::LogEnd;
 use crate::config::directory_history;
 use crate::config::meta_properties::{LAST_RUN, LOST_END};
 use crate::format::record_file::Seed;
+use crate::io::sync_folder;
 use crate::options::StoreOptions;
 
 const FILE: &str = "end-mark";
-/// In the folder of the directory's history, from the last start or stop. People who put back older records may take
-/// the mark beside them along.
+/// In the folder of the directory's history. People who put back older records may take the mark beside them along.
 const COPY: &str = "end-mark.copy";
 
 pub(crate) struct EndMark {
     path: PathBuf,
     /// `None` while the disk has no room for it.
     file: Option<File>,
-    copy_path: PathBuf,
+    /// An old or missing copy only proves less.
+    copy: Option<File>,
 }
 
 impl EndMark {
@@ -50,7 +51,8 @@ impl EndMark {
             Err(error) if error.kind() == io::ErrorKind::NotFound => options.has_kept_writes && !has_stopped,
             bytes => bytes.ok().and_then(|bytes| decode(&bytes)).map_or(!has_stopped, lacks),
         };
-        let copy_path = log_dir.join(directory_history::FOLDER).join(COPY);
+        let history = log_dir.join(directory_history::FOLDER);
+        let copy_path = history.join(COPY);
         let copy = fs::read(&copy_path).ok().and_then(|bytes| decode(&bytes));
         let was_put_back = copy.is_some_and(|(sequence, _)| sequence > end.sequence)
             || (options.has_kept_writes && has_restored_mtime(&path));
@@ -63,15 +65,11 @@ impl EndMark {
             Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => None,
             file => Some(file?),
         };
-        let mut mark = Self { path, file, copy_path };
+        // Others rely on this folder once it exists.
+        let _ = fs::create_dir(history).and_then(|()| sync_folder(log_dir));
+        let mut mark = Self { path, file, copy: create(&copy_path).ok() };
         mark.set(end.sequence, Seed { file_id: end.file_id, salt: salt_of(end.file_id).unwrap_or(0) });
-        mark.renew_copy();
         Ok(mark)
-    }
-
-    /// In place, so that it works on a full disk. An old or missing copy only proves less.
-    fn renew_copy(&self) {
-        let _ = fs::read(&self.path).and_then(|bytes| create(&self.copy_path)?.write_all_at(&bytes, 0));
     }
 
     pub(crate) fn note_loss(log_dir: &Path) -> io::Result<()> {
@@ -93,17 +91,12 @@ impl EndMark {
             self.file = create(&self.path).ok();
         }
 
-        let Some(file) = &self.file else { return };
-        if file.write_all_at(encode(sequence, seed).as_flattened(), 0).is_err() {
-            // An old mark would hide a loss. An empty one proves nothing.
-            let _ = file.set_len(0);
+        for file in self.file.iter().chain(&self.copy) {
+            if file.write_all_at(encode(sequence, seed).as_flattened(), 0).is_err() {
+                // An old mark would hide a loss. An empty one proves nothing.
+                let _ = file.set_len(0);
+            }
         }
-    }
-}
-
-impl Drop for EndMark {
-    fn drop(&mut self) {
-        self.renew_copy();
     }
 }
 
@@ -147,13 +140,13 @@ mod tests {
     fn an_older_mark_that_came_back_with_its_records_counts_as_a_loss() {
         let folder = tempfile::tempdir().unwrap();
         let options = StoreOptions::new(folder.path());
-        fs::create_dir(folder.path().join(directory_history::FOLDER)).unwrap();
-        assert!(!is_lost(&options, 5, 7, true));
+        let end = LogEnd { sequence: 5, group_crc: 0, file_id: 1, position: 0 };
+        let mut running = EndMark::open(&options, &end, |_| Some(7), true).unwrap();
         let older = fs::read(folder.path().join(FILE)).unwrap();
-        assert!(!is_lost(&options, 9, 7, true));
+        running.set(9, Seed { file_id: 1, salt: 7 });
 
         fs::write(folder.path().join(FILE), older).unwrap();
-        assert!(is_lost(&options, 5, 7, true));
+        assert!(is_lost(&options, 5, 7, false));
     }
 
     #[test]
