@@ -46,6 +46,8 @@ const LINKS_BYTES: u64 = 512 * 1024;
 
 /// The folder with the metadata quorum (`cluster/quorum/storage.rs`).
 const QUORUM: &str = "quorum";
+/// A file in that folder, which says how long the log must be.
+pub const QUORUM_SYNC_MARK: &str = "SYNCED";
 
 /// A log directory, and the place of its copy, which must not exist.
 pub struct Place {
@@ -567,7 +569,10 @@ fn save_quorum(from: &Path, to: &Path, mark: MarkRestored) -> io::Result<()> {
         remove_folder(to)?;
         make_folder_like(from, to)?;
         let before: BTreeSet<String> = names(from)?.into_iter().filter(is_data).collect();
-        let copied = before.iter().try_for_each(|name| copy(&from.join(name), &to.join(name), u64::MAX).map(drop));
+        // The mark must not be newer than the log.
+        let mut in_order = Vec::from_iter(&before);
+        in_order.sort_by_key(|name| *name != QUORUM_SYNC_MARK);
+        let copied = in_order.iter().try_for_each(|name| copy(&from.join(name), &to.join(name), u64::MAX).map(drop));
         let after: BTreeSet<String> = names(from)?.into_iter().filter(is_data).collect();
         if before == after && copied.is_ok() {
             match mark(to) {

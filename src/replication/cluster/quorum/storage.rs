@@ -302,15 +302,15 @@ impl DiskQuorumStore {
             if durability == Durability::Synced {
                 sync_mark::flush_if_log_is_gone(db).map_err(failed)?;
                 *synced = db.latest_sequence_number();
-                self.note_sync(*synced, false);
+                self.note_sync(*synced);
             }
             Ok(())
         })
     }
 
     /// An older mark is still true, so a failure does no harm.
-    fn note_sync(&self, sequence: u64, is_closed: bool) {
-        if let Err(error) = sync_mark::write(&self.path, sequence, is_closed) {
+    fn note_sync(&self, sequence: u64) {
+        if let Err(error) = sync_mark::write(&self.path, sequence) {
             tracing::debug!(%error, "cannot note the last sync of the quorum's log");
         }
     }
@@ -392,7 +392,7 @@ impl Drop for DiskQuorumStore {
 
         let synced = *self.synced.get_mut();
         if synced > 0 {
-            self.note_sync(synced, true);
+            self.note_sync(synced);
         }
     }
 }

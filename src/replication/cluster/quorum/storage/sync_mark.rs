@@ -7,23 +7,19 @@
 use rocksdb::{DB, DBRecoveryMode, properties};
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use crate::store::backup::QUORUM_SYNC_MARK as MARK;
 use crate::store::spare;
 
-const MARK: &str = "SYNCED";
 /// People give the mark this name to go on with what is left.
 pub const ACCEPTED: &str = "ACCEPT_LOSS";
 
-/// Follows the number. While the store is open, the inode of the mark stands there.
-const CLOSED: &str = "closed";
-
 /// In place and within one sector, so that it works on a full disk and cannot be torn.
-pub fn write(folder: &Path, sequence: u64, is_closed: bool) -> io::Result<()> {
+pub fn write(folder: &Path, sequence: u64) -> io::Result<()> {
     let file = File::options().write(true).create(true).truncate(false).open(folder.join(MARK))?;
-    let owner = if is_closed { CLOSED.to_owned() } else { file.metadata()?.ino().to_string() };
-    file.write_all_at(format!("{sequence:020} {owner:20}\n").as_bytes(), 0)
+    file.write_all_at(format!("{sequence:020}\n").as_bytes(), 0)
 }
 
 /// The sequence number that the store must have. Older versions leave no mark, and a power failure can leave an empty one.
@@ -33,14 +29,7 @@ pub fn read(folder: &Path) -> io::Result<Option<u64>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         read => String::from_utf8_lossy(&read?).into_owned(),
     };
-    let (sequence, owner) = text.trim().split_once(' ').unwrap_or_default();
-
-    // In a copy of a running store, the mark can be newer than the log.
-    let is_copy = owner != CLOSED && owner.parse() != Ok(fs::metadata(&path)?.ino());
-    if is_copy && log_bytes(folder)? > 0 {
-        return Ok(None);
-    }
-    Ok(sequence.parse().ok())
+    Ok(text.split_whitespace().next().and_then(|sequence| sequence.parse().ok()))
 }
 
 /// The sequence number that the store has. This changes no file, so people can still put a missing one back.
@@ -134,6 +123,19 @@ mod tests {
 
         fs::write(&log, whole).unwrap();
         assert_eq!(entries(folder.path()), Ok(3));
+    }
+
+    #[test]
+    fn a_short_log_is_refused_in_the_copy_of_a_killed_store_too() {
+        let [folder, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let store = DiskQuorumStore::open(folder.path()).unwrap();
+        (0..3).for_each(|index| append(&store, index));
+        for file in fs::read_dir(folder.path()).unwrap().map(Result::unwrap) {
+            fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
+        }
+
+        File::options().write(true).open(log(copy.path())).unwrap().set_len(1500).unwrap();
+        assert!(matches!(entries(copy.path()), Err(QuorumStoreError::LostWrites { .. })));
     }
 
     #[test]
