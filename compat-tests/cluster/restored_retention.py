@@ -66,6 +66,30 @@ def test_controllers_with_restored_metadata_set_the_later_retention_again() -> N
             check_reapplied(cluster)
 
 
+def test_older_metadata_in_the_only_log_directory_delete_nothing_even_with_a_damaged_note() -> None:
+    with Cluster(1, settings={"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0}) as cluster:
+        node = cluster.nodes[1]
+        [data] = log_dirs(node)
+        create(node, "raised", "1", "--config", "retention.ms=1")
+        store(node, "backup", str(node.folder / "backup"))
+        tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=987654321", node=node)
+        note = data / "history" / "controller-retention.json"
+        eventually("it is noted", lambda: note.exists() and "987654321" in note.read_text())
+        write(node, "raised", "kept")
+
+        assert node.stop() == 0
+        shutil.rmtree(data / "quorum")
+        (node.folder / "backup" / "quorum").rename(data / "quorum")
+        intact = note.read_text()
+        note.write_text(intact[:-9])
+        assert node.start().process.wait(60) != 0 and f"remove {note}" in node.log
+
+        note.write_text(intact)
+        cluster.restart(node)
+        assert "retention.ms=987654321" in tool("configs", "--describe", "--topic", "raised", node=node)
+        assert read(node, "raised", "kept") == RECORDS
+
+
 def check_reapplied(cluster: Cluster) -> None:
     nodes = list(cluster.nodes.values())
     create(nodes[0], "raised", ":".join(map(str, cluster.nodes)), "--config", "retention.ms=1")

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,11 +93,9 @@ fn path_of(broker: &Broker) -> PathBuf {
     broker.config().metadata_log_dir().join(directory_history::FOLDER).join(FILE)
 }
 
-/// The log directories whose records can be newer than a controller's own metadata.
-fn directories_without_metadata(broker: &Broker) -> Vec<PathBuf> {
-    let metadata_dir = broker.config().metadata_log_dir();
+fn online_directories(broker: &Broker) -> Vec<PathBuf> {
     let online = broker.replicas.stores().iter().filter(|store| store.offline().is_none());
-    online.map(|store| store.path().to_owned()).filter(|directory| *directory != metadata_dir).collect()
+    online.map(|store| store.path().to_owned()).collect()
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
@@ -114,18 +113,21 @@ fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy)> {
 /// For each start of a controller, before anything is deleted.
 pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterError> {
     let mut notes = Vec::new();
-    for directory in directories_without_metadata(broker) {
+    let mut unreadable = None;
+    for directory in online_directories(broker) {
         let path = directory.join(directory_history::FOLDER).join(CONTROLLER_FILE);
         match read::<ControllerNote>(&path) {
             Ok(note) => notes.push((note, path)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            // A lost disk must not keep the others from starting.
+            Err(error) if is_from_before_restore(broker, &path) => unreadable = Some(cannot_read(&path, &error)),
             Err(error) => tracing::warn!(%error, file = %path.display(), "cannot read the topics' earlier retention"),
         }
     }
 
     let newest = notes.into_iter().max_by_key(|(note, _)| (note.position.restored_at_ms, note.position.offset));
-    let Some((note, path)) = newest else { return Ok(()) };
+    let Some((note, path)) = newest else {
+        return unreadable.map_or(Ok(()), |why| Err(ClusterError::Start(why)));
+    };
     // After a power failure, this node's image may only be behind.
     while !note.position.is_within(&broker.cluster.image()) && !broker.cluster.has_caught_up() {
         tokio::time::sleep(INTERVAL).await;
@@ -158,6 +160,16 @@ pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterE
     Ok(())
 }
 
+/// Each start writes the note anew.
+fn is_from_before_restore(broker: &Broker, note: &Path) -> bool {
+    let written_ms = fs::metadata(note).map_or(0, |file| file.mtime().saturating_mul(1000));
+    Position::of(&broker.cluster.image()).is_some_and(|now| now.restored_at_ms > written_ms)
+}
+
+fn cannot_read(note: &Path, error: &io::Error) -> String {
+    format!("cannot read the topics' earlier retention: {error}. {}", overrule(note))
+}
+
 fn overrule(note: &Path) -> String {
     format!("To let the restored settings delete records, remove {}", note.display())
 }
@@ -170,7 +182,7 @@ pub(super) fn check(broker: &Broker) -> Result<(), String> {
         Ok(note) => note,
         // An older version ran last, or a person has removed it.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(format!("cannot read the topics' earlier retention: {error}. {overrule}")),
+        Err(error) => return Err(cannot_read(&path, &error)),
     };
 
     let commands: Vec<_> = shortened(broker, note).iter().map(|(topic, before)| before.command(topic)).collect();
@@ -186,7 +198,7 @@ pub(super) fn check(broker: &Broker) -> Result<(), String> {
 /// Runs for ever, after [`check`].
 pub(super) async fn keep(broker: Arc<Broker>) {
     let directories = match broker.config().is_controller() {
-        true => directories_without_metadata(&broker),
+        true => online_directories(&broker),
         false => vec![broker.config().metadata_log_dir()],
     };
     // A disk that fails or hangs must not keep the note from the others.
