@@ -261,6 +261,7 @@ impl Cluster {
         let ClusterOptions {
             node_id, directory_id, cluster_id, features, users, voters, transport, store, clock, ..
         } = options;
+        let producer_ids = producer_ids::ProducerIds::new(clock.clone());
         let (timing, elections, metrics) = (options.timing, options.elections, options.metrics);
         let (address, founding) = (options.address, options.founding);
         let configured_address = address.clone();
@@ -330,7 +331,6 @@ impl Cluster {
         tasks.spawn(clocks.clone().run());
         let pulser = Arc::new(Pulser { network, voters, publisher: publisher.clone() });
         tasks.spawn(pulser.clone().run());
-        let producer_ids = producer_ids::ProducerIds::default();
         let tasks = Mutex::new(tasks);
         let cluster = Arc::new(Self {
             node_id,

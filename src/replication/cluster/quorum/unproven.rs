@@ -75,20 +75,32 @@ pub struct ClockWatch {
     clock: SharedClock,
     lead_ms: i64,
     has_led: bool,
+    /// The time just after the last step, or 0.
+    stepped_at_ms: i64,
 }
 
 impl ClockWatch {
     pub fn new(clock: SharedClock) -> Self {
-        Self { lead_ms: clock.lead_over_monotonic_ms(), clock, has_led: false }
+        Self { lead_ms: clock.lead_over_monotonic_ms(), clock, has_led: false, stepped_at_ms: 0 }
+    }
+
+    /// By how much the clock was set forward since the last call.
+    pub fn take_step_ms(&mut self) -> Option<i64> {
+        let lead_before_ms = std::mem::replace(&mut self.lead_ms, self.clock.lead_over_monotonic_ms());
+        Some(self.lead_ms.saturating_sub(lead_before_ms)).filter(|step_ms| *step_ms >= MIN_CLOCK_STEP_MS)
+    }
+
+    /// Differs between two runs from the same snapshot, once [`Self::asks_for_jump`] has seen their steps.
+    pub fn salt(&self) -> u64 {
+        self.stepped_at_ms.unsigned_abs()
     }
 
     /// The leader calls it before it decides anything.
     pub fn asks_for_jump(&mut self, image: &MetadataImage) -> bool {
-        let lead_before_ms = std::mem::replace(&mut self.lead_ms, self.clock.lead_over_monotonic_ms());
         let had_led = std::mem::replace(&mut self.has_led, true);
 
-        let step_ms = self.lead_ms.saturating_sub(lead_before_ms);
-        if step_ms >= MIN_CLOCK_STEP_MS {
+        if let Some(step_ms) = self.take_step_ms() {
+            self.stepped_at_ms = self.clock.wall_ms();
             tracing::info!(
                 step_ms,
                 "the clock was set forward, as after a snapshot of the machine, so new schema ids jump"

@@ -6,6 +6,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::quorum_world::Quorum;
+use crate::cluster::decide::{brokers, features};
+use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
+use crate::cluster::metadata::lineage::Position;
+use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::metadata::schema_clock::SchemaClock;
 use crate::cluster::metadata::schema_ids::SchemaIds;
 use crate::types::time::Clock;
@@ -112,4 +116,24 @@ async fn ids_go_on_after_a_restart_with_the_right_time() {
         quorum.leader().await.use_schema_ids(Vec::new()).await.unwrap();
         assert_eq!(SchemaIds::of(&*quorum.agree().await).next("", 0).is_none(), is_wrong);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_set_forward_begins_another_history() {
+    let clock = Arc::new(SetClock::default());
+    let mut quorum = Quorum::new(1, 1);
+    quorum.clock = clock.clone();
+    quorum.features.insert(FEATURE.into(), NEWEST_VERSION.into());
+    quorum.up(1).await;
+    let broker = BrokerState { features: features::supported(), ..crate::cluster::tests::broker(101) };
+    quorum.leader().await.propose(move |image| brokers::register_own(image, &broker)).await.unwrap().unwrap();
+
+    let snapshot = Position::of(&*quorum.agree().await).unwrap();
+    let forgotten = Position { offset: snapshot.offset + 1, ..snapshot };
+
+    clock.0.store(60_000, Ordering::SeqCst);
+    quorum.leader().await.use_schema_ids(Vec::new()).await.unwrap();
+    let image = quorum.agree().await;
+    assert!(image.offset() >= forgotten.offset);
+    assert!(snapshot.is_within(&image) && !forgotten.is_within(&image));
 }
