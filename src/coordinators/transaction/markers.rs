@@ -238,7 +238,7 @@ impl Markers {
     }
 
     /// Empty if the transaction needs no receipts.
-    fn seen_before(&self, image: &MetadataImage, ending: &Ending) -> AllSeen {
+    fn seen_before(&self, image: &MetadataImage, ending: &Ending, is_doubted: bool) -> AllSeen {
         let mut all = AllSeen::new();
         if ending.transaction.version >= EPOCH_PER_TRANSACTION || !self.can_logs_diverge() {
             return all;
@@ -248,6 +248,9 @@ impl Markers {
             let mut seen = ending.transaction.receipts.seen(id);
             // No transaction can have followed a new decision, so the leader need not look for one.
             seen.all_since_epoch = seen.all_since_epoch.filter(|_| ending.is_resumed);
+            if is_doubted {
+                seen = seen.doubting(ending.transaction.producer.epoch);
+            }
             all.entry(Arc::clone(topic)).or_default().insert(id.partition, seen);
         }
         all
@@ -265,7 +268,13 @@ impl Markers {
     }
 
     /// Ends the transaction in all these partitions. Repeats that until all have the marker, and leaves in `missing` those without.
-    pub(super) async fn write_all(&self, ending: &Ending, missing: &mut Partitions, answers: &mut Answers) -> Written {
+    pub(super) async fn write_all(
+        &self,
+        ending: &Ending,
+        is_doubted: bool,
+        missing: &mut Partitions,
+        answers: &mut Answers,
+    ) -> Written {
         let marker = EndMarker {
             producer_id: ending.transaction.producer.id,
             producer_epoch: ending.transaction.producer.epoch,
@@ -284,7 +293,7 @@ impl Markers {
             let image = self.brokers.cluster.image();
             let mut next = Partitions::new();
             let leaders = self.by_leader(missing, &mut next);
-            let seen = &self.seen_before(&image, ending);
+            let seen = &self.seen_before(&image, ending, is_doubted);
             let mut is_fenced = false;
             let written = leaders.into_iter().map(|(leader, partitions)| async move {
                 if leader == self.brokers.own_id {

@@ -198,7 +198,7 @@ impl TransactionCoordinator {
     async fn write_all_markers(&self, ending: &Ending, answers: &mut Answers) -> bool {
         let mut missing = ending.transaction.partitions.clone();
         loop {
-            match self.markers.write_all(ending, &mut missing, answers).await {
+            match self.markers.write_all(ending, self.doubts(ending), &mut missing, answers).await {
                 Written::All => return true,
                 Written::TakenOver => return false,
                 Written::Fenced => {}

@@ -58,6 +58,11 @@ impl Seen {
         self.end.is_some_and(|end| begin < end && begin.offset < end.offset)
     }
 
+    /// For a coordinator that may have lost records: a marker of this epoch without a receipt may be of a lost decision.
+    pub(super) fn doubting(self, producer_epoch: i16) -> Self {
+        Self { all_since_epoch: self.all_since_epoch.or(Some(producer_epoch)), ..self }
+    }
+
     pub fn misses(&self, marker: LastMarker) -> bool {
         self.all_since_epoch.is_some_and(|epoch| marker.producer_epoch >= epoch) && Some(marker.position) >= self.end
     }

@@ -61,6 +61,8 @@ pub struct Ending {
     pub commit: bool,
     /// Whether an earlier coordinator has decided it. The producer may have gone on since.
     pub is_resumed: bool,
+    /// Where the decision is in the log, if it was loaded from there.
+    pub loaded_offset: Option<i64>,
     pub transaction: Arc<Transaction>,
     /// Becomes `false` when another coordinator may have taken over.
     pub is_ours: Arc<AtomicBool>,
@@ -378,6 +380,7 @@ impl TransactionShard {
             partition: self.partition,
             coordinator_epoch: Arc::clone(&self.coordinator_epoch),
             commit,
+            loaded_offset: known.loaded_offset,
             is_resumed: known.loaded_offset.is_some() || matches!(known.standing, Standing::Behind(_)),
             transaction: Arc::clone(&known.transaction),
             is_ours: Arc::clone(&self.is_ours),

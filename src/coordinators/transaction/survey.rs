@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::TransactionCoordinator;
 use super::markers::{NoAnswer, longer, with_ids};
+use super::shard::Ending;
 use super::state::{EPOCH_PER_TRANSACTION, Partitions, Phase, Transaction};
 use super::traces::{Search, Trace, TraceRequest, Traces};
 use crate::cluster::MetadataImage;
@@ -23,6 +24,8 @@ use crate::types::{BrokerId, TopicIdPartition};
 /// How long a silent broker delays the ids that are not in doubt.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(1);
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
+/// By so much a partition's clock may be behind that of the coordinator.
+const CLOCK_SKEW_MS: i64 = 60_000;
 
 /// What a shard has loaded.
 pub struct Survey {
@@ -51,9 +54,22 @@ pub(super) struct Findings {
     pub doubted: BTreeSet<Arc<str>>,
 }
 
+impl Findings {
+    /// A partition may have forgotten the markers of transactions that began by then. So its silence proves no abort.
+    fn note_expiry(&mut self, open: &[(Arc<str>, Arc<Transaction>)], until_ms: i64) {
+        for (id, loaded) in open.iter().filter(|(_, one)| one.started_ms <= until_ms.saturating_add(CLOCK_SKEW_MS)) {
+            self.behind.entry(Arc::clone(id)).or_insert(Behind { loaded: Arc::clone(loaded), is_committed: None });
+        }
+    }
+}
+
 /// Whether the trace comes from records that followed `loaded` in the coordinator's log.
-fn is_newer(trace: &Trace, loaded: &Transaction, topic: &str, id: TopicIdPartition) -> bool {
-    let seen = loaded.receipts.seen(id);
+fn is_newer(trace: &Trace, loaded: &Transaction, is_doubted: bool, topic: &str, id: TopicIdPartition) -> bool {
+    let mut seen = loaded.receipts.seen(id);
+    let is_unfinished = matches!(loaded.phase, Phase::Ongoing | Phase::Prepared(_));
+    if is_doubted && is_unfinished && loaded.version < EPOCH_PER_TRANSACTION {
+        seen = seen.doubting(loaded.producer.epoch);
+    }
     let is_member = loaded.has(topic, id.partition);
     let is_ending = is_member && matches!(loaded.phase, Phase::Prepared(_));
 
@@ -105,6 +121,12 @@ impl TransactionCoordinator {
         end.map_or(i64::MAX, |(_, offset)| offset)
     }
 
+    /// Whether the metadata say that the successors of this decision may be lost. May block for an index read.
+    pub(super) fn doubts(&self, ending: &Ending) -> bool {
+        let are_doubts_noted = || self.markers.brokers.cluster.image().format_version() >= REWINDS_SINCE;
+        ending.loaded_offset.is_some_and(|offset| are_doubts_noted() && offset < self.doubted_below(ending.partition))
+    }
+
     /// Asks until all partitions have answered. If no id is in doubt, offline ones need not.
     pub(super) async fn survey(&self, survey: Survey) {
         let doubted_below = self.doubted_below(survey.partition);
@@ -120,7 +142,11 @@ impl TransactionCoordinator {
         while survey.is_ours.load(Ordering::Acquire) {
             let image = self.markers.brokers.cluster.image();
             let patience = if pause.is_zero() { FAILOVER_TIMEOUT } else { WARNING_INTERVAL };
-            for (id, traces) in self.ask_leaders(&image, &survey, &unheard, patience).await {
+            let answers = self.ask_leaders(&image, &survey, &unheard, patience).await;
+            if let Some(until_ms) = answers.iter().filter_map(|answer| answer.expired_until_ms).max() {
+                findings.note_expiry(&open, until_ms);
+            }
+            for (id, traces) in answers.into_iter().flat_map(|answer| answer.partitions) {
                 let compared = self.compare(&image, &survey, id, &traces, &mut findings).await;
                 let searched = self.search_expired(&image, &open, id, &traces, &mut findings).await;
                 if compared.and(searched).is_ok() {
@@ -159,7 +185,7 @@ impl TransactionCoordinator {
         survey: &Survey,
         unheard: &BTreeSet<TopicIdPartition>,
         patience: Duration,
-    ) -> Vec<(TopicIdPartition, Vec<Trace>)> {
+    ) -> Vec<Traces> {
         let mut requests: BTreeMap<BrokerId, TraceRequest> = BTreeMap::new();
         for id in unheard {
             if let Some(state) = image.partition(id).filter(|state| state.has_leader()) {
@@ -171,12 +197,15 @@ impl TransactionCoordinator {
             request.producer_ids = survey.loaded.keys().copied().collect();
             let asked = request.partitions.clone();
             match timeout(patience, self.ask_for_traces(leader, request)).await {
-                Ok(Ok(traces)) => traces.partitions,
-                Ok(Err(NoAnswer::OlderVersion)) => asked.into_iter().map(|(id, _)| (id, Vec::new())).collect(),
-                Ok(Err(NoAnswer::Failed)) | Err(_) => Vec::new(),
+                Ok(Ok(traces)) => traces,
+                Ok(Err(NoAnswer::OlderVersion)) => Traces {
+                    partitions: asked.into_iter().map(|(id, _)| (id, Vec::new())).collect(),
+                    ..Traces::default()
+                },
+                Ok(Err(NoAnswer::Failed)) | Err(_) => Traces::default(),
             }
         });
-        join_all(answers).await.into_iter().flatten().collect()
+        join_all(answers).await
     }
 
     async fn ask_for_traces(&self, broker: BrokerId, request: TraceRequest) -> Result<Traces, NoAnswer> {
@@ -230,7 +259,8 @@ impl TransactionCoordinator {
         };
         for trace in traces {
             let Some((id, loaded)) = survey.loaded.get(&trace.producer_id) else { continue };
-            if !is_newer(trace, loaded, &topic.name, partition) {
+            let is_doubted = findings.doubted.contains(id) && image.format_version() >= REWINDS_SINCE;
+            if !is_newer(trace, loaded, is_doubted, &topic.name, partition) {
                 continue;
             }
 

@@ -50,6 +50,9 @@ pub struct Traces {
     pub(super) partitions: Vec<(TopicIdPartition, Vec<Trace>)>,
     /// What the search has found.
     pub(super) is_committed: Option<bool>,
+    /// The latest [`PartitionLog::expired_until_ms`] of these partitions.
+    #[serde(default)]
+    pub(super) expired_until_ms: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -130,7 +133,8 @@ impl Search {
 
 impl TraceRequest {
     /// Blocks.
-    fn read(&self, replicas: &ReplicaManager) -> Vec<(TopicIdPartition, Vec<Trace>)> {
+    fn read(&self, replicas: &ReplicaManager) -> Traces {
+        let mut expired_until_ms = None;
         let of_partition = |(id, leader_epoch): &(TopicIdPartition, LeaderEpoch)| {
             let partition = replicas.partition(id.topic_id, id.partition)?;
             partition.check_leader(*leader_epoch).ok()?;
@@ -138,9 +142,12 @@ impl TraceRequest {
             let producers = partition.log().producers().ok()?;
             let wanted = producers.iter().filter(|(producer_id, _)| self.producer_ids.contains(producer_id));
             let traces = wanted.map(|(producer_id, entry)| Trace::of(partition.log(), *producer_id, entry).ok());
-            Some((*id, traces.collect::<Option<Vec<Trace>>>()?))
+            let traces = traces.collect::<Option<Vec<Trace>>>()?;
+            expired_until_ms = expired_until_ms.max(partition.log().expired_until_ms().ok()?);
+            Some((*id, traces))
         };
-        self.partitions.iter().filter_map(of_partition).collect()
+        let partitions = self.partitions.iter().filter_map(of_partition).collect();
+        Traces { partitions, is_committed: None, expired_until_ms }
     }
 }
 
@@ -239,8 +246,8 @@ impl Markers {
         }
 
         let replicas = Arc::clone(&self.replicas);
-        let partitions = task::spawn_blocking(move || request.read(&replicas)).await;
-        let partitions = partitions.map_err(|_| ApiError::bare(ResponseError::BrokerNotAvailable))?;
-        Ok(Traces { partitions, is_committed })
+        let traces = task::spawn_blocking(move || request.read(&replicas)).await;
+        let traces = traces.map_err(|_| ApiError::bare(ResponseError::BrokerNotAvailable))?;
+        Ok(Traces { is_committed, ..traces })
     }
 }

@@ -12,6 +12,8 @@ use crate::types::LeaderEpoch;
 
 /// The producer id follows.
 const KEY_PREFIX: &[u8] = b"marker";
+/// The key of the row with [`PartitionLog::expired_until_ms`].
+const EXPIRED_UNTIL: &[u8] = b"expired-until";
 
 /// A moment in a partition's history. It keeps its order when the log loses its end, because the offsets are used again
 /// only in a higher leader epoch.
@@ -52,6 +54,21 @@ pub(super) fn row(producer_id: i64, marker: Option<LastMarker>) -> StateRow {
 }
 
 impl PartitionLog {
+    /// The row that raises [`Self::expired_until_ms`], if it is lower.
+    pub(super) fn expired_until_row(&self, until_ms: Option<i64>) -> Result<Option<StateRow>, LogError> {
+        let is_later = until_ms.is_some() && until_ms > self.expired_until_ms()?;
+        let value = until_ms.map(|until_ms| Bytes::copy_from_slice(&until_ms.to_be_bytes()));
+        Ok(is_later.then(|| StateRow { kind: StateKind::Partition, key: Bytes::from_static(EXPIRED_UNTIL), value }))
+    }
+
+    /// The time of the newest marker whose producer the log has forgotten. Blocks for an index read.
+    pub fn expired_until_ms(&self) -> Result<Option<i64>, LogError> {
+        let place = self.place();
+        let rows = place.store.state_from(place.local_id, StateKind::Partition, EXPIRED_UNTIL, 1)?;
+        let found = rows.first().filter(|(key, _)| key == EXPIRED_UNTIL);
+        Ok(found.map(|(_, value)| value.as_ref().try_into().map_or(i64::MAX, i64::from_be_bytes)))
+    }
+
     /// Blocks for an index read.
     pub fn last_marker(&self, producer_id: i64) -> Result<Option<LastMarker>, LogError> {
         let place = self.place();

@@ -583,9 +583,10 @@ impl PartitionLog {
     fn delete_producers(&self, state: &mut LogState, ids: &[i64]) -> Result<usize, LogError> {
         const PRODUCERS_PER_WRITE: usize = 5000;
 
+        let until_ms = state.loaded.as_ref().and_then(|loaded| loaded.producers.expired_until_ms);
         for some in ids.chunks(PRODUCERS_PER_WRITE) {
-            let rows =
-                some.iter().flat_map(|id| [producer_row(*id, None), super::last_markers::row(*id, None)]).collect();
+            let rows = some.iter().flat_map(|id| [producer_row(*id, None), super::last_markers::row(*id, None)]);
+            let rows = rows.chain(self.expired_until_row(until_ms)?).collect();
             let write = Write::State { local_id: self.place.load().local_id, state: rows };
             self.write(state, write, Durability::Written, Box::new(|_| {}))?;
         }

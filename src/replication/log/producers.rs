@@ -139,6 +139,8 @@ pub struct Producers {
     entries: HashMap<i64, ProducerEntry, ahash::RandomState>,
     pub(super) guards: Guards,
     pub(super) refused: Refused,
+    /// The time of the newest marker whose producer has expired since the log was loaded.
+    pub(super) expired_until_ms: Option<i64>,
 }
 
 impl Producers {
@@ -216,7 +218,8 @@ impl Producers {
 
     fn remove_all(&mut self, ids: &[i64]) {
         for id in ids {
-            self.entries.remove(id);
+            let with_marker = self.entries.remove(id).filter(|entry| entry.coordinator_epoch >= 0);
+            self.expired_until_ms = self.expired_until_ms.max(with_marker.map(|entry| entry.last_timestamp_ms));
         }
         // Gives back the memory of a flood of producers.
         self.entries.shrink_to(2 * self.entries.len());

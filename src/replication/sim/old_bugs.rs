@@ -64,6 +64,14 @@ impl OldBug {
         PRESENT.get() == Some(self)
     }
 
+    /// It is back for all tasks of this thread meanwhile.
+    pub async fn put_back_during<T>(self, work: impl Future<Output = T>) -> T {
+        let before = PRESENT.replace(Some(self));
+        let result = work.await;
+        PRESENT.set(before);
+        result
+    }
+
     pub fn put_back<T>(self, run: impl FnOnce() -> T) -> T {
         PRESENT.set(Some(self));
         let result = run();

@@ -6,6 +6,7 @@
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 
 use super::*;
+use crate::log::removal::Reason;
 use crate::transaction::state::Producer;
 use crate::transaction::traces::is_inherited;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
@@ -35,6 +36,10 @@ enum Then {
     Vanishes,
     /// It has been away for so long that the partitions have forgotten it.
     Expires,
+    /// The same, and retention has deleted its markers.
+    ExpiresWithMarkers,
+    /// It vanishes. It had no receipts, as on a single broker that has just become a cluster.
+    LeavesNoReceipts,
     /// It vanishes. Brokers 1 and 2 restart before any survey, and broker 3 comes back after the timeout.
     OutlastsRestarts,
     Restarts,
@@ -172,9 +177,13 @@ async fn go_back(world: &mut World, writer: &mut Writer, case: Case) {
             DECIDED => writer.end(case.commits(moment / NEXT)).await.expect("decided"),
             _ => sleep(Duration::from_secs(1)).await,
         }
-        if matches!(case.then, Then::Expires) && moment == case.last_moment() {
+        if matches!(case.then, Then::Expires | Then::ExpiresWithMarkers) && moment == case.last_moment() {
             for (.., partition) in world.hosted() {
                 partition.log().expire_producers(i64::MAX, 0).expect("in memory");
+                if matches!(case.then, Then::ExpiresWithMarkers) {
+                    let log = partition.log();
+                    log.advance_start_offset(log.end_offset(), Reason::Retention).await.expect("in memory");
+                }
             }
             world.settle();
         }
@@ -244,11 +253,19 @@ async fn play(case: Case) -> bool {
     let nodes = Nodes::new(&world, TRANSACTION_STATE_TOPIC);
     nodes.start_coordinators();
 
-    let mut writer = Writer::start(&nodes, case.version).await;
-    go_back(&mut world, &mut writer, case).await;
+    let history = async {
+        let mut writer = Writer::start(&nodes, case.version).await;
+        go_back(&mut world, &mut writer, case).await;
+        writer
+    };
+    let mut writer = match case.then {
+        Then::LeavesNoReceipts => OldBug::LogsNeverCompared.put_back_during(history).await,
+        _ => history.await,
+    };
     let last = case.last_moment() / NEXT;
     match case.then {
-        Then::Vanishes | Then::Expires | Then::OutlastsRestarts => {}
+        Then::Vanishes | Then::Expires | Then::ExpiresWithMarkers | Then::LeavesNoReceipts | Then::OutlastsRestarts => {
+        }
         Then::GoesOn if case.last_moment().is_multiple_of(NEXT) => {
             writer.end(case.commits(last)).await;
         }
@@ -306,6 +323,19 @@ fn a_lost_marker_or_decision_is_restored_from_the_other_logs() {
     eprintln!("with the old bug: {with_bug:?}");
     assert!(with_bug.contains(&None));
     assert_eq!(cases.map(ends_alone), cases.map(|_| Some(true)));
+}
+
+#[test]
+fn a_person_decides_if_no_log_shows_the_outcome_any_more() {
+    for (moments, version, then) in [
+        ([WRITTEN, COMPLETE, WRITTEN], 0, Then::ExpiresWithMarkers),
+        ([WRITTEN, COMPLETE, WRITTEN], 2, Then::ExpiresWithMarkers),
+        ([WRITTEN, COMPLETE, WRITTEN], 0, Then::LeavesNoReceipts),
+        ([DECIDED, NEXT, NEXT + COMPLETE], 0, Then::LeavesNoReceipts),
+    ] {
+        let case = Case { layout: APART, moments, version, first_commits: true, then };
+        assert_eq!(ends_alone(case), Some(false), "{case:?}");
+    }
 }
 
 #[test]
