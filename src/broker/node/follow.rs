@@ -113,7 +113,9 @@ impl Follower {
     }
 
     fn follow(&mut self, Publication { image, mut delta }: Publication) {
-        if static_retention::have_changed(&delta) && self.inherit_retention(&image) {
+        if static_retention::have_changed(&delta)
+            && (self.inherit_retention(&image) || once_compacted::has_default(&image))
+        {
             Arc::make_mut(&mut delta).configs.insert(ConfigResource::all_brokers());
         }
 

@@ -68,11 +68,12 @@ pub(super) fn settings(config: &BrokerConfig, image: &MetadataImage) -> Settings
     own.map(|own| own.inherit(&others)).unwrap_or_default()
 }
 
-/// As [`publish`], if other brokers can inherit something, or have done so until now.
+/// As [`publish`], if other brokers can inherit something, or have done so until now. Also if they must know that
+/// this broker compacts.
 pub(super) async fn publish_if_longer(broker: Arc<Broker>) {
     let own = retention_text(&broker.config()).and_then(|text| Defaults::parse(&text));
     let was_published = static_retention::noted(&broker.cluster.image(), broker.id).is_some();
-    if was_published || own.is_some_and(|own| own.keeps_more_than_kafkas()) {
+    if was_published || own.is_some_and(|own| own.keeps_more_than_kafkas() || own.policy.contains("compact")) {
         publish(&broker).await;
     }
 }

@@ -1,6 +1,9 @@
 //! Brokers note the retention of their properties in the metadata. A broker with the default retention inherits a longer
 //! one. And in a rollback, any node may write Kafka's metadata, also a controller that has other properties.
 
+use std::collections::BTreeMap;
+
+use super::metadata::once_compacted;
 use super::metadata::record::Record;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, refusal};
 use super::{Cluster, ClusterError, ConfigResource, Decision, Delta, MetadataImage};
@@ -36,6 +39,9 @@ pub(super) fn note(image: &MetadataImage, id: BrokerId, defaults: &str) -> Decis
     let replaced = noted(image, id).filter(|before| *before != defaults);
     let mut records = Vec::from_iter(replaced.map(|before| change(&key_of_unregistered(before), None)));
     records.push(change(&id.to_string(), Some(defaults)));
+
+    let values: BTreeMap<String, String> = serde_json::from_str(defaults).unwrap_or_default();
+    records.extend(values.get("cleanup.policy").and_then(|policy| once_compacted::follow_default(image, policy)));
     Decision { records, reply: () }
 }
 
