@@ -39,6 +39,8 @@ pub(super) enum Finding {
     Nothing,
     /// The leader lacks records of their common epoch, none of them below this offset.
     ForkedAt(i64),
+    /// This machine went back while it led, and took other records from this offset on. None of them is committed.
+    WentBack(i64),
     AskAgain,
 }
 
@@ -65,16 +67,16 @@ pub(super) struct Comparison<'a> {
 impl Comparison<'_> {
     pub async fn run(&self) -> Result<Finding, LeaderError> {
         match self.find_fork().await {
-            Ok(fork) => Ok(fork.map_or(Finding::Nothing, Finding::ForkedAt)),
+            Ok(finding) => Ok(finding),
             Err(Stop::AskAgain) => Ok(Finding::AskAgain),
             Err(Stop::Connection(error)) => Err(error),
         }
     }
 
-    async fn find_fork(&self) -> Result<Option<i64>, Stop> {
+    async fn find_fork(&self) -> Result<Finding, Stop> {
         let log = self.partition.log();
         let end_offset = log.end_offset();
-        let Some(last_epoch) = log.epoch_at(end_offset - 1)? else { return Ok(None) };
+        let Some(last_epoch) = log.epoch_at(end_offset - 1)? else { return Ok(Finding::Nothing) };
 
         let diverging = self.ask(end_offset, last_epoch).await?.diverging_epoch;
         let common_end = match diverging.epoch {
@@ -85,14 +87,19 @@ impl Comparison<'_> {
         // A producer may have sent the uncommitted batches again, to the same offsets.
         let committed = self.partition.high_watermark().min(common_end);
         if committed < common_end && self.differs_before(committed).await? == Some(true) {
-            return self.equal_end(committed).await.map(Some);
+            return self.equal_end(committed).await.map(Finding::ForkedAt);
         }
         if self.differs_before(common_end).await? == Some(true) {
-            return self.equal_end(common_end).await.map(Some);
+            let offset = self.equal_end(common_end).await?;
+            let is_in_tail = committed < common_end && log.epoch_at(common_end - 1)? == Some(last_epoch);
+            return Ok(match is_in_tail && self.partition.has_own_tail() {
+                true => Finding::WentBack(offset.max(committed)),
+                false => Finding::ForkedAt(offset),
+            });
         }
 
         let lacks_own_records = self.only_leaders_answer && last_epoch == self.leader_epoch && common_end < end_offset;
-        Ok(lacks_own_records.then_some(common_end))
+        Ok(if lacks_own_records { Finding::ForkedAt(common_end) } else { Finding::Nothing })
     }
 
     /// The end of the last batch before the logs differ.

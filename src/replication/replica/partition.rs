@@ -290,6 +290,8 @@ pub struct Partition {
     matched_epoch: AtomicI32,
     /// The leader epoch in which this follower needs no comparison with its leader any more, if not negative.
     compared_in: AtomicI32,
+    /// The leader from which this process has got the last records, perhaps this broker. -1: none.
+    tail_source: AtomicI32,
     gap: Gap,
     lost_tail: lost_tail::LostTail,
     handover: handover::HandoverState,
@@ -381,6 +383,7 @@ impl Partition {
             rewound_in: AtomicI32::new(0),
             matched_epoch: AtomicI32::new(0),
             compared_in: AtomicI32::new(-1),
+            tail_source: AtomicI32::new(-1),
             gap: Gap::default(),
             lost_tail: lost_tail::LostTail::default(),
             handover: handover::HandoverState::default(),
@@ -479,6 +482,7 @@ impl Partition {
                 self.pending_changes.change.add(self.id());
             }
         }
+        self.note_tail_source(led, next.leader);
         let epoch_start_offset = if leads { self.log.next_offset() } else { 0 };
         if is_new_epoch {
             self.epoch_start_offset.store(epoch_start_offset, Ordering::Release);

@@ -2,6 +2,8 @@
 
 use super::divergence::{SETTLED, begin_write, check, check_all_have, replica, roles, write};
 use super::*;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::{Decision, PartitionState};
 use crate::replica::followers::FollowerFetch;
 
 /// The end of the log at the snapshot.
@@ -72,6 +74,41 @@ fn a_leader_that_went_back_drops_its_new_records_after_a_failover() {
         check_all_have(world, "later", Some("acknowledged")).await;
         check_equal(world);
     });
+}
+
+#[test]
+fn a_fork_is_noticed_if_a_new_epoch_begins_before_the_followers_are_back() {
+    for next_leader in 0..2 {
+        check(OldBug::EpochsProveEquality, "replicas differ", async |world| {
+            write_after_snapshot(world).await;
+            let ids = roles(world);
+            let id = replica(world, ids[0]).id();
+            put_leader_back(world, 8);
+            // The quorum still reaches it.
+            let unreachable = world.processes.lock().remove(&ids[0]).expect("a process");
+
+            let elect = move |image: &MetadataImage| {
+                let before = image.partition(&id).expect("a partition");
+                let state = PartitionState {
+                    leader: ids[next_leader],
+                    leader_epoch: before.leader_epoch + 1,
+                    partition_epoch: before.partition_epoch + 1,
+                    ..before.clone()
+                };
+                Decision {
+                    records: vec![Record::PartitionChanged { topic_id: id.topic_id, partition: 0, state }],
+                    reply: (),
+                }
+            };
+            world.quorum.leader().await.propose(elect).await.expect("elected");
+            sleep(Duration::from_millis(200)).await;
+            world.processes.lock().insert(ids[0], unreachable);
+            sleep(SETTLED).await;
+
+            check_all_have(world, "later", Some("acknowledged")).await;
+            check_equal(world);
+        });
+    }
 }
 
 #[test]

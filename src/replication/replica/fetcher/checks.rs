@@ -51,9 +51,11 @@ impl Session {
             let log = partition.log();
             let is_of_leader =
                 log.latest_epoch().ok().flatten().is_some_and(|last| last.epoch == followed.leader_epoch);
+            let may_have_forked =
+                is_of_leader || partition.has_own_tail() || (!is_unbroken && partition.has_tail_of_leader());
             let has_records = log.start_offset() < log.end_offset();
             let is_due =
-                has_records && (is_of_leader || partition.owes_comparison() || !followed.is_in_isr(replicator));
+                has_records && (may_have_forked || partition.owes_comparison() || !followed.is_in_isr(replicator));
 
             followed.set_check(if is_due { Check::Due } else { Check::Passed });
             followed.is_first_answer = true;
@@ -167,13 +169,15 @@ impl Followed {
                 self.log_loss_of_leader(offset);
                 Check::LeaderWentBack
             }
-            Finding::ForkedAt(offset) => match partition.leave_fork(offset, self.leader_epoch).await {
-                Ok(()) => Check::Passed,
-                Err(error) => {
-                    self.failed(&error);
-                    Check::Due
+            Finding::ForkedAt(offset) | Finding::WentBack(offset) => {
+                match partition.leave_fork(offset, self.leader_epoch).await {
+                    Ok(()) => Check::Passed,
+                    Err(error) => {
+                        self.failed(&error);
+                        Check::Due
+                    }
                 }
-            },
+            }
         };
 
         self.set_check(check);

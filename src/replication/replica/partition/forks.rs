@@ -7,10 +7,11 @@ use std::sync::atomic::Ordering;
 use tracing::error;
 
 use super::{Partition, ReplicaError};
+use crate::cluster::NO_LEADER;
 use crate::log::LogError;
 use crate::replica::followers::{FollowerFetch, LEADER_WENT_BACK};
 use crate::replica::truncated;
-use crate::types::LeaderEpoch;
+use crate::types::{BrokerId, LeaderEpoch};
 
 /// In place of a leader epoch: a comparison was due, and stays so in later epochs.
 const OWED: LeaderEpoch = -2;
@@ -26,6 +27,28 @@ impl Partition {
 
     pub(in crate::replica) fn set_compared_in(&self, leader_epoch: Option<LeaderEpoch>) {
         self.compared_in.store(leader_epoch.unwrap_or(OWED), Ordering::Release);
+    }
+
+    /// For each new leadership, before its epoch begins.
+    pub(super) fn note_tail_source(&self, has_led: bool, next_leader: BrokerId) {
+        let source = self.tail_source.load(Ordering::Relaxed);
+        if has_led && self.log.next_offset() > self.epoch_start_offset.load(Ordering::Acquire) {
+            self.tail_source.store(self.broker_id, Ordering::Relaxed);
+        } else if source != self.broker_id && ![source, NO_LEADER].contains(&next_leader) {
+            // The source compares its own log with the next leader's. So its return costs no comparison here.
+            self.tail_source.store(NO_LEADER, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether the last records are from the present leader, perhaps of an earlier epoch.
+    pub(in crate::replica) fn has_tail_of_leader(&self) -> bool {
+        self.tail_source.load(Ordering::Relaxed) == self.leadership().leader
+    }
+
+    /// Whether the log ends with uncommitted records that this broker took as the leader. If another replica has others
+    /// of that epoch in their place, it is this machine that went back.
+    pub(in crate::replica) fn has_own_tail(&self) -> bool {
+        self.tail_source.load(Ordering::Relaxed) == self.broker_id && self.high_watermark() < self.log.end_offset()
     }
 
     /// Whether a member of the ISR has shown that this leader has lost records. Then nobody may truncate to its log.

@@ -247,6 +247,7 @@ impl Partition {
         let will_be_alone = self.will_be_alone.load(Ordering::Acquire) && self.sync_sole_replica;
         let flush_messages = if will_be_alone { 1 } else { self.config.load().flush_messages };
         let replicas = unchanged.replicas;
+        self.tail_source.store(unchanged.leader, Ordering::Relaxed);
         let mut appended = self.log.append_replicated(records, row.clone(), flush_messages);
         if let Err(LogError::Store(StoreError::LowSpace { free_bytes, needed_bytes })) = appended {
             // With too few in-sync replicas, no transaction could end. So this one keeps up, but leaves half of the
