@@ -4,6 +4,7 @@ import contextlib
 import pathlib
 import re
 import shutil
+import signal
 import subprocess
 import time
 
@@ -69,6 +70,14 @@ def test_a_failed_disk_does_not_rejoin_the_isr_of_an_idle_partition() -> None:
         until("it has left", lambda: in_sync(leader, "idle") == [1])
 
         # The leader looks at its ISRs every second.
+        time.sleep(3)
+        until("a late fetch does not keep it in", lambda: in_sync(leader, "idle") == [1])
+
+        fenced_before = leader.log.count("broker fenced")
+        failing.signal(signal.SIGSTOP)
+        until("it is fenced", lambda: leader.log.count("broker fenced") > fenced_before, 60)
+        failing.signal(signal.SIGCONT)
+        until("it is back", lambda: str(failing.port) in tool("cluster", "list-endpoints", node=leader), 60)
         time.sleep(3)
         assert in_sync(leader, "idle") == [1]
 

@@ -171,7 +171,7 @@ impl Followers {
     }
 
     /// The broker has left the in-sync replicas, or does not work. The high watermark waits for it only after its next fetch (KAFKA-15021). What its last fetch said stays
-    /// known for [`Self::are_back`].
+    /// known for [`Self::have_restarted`].
     pub fn lost(&mut self, id: BrokerId) {
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
             follower.caught_up_at = None;
@@ -179,8 +179,8 @@ impl Followers {
         }
     }
 
-    /// These brokers work again. Their last fetch may be the first one of a new process.
-    pub fn are_back(&mut self, ids: &[BrokerId]) {
+    /// These brokers have registered anew. Their last fetch may be the first one of the new process.
+    pub fn have_restarted(&mut self, ids: &[BrokerId]) {
         self.set_owes_fetch(ids, false);
     }
 

@@ -92,6 +92,8 @@ pub struct ReplicaManager {
     pub(super) led_anew: Gathered<TopicIdPartition>,
     pub(super) pending_changes: Arc<PendingChanges>,
     absent: Arc<AbsentBrokers>,
+    /// The epoch with which each broker was last active.
+    broker_epochs: Mutex<HashMap<BrokerId, i64>>,
     isr: IsrMetrics,
     removals: Arc<Removals>,
     throttles: Arc<Throttles>,
@@ -158,6 +160,7 @@ impl ReplicaManager {
             led_anew: Gathered::default(),
             pending_changes: Arc::default(),
             absent: Arc::default(),
+            broker_epochs: Mutex::default(),
             isr,
             throttles,
             archiving: Arc::default(),
@@ -299,10 +302,16 @@ impl ReplicaManager {
         if back.is_empty() && lost.is_empty() {
             return;
         }
+
+        // One that was only fenced must fetch again: its disk may have failed since its last fetch.
+        let has_new_epoch = |id: &BrokerId| {
+            image.broker(*id).is_some_and(|now| self.broker_epochs.lock().insert(*id, now.epoch) != Some(now.epoch))
+        };
+        let restarted: Vec<BrokerId> = back.iter().copied().filter(has_new_epoch).collect();
         for partition in self.partitions() {
             lost.iter().for_each(|broker| partition.follower_lost(*broker));
             if !back.is_empty() {
-                partition.followers_are_back(&back);
+                partition.followers_are_back(&restarted);
             }
         }
     }

@@ -294,9 +294,10 @@ fn a_value_comes_back_into_its_batch_if_a_fork_loses_the_one_that_replaced_it() 
 #[test]
 fn a_leader_that_went_back_also_gives_way_to_a_follower_that_compares_its_log_again() {
     check(OldBug::EpochsProveEquality, "replicas differ", async |world| {
-        fork_after_compaction(world).await;
-        // The follower is in the ISR again before it hears that it had left.
+        let snapshot_end = fork_after_compaction(world).await;
         write(world, "later", Some("forked")).await;
+        // After a late fetch, the follower is in the ISR again before it hears that it had left.
+        super::memory_snapshots::forget_fetches_after(world, snapshot_end + 1);
         check_all_have(world, "replaced", Some("newer")).await;
     });
 }

@@ -162,6 +162,10 @@ impl Partition {
             return RECOVERY_CHECK;
         }
         let has_failed = matches!(self.log.place().store.health(), Health::ReadOnly { .. });
+        if has_failed && self.is_counted_on.load(Ordering::Acquire) {
+            // A fetch from before the failure may have brought it back into the ISR.
+            self.pending_changes.lost.add(self.id());
+        }
         if has_failed || self.pending_changes.stalled.has(&self.log) {
             // The leader of an idle partition would take it back into the ISR.
             return stalls::CHECK_INTERVAL;
@@ -208,12 +212,12 @@ impl Partition {
     }
 
     /// Other brokers are let in again. If they have caught up, they can be in sync. If they never can, one of them may take over.
-    pub fn followers_are_back(&self, brokers: &[BrokerId]) {
+    pub fn followers_are_back(&self, restarted: &[BrokerId]) {
         if self.leadership().leader == self.broker_id && self.stops_followers() {
             self.tell_gap_again();
         }
         if let Some(followers) = self.progress.followers.lock().as_mut() {
-            followers.are_back(brokers);
+            followers.have_restarted(restarted);
             if followers.has_newcomer(self.high_watermark()) {
                 self.pending_changes.change.add(self.id());
             }
