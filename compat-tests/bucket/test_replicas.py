@@ -1,6 +1,6 @@
 """A replica without records copies only the tail, and can then lead."""
 
-from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST, LIMIT_S, MIB, Site, metric, ottla, same, why
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST, LIMIT_S, MIB, RECORD_BYTES, Site, metric, ottla, same, why
 from nodes import eventually, until
 from runner import Schedule
 
@@ -135,3 +135,32 @@ def check_deleted_key(store, leader):
         site.reassign(topic, [2])
         until_in_sync(topic, {2})
         same(keys(), {b"1"})
+
+
+@Schedule(seconds=15)
+def test_a_replica_from_a_backup_serves_no_deleted_key_if_uploads_have_stopped_before_its_end(folder):
+    with Site(folder, outside=1) as site:
+        compacted = {"cleanup.policy": "compact", "delete.retention.ms": 1, "min.cleanable.dirty.ratio": 0, "segment.ms": 1}
+        topic = site.create("table", {**compacted, "remote.storage.enable": "false"}, replicas="1:2")
+        count = 5 * MIB // RECORD_BYTES
+        topic.write(range(count), keys=count)
+        restored = site.nodes[2]
+        ottla("store", "backup", site.folder / "backup", "--config", restored.write_properties())
+
+        def keys():
+            topic.write([1])
+            return {int(message.key()) for message in topic.messages()}
+
+        topic.writer.produce("table", None, b"0")
+        eventually("the tombstone is gone", lambda: 0 not in keys())
+        site.alter(topic, f"cleanup.policy=delete,segment.ms=86400000,segment.bytes={3 * MIB},remote.storage.enable=true")
+        topic.until_archived(1)
+        site.alter(topic, "remote.log.copy.disable=true")
+
+        assert restored.stop() == 0
+        restored.empty()
+        (site.folder / "backup").rename(restored.folder / "data")
+        site.restart(restored)
+        site.reassign(topic, [2])
+        until_in_sync(topic, {2})
+        same(keys(), set(range(1, count)))

@@ -20,8 +20,9 @@ use super::transactions::AbortedTransaction;
 use super::{LogError, PartitionLog};
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, NO_TIMESTAMP, TimestampType, empty_batch, stamp};
+use crate::protocol::records::RecordReader;
 use crate::store::{NewRun, ReadRequest, Replacement, Run, RunInfo, StateKind, StateRow};
-use crate::types::limits::RUN_TARGET_BYTES;
+use crate::types::limits::{DECOMPRESSED_BATCH_MAX_BYTES, RUN_TARGET_BYTES};
 
 /// A patch begins with about this much of its own log.
 pub const PATCH_BYTES: usize = RUN_TARGET_BYTES;
@@ -38,6 +39,8 @@ pub struct Patch {
     pub damage: Option<LogError>,
     /// Whether added batches replace those of which compaction has left other records, even if these are more.
     pub replaces_compacted: bool,
+    /// Whether it adds only markers, and batches with tombstones.
+    pub takes_only_deletions: bool,
     place: Arc<Place>,
     runs: Vec<RunInfo>,
     /// By base offset. They do not overlap.
@@ -105,6 +108,7 @@ impl PartitionLog {
             aborted: Vec::new(),
             added_bytes: 0,
             replaces_compacted: false,
+            takes_only_deletions: false,
             truncations: self.truncations(),
         };
         match read_runs(&patch.place, offsets.clone(), PATCH_BYTES).await {
@@ -122,6 +126,20 @@ impl PartitionLog {
         // For one offset only, so that no truncation falls into it.
         Batch::parse(empty_batch(offset, offset, self.epoch_at(offset)?.unwrap_or(0)))
     }
+}
+
+fn has_tombstone(batch: &BatchView<'_>) -> Result<bool, LogError> {
+    if batch.header.record_count == 0 {
+        return Ok(false);
+    }
+
+    let mut records = RecordReader::new(batch, DECOMPRESSED_BATCH_MAX_BYTES)?;
+    while let Some(record) = records.next().transpose()? {
+        if record.value.is_none() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn read_runs(place: &Place, offsets: Range<i64>, max_bytes: usize) -> Result<Vec<Run>, LogError> {
@@ -226,6 +244,9 @@ impl Patch {
                 aborting.remove(&header.producer_id);
             }
             if batch.is_filler() || !self.offsets.contains(&header.last_offset()) {
+                continue;
+            }
+            if self.takes_only_deletions && !header.attributes.is_control() && !has_tombstone(&view)? {
                 continue;
             }
             // One leader writes each offset only once. So the same epoch means the same batch.

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::cluster::PartitionState;
+use crate::cluster::decide::losses::is_counted_on;
 use crate::cluster::metadata::record::Replicas;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -36,6 +37,8 @@ struct Follower {
     last_fetch: Option<(Instant, i64)>,
     /// It has all its records from this leader, and has not been in sync with them yet.
     is_new_copy: bool,
+    /// Whether the quorum may elect it without an unclean election.
+    is_counted_on: bool,
     /// It has left the ISR since its last fetch. It may be cut off or damaged, so that fetch does not let it in again.
     owes_fetch: bool,
     /// Where its log ends, if it keeps records that this leader may have lost (`partition/lost_tail.rs`).
@@ -52,6 +55,7 @@ impl Follower {
             caught_up_at,
             last_fetch: None,
             is_new_copy: false,
+            is_counted_on: true,
             owes_fetch: false,
             longer_end: None,
         }
@@ -110,6 +114,8 @@ pub struct Followers {
     end_offset: i64,
     /// End offset and bytes of the appends above the high watermark.
     uncommitted: VecDeque<(i64, usize)>,
+    /// The followers that were just told to skip the archive: their id and broker epoch, and the archive's end.
+    skipping: Vec<(BrokerId, i64, i64)>,
 }
 
 impl Followers {
@@ -117,7 +123,7 @@ impl Followers {
     pub fn new(own_id: BrokerId, state: &PartitionState, lag_time_max: Duration, epoch_start_offset: i64) -> Self {
         let now = Instant::now();
         let others = state.replicas.iter().filter(|id| **id != own_id);
-        Self {
+        let mut this = Self {
             // A replica that is in sync gets the time to fetch from the new leader.
             followers: others.map(|id| Follower::new(*id, state.isr.contains(id).then_some(now))).collect(),
             isr: state.isr.clone(),
@@ -128,7 +134,14 @@ impl Followers {
             epoch_start_offset,
             end_offset: epoch_start_offset,
             uncommitted: VecDeque::new(),
-        }
+            skipping: Vec::new(),
+        };
+        this.note_counted_on(state);
+        this
+    }
+
+    fn note_counted_on(&mut self, state: &PartitionState) {
+        self.followers.iter_mut().for_each(|follower| follower.is_counted_on = is_counted_on(state, follower.id));
     }
 
     /// Takes over a change of the metadata within the same leader epoch.
@@ -149,6 +162,7 @@ impl Followers {
         gone.iter().for_each(|id| self.lost(*id));
         self.set_owes_fetch(&gone, true);
         self.isr = state.isr.clone();
+        self.note_counted_on(state);
         self.set_min_in_sync(self.min_in_sync);
         self.invariants(own_id);
     }
@@ -223,6 +237,19 @@ impl Followers {
         self.followers.iter().any(|follower| follower.id == id && follower.is_new_copy)
     }
 
+    /// The answer to this fetch has no records, and tells the follower to start over at `offset`.
+    pub fn note_skip(&mut self, fetch: &FollowerFetch, offset: i64) {
+        self.skipping.retain(|(id, ..)| *id != fetch.replica);
+        if self.contains(fetch.replica) {
+            self.skipping.push((fetch.replica, fetch.broker_epoch, offset));
+        }
+    }
+
+    pub fn is_counted_on(&self, id: BrokerId) -> bool {
+        let is_asked = self.asked.iter().flatten().any(|(asked, _)| *asked == id);
+        is_asked || self.followers.iter().any(|follower| follower.id == id && follower.is_counted_on)
+    }
+
     pub fn contains(&self, id: BrokerId) -> bool {
         self.followers.iter().any(|follower| follower.id == id)
     }
@@ -243,7 +270,9 @@ impl Followers {
         follower.log_start_offset = fetch.log_start_offset;
         // A follower with a gap at its log start asks from there, too.
         let is_empty = fetch.fetch_offset <= fetch.log_start_offset && fetch.last_fetched_epoch < 0;
-        follower.is_new_copy = is_empty || (follower.is_new_copy && !self.isr.contains(&follower.id));
+        let told = self.skipping.extract_if(.., |(id, ..)| *id == fetch.replica).next();
+        let has_skipped = told == Some((fetch.replica, fetch.broker_epoch, fetch.fetch_offset));
+        follower.is_new_copy = is_empty || has_skipped || (follower.is_new_copy && !self.isr.contains(&follower.id));
         if is_absent {
             return;
         }

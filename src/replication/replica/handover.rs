@@ -31,7 +31,7 @@ use crate::types::task::JoinSet;
 const PARTITIONS_AT_ONCE: usize = 32;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The partitions of other log directories wait meanwhile.
-const READ_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const READ_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Obstacle {

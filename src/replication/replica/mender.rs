@@ -6,6 +6,7 @@
 
 mod archive;
 mod connections;
+mod outdated;
 
 pub use connections::Connections;
 pub(super) use connections::request;
@@ -13,7 +14,7 @@ pub(super) use connections::request;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -162,6 +163,8 @@ struct Attempt<'a> {
     singly_below: i64,
     /// The replicas that have given the current patch old values.
     to_follow: Vec<BrokerId>,
+    /// Whether each replica that has answered lacks tombstones which are gone here.
+    is_outdated: BTreeMap<BrokerId, bool>,
 }
 
 impl<'a> Attempt<'a> {
@@ -187,13 +190,14 @@ impl<'a> Attempt<'a> {
             is_compacted,
             singly_below,
             to_follow: Vec::new(),
+            is_outdated: BTreeMap::new(),
         })
     }
 
     async fn run(mut self) -> Result<(), ReplicaError> {
         let (partition, log) = (self.partition, self.partition.log());
         let Some(_unchanged) = log.keep_content() else { return Ok(()) };
-        self.is_compacted |= log.clean_end()? > log.start_offset();
+        self.is_compacted |= partition.has_compacted_part()?;
         // Without a gap, the fetcher changes the log.
         if partition.gap().is_some() && self.others.contains(&self.state.leader) {
             self.follows_leader = self.compare_with_leader().await?;
@@ -295,7 +299,7 @@ impl<'a> Attempt<'a> {
         if !is_damaged && !has_holes && !self.is_compacted {
             return Ok(Outcome::Done);
         }
-        let Some(answers) = self.ask_replicas(patch).await? else {
+        let Some(mut answers) = self.ask_replicas(patch).await? else {
             return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole });
         };
         // Of a compacted log, the archive has more old values than a replica. So it comes last.
@@ -321,6 +325,12 @@ impl<'a> Attempt<'a> {
         }
         if patch.first_missing(patch.offsets.start).is_none() || (!is_damaged && !has_holes) {
             return Ok(Outcome::Done);
+        }
+        if answers.iter().all(|(_, answer)| *answer == Answer::Partial) {
+            self.ask_outdated(patch, &mut answers).await?;
+            if patch.first_missing(patch.offsets.start).is_none() {
+                return Ok(Outcome::Done);
+            }
         }
         let all_have_answered = answers.iter().all(|(_, answer)| *answer != Answer::Silent);
         let is_leader = |id: BrokerId| self.follows_leader && id == self.state.leader;
@@ -366,6 +376,19 @@ impl<'a> Attempt<'a> {
             let lacks_offsets = !is_refilled && patch.first_missing(patch.offsets.start).is_some();
             if !(is_followed || lacks_offsets || (self.is_compacted && answers.is_empty())) {
                 continue;
+            }
+
+            if lacks_tombstones {
+                match self.check_outdated(source).await? {
+                    Some(false) => {}
+                    Some(true) if is_followed && !self.copy_deletions(source, patch).await? => return Ok(None),
+                    Some(true) => continue,
+                    None if is_followed => return Ok(None),
+                    None => {
+                        answers.push((source, Answer::Silent));
+                        continue;
+                    }
+                }
             }
 
             let bytes_before = patch.added_bytes();

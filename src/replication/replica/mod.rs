@@ -24,6 +24,7 @@ pub mod produced;
 pub mod removals;
 pub mod replicator;
 pub mod rows;
+mod scrub;
 pub mod space;
 pub mod stalls;
 pub mod throttle;

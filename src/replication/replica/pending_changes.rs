@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 
 use super::gathered::Gathered;
+use super::scrub::Scrubs;
 use super::stalls::Stalled;
 use crate::types::TopicIdPartition;
 
@@ -22,6 +23,8 @@ pub struct PendingChanges {
     pub mend: Gathered<TopicIdPartition>,
     /// Partitions whose reassignment waits until a replica has verified its log.
     pub handover: Gathered<TopicIdPartition>,
+    /// This broker leads them, and a follower must copy them anew before it can be in sync.
+    pub scrubs: Scrubs,
     /// Grows when damaged records are found here, or mended. Then the leaders must hear how much this broker has.
     pub gaps: AtomicU64,
 }

@@ -15,6 +15,7 @@ use super::manager::ReplicaManager;
 use super::mender;
 use super::orphans;
 use super::partition::Partition;
+use super::scrub;
 use crate::cluster::{Cluster, NO_LEADER};
 use crate::types::task::JoinSet;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
@@ -50,6 +51,7 @@ impl Replicator {
             leaving::give_way(&replicator),
             mender::keep(&replicator),
             handover::keep(&replicator),
+            scrub::keep(&replicator.replicas),
             cut_off::keep(&replicator),
             orphans::tell(&replicator)
         );

@@ -217,6 +217,63 @@ fn a_replica_from_a_backup_that_has_missed_tombstones_is_copied_anew() {
     });
 }
 
+/// Destroys the run with this offset. Nobody notices before it is read.
+fn spoil_run(world: &World, id: BrokerId, offset: i64) {
+    let partition = replica(world, id);
+    let disks = world.machines.lock()[&id].disks();
+    let disk = disks.iter().find(|disk| partition.log().is_in(disk)).expect("its disk");
+    let place = partition.log().place();
+    let runs = now(place.store.list_runs(place.local_id, offset, 1)).expect("runs");
+    disk.spoil(place.local_id, runs[0].base_offset, Fault::BadSector);
+}
+
+/// Restores a follower that has the value of `gone`, after the others have removed its tombstone. So many of them have
+/// damage in the run that had this value, the leader first.
+async fn restore_beside_damage(world: &mut World, damaged_count: usize) {
+    let [others @ .., restored] = roles(world);
+    // Followers compare their newest records with the leader's, and those must be in another run.
+    let filler = "x".repeat(RUN_TARGET_BYTES / 2);
+    begin_batch(world, &["stays", "gone before", "gone"], Some("old")).done().await.expect("acknowledged");
+    for number in 0..8 {
+        write(world, &number.to_string(), Some(&filler)).await;
+    }
+    write(world, "gone before", None).await;
+    write(world, "gone from an intact run", Some("old")).await;
+    let backup = world.machines.lock()[&restored].copy_of_running();
+    write(world, "gone", None).await;
+    write(world, "gone from an intact run", None).await;
+    sleep(SETTLED).await;
+    for id in others {
+        compact_replica(&replica(world, id)).await;
+    }
+
+    world.stop(restored).await;
+    world.machines.lock().insert(restored, backup);
+    others.into_iter().take(damaged_count).for_each(|id| spoil_run(world, id, 1));
+    world.start(restored).await;
+    sleep(3 * SETTLED).await;
+}
+
+#[test]
+fn a_replica_is_not_copied_anew_while_it_has_the_last_intact_copy() {
+    check(OldBug::RemovedUnverified, "no replica has it", async |world| {
+        let [leader, ..] = roles(world);
+        restore_beside_damage(world, 2).await;
+        assert_eq!(replica(world, leader).damage().lost, [], "no replica has it");
+        check_all_have(world, "gone before", None).await;
+        check_all_have(world, "gone from an intact run", None).await;
+        check_all_have(world, "stays", Some("old")).await;
+    });
+}
+
+#[test]
+fn damage_is_not_mended_from_a_backup_that_has_missed_tombstones_if_another_replica_is_intact() {
+    check(OldBug::MissedTombstones, "replicas differ", async |world| {
+        restore_beside_damage(world, 1).await;
+        check_all_have(world, "gone", None).await;
+    });
+}
+
 #[test]
 fn a_replica_from_a_backup_is_also_copied_anew_if_the_topic_is_not_compacted_any_more() {
     check(OldBug::MissedTombstones, "replicas differ", async |world| {
@@ -316,11 +373,10 @@ fn a_mended_replica_gets_the_tombstones_of_the_values_that_came_back() {
         let [damaged, ..] = roles(world);
         let partition = replica(world, damaged);
         let disks = world.machines.lock()[&damaged].disks();
-        let disk = disks.iter().find(|disk| partition.log().is_in(disk)).expect("its disk");
-        disk.spoil(partition.log().place().local_id, 0, Fault::Byte(30));
+        spoil_run(world, damaged, 0);
         world.quorum.noise(0, 20);
         partition.offer(0, -1, -1, 1 << 20).await.expect("what is intact");
-        while !disk.broken().is_empty() || newest(&partition, "gone").is_none() {
+        while disks.iter().any(|disk| !disk.broken().is_empty()) || newest(&partition, "gone").is_none() {
             assert!(partition.gap().is_some(), "the mender has ended too early");
             sleep(Duration::from_millis(1)).await;
         }

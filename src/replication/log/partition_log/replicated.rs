@@ -255,7 +255,9 @@ impl PartitionLog {
         let of_ended = markers.flat_map(|marker| [transactions::removed(marker), transactions::end_committed(marker)]);
         // What comes in their place was never compacted.
         let clean_end = (self.clean_end()? > end_offset).then(|| compaction::clean_end_row(None));
-        let rows = state_rows(rows).into_iter().chain(of_producers).chain(of_ended).chain(clean_end).collect();
+        let purged_end = (self.purged_end()? > end_offset).then(|| compaction::purged_end_row(end_offset));
+        let of_compaction = clean_end.into_iter().chain(purged_end);
+        let rows = state_rows(rows).into_iter().chain(of_producers).chain(of_ended).chain(of_compaction).collect();
         let log = Arc::clone(self);
         self.truncating.store(true, Ordering::Release);
         let submitted = self.write(

@@ -129,6 +129,11 @@ impl Partition {
         self.look_at_damage(Damage::clone)
     }
 
+    /// Whether this process has found any, even if it is mended now.
+    pub(in crate::replica) fn has_had_damage(&self) -> bool {
+        self.gap.damage.lock().is_some()
+    }
+
     fn look_at_damage<T: Default>(&self, look: impl FnOnce(&Damage) -> T) -> T {
         self.gap.damage.lock().as_deref().map(look).unwrap_or_default()
     }

@@ -49,7 +49,7 @@ impl Partition {
         let log = &self.log;
         if fetch.fetch_offset < log.start_offset() {
             self.await_follower();
-            return Ok(Location::Outside);
+            return Ok(self.tell_to_skip(fetch));
         }
         if fetch.last_fetched_epoch >= 0
             && let Some((epoch, end_offset)) = log.diverging_epoch(fetch.last_fetched_epoch, fetch.fetch_offset)?

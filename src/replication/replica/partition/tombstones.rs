@@ -43,7 +43,7 @@ impl Partition {
     }
 
     /// Whether this replica has compacted a part of the log, or has copied a part that another one had compacted.
-    fn has_compacted_part(&self) -> Result<bool, LogError> {
+    pub(in crate::replica) fn has_compacted_part(&self) -> Result<bool, LogError> {
         let start_offset = self.log.start_offset();
         let has_copied = self.config.load().was_compacted && self.log.purged_end()? > start_offset;
         Ok(has_copied || self.log.clean_end()? > start_offset)
@@ -68,9 +68,7 @@ impl Partition {
             return Ok(Location::Continues);
         }
 
-        // So no replica is ever emptied that could win a clean election.
-        let lacks_committed = fetch.fetch_offset < self.known_committed_end()?;
-        if !lacks_committed || fetch.last_fetched_epoch < 0 {
+        if !self.can_do_without(fetch)? || fetch.last_fetched_epoch < 0 {
             return Ok(Location::Continues);
         }
 
@@ -82,7 +80,7 @@ impl Partition {
         if self.is_tiered() && self.has_compacted_part()? {
             // The follower's log may begin anywhere, so it starts over at the archive's end.
             if self.gap().is_none() && self.is_in_tier(fetch.fetch_offset) {
-                return Ok(Location::Outside);
+                return Ok(self.tell_to_skip(fetch));
             }
             if self.gap().is_some() || self.config.load().remote == RemoteStorage::Copy {
                 return Err(LogError::Truncating(self.id()));
@@ -90,15 +88,87 @@ impl Partition {
         }
 
         // In a log that was never compacted, the gaps are from a repair.
-        if !self.may_be_compacted()? {
+        if !self.config.load().cleanup_compact && !self.has_compacted_part()? {
             return Ok(Location::Continues);
         }
 
         debug!(partition = %self.id(), follower = fetch.replica, "a follower has missed tombstones, and must copy the log anew");
         // The follower may have the only copy of what this log lacks. Then it removes nothing, and asks again.
-        if self.gap().is_some() {
+        if self.gap().is_some() || !self.check_scrubbed() {
             return Err(LogError::Truncating(self.id()));
         }
         Ok(Location::Diverges { epoch: fetch.last_fetched_epoch, end_offset: fetch.log_start_offset.max(0) })
+    }
+
+    /// No replica is ever emptied that could win a clean election.
+    fn can_do_without(&self, fetch: &FollowerFetch) -> Result<bool, LogError> {
+        if fetch.fetch_offset < self.known_committed_end()? {
+            return Ok(true);
+        }
+
+        // Earlier leaders may have committed more than this one knows.
+        Ok(fetch.fetch_offset < self.epoch_start_offset.load(Ordering::Acquire)
+            && self.progress.followers.lock().as_ref().is_some_and(|known| !known.is_counted_on(fetch.replica)))
+    }
+
+    /// Whether this log has just been read without an error. If not, that begins now.
+    fn check_scrubbed(&self) -> bool {
+        #[cfg(any(test, feature = "testing"))]
+        if OldBug::RemovedUnverified.is_back() {
+            return true;
+        }
+
+        let scrubs = &self.pending_changes.scrubs;
+        let has_passed = scrubs.has_passed(self.id());
+        // Nobody can copy past records that all replicas have lost, so the follower may as well wait for their repair.
+        if !has_passed && self.damage().lost.iter().all(|offsets| offsets.end <= self.log.start_offset()) {
+            scrubs.request(self.id());
+        }
+        has_passed
+    }
+
+    /// A follower that starts over at the archive's end knows earlier epochs, so it does not look like a new copy. If
+    /// uploads have stopped before the last purged tombstone, it would be told to start over again and again.
+    pub(super) fn tell_to_skip(&self, fetch: &FollowerFetch) -> Location {
+        let has_stopped = self.is_tiered() && self.config.load().remote != RemoteStorage::Copy;
+        if let Some(archive) = self.archive().filter(|_| has_stopped)
+            && let Some(followers) = self.progress.followers.lock().as_mut()
+        {
+            followers.note_skip(fetch, archive.end_offset());
+        }
+        Location::Outside
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{ME, fixture, led_by, open};
+    use super::*;
+    use crate::protocol::record_batch::empty_batch;
+
+    #[tokio::test]
+    async fn a_restarted_copy_stops_a_follower_before_its_gaps_unless_that_one_can_be_elected() {
+        for (in_sync, continues) in [(1, false), (2, true)] {
+            let (store, partition) = fixture();
+            partition.set_leadership(&led_by(3, 0, 3, 3));
+            let compacted = [empty_batch(0, 0, 0), empty_batch(9, 9, 0)].concat().into();
+            partition.append_replicated(&compacted, 0).unwrap().done().await.unwrap();
+
+            let partition = open(&store);
+            let mut config = (*partition.config()).clone();
+            config.cleanup_compact = true;
+            config.min_insync_replicas = 3;
+            partition.set_config(config.into());
+            partition.set_leadership(&led_by(ME, 1, 3, in_sync));
+
+            let fetch = FollowerFetch {
+                replica: 2,
+                broker_epoch: 7,
+                fetch_offset: 5,
+                last_fetched_epoch: 0,
+                log_start_offset: 0,
+            };
+            assert_eq!(partition.locate(&fetch) == Ok(Location::Continues), continues);
+        }
     }
 }

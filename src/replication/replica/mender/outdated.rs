@@ -1,0 +1,65 @@
+//! A replica is **outdated** if its log ends before tombstones that are gone here, as after the restore of a backup.
+//! Nothing tells its deleted keys from the others. So it is asked last, and only for what nobody else has.
+
+use kafka_protocol::ResponseError;
+use tracing::warn;
+
+use super::{Answer, Attempt};
+use crate::log::patch::Patch;
+use crate::replica::partition::ReplicaError;
+use crate::types::BrokerId;
+
+impl Attempt<'_> {
+    /// `None` if it does not answer.
+    pub(super) async fn check_outdated(&mut self, source: BrokerId) -> Result<Option<bool>, ReplicaError> {
+        if self.state.isr.contains(&source) {
+            return Ok(Some(false));
+        }
+        if let Some(known) = self.is_outdated.get(&source) {
+            return Ok(Some(*known));
+        }
+
+        let log = self.partition.log();
+        let last_offset = log.purged_end()?.min(log.end_offset()) - 1;
+        let Some(data) = self.fetch(source, last_offset, -1).await else { return Ok(None) };
+        let is_outdated = match ResponseError::try_from_code(data.error_code) {
+            Some(ResponseError::OffsetOutOfRange) => true,
+            None | Some(ResponseError::CorruptMessage | ResponseError::OffsetMovedToTieredStorage) => false,
+            Some(_) => return Ok(None),
+        };
+        self.is_outdated.insert(source, is_outdated);
+        Ok(Some(is_outdated))
+    }
+
+    /// For one that has brought old values back. Returns false if it does not answer.
+    pub(super) async fn copy_deletions(&mut self, source: BrokerId, patch: &mut Patch) -> Result<bool, ReplicaError> {
+        patch.takes_only_deletions = true;
+        let answer = self.copy_outdated(source, patch).await;
+        patch.takes_only_deletions = false;
+        Ok(answer? != Answer::Silent)
+    }
+
+    /// Adds the answers of those that are not among `answers`.
+    pub(super) async fn ask_outdated(
+        &mut self,
+        patch: &mut Patch,
+        answers: &mut Vec<(BrokerId, Answer)>,
+    ) -> Result<(), ReplicaError> {
+        for (source, is_outdated) in self.is_outdated.clone() {
+            if is_outdated && answers.iter().all(|(id, _)| *id != source) {
+                answers.push((source, self.copy_outdated(source, patch).await?));
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_outdated(&mut self, source: BrokerId, patch: &mut Patch) -> Result<Answer, ReplicaError> {
+        let bytes_before = patch.added_bytes();
+        let answer = self.copy(source, patch).await?;
+        if patch.added_bytes() > bytes_before {
+            self.to_follow.push(source);
+            warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records. Deleted keys may come back with them");
+        }
+        Ok(answer)
+    }
+}
