@@ -108,6 +108,8 @@ struct Followed {
 enum Next {
     /// It fetches from its new end.
     Fetch,
+    /// As `Fetch`, after an answer that it could not use. A leader tells a high watermark only once in a session.
+    Rejoin,
     /// It waits for the metadata: this leader or this epoch is over.
     Leave,
     /// It tries again after a pause.
@@ -493,6 +495,14 @@ impl Session {
                     };
                     self.changed.push(id);
                 }
+                Next::Rejoin => {
+                    followed.pause = FIRST_PAUSE;
+                    // The leader takes the forgotten partitions out before it adds the named ones.
+                    if std::mem::take(&mut followed.is_in_session) {
+                        self.forgotten.push(id);
+                    }
+                    self.changed.push(id);
+                }
                 Next::Leave => self.forget(&id),
                 Next::Rest | Next::Refused => {
                     followed.is_refused = matches!(next, Next::Refused);
@@ -545,7 +555,7 @@ impl Followed {
         if self.has_gap || gap.is_some() {
             self.partition.follow_with_gap(data.high_watermark);
             // The leader must hear of a new gap at once, or it could count this replica as in sync.
-            return Ok(if gap.is_none_or(|gap| gap < self.asked_from) { Next::Fetch } else { Next::Rest });
+            return Ok(if gap.is_none_or(|gap| gap < self.asked_from) { Next::Rejoin } else { Next::Rest });
         }
         let location = match ResponseError::try_from_code(data.error_code) {
             None if data.diverging_epoch.epoch >= 0 => {
