@@ -15,26 +15,34 @@ use tokio::runtime::Runtime;
 use crate::client::Client;
 use crate::{PATIENCE, eventually};
 
-/// A broker in this process. Dropping it has the effect of a kill.
+/// A broker in this process. Stopped when dropped.
 pub struct Embedded {
-    // The first field, because it must be dropped before the runtime.
-    broker: EmbeddedBroker,
-    _runtime: Runtime,
+    broker: Option<EmbeddedBroker>,
+    runtime: Runtime,
 }
 
 impl Embedded {
     pub fn start(overrides: &[(&str, &str)]) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let broker = runtime.block_on(EmbeddedBroker::start_with(overrides)).unwrap();
-        Self { broker, _runtime: runtime }
+        Self { broker: Some(broker), runtime }
     }
 
     pub fn address(&self) -> &str {
-        self.broker.bootstrap()
+        self.broker.as_ref().unwrap().bootstrap()
     }
 
     pub fn client(&self) -> Client {
         Client::connect(self.address())
+    }
+}
+
+/// Without the stop, the last test's broker closes RocksDB while the process exits, which aborts it.
+impl Drop for Embedded {
+    fn drop(&mut self) {
+        if let Some(broker) = self.broker.take() {
+            self.runtime.block_on(broker.stop());
+        }
     }
 }
 
