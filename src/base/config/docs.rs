@@ -51,7 +51,7 @@ fn section<'a>(page: &mut String, title: &str, text: &str, keys: impl Iterator<I
     let _ = writeln!(page, "\n## {title}\n\n{text}\n");
     let _ = writeln!(page, "| name | type | default | allowed |{} in Ottla | meaning |", broker_cell("change"));
     let _ = writeln!(page, "|---|---|---|---|{}---|---|", if of_broker { "---|" } else { "" });
-    let is_extension = |name: &str| super::schema_validation::is_key(name) || name == super::disk_full::POLICY;
+    let is_extension = |name: &str| super::schema_validation::is_key(name) || name.starts_with("ottla.");
     for key in keys.filter(|key| !key.internal || is_extension(key.name)) {
         let default = match key.default {
             DefaultValue::Null => "",

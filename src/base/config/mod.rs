@@ -30,6 +30,7 @@ pub mod key;
 pub mod listener;
 mod machine;
 pub mod meta_properties;
+pub mod outdated_replica;
 pub mod properties;
 pub mod providers;
 pub mod remote_storage;

@@ -75,6 +75,8 @@ static TABLE: &[ConfigKey] = keys! {
         "How many replicas must be in sync before an acks=all write is accepted.";
     "ottla.disk.full.policy", String, Null, OneOf(&["refuse", "delete"]), Medium, ClusterWide, Works internal:
         "Whether a full disk may delete the topic's oldest records within their retention (delete), or keeps them (refuse). Default: the broker's key of the same name.";
+    "ottla.outdated.replica.policy", String, Is("wait"), OneOf(&["wait", "copy", "ignore"]), Low, ClusterWide, Works internal:
+        "What happens if only a replica that has missed tombstones has some damaged records. wait: nothing. copy: the others take them, and deleted keys may come back. ignore: they count as lost.";
     "ottla.schema.validation.level", String, Is("id"), OneOf(&["id", "data"]), Medium, ClusterWide, Works internal:
         "What confluent.key.schema.validation and confluent.value.schema.validation check. id: the schema is known. data: the bytes also fit it.";
     "preallocate", Boolean, Is("false"), Any, Medium, ClusterWide, Moot:
@@ -143,6 +145,7 @@ pub fn broker_synonyms(topic_key: &str) -> &'static [(&'static str, i64)] {
         "min.compaction.lag.ms" => &[("log.cleaner.min.compaction.lag.ms", 1)],
         "min.insync.replicas" => &[("min.insync.replicas", 1)],
         "ottla.disk.full.policy" => &[("ottla.disk.full.policy", 1)],
+        "ottla.outdated.replica.policy" => &[("ottla.outdated.replica.policy", 1)],
         "preallocate" => &[("log.preallocate", 1)],
         "remote.copy.lag.bytes" => &[("log.remote.copy.lag.bytes", 1)],
         "remote.copy.lag.ms" => &[("log.remote.copy.lag.ms", 1)],

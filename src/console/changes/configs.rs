@@ -128,6 +128,8 @@ fn risk(key: &str, before: Option<&str>, after: Option<&str>) -> Option<&'static
         "min.insync.replicas" if is_lowered => "fewer failures can lose acknowledged records",
         "unclean.leader.election.enable" if becomes("true") => "a failover may lose acknowledged records",
         "ottla.disk.full.policy" if before != after && !becomes("refuse") => "a full disk may delete records at once",
+        "ottla.outdated.replica.policy" if becomes("copy") => "deleted keys may come back",
+        "ottla.outdated.replica.policy" if becomes("ignore") => "the last copy of damaged records may be given up",
         "remote.storage.enable" if becomes("false") => "the records in the bucket may be deleted",
         "remote.log.delete.on.disable" if becomes("true") => "the records in the bucket may be deleted",
         _ => return None,

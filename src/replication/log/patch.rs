@@ -32,6 +32,7 @@ pub const PATCH_RUNS: usize = 256;
 /// The key of a state row: the log has taken records from elsewhere. So the files that it was adopted from lack some.
 pub const MENDED: &[u8] = b"mended";
 
+#[derive(Clone)]
 pub struct Patch {
     /// The offsets that it is about.
     pub offsets: Range<i64>,

@@ -379,9 +379,10 @@ impl<'a> Attempt<'a> {
             }
 
             if lacks_tombstones {
+                let needs_deletions = is_followed || self.may_have_outdated_values();
                 match self.check_outdated(source).await? {
                     Some(false) => {}
-                    Some(true) if is_followed && !self.copy_deletions(source, patch).await? => return Ok(None),
+                    Some(true) if needs_deletions && !self.copy_deletions(source, patch).await? => return Ok(None),
                     Some(true) => continue,
                     None if is_followed => return Ok(None),
                     None => {

@@ -64,6 +64,8 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
         "The format of log lines: text, or one JSON object per line.";
     "ottla.metrics.partition.series", Boolean, Is("true"), Any, Low, PerBroker, Works:
         "Whether /metrics has series for each partition, and for each partition of each group. If not, it has only those of brokers, topics and groups.";
+    "ottla.outdated.replica.policy", String, Is("wait"), OneOf(&["wait", "copy", "ignore"]), Low, ClusterWide, Works:
+        "The default of the topic key of the same name.";
     "ottla.producer.ids.max", Long, Is("1000000"), AtLeast(1.0), Low, ReadOnly, Works:
         "How many producer ids all partitions of a broker keep together, at about 300 bytes each. Above it, the oldest expire early, unless they have an open transaction or have written in the last five minutes.";
     "ottla.record.validation", String, Is("full"), OneOf(&["headers", "full"]), Medium, ReadOnly, Works:

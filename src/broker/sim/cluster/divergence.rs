@@ -4,6 +4,7 @@
 use super::*;
 use crate::cluster::decide::elections::elect_unclean;
 use crate::cluster::decide::log_ends::LogEnds;
+use crate::config::{BrokerConfig, Settings, TopicConfig, outdated_replica};
 use crate::log::compaction::pass::{Order, compact};
 use crate::log::read::SearchMemory;
 use crate::log::removal::Reason;
@@ -34,7 +35,7 @@ pub(super) fn begin_write(world: &World, key: &str, value: Option<&str>) -> Offs
     begin_batch(world, &[key], value)
 }
 
-fn begin_batch(world: &World, keys: &[&str], value: Option<&str>) -> OffsetWait {
+pub(super) fn begin_batch(world: &World, keys: &[&str], value: Option<&str>) -> OffsetWait {
     let mut builder = BatchBuilder::default();
     for key in keys {
         builder.add(1, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
@@ -61,7 +62,7 @@ async fn compact_leader(world: &World) {
 }
 
 /// Compacts a log until `delete.retention.ms` is over.
-async fn compact_replica(replica: &Partition) {
+pub(super) async fn compact_replica(replica: &Partition) {
     set_compacted(replica);
 
     let log = replica.log();
@@ -106,7 +107,11 @@ fn newest(replica: &Partition, key: &str) -> Option<Option<String>> {
 pub(super) async fn check_all_have(world: &mut World, key: &str, value: Option<&str>) {
     world.heal().await;
     for id in BROKERS {
-        assert_eq!(newest(&replica(world, id), key).flatten().as_deref(), value, "replicas differ: broker {id}");
+        assert_eq!(
+            newest(&replica(world, id), key).flatten().as_deref(),
+            value,
+            "replicas differ: {key} on broker {id}"
+        );
     }
 }
 
@@ -254,12 +259,42 @@ async fn restore_beside_damage(world: &mut World, damaged_count: usize) {
     sleep(3 * SETTLED).await;
 }
 
+async fn set_outdated_replica_policy(world: &World, policy: &str) {
+    let defaults = BrokerConfig::new(Settings::default()).expect("a configuration");
+    let overrides = BTreeMap::from([("cleanup.policy", "compact"), (outdated_replica::POLICY, policy)]);
+    for id in BROKERS {
+        replica(world, id).set_config(TopicConfig::resolve(&defaults, &overrides).expect("valid overrides"));
+    }
+    sleep(SETTLED).await;
+}
+
+#[test]
+fn a_person_can_give_up_the_records_of_an_outdated_replica() {
+    check(OldBug::MissedTombstones, "nobody has decided", async |world| {
+        let [leader, ..] = roles(world);
+        restore_beside_damage(world, 2).await;
+        assert_ne!(replica(world, leader).gap(), None, "nobody has decided");
+
+        world.stop(leader).await;
+        world.repair(leader).await;
+        world.start(leader).await;
+        sleep(SETTLED).await;
+        assert_ne!(replica(world, leader).gap(), None, "a repair alone gives the last copy up");
+
+        set_outdated_replica_policy(world, "ignore").await;
+        check_all_have(world, "gone", None).await;
+    });
+}
+
 #[test]
 fn a_replica_is_not_copied_anew_while_it_has_the_last_intact_copy() {
     check(OldBug::RemovedUnverified, "no replica has it", async |world| {
         let [leader, ..] = roles(world);
         restore_beside_damage(world, 2).await;
         assert_eq!(replica(world, leader).damage().lost, [], "no replica has it");
+        assert!(replica(world, leader).gap().is_some(), "nobody has allowed deleted keys to come back");
+
+        set_outdated_replica_policy(world, "copy").await;
         check_all_have(world, "gone before", None).await;
         check_all_have(world, "gone from an intact run", None).await;
         check_all_have(world, "stays", Some("old")).await;
@@ -323,6 +358,8 @@ fn a_value_comes_back_if_an_unclean_election_loses_the_one_that_replaced_it() {
 async fn fork_after_compaction(world: &World) -> i64 {
     let [leader, other, forked] = roles(world);
     begin_batch(world, &["replaced", "neighbour"], Some("older")).done().await.expect("acknowledged");
+    // This record proves that the logs are equal so far. Without it, the compacted batch would be truncated too.
+    write(world, "common", Some("value")).await;
     let snapshot_end = replica(world, leader).log().end_offset();
     write(world, "replaced", Some("newer")).await;
     sleep(SETTLED).await;

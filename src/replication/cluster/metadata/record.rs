@@ -330,7 +330,9 @@ impl Record {
                 6
             }
             Self::ConfigChanged { resource, key, value: Some(_) }
-                if resource.kind == ResourceKind::Topic && **key == *crate::config::disk_full::POLICY =>
+                if resource.kind == ResourceKind::Topic
+                    && [crate::config::disk_full::POLICY, crate::config::outdated_replica::POLICY]
+                        .contains(&&**key) =>
             {
                 DISK_POLICY_SINCE
             }

@@ -1,10 +1,12 @@
 //! A replica is **outdated** if its log ends before tombstones that are gone here, as after the restore of a backup.
-//! Nothing tells its deleted keys from the others. So it is asked last, and only for what nobody else has.
+//! Nothing tells its deleted keys from the others. So it is asked last, only for what nobody else has, and only if a
+//! person allows it. Until then it counts as silent, so that nobody gives its records up.
 
 use kafka_protocol::ResponseError;
-use tracing::warn;
+use tracing::{error, warn};
 
 use super::{Answer, Attempt};
+use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::patch::Patch;
 use crate::replica::partition::ReplicaError;
 use crate::types::BrokerId;
@@ -31,7 +33,13 @@ impl Attempt<'_> {
         Ok(Some(is_outdated))
     }
 
-    /// For one that has brought old values back. Returns false if it does not answer.
+    /// They can come through a third replica, before that one has copied their tombstones.
+    pub(super) fn may_have_outdated_values(&self) -> bool {
+        OutdatedReplicaPolicy::of(&self.partition.config()) == OutdatedReplicaPolicy::Copy
+            && !self.partition.damage().follows_replicas.is_empty()
+    }
+
+    /// For one that may have brought old values back. Returns false if it does not answer.
     pub(super) async fn copy_deletions(&mut self, source: BrokerId, patch: &mut Patch) -> Result<bool, ReplicaError> {
         patch.takes_only_deletions = true;
         let answer = self.copy_outdated(source, patch).await;
@@ -47,10 +55,29 @@ impl Attempt<'_> {
     ) -> Result<(), ReplicaError> {
         for (source, is_outdated) in self.is_outdated.clone() {
             if is_outdated && answers.iter().all(|(id, _)| *id != source) {
-                answers.push((source, self.copy_outdated(source, patch).await?));
+                let answer = match OutdatedReplicaPolicy::of(&self.partition.config()) {
+                    OutdatedReplicaPolicy::Wait => self.decline(source, patch).await?,
+                    OutdatedReplicaPolicy::Copy => self.copy_outdated(source, patch).await?,
+                    OutdatedReplicaPolicy::Ignore => Answer::Partial,
+                };
+                answers.push((source, answer));
             }
         }
         Ok(())
+    }
+
+    /// Takes nothing. A replica that would add nothing needs no decision.
+    async fn decline(&mut self, source: BrokerId, patch: &Patch) -> Result<Answer, ReplicaError> {
+        let mut trial = patch.clone();
+        let answer = self.copy(source, &mut trial).await?;
+        if trial.added_bytes() == patch.added_bytes() {
+            return Ok(answer);
+        }
+
+        if self.partition.note_declined() {
+            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records, and deleted keys could come back with them. Set ottla.outdated.replica.policy for the topic: copy takes them, and ignore lets `ottla store repair` give them up");
+        }
+        Ok(Answer::Silent)
     }
 
     async fn copy_outdated(&mut self, source: BrokerId, patch: &mut Patch) -> Result<Answer, ReplicaError> {

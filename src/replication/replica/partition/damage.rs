@@ -50,6 +50,8 @@ pub struct Damage {
     was_repaired: bool,
     /// Whether a reader has met lost records since the last attempt to get them.
     wants_lost: bool,
+    /// Whether the log has said that an outdated replica needs a decision.
+    has_declined: bool,
     has_mender: bool,
 }
 
@@ -320,6 +322,11 @@ impl Partition {
         })
     }
 
+    /// The mender may not take the records of an outdated replica. Returns whether that is news.
+    pub(in crate::replica) fn note_declined(&self) -> bool {
+        self.change_damage(|damage| !std::mem::replace(&mut damage.has_declined, true))
+    }
+
     /// The mender has searched the log up to its end, which was at `end_offset`.
     pub(in crate::replica) fn note_checked(&self, end_offset: i64) {
         self.change_damage(|damage| {
@@ -328,6 +335,7 @@ impl Partition {
             damage.follows_archive &= damage.gap().is_some();
             if damage.gap().is_none() {
                 damage.follows_replicas.clear();
+                damage.has_declined &= !damage.lost.is_empty();
             }
         });
     }
