@@ -5,6 +5,8 @@
 //! follower compares checksums after a broken connection, and before it joins the ISR. It asks as the mender does, which
 //! does not count as a fetch.
 
+mod batches;
+
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::PartitionData;
@@ -17,11 +19,11 @@ use super::leaders::{LeaderConnection, LeaderError};
 use super::mender;
 use crate::log::LogError;
 use crate::log::read::ReadRange;
-use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::protocol::record_batch::{BatchView, Batches};
 use crate::types::LeaderEpoch;
 use crate::types::limits::RUN_TARGET_BYTES;
 
-/// More than one, because the markers of transactions cannot be compared.
+/// More than one, because equal markers of transactions do not prove that the logs are equal.
 pub(super) const COMPARED_OFFSETS: i64 = 4;
 
 /// In place of a limit of bytes: only the runs with [`COMPARED_OFFSETS`] are wanted. Older versions send more.
@@ -42,6 +44,15 @@ pub(super) enum Finding {
     /// This machine went back while it led, and took other records from this offset on. None of them is committed.
     WentBack(i64),
     AskAgain,
+}
+
+/// What some batches prove. Of several, the greatest counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Proof {
+    /// There are only equal markers, or batches that are compacted, damaged or evicted.
+    Nothing,
+    EqualBelow(i64),
+    Different,
 }
 
 enum Stop {
@@ -86,10 +97,10 @@ impl Comparison<'_> {
 
         // A producer may have sent the uncommitted batches again, to the same offsets.
         let committed = self.partition.high_watermark().min(common_end);
-        if committed < common_end && self.differs_before(committed).await? == Some(true) {
+        if committed < common_end && self.compare_before(committed).await? == Proof::Different {
             return self.equal_end(committed).await.map(Finding::ForkedAt);
         }
-        if self.differs_before(common_end).await? == Some(true) {
+        if self.compare_before(common_end).await? == Proof::Different {
             let offset = self.equal_end(common_end).await?;
             let is_in_tail = committed < common_end && log.epoch_at(common_end - 1)? == Some(last_epoch);
             return Ok(match is_in_tail && self.partition.has_own_tail() {
@@ -106,51 +117,55 @@ impl Comparison<'_> {
     async fn equal_end(&self, mut differing_end: i64) -> Result<i64, Stop> {
         let start_offset = self.partition.log().start_offset();
         let mut equal_end = start_offset;
-        while equal_end + 1 < differing_end {
-            let middle = equal_end.midpoint(differing_end);
-            // Without proof, more is saved and copied again.
-            if self.differs_before(middle).await?.unwrap_or(true) {
-                differing_end = middle;
+        let mut searched_end = start_offset;
+        while searched_end + 1 < differing_end {
+            let middle = searched_end.midpoint(differing_end);
+            // Without proof, more is saved and copied again. That includes the batches that a comparison has stepped over.
+            if let Proof::EqualBelow(offset) = self.compare_before(middle).await? {
+                equal_end = equal_end.max(offset.min(middle));
+                searched_end = middle;
             } else {
-                equal_end = middle;
+                differing_end = middle;
             }
         }
 
         let own = self.own_batches(equal_end..self.partition.log().end_offset()).await??;
-        Ok(own.first().map_or(equal_end, |batch| batch.base_offset.min(equal_end)))
+        Ok(parse(&own).first().map_or(equal_end, |batch| batch.header.base_offset.min(equal_end)))
     }
 
-    /// `None` if there are only markers, or batches that are compacted, damaged or evicted.
-    async fn differs_before(&self, end_offset: i64) -> Result<Option<bool>, Stop> {
+    async fn compare_before(&self, end_offset: i64) -> Result<Proof, Stop> {
         for step in 0..MOST_STEPS {
-            let differs = self.differs_just_before(end_offset - step * COMPARED_OFFSETS).await?;
-            if differs.is_some() {
-                return Ok(differs);
+            let proof = self.compare_just_before(end_offset - step * COMPARED_OFFSETS).await?;
+            if proof != Proof::Nothing {
+                return Ok(proof);
             }
         }
-        Ok(None)
+        Ok(Proof::Nothing)
     }
 
-    async fn differs_just_before(&self, end_offset: i64) -> Result<Option<bool>, Stop> {
-        let mut differs = None;
+    async fn compare_just_before(&self, end_offset: i64) -> Result<Proof, Stop> {
+        let mut proof = Proof::Nothing;
         let mut from_offset = (end_offset - COMPARED_OFFSETS).max(self.partition.log().start_offset());
         while from_offset < end_offset {
             let own = self.own_batches(from_offset..self.partition.log().end_offset()).await?.unwrap_or_default();
-            let of_leader = headers(&self.ask(from_offset, -1).await?.records.unwrap_or_default());
+            let of_leader = self.ask(from_offset, -1).await?.records.unwrap_or_default();
+            let (own, of_leader) = (parse(&own), parse(&of_leader));
 
-            let compared = own.iter().filter(|one| one.last_offset() >= from_offset && one.base_offset < end_offset);
+            let compared =
+                own.iter().filter(|one| one.header.last_offset() >= from_offset && one.header.base_offset < end_offset);
             for one in compared {
-                differs = differs.max(of_leader.iter().filter_map(|other| contradict(one, other)).max());
+                proof = of_leader.iter().map(|other| batches::compare(one, other)).fold(proof, Proof::max);
             }
 
-            let read_until = |batches: &[BatchHeader]| batches.last().map_or(i64::MAX, BatchHeader::last_offset);
+            let read_until =
+                |batches: &[BatchView<'_>]| batches.last().map_or(i64::MAX, |last| last.header.last_offset());
             from_offset = read_until(&own).min(read_until(&of_leader)).max(from_offset).saturating_add(1);
         }
-        Ok(differs)
+        Ok(proof)
     }
 
     /// The outer error is a disk that hangs.
-    async fn own_batches(&self, offsets: Range<i64>) -> Result<Result<Vec<BatchHeader>, LogError>, Stop> {
+    async fn own_batches(&self, offsets: Range<i64>) -> Result<Result<Vec<u8>, LogError>, Stop> {
         let range = ReadRange {
             from_offset: offsets.start,
             end_offset: offsets.end,
@@ -159,7 +174,7 @@ impl Comparison<'_> {
             most_bytes: usize::MAX,
         };
         let read = timeout(READ_WITHIN, self.partition.log().read_once(&range)).await.map_err(|_| Stop::AskAgain)?;
-        Ok(read.map(|records| headers(&records.pieces.concat())))
+        Ok(read.map(|records| records.pieces.concat()))
     }
 
     /// See [`Partition::offer`].
@@ -188,20 +203,6 @@ impl Comparison<'_> {
     }
 }
 
-fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
-    Batches::new(bytes).map_while(Result::ok).map(|batch| batch.header).collect()
-}
-
-fn contradict(one: &BatchHeader, other: &BatchHeader) -> Option<bool> {
-    let overlap = one.base_offset <= other.last_offset() && other.base_offset <= one.last_offset();
-    let are_equal = one.base_offset == other.base_offset && one.crc == other.crc;
-    let are_comparable =
-        overlap && one.leader_epoch == other.leader_epoch && is_as_produced(one) && is_as_produced(other);
-    are_comparable.then_some(!are_equal)
-}
-
-/// Each replica compacts by itself, and a repair writes markers again.
-fn is_as_produced(batch: &BatchHeader) -> bool {
-    let has_all_records = i64::from(batch.record_count) == i64::from(batch.last_offset_delta) + 1;
-    has_all_records && !batch.attributes.is_control() && !batch.attributes.has_delete_horizon()
+fn parse(bytes: &[u8]) -> Vec<BatchView<'_>> {
+    Batches::new(bytes).map_while(Result::ok).collect()
 }

@@ -1,9 +1,13 @@
 //! A machine goes back to a snapshot with its memory: it has the same epochs, but a shorter log.
 
-use super::divergence::{SETTLED, begin_write, check, check_all_have, replica, roles, write};
+use super::divergence::{
+    SETTLED, begin_batch, begin_write, check, check_all_have, compact_replica, replica, roles, write,
+};
 use super::*;
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Decision, PartitionState};
+use crate::log::append::TransactionEnd;
+use crate::protocol::end_marker::EndMarker;
 use crate::replica::followers::FollowerFetch;
 
 /// The end of the log at the snapshot.
@@ -60,6 +64,52 @@ fn a_leader_that_went_back_gives_way_however_much_it_has_written_since() {
             check_equal(world);
         });
     }
+}
+
+/// More markers than a comparison steps over.
+fn begin_markers(world: &World, committed: bool) {
+    for producer_id in 0..20 {
+        let marker = EndMarker { producer_id, producer_epoch: 0, coordinator_epoch: 0, committed };
+        let end = TransactionEnd { marker, version_2: false, repeated_by: None, is_manual: false };
+        drop(replica(world, roles(world)[0]).append_marker(end, Acks::All).expect("appended"));
+    }
+    world.settle();
+}
+
+#[test]
+fn a_fork_is_noticed_behind_markers() {
+    check(OldBug::EpochsProveEquality, "consumers see another record", async |world| {
+        write_after_snapshot(world).await;
+        begin_markers(world, true);
+        sleep(SETTLED).await;
+        put_leader_back(world, 8);
+        begin_markers(world, false);
+        sleep(SETTLED).await;
+
+        check_all_have(world, "later", Some("acknowledged")).await;
+        check_equal(world);
+    });
+}
+
+#[test]
+fn a_fork_is_noticed_in_compacted_batches() {
+    check(OldBug::EpochsProveEquality, "replicas differ", async |world| {
+        begin_batch(world, &["later"; 8], Some("acknowledged")).done().await.expect("acknowledged");
+        sleep(SETTLED).await;
+        let [leader, followers @ ..] = roles(world);
+        for id in followers {
+            compact_replica(&replica(world, id)).await;
+        }
+
+        let before = replica(world, leader).leadership();
+        break_connections(world, leader);
+        sleep(SETTLED).await;
+        assert_eq!(replica(world, leader).leadership(), before, "compaction alone looks like a fork");
+
+        put_leader_back(world, 8);
+        sleep(SETTLED).await;
+        check_all_have(world, "later", Some("acknowledged")).await;
+    });
 }
 
 #[test]
