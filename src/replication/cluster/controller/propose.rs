@@ -274,8 +274,12 @@ impl Proposer {
         let restored_at_ms = (self.restored_at == Some(batch.base_offset)).then(|| self.clock.wall_ms());
         if restored_at_ms.is_some() || !batch.records.is_empty() {
             let (high, low) = self.majority.network.incarnation.as_u64_pair();
-            let id = high ^ low ^ self.caught_up_in.unwrap_or(0) ^ self.clock_watch.salt();
-            let writer = Writer { first_offset: batch.base_offset + 1, id, restored_at_ms };
+            let seed = high ^ low ^ self.caught_up_in.unwrap_or(0) ^ self.clock_watch.salt();
+            let mut writer = Writer::new(batch.base_offset + 1, seed, restored_at_ms);
+            // A single node has nobody who could compare checksums.
+            if batch.image.brokers().any(|broker| broker.id != self.member.node_id) {
+                writer = writer.chained(&batch.image, &batch.records);
+            }
             batch.records.extend(lineage::signature(&batch.image, writer));
         }
 

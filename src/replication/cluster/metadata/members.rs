@@ -1,11 +1,11 @@
 //! What the metadata keep about nodes that join, vote and leave by themselves.
 
-use imbl::{OrdMap, OrdSet, Vector};
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::balance::BalanceChange;
-use super::lineage::{KEPT_WRITERS, Writer};
+use super::lineage::{Writer, Writers};
 use super::record::Record;
 use crate::types::BrokerId;
 
@@ -36,7 +36,7 @@ pub enum MemberChange {
     Founded {
         quorum_id: Uuid,
     },
-    /// Ends the first command of each leader of the quorum.
+    /// Ends a command ([`super::lineage`]).
     Wrote(Writer),
 }
 
@@ -52,8 +52,7 @@ pub(crate) struct MemberNotes {
     pub votes: OrdMap<BrokerId, VoteChoice>,
     pub departed: OrdSet<Uuid>,
     pub quorum_id: Option<Uuid>,
-    /// The oldest first.
-    pub writers: Vector<Writer>,
+    pub writers: Writers,
 }
 
 impl MemberNotes {
@@ -64,12 +63,7 @@ impl MemberNotes {
             MemberChange::Vote { id, choice: None } => _ = self.votes.remove(&id),
             MemberChange::Departed { directory_id } => _ = self.departed.insert(directory_id),
             MemberChange::Founded { quorum_id } => self.quorum_id = Some(quorum_id),
-            MemberChange::Wrote(writer) => {
-                self.writers.push_back(writer);
-                if self.writers.len() > KEPT_WRITERS {
-                    self.writers.pop_front();
-                }
-            }
+            MemberChange::Wrote(writer) => self.writers.push(writer),
         }
     }
 
@@ -78,7 +72,7 @@ impl MemberNotes {
         let votes = self.votes.iter().map(|(id, choice)| MemberChange::Vote { id: *id, choice: Some(*choice) });
         let departed = self.departed.iter().map(|id| MemberChange::Departed { directory_id: *id });
         let founded = self.quorum_id.map(|quorum_id| MemberChange::Founded { quorum_id });
-        let writers = self.writers.iter().copied().map(MemberChange::Wrote);
+        let writers = self.writers.last(usize::MAX).into_iter().rev().map(MemberChange::Wrote);
 
         tickets.chain(votes).chain(departed).chain(founded).chain(writers).map(BalanceChange::Member)
     }

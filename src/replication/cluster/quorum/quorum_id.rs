@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use crate::cluster::MetadataImage;
 use crate::cluster::metadata::format::{FEATURE, decode_first, encode};
-use crate::cluster::metadata::lineage::{KEPT_WRITERS, Lineage, Position};
+use crate::cluster::metadata::lineage::{KEPT_WRITERS, Lineage};
 use crate::cluster::metadata::members::MemberChange;
 use crate::cluster::metadata::publish::Publisher;
 use crate::cluster::metadata::record::Record;
@@ -79,7 +79,7 @@ impl OwnQuorum {
 
     /// If so, all nodes of the cluster read [`Self::to_bytes`].
     pub(crate) fn has_lineage(&self) -> bool {
-        Position::of(&self.publisher.image()).is_some()
+        self.publisher.image().member_notes().writers.newest().is_some()
     }
 
     /// Whether a node of this quorum has another history. Logs it if so.

@@ -203,6 +203,8 @@ pub struct Quorum {
     pub restores_without: BTreeSet<BrokerId>,
     /// For the nodes that start from now on.
     pub has_unproven_disks: bool,
+    /// For all starts, instead of a random one.
+    pub incarnation_id: Option<Uuid>,
     pub wires: Arc<Wires>,
     /// Each node's directory: its id and what is in it.
     pub(crate) directories: Mutex<BTreeMap<BrokerId, (Uuid, Arc<MemoryQuorumStore>)>>,
@@ -234,6 +236,7 @@ impl Quorum {
             own_clocks: BTreeMap::new(),
             restores_without: BTreeSet::new(),
             has_unproven_disks: false,
+            incarnation_id: None,
             wires: Arc::new(wires),
             directories: Mutex::new(directories),
         }
@@ -325,7 +328,7 @@ impl Quorum {
     ) -> Arc<Cluster> {
         let options = ClusterOptions {
             directory_id,
-            incarnation_id: Uuid::new_v4(),
+            incarnation_id: self.incarnation_id.unwrap_or_else(Uuid::new_v4),
             address: if voters.values().all(String::is_empty) { String::new() } else { self.wires.address(node) },
             founding,
             restores_without: self.restores_without.clone(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::quorum_world::Quorum;
+use crate::cluster::MetadataImage;
 use crate::cluster::decide::{brokers, features};
 use crate::cluster::metadata::format::{FEATURE, NEWEST_VERSION};
 use crate::cluster::metadata::lineage::Position;
@@ -136,4 +137,35 @@ async fn a_clock_that_is_set_forward_begins_another_history() {
     let image = quorum.agree().await;
     assert!(image.offset() >= forgotten.offset);
     assert!(snapshot.is_within(&image) && !forgotten.is_within(&image));
+}
+
+/// Each call has the same process and the same clock, as a machine that resumes from one snapshot.
+async fn history_with(broker_ids: [i32; 3]) -> Vec<Arc<MetadataImage>> {
+    let mut quorum = Quorum::new(1, 1);
+    quorum.clock = Arc::new(SetClock::default());
+    quorum.incarnation_id = Some(uuid::Uuid::from_u128(1));
+    quorum.features.insert(FEATURE.into(), NEWEST_VERSION.into());
+    quorum.up(1).await;
+
+    let mut images = Vec::new();
+    for id in broker_ids {
+        let incarnation_id = uuid::Uuid::from_u128(2);
+        let broker =
+            BrokerState { incarnation_id, features: features::supported(), ..crate::cluster::tests::broker(id) };
+        quorum.leader().await.propose(move |image| brokers::register_own(image, &broker)).await.unwrap().unwrap();
+        images.push(quorum.agree().await);
+    }
+    quorum.down(1).await;
+    images
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_goes_back_with_its_memory_and_clock_begins_another_history() {
+    let forgotten = history_with([101, 102, 104]).await;
+    let resumed = history_with([101, 103, 104]).await;
+    assert_eq!(forgotten[2].offset(), resumed[2].offset());
+
+    let is_known = |image: &Arc<MetadataImage>| Position::of(image).unwrap().is_within(&resumed[2]);
+    assert_eq!(forgotten.iter().map(is_known).collect::<Vec<_>>(), [true, false, false]);
+    assert!(resumed.iter().all(is_known));
 }
