@@ -8,7 +8,7 @@ run.py cp-kafka-kraft     only this file
 OTTLA_TEST_LONG=1         swaps the volumes of all four images (swapping.py), not only that of wurstmeister
 OTTLA_IMAGE_NAME=NAME     with an existing image, and the tags that scripts/image.sh has made for it
 
-It needs a container engine and the ports 9092, 9094, 9404, 29091 to 29093, 39092 and 49092.
+It needs a container engine and the ports 9092, 9094, 9404, 29091 to 29093, 29192 and 29292.
 """
 
 import argparse
@@ -70,8 +70,10 @@ JAAS = """KafkaServer {
 
 # Files with three brokers: the service that is killed. Clients on the host reach them by these addresses.
 CLUSTERS = {"cluster-apache-kafka": "kafka-1", "cluster-cp-kafka": "kafka-1", "cluster-bitnami": "kafka-1", "cluster-deploy": "one"}
-CLUSTER_ADDRESSES = ["localhost:29092", "localhost:39092", "localhost:49092"]
-PORTS = (9092, 9094, 9404, 29091, 29092, 29093, 39092, 49092)
+# Any outgoing connection of another test could take a port above 32767 while its container is down.
+MOVED_PORTS = {39092: 29192, 49092: 29292}
+CLUSTER_ADDRESSES = [f"localhost:{port}" for port in (29092, *MOVED_PORTS.values())]
+PORTS = (9092, 9094, 9404, 29091, 29092, 29093, *MOVED_PORTS.values())
 
 # The tags of scripts/image.sh, and where each keeps the records on the host `kafka`.
 TAGS = {"apache": "/var/lib/kafka/data", "confluent": "/var/lib/kafka/data", "bitnami": "/bitnami/kafka/data", "wurstmeister": "/kafka/kafka-logs-kafka"}
@@ -144,7 +146,10 @@ class Project:
     def __enter__(self):
         self.folder = tempfile.TemporaryDirectory()
         self.changed = pathlib.Path(self.folder.name) / "docker-compose.yml"
-        self.changed.write_text(self.file.read_text().replace("image: example/application", f"image: {APPLICATION}"))
+        text = self.file.read_text().replace("image: example/application", f"image: {APPLICATION}")
+        for port, moved in MOVED_PORTS.items():
+            text = text.replace(str(port), str(moved))
+        self.changed.write_text(text)
         if self.replaces == "override":
             typed = documented_command("docker compose config").replace("docker compose", " ".join(self.command))
             subprocess.run(typed, shell=True, check=True, cwd=self.folder.name)
