@@ -1,4 +1,4 @@
-//! `ottla.outdated.replica.policy`: what happens if only a replica that has missed tombstones has some damaged records.
+//! `ottla.outdated.replica.policy`: what happens if the last intact copy of some records is on a replica that has missed tombstones.
 
 use super::TopicConfig;
 use super::key::Value;

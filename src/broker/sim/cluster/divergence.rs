@@ -283,6 +283,9 @@ fn a_person_can_give_up_the_records_of_an_outdated_replica() {
 
         set_outdated_replica_policy(world, "ignore").await;
         check_all_have(world, "gone", None).await;
+        for id in BROKERS {
+            assert!(newest(&replica(world, id), "7").is_some(), "broker {id} has also lost intact records");
+        }
     });
 }
 

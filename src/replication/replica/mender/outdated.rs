@@ -33,13 +33,13 @@ impl Attempt<'_> {
         Ok(Some(is_outdated))
     }
 
-    /// They can come through a third replica, before that one has copied their tombstones.
+    /// An outdated replica's values can come through a third replica, before that one has copied their tombstones.
     pub(super) fn may_have_outdated_values(&self) -> bool {
         OutdatedReplicaPolicy::of(&self.partition.config()) == OutdatedReplicaPolicy::Copy
             && !self.partition.damage().follows_replicas.is_empty()
     }
 
-    /// For one that may have brought old values back. Returns false if it does not answer.
+    /// Copies only the tombstones and markers of an outdated replica. Returns false if it does not answer.
     pub(super) async fn copy_deletions(&mut self, source: BrokerId, patch: &mut Patch) -> Result<bool, ReplicaError> {
         patch.takes_only_deletions = true;
         let answer = self.copy_outdated(source, patch).await;
@@ -75,7 +75,7 @@ impl Attempt<'_> {
         }
 
         if self.partition.note_declined() {
-            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records, and deleted keys could come back with them. Set ottla.outdated.replica.policy for the topic: copy takes them, and ignore lets `ottla store repair` give them up");
+            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offsets = ?patch.offsets, source, "only an outdated replica has these records, and deleted keys could come back with them. Set ottla.outdated.replica.policy for the topic or for all brokers: copy takes them, and ignore lets `ottla store repair` give them up");
         }
         Ok(Answer::Silent)
     }
