@@ -80,7 +80,7 @@ impl Batch {
     }
 
     fn is_stand_in(&self) -> bool {
-        self.header.max_timestamp_ms == NO_TIMESTAMP && (self.header.attributes.is_control() || self.is_filler())
+        is_stand_in_marker(&self.header) || (self.header.max_timestamp_ms == NO_TIMESTAMP && self.is_filler())
     }
 
     fn is_filler(&self) -> bool {
@@ -127,6 +127,11 @@ impl PartitionLog {
         // For one offset only, so that no truncation falls into it.
         Batch::parse(empty_batch(offset, offset, self.epoch_at(offset)?.unwrap_or(0)))
     }
+}
+
+/// Whether a repair has written this marker in the place of a lost one.
+pub(crate) fn is_stand_in_marker(header: &BatchHeader) -> bool {
+    header.attributes.is_control() && header.max_timestamp_ms == NO_TIMESTAMP
 }
 
 fn has_tombstone(batch: &BatchView<'_>) -> Result<bool, LogError> {

@@ -108,7 +108,7 @@ struct Followed {
 enum Next {
     /// It fetches from its new end.
     Fetch,
-    /// As `Fetch`, after an answer that it could not use. A leader tells a high watermark only once in a session.
+    /// It has ignored an answer. It leaves the fetch session and joins it again, so that the leader repeats the high watermark.
     Rejoin,
     /// It waits for the metadata: this leader or this epoch is over.
     Leave,

@@ -14,7 +14,7 @@ use super::format::encode;
 use super::image::MetadataImage;
 use super::members::MemberChange;
 use super::record::Record;
-use crate::types::crc::crc32c_append;
+use crate::types::crc::{crc32c, crc32c_append};
 
 /// A node that has missed more commands than this is only compared by their leaders. One that has missed more elections
 /// cannot be compared.
@@ -33,7 +33,7 @@ pub struct Writer {
 impl Writer {
     /// `seed` differs for each term of each process. Without [`Self::chained`], the checksum is always 1.
     pub(crate) fn new(first_offset: i64, seed: u64, restored_at_ms: Option<i64>) -> Self {
-        let leader = crc32c_append(0, &seed.to_le_bytes());
+        let leader = crc32c(&seed.to_le_bytes());
         Self { first_offset, id: u64::from(leader) << 32, restored_at_ms }.with_checksum(1)
     }
 

@@ -1,7 +1,8 @@
 //! Whether two replicas' batches can come from the same write.
 
 use super::Proof;
-use crate::protocol::record_batch::{BatchHeader, BatchView, NO_TIMESTAMP};
+use crate::log::patch::is_stand_in_marker;
+use crate::protocol::record_batch::{BatchHeader, BatchView};
 use crate::protocol::records::RecordReader;
 use crate::types::crc::crc32c;
 use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
@@ -23,9 +24,9 @@ pub(super) fn compare(one: &BatchView<'_>, other: &BatchView<'_>) -> Proof {
     if differ { Proof::Different } else { Proof::Nothing }
 }
 
-/// A marker without a time is a repair's stand-in. It may have the offset of any lost record.
+/// A repair may put a stand-in marker at the offset of any lost record.
 fn has_original_records(batch: &BatchHeader) -> bool {
-    batch.record_count > 0 && !(batch.attributes.is_control() && batch.max_timestamp_ms == NO_TIMESTAMP)
+    batch.record_count > 0 && !is_stand_in_marker(batch)
 }
 
 /// Each replica compacts by itself, and the way back to Kafka writes markers again.
@@ -82,6 +83,7 @@ mod tests {
     use super::*;
     use crate::protocol::batch_builder::BatchBuilder;
     use crate::protocol::end_marker::EndMarker;
+    use crate::protocol::record_batch::NO_TIMESTAMP;
 
     const COMMIT: EndMarker = EndMarker { producer_id: 7, producer_epoch: 0, coordinator_epoch: 0, committed: true };
 
