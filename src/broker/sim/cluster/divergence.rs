@@ -282,6 +282,11 @@ fn a_person_can_give_up_the_records_of_an_outdated_replica() {
         assert_ne!(replica(world, leader).gap(), None, "a repair alone gives the last copy up");
 
         set_outdated_replica_policy(world, "ignore").await;
+        // The replica that was not repaired may keep its damaged run until somebody reads it.
+        for id in BROKERS {
+            replica(world, id).offer(1, -1, -1, 1 << 20).await.expect("what is intact");
+        }
+        sleep(SETTLED).await;
         check_all_have(world, "gone", None).await;
         for id in BROKERS {
             assert!(newest(&replica(world, id), "7").is_some(), "broker {id} has also lost intact records");
