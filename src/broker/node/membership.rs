@@ -363,7 +363,8 @@ fn endpoint(broker: &Broker, listener: &Listener) -> Endpoint {
 pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let config = broker.config();
     let mut directories = last_run::directories(&config);
-    if broker.cluster.image().brokers().any(|other| other.id != broker.id) {
+    let is_alone = broker.cluster.image().brokers().all(|other| other.id == broker.id);
+    if !is_alone {
         // One that did not open counts as missing, so that other brokers lead its partitions.
         let stores = broker.replicas.stores();
         directories.retain(|path| !stores.iter().any(|store| store.path() == path && store.offline().is_some()));
@@ -373,6 +374,9 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
     let rewind = rewinds::find(&config.log_dirs(), needs_proof);
+    if is_alone && let Some(rewind) = rewind {
+        broker.groups.fence_at_load(&broker.cluster.image(), rewind);
+    }
     let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id(), needs_proof)?;
     let mut features = features::supported();
     if config.starts_cordoned() {
@@ -407,6 +411,9 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
         ClusterError::Refused { message, .. } => NodeError::Registration(message),
         other => other.into(),
     })?;
+    if is_alone && rewind.is_some() {
+        broker.groups.wait_until_fenced().await;
+    }
     rewinds::forget(&directories);
     broker.replicas.create_missing(broker.cluster.image().offset());
     // The start need not wait for the disk.

@@ -2,6 +2,7 @@
 //! time.
 
 use arc_swap::ArcSwap;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use super::config::{GroupConfig, MemberSettings, ShareDelivery, StreamsSettings}
 use super::ended_transactions::Moments;
 use super::topics::TopicsView;
 use crate::cluster::decide::features::SHARE_VERSION;
+use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::{ConfigResource, Delta, MetadataImage, ResourceKind};
 
 /// The level of `share.version` from which on groups have dead letter topics (KIP-1191).
@@ -39,6 +41,8 @@ pub struct Environment {
     quick_until_us: AtomicI64,
     /// For the ends of transactions.
     pub moments: Moments,
+    /// The shards that have not been loaded since the only broker went back (`lost_tails.rs`).
+    pub(super) rewinds: Mutex<BTreeMap<i32, Rewind>>,
 }
 
 impl Environment {
@@ -50,6 +54,7 @@ impl Environment {
             topics: ArcSwap::from_pointee(topics),
             quick_until_us: AtomicI64::new(0),
             moments: Moments::default(),
+            rewinds: Mutex::default(),
         }
     }
 

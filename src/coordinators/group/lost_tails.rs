@@ -2,6 +2,7 @@
 //!
 //! Kafka leaves that to the clients (KIP-320), and many cannot do it. Here the coordinator asks the partition's leader
 //! where the log went on. It does so before it answers an OffsetFetch, and in the background for the lag of idle groups.
+//! Running members have their positions in memory, so it fences them (`shard/fencing.rs`).
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
@@ -13,15 +14,21 @@ use std::time::Duration;
 use tracing::warn;
 
 use super::GroupCoordinator;
-use super::requests::FetchRequest;
+use super::requests::{FetchRequest, TopicResults};
 use super::shard::lost_tails::{Losses, Outdated};
+use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::{MetadataImage, NO_LEADER};
 use crate::peers::brokers::Brokers;
 use crate::replica::ReplicaManager;
 use crate::replica::partition::ReplicaError;
 use crate::types::BrokerId;
+use crate::types::topic_name::GROUP_METADATA_TOPIC;
 
 const INTERVAL: Duration = Duration::from_secs(5);
+
+/// A start waits no longer for groups that do not load.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
+const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The way to the leaders of the partitions that groups read.
 pub struct PartitionLeaders {
@@ -145,6 +152,51 @@ impl GroupCoordinator {
         }
     }
 
+    /// Comes before a new member joins, which would be fenced with the others later.
+    pub(super) async fn correct_group(&self, group_id: &str) {
+        if !self.environment.topics().image.has_lost_tails() {
+            return;
+        }
+
+        let partition = self.partition_for(group_id);
+        let group = Arc::from(group_id);
+        let outdated =
+            self.read(partition, move |shard| shard.outdated_offsets(Some(&group))).await.unwrap_or_default();
+        if !outdated.is_empty() {
+            let answers = Box::pin(self.ask_leaders(&outdated)).await;
+            // After a failure, the offsets stay outdated, and the next commit tries again.
+            let _ = self.correct(partition, outdated, answers).await;
+        }
+    }
+
+    /// Ends the wait of a commit that was refused because of a lost tail.
+    pub(super) async fn correct_after_commit(&self, group_id: &str, results: &[TopicResults]) {
+        let mut errors = results.iter().flat_map(|topic| &topic.partitions).filter_map(|(_, error)| *error);
+        if errors.any(|error| error == ResponseError::CoordinatorLoadInProgress) {
+            Box::pin(self.correct_group(group_id)).await;
+        }
+    }
+
+    /// The only broker went back, and its committed offsets with it. So the metadata note no lost tail, and only running
+    /// members are ahead. Each shard fences them as it loads.
+    pub fn fence_at_load(&self, image: &MetadataImage, rewind: Rewind) {
+        let partition_count = image.topic(GROUP_METADATA_TOPIC).map_or(0, |topic| topic.partition_count());
+        *self.environment.rewinds.lock() = (0..partition_count).map(|partition| (partition, rewind)).collect();
+    }
+
+    /// Waits until [`Self::fence_at_load`] has its effect in the log, because the next start will not know of the rewind.
+    pub async fn wait_until_fenced(&self) {
+        let all_stored = async {
+            for partition in self.runtime.partitions() {
+                while self.write_at(partition, |_, _| Ok(())).await == Err(ResponseError::CoordinatorLoadInProgress) {
+                    tokio::time::sleep(LOAD_POLL_INTERVAL).await;
+                }
+            }
+        };
+        // A shard that loads later still fences its members.
+        let _ = tokio::time::timeout(LOAD_TIMEOUT, all_stored).await;
+    }
+
     /// Runs for ever.
     pub async fn keep_correcting_offsets(self: Arc<Self>) {
         // The image with which each shard was last found to have no outdated offset.
@@ -209,3 +261,6 @@ impl GroupCoordinator {
         .await
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -158,6 +158,9 @@ impl GroupCoordinator {
         if !bounds.contains(&request.session_timeout_ms) {
             return JoinReply::refused(ResponseError::InvalidSessionTimeout, member_id);
         }
+        if member_id.is_empty() {
+            self.correct_group(group_id).await;
+        }
         let group: Arc<str> = group_id.into();
         let (sender, receiver) = oneshot::channel();
         let submitted = self
@@ -242,7 +245,9 @@ impl GroupCoordinator {
     /// OffsetCommit. The caller has checked that the topics exist.
     pub async fn commit_offsets(&self, request: CommitRequest) -> Result<Vec<TopicResults>, ResponseError> {
         let group = request.group_id.clone();
-        self.write(&group, move |shard, effects| shard.commit_offsets(&request, effects)).await
+        let results = self.write(&group, move |shard, effects| shard.commit_offsets(&request, effects)).await?;
+        self.correct_after_commit(&group, &results).await;
+        Ok(results)
     }
 
     /// TxnOffsetCommit. The caller has checked that the topics exist. `verify` asks whether the producer's transaction
@@ -270,7 +275,11 @@ impl GroupCoordinator {
             });
             match committed.await {
                 Err(ResponseError::ConcurrentTransactions) if attempts > 0 => {}
-                answer => return answer,
+                Err(error) => return Err(error),
+                Ok(results) => {
+                    self.correct_after_commit(&request.group_id, &results).await;
+                    return Ok(results);
+                }
             }
             attempts -= 1;
             verified_at = Some(self.environment.moments.now());
@@ -366,6 +375,9 @@ impl GroupCoordinator {
         group_id: &str,
         request: HeartbeatRequest,
     ) -> Result<HeartbeatReply, GroupError> {
+        if request.epoch == 0 {
+            self.correct_group(group_id).await;
+        }
         let group: Arc<str> = group_id.into();
         self.write(group_id, move |shard, effects| {
             let mut reply = shard.consumer_heartbeat(&group, &request, effects)?;
@@ -407,6 +419,9 @@ impl GroupCoordinator {
     /// # Errors
     /// As [`GroupShard::streams_heartbeat`], and those of the coordinator.
     pub async fn streams_heartbeat(&self, group_id: &str, asked: StreamsHeartbeat) -> Result<StreamsReply, GroupError> {
+        if asked.epoch == 0 {
+            self.correct_group(group_id).await;
+        }
         let group: Arc<str> = group_id.into();
         self.write(group_id, move |shard, effects| {
             let mut reply = shard.streams_heartbeat(&group, &asked, effects)?;

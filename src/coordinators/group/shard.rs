@@ -9,6 +9,7 @@
 
 mod classic_protocol;
 mod consumer_protocol;
+mod fencing;
 pub(super) mod lost_tails;
 mod offsets;
 mod recorded;
@@ -16,7 +17,7 @@ mod share_protocol;
 mod streams_protocol;
 mod transactions;
 
-use ahash::HashMap;
+use ahash::{HashMap, HashSet};
 use kafka_protocol::ResponseError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,6 +53,8 @@ pub enum ShardTimer {
     Member(Arc<str>, MemberTimer),
     /// A streams group has waited for more members.
     StreamsDelay(Arc<str>),
+    /// The sessions of a group's fenced members would have ended.
+    Fenced(Arc<str>),
     /// Time to remove expired offsets.
     Expiry,
 }
@@ -97,6 +100,8 @@ pub struct GroupShard {
     metrics: GroupMetrics,
     groups: HashMap<Arc<str>, Group>,
     offsets: Offsets,
+    /// These take no commits from outside the group. A fenced member of aiokafka sends its old position like that.
+    fenced_groups: HashSet<Arc<str>>,
     ends: EndedTransactions,
     hashes: TopicHashes,
     next_token: Token,
@@ -121,6 +126,7 @@ impl GroupShard {
             metrics,
             groups: HashMap::default(),
             offsets: Offsets::default(),
+            fenced_groups: HashSet::default(),
             hashes: TopicHashes::default(),
             next_token: 0,
             joins: HashMap::default(),
@@ -357,9 +363,14 @@ impl Shard for GroupShard {
         self.forget_missing_topics(effects);
         let mut group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         group_ids.sort();
+        let rewind = self.environment.rewinds.lock().remove(&self.partition);
         for group_id in group_ids {
             self.with_classic(&group_id, effects, ClassicGroup::loaded);
             self.begin_sessions(&group_id, effects);
+            if rewind.is_some_and(|rewind| self.may_skip_after(&group_id, rewind)) {
+                self.fence_members(&group_id, effects);
+                effects.cut();
+            }
         }
         self.expire_later(effects);
     }
@@ -375,6 +386,7 @@ impl Shard for GroupShard {
                 _ => self.member_is_late(&group_id, &timer, effects),
             },
             ShardTimer::StreamsDelay(group_id) => self.streams_delay_is_over(&group_id, effects),
+            ShardTimer::Fenced(group_id) => drop(self.fenced_groups.remove(&group_id)),
             ShardTimer::Expiry => self.expire(effects),
         }
     }

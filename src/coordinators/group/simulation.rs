@@ -110,11 +110,11 @@ impl World {
         self.coordinator.describe(GROUP).await.unwrap().map(|group| group.state)
     }
 
-    async fn commit(&self, offset: i64) -> Result<Vec<TopicResults>, ResponseError> {
+    pub async fn commit(&self, offset: i64) -> Result<Vec<TopicResults>, ResponseError> {
         self.coordinator.commit_offsets(commit_request(GROUP, "", -1, offset)).await
     }
 
-    async fn committed(&self) -> i64 {
+    pub async fn committed(&self) -> i64 {
         let asked = vec![FetchTopic { name: "topic".into(), topic_id: Uuid::nil(), partitions: vec![0] }];
         let fetched =
             self.coordinator.fetch_offsets(GROUP, FetchRequest::from_outside(Some(asked), true)).await.unwrap();

@@ -6,6 +6,7 @@ use uuid::Uuid;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::record::{BrokerState, Record, Replicas};
 use crate::cluster::{ConfigResource, Delta, MetadataImage, PartitionState, ResourceKind};
+use crate::types::TopicIdPartition;
 
 /// A cluster's metadata that tests can change.
 #[derive(Clone, Default)]
@@ -66,6 +67,14 @@ impl TestTopics {
     pub fn delete(&mut self, name: &str) -> Delta {
         let id = self.id(name);
         self.change(Record::TopicDeleted { id })
+    }
+
+    /// Partition 0 gets the leader epoch 5, and may lack its newest records.
+    pub fn lose_tail(&mut self, name: &str) -> Delta {
+        let topic_id = self.id(name);
+        let state = PartitionState { leader_epoch: 5, ..partition() };
+        self.change(Record::PartitionChanged { topic_id, partition: 0, state });
+        self.change(Record::LogsRewound { partitions: vec![TopicIdPartition { topic_id, partition: 0 }] })
     }
 
     pub fn configure(&mut self, group: &str, key: &str, value: &str) -> Delta {

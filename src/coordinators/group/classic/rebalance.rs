@@ -258,6 +258,18 @@ impl ClassicGroup {
         }
     }
 
+    /// Removes all members, and stores the empty group.
+    pub fn dismiss_all(&mut self, calls: &mut Calls<'_>) {
+        let member_ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
+        for member_id in member_ids.iter().rev() {
+            self.dismiss(member_id, calls);
+            calls.cancel_session(member_id);
+        }
+
+        calls.cancel_phase(PhaseTimer::Sync);
+        self.complete_join(calls);
+    }
+
     /// Makes all members join again.
     pub fn rebalance(&mut self, reason: &str, calls: &mut Calls<'_>) {
         self.rebalance_or_complete_join(reason, calls);

@@ -182,7 +182,12 @@ impl GroupShard {
     }
 
     /// Removes members. If only classic members are left, the group becomes classic.
-    fn fence(&mut self, group_id: &str, leaving: &[Arc<str>], effects: &mut GroupEffects) -> Result<(), GroupError> {
+    pub(super) fn fence(
+        &mut self,
+        group_id: &str,
+        leaving: &[Arc<str>],
+        effects: &mut GroupEffects,
+    ) -> Result<(), GroupError> {
         let Some(Group::Consumer(group)) = self.groups.get(group_id) else { return Ok(()) };
         if leaving.is_empty() {
             return Ok(());

@@ -1,5 +1,6 @@
 //! Finds and corrects the offsets that were committed before their partition lost its tail (`../lost_tails.rs`).
 
+use kafka_protocol::ResponseError;
 use std::sync::Arc;
 use tracing::warn;
 
@@ -29,24 +30,35 @@ fn partition_id(image: &MetadataImage, key: &OffsetKey) -> Option<TopicIdPartiti
 
 impl GroupShard {
     /// [`CommittedOffset::known_loss`] for a new commit.
-    pub(super) fn known_loss(&self, image: &MetadataImage, key: &OffsetKey, offset: i64) -> Option<LeaderEpoch> {
+    ///
+    /// # Errors
+    /// `CoordinatorLoadInProgress` if the commit may cover skipped records. Clients retry until they are fenced.
+    pub(super) fn known_loss(
+        &self,
+        image: &MetadataImage,
+        key: &OffsetKey,
+        offset: i64,
+    ) -> Result<Option<LeaderEpoch>, ResponseError> {
         if !image.has_lost_tails() {
-            return None;
+            return Ok(None);
         }
 
-        let id = partition_id(image, key)?;
-        let is_offline = image.partition(&id)?.leader == NO_LEADER;
+        let Some(id) = partition_id(image, key) else { return Ok(None) };
+        let is_offline = image.partition(&id).is_none_or(|state| state.leader == NO_LEADER);
         match self.offsets.get(&key.group, &key.topic, key.partition) {
             // The consumer may have read nothing since the loss.
-            Some(before) if is_offline || before.value.offset == offset => before.value.known_loss,
-            _ => image.last_lost_tail(&id),
+            Some(before) if is_offline || before.value.offset == offset => Ok(before.value.known_loss),
+            Some(_) if self.needs_fencing(key) && self.outdated(image, key.clone()).is_some() => {
+                Err(ResponseError::CoordinatorLoadInProgress)
+            }
+            _ => Ok(image.last_lost_tail(&id)),
         }
     }
 
     fn outdated(&self, image: &MetadataImage, key: OffsetKey) -> Option<Outdated> {
         let value = &self.offsets.get(&key.group, &key.topic, key.partition)?.value;
         let id = partition_id(image, &key)?;
-        let known_epoch = value.known_loss.unwrap_or(-1).max(value.leader_epoch);
+        let known_epoch = value.known_loss.max(value.checked_epoch()).unwrap_or(-1);
         let losses = Losses { id, first: image.lost_tail_after(&id, known_epoch)?, last: image.last_lost_tail(&id)? };
         Some(Outdated { key, offset: value.offset, losses })
     }
@@ -72,6 +84,11 @@ impl GroupShard {
         // A later plain commit would win over the offset of an open transaction.
         if losses != asked.losses || self.offsets.has_pending(&key.group, &key.topic, key.partition) {
             return offset <= resumed_at;
+        }
+
+        // A member may be further on than its commit. One batch has both changes, so no failover parts them.
+        if self.needs_fencing(&key) {
+            self.fence_members(&key.group, effects);
         }
 
         let Some(before) = self.offsets.get(&key.group, &key.topic, key.partition) else { return true };

@@ -20,6 +20,9 @@ use crate::group::requests::{
 const TOMBSTONES_PER_BATCH: usize = 500;
 /// First version of OffsetCommit in which clients expect `GroupIdNotFound` (KIP-848).
 const GROUP_NOT_FOUND_VERSION: i16 = 9;
+/// Clients with older versions of OffsetCommit and TxnOffsetCommit may only pass leader epochs on, as kafka-python 2 does.
+const CHECKED_EPOCH_VERSION: i16 = 8;
+const CHECKED_EPOCH_TXN_VERSION: i16 = 3;
 
 impl GroupShard {
     /// OffsetCommit from a member, a consumer with manually assigned partitions, or an administrator. Returns one
@@ -31,6 +34,9 @@ impl GroupShard {
         request: &CommitRequest,
         effects: &mut GroupEffects,
     ) -> Result<Vec<TopicResults>, ResponseError> {
+        if request.generation < 0 && self.fenced_groups.contains(&request.group_id) {
+            return Err(ResponseError::UnknownMemberId);
+        }
         if matches!(self.groups.get(&request.group_id), Some(Group::Share(_))) {
             return Err(ResponseError::GroupIdNotFound);
         }
@@ -85,6 +91,7 @@ impl GroupShard {
         let now_ms = effects.now_ms;
         let max_metadata_units = self.environment.config().offset_metadata_max_units;
         let topics = self.environment.topics();
+        let checked_version = if transaction.is_some() { CHECKED_EPOCH_TXN_VERSION } else { CHECKED_EPOCH_VERSION };
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic_place, topic) in request.topics.iter().enumerate() {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -103,7 +110,14 @@ impl GroupShard {
                     partition: partition.index,
                 };
                 let mut value = partition.value(topic.topic_id, now_ms, request.retention_ms);
-                value.known_loss = self.known_loss(&topics.image, &key, value.offset);
+                value.is_epoch_unchecked = value.leader_epoch >= 0 && request.version < checked_version;
+                value.known_loss = match self.known_loss(&topics.image, &key, value.offset) {
+                    Ok(known_loss) => known_loss,
+                    Err(error) => {
+                        partitions.push((partition.index, Some(error)));
+                        continue;
+                    }
+                };
                 let record = offset_record(&request.group_id, &topic.name, partition.index, &value);
                 match transaction {
                     Some(producer) => effects.append_in(producer, record),

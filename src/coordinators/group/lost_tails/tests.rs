@@ -1,0 +1,107 @@
+//! Members that run while their partition loses its tail. Real clients: `compat-tests/cluster/lost_tails.py`.
+
+use kafka_protocol::ResponseError::{CoordinatorLoadInProgress, UnknownMemberId};
+
+use super::*;
+use crate::coordinator::log::AppendError;
+use crate::coordinator::memory_log::Fault;
+use crate::group::classic::JoinReply;
+use crate::group::config::GroupConfig;
+use crate::group::consumer::partitions::Partitions;
+use crate::group::simulation::{GROUP, MemberSim, World, commit_request};
+
+/// Versions of OffsetCommit. Both send a leader epoch.
+const OLD: i16 = 7;
+const NEW: i16 = 8;
+
+async fn commit(world: &World, member: &JoinReply, version: i16, offset: i64) -> Result<(), ResponseError> {
+    let mut request = commit_request(GROUP, &member.member_id, member.generation, offset);
+    request.version = version;
+    world.coordinator.commit_offsets(request).await?[0].partitions[0].1.map_or(Ok(()), Err)
+}
+
+async fn member_at(offset: i64, version: i16) -> (World, JoinReply) {
+    let world = World::new(GroupConfig::default()).await;
+    let member = world.stable_with_one(&mut MemberSim::new()).await;
+    commit(&world, &member, version, offset).await.unwrap();
+    (world, member)
+}
+
+/// The leader answers that its log went on at offset 5.
+async fn correct(world: &World) -> Result<Option<String>, ResponseError> {
+    let outdated = world.coordinator.read(world.partition(), |shard| shard.outdated_offsets(None)).await?;
+    let answers = Answers { resumed_at: outdated.iter().map(|one| (one.losses, 5)).collect(), ..Answers::default() };
+    world.coordinator.correct(world.partition(), outdated, answers).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_commits_nothing_beyond_a_loss_and_is_fenced_once() {
+    for offset in [3, 10] {
+        let (mut world, member) = member_at(offset, OLD).await;
+        world.topics(|topics| topics.lose_tail("topic"));
+        world.fail_over().await;
+        assert_eq!(commit(&world, &member, OLD, 25).await, Err(CoordinatorLoadInProgress));
+
+        correct(&world).await.unwrap();
+        world.fail_over().await;
+        assert_eq!(commit(&world, &member, OLD, 25).await, Err(UnknownMemberId));
+        assert_eq!(world.committed().await, offset.min(5));
+
+        let member = world.stable_with_one(&mut MemberSim::new()).await;
+        correct(&world).await.unwrap();
+        assert_eq!(commit(&world, &member, OLD, 25).await, Ok(()));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_checks_leader_epochs_stays() {
+    let (mut world, member) = member_at(10, NEW).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    correct(&world).await.unwrap();
+    assert_eq!(commit(&world, &member, NEW, 7).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fenced_member_cannot_commit_from_outside_the_group() {
+    let (mut world, _) = member_at(10, OLD).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    correct(&world).await.unwrap();
+    assert_eq!(world.commit(25).await, Err(UnknownMemberId));
+
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    world.commit(25).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_write_leaves_the_fencing_to_the_next_try() {
+    let mut world = World::new(GroupConfig::default()).await;
+    let mut reset = commit_request(GROUP, "", -1, 10);
+    reset.topics[0].partitions[0].leader_epoch = -1;
+    world.coordinator.commit_offsets(reset).await.unwrap();
+    let beat = |epoch| MemberSim::new().beat("member", epoch, &Partitions::default());
+    let epoch = world.coordinator.consumer_heartbeat(GROUP, beat(0)).await.unwrap().epoch;
+    world.topics(|topics| topics.lose_tail("topic"));
+
+    world.log.inject(world.partition(), Fault::Fail(AppendError::NotEnoughReplicas("1 of 2".into())));
+    correct(&world).await.unwrap_err();
+    correct(&world).await.unwrap();
+    assert_eq!(world.coordinator.consumer_heartbeat(GROUP, beat(epoch)).await.unwrap_err().code, UnknownMemberId);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_broker_fences_at_its_first_load_and_moves_no_offset() {
+    for (version, rewind, stays) in
+        [(OLD, Rewind::Unsynced, false), (NEW, Rewind::Unsynced, true), (NEW, Rewind::Whole, false)]
+    {
+        let (mut world, member) = member_at(10, version).await;
+        world.topics(|topics| topics.create(GROUP_METADATA_TOPIC, 3));
+        world.coordinator.fence_at_load(&world.coordinator.environment.topics().image, rewind);
+        world.fail_over().await;
+        assert_eq!(world.heartbeat(&member).await.is_ok(), stays);
+        assert_eq!(world.committed().await, 10);
+
+        let member = world.stable_with_one(&mut MemberSim::new()).await;
+        world.fail_over().await;
+        assert_eq!(world.heartbeat(&member).await, Ok(()));
+    }
+}
