@@ -459,7 +459,7 @@ impl Voter {
         };
         match message::to_bytes(answer.since(), &answer) {
             Ok(mut bytes) => {
-                bytes.extend(self.network.quorum.to_bytes(sender, false));
+                bytes.extend(self.network.quorum.to_bytes(sender, quorum_id::Effect::None));
                 bytes.extend(testimony);
                 bytes.into()
             }

@@ -91,6 +91,10 @@ impl Writers {
         last
     }
 
+    pub(crate) fn count_after(&self, offset: i64) -> usize {
+        self.recent.iter().rev().take_while(|writer| writer.first_offset > offset).count()
+    }
+
     fn at(&self, offset: i64) -> Option<Writer> {
         self.recent.iter().rev().chain(self.leaders.iter().rev()).find(|writer| writer.first_offset <= offset).copied()
     }
@@ -143,6 +147,10 @@ impl Lineage {
     pub fn of(image: &MetadataImage, most_writers: usize) -> Self {
         let writers = image.member_notes().writers.last(most_writers);
         Self { offset: image.offset(), writers }
+    }
+
+    pub fn offset(&self) -> i64 {
+        self.offset
     }
 
     /// Whether each has committed records that the other lacks. The newest writer is enough to see that, if `image` goes

@@ -51,6 +51,14 @@ pub(crate) fn split(bytes: &[u8]) -> ((Option<Uuid>, Lineage), &[u8]) {
     decode_first("a quorum's id", bytes).unwrap_or_default()
 }
 
+/// What a message does to its receiver's metadata. That happens even if the sender then rejects the answer.
+#[derive(Clone, Copy)]
+pub(crate) enum Effect {
+    None,
+    Appends,
+    Replaces,
+}
+
 /// The quorum whose metadata this node follows.
 pub struct OwnQuorum {
     publisher: Arc<Publisher>,
@@ -59,21 +67,33 @@ pub struct OwnQuorum {
     logged_at: Mutex<Option<Instant>>,
     /// The nodes whose last message had another history.
     forked: Mutex<BTreeSet<BrokerId>>,
+    /// The metadata offset in each node's last message.
+    offsets: Mutex<BTreeMap<BrokerId, i64>>,
 }
 
 impl OwnQuorum {
     pub(crate) fn new(publisher: Arc<Publisher>, remembered: Option<Uuid>) -> Self {
-        Self { publisher, remembered, logged_at: Mutex::default(), forked: Mutex::default() }
+        Self { publisher, remembered, logged_at: Mutex::default(), forked: Mutex::default(), offsets: Mutex::default() }
     }
 
     fn id(&self) -> Option<Uuid> {
         of(&self.publisher.image()).or(self.remembered)
     }
 
-    /// What [`split`] reads. `replaces_image`: the message does harm even if its answer is rejected.
-    pub(crate) fn to_bytes(&self, receiver: BrokerId, replaces_image: bool) -> Vec<u8> {
-        let sends_all = replaces_image || self.forked.lock().contains(&receiver);
-        let lineage = Lineage::of(&self.publisher.image(), if sends_all { KEPT_WRITERS } else { SENT_WRITERS });
+    /// What [`split`] reads. It has the writers that the receiver needs to see a fork before the message takes effect.
+    pub(crate) fn to_bytes(&self, receiver: BrokerId, effect: Effect) -> Vec<u8> {
+        let image = self.publisher.image();
+        let writer_count = match effect {
+            _ if self.forked.lock().contains(&receiver) => KEPT_WRITERS,
+            Effect::Replaces => KEPT_WRITERS,
+            Effect::Appends => {
+                let offset = self.offsets.lock().get(&receiver).copied().unwrap_or(-1);
+                SENT_WRITERS + image.member_notes().writers.count_after(offset)
+            }
+            Effect::None => SENT_WRITERS,
+        };
+
+        let lineage = Lineage::of(&image, writer_count);
         encode(&(self.id(), lineage)).unwrap_or_default()
     }
 
@@ -84,6 +104,7 @@ impl OwnQuorum {
 
     /// Whether a node of this quorum has another history. Logs it if so.
     pub(crate) fn is_fork(&self, told: &Lineage, node: BrokerId) -> bool {
+        self.offsets.lock().insert(node, told.offset());
         if !told.contradicts(&self.publisher.image()) {
             self.forked.lock().remove(&node);
             return false;
@@ -132,4 +153,52 @@ fn advice() -> String {
          Stop the nodes of the new quorum, and move their folders to a safe place. Start the former controllers, or restore their backup, and then the stopped nodes. \
          To give up a node's quorum and its topics instead, restart it without quorum/ (a controller) or {FILE} (a broker) in its metadata log directory"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::Delta;
+    use crate::cluster::metadata::apply::apply;
+    use crate::cluster::metadata::lineage::Writer;
+
+    /// One leader has written a command for each of these producer ids.
+    fn with_history(producer_ids: impl Iterator<Item = i64>) -> OwnQuorum {
+        let mut image = MetadataImage::default();
+        for next_producer_id in producer_ids {
+            let mut records = vec![Record::ProducerIdsAllocated { broker_id: 1, broker_epoch: 1, next_producer_id }];
+            let writer = Writer::new(image.offset() + 1, 7, None).chained(&image, &records);
+            records.push(MemberChange::Wrote(writer).into());
+            apply(&mut image, &records, &mut Delta::default()).unwrap();
+        }
+
+        let publisher = Publisher::new();
+        publisher.publish(image, Delta::default());
+        OwnQuorum::new(publisher, None)
+    }
+
+    fn sees_fork(receiver: &OwnQuorum, sender: &OwnQuorum, effect: Effect) -> bool {
+        let ((_, lineage), _) = split(&sender.to_bytes(1, effect));
+        receiver.is_fork(&lineage, 1)
+    }
+
+    #[test]
+    fn a_voter_that_is_far_behind_sees_a_fork_before_it_takes_entries() {
+        let leader = with_history(1..100);
+        let forked = with_history((1..20).chain([500]));
+        assert!(sees_fork(&forked, &leader, Effect::Appends));
+
+        // The leader remembers this voter from before its snapshot.
+        let earlier = with_history(1..20);
+        assert!(!sees_fork(&leader, &earlier, Effect::None));
+        assert!(sees_fork(&forked, &leader, Effect::Appends));
+        assert!(!sees_fork(&earlier, &leader, Effect::Appends));
+    }
+
+    #[test]
+    fn a_voter_that_has_caught_up_gets_no_longer_messages() {
+        let leader = with_history(1..100);
+        assert!(!sees_fork(&leader, &with_history(1..100), Effect::None));
+        assert_eq!(leader.to_bytes(1, Effect::Appends), leader.to_bytes(1, Effect::None));
+    }
 }

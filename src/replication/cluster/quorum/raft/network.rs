@@ -175,13 +175,17 @@ impl Network {
         request: Request,
     ) -> Result<Bytes, TransportError> {
         let since = request.since();
-        let replaces_image = matches!(request, Request::InstallSnapshot(_));
+        let effect = match &request {
+            Request::InstallSnapshot(_) => quorum_id::Effect::Replaces,
+            Request::Append(append) if !append.entries.is_empty() => quorum_id::Effect::Appends,
+            _ => quorum_id::Effect::None,
+        };
         let message = Message { cluster_id: self.cluster_id.clone(), from: self.member, to, request };
         let mut bytes = message::to_bytes(since, &message).map_err(|error| wrong(node, address, error.to_string()))?;
         // Nodes of older versions do not look that far.
         bytes.extend(self.incarnation.as_bytes());
         if self.contacts.format_of(node) >= Some(witness::SINCE) || self.quorum.has_lineage() {
-            bytes.extend(self.quorum.to_bytes(node, replaces_image));
+            bytes.extend(self.quorum.to_bytes(node, effect));
             bytes.extend(self.contacts.witness.testify(self.member.node_id, node));
         }
         Ok(bytes.into())
