@@ -70,6 +70,10 @@ pub fn check_node(broker: &Broker, connection: &Connection, api_key: i16) -> Res
     };
     match authorizer.decide(image.acls(), &asked) {
         Rule::SuperUser => Ok(()),
+        // A new or restored node has no ACLs yet, so only `super.users` can help.
+        rule if !rule.allows() && image.cluster_id().is_empty() => {
+            Err(CloseReason::NotCaughtUp(Arc::clone(&principal)))
+        }
         rule if !rule.allows() => Err(CloseReason::NotANode(Arc::clone(&principal))),
         _ if has_caught_up || (api_key == QUORUM_KEY && broker.early_nodes.need_acls(&broker.quorum_leader)) => Ok(()),
         _ => Err(CloseReason::NotCaughtUp(Arc::clone(&principal))),
