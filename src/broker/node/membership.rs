@@ -373,10 +373,12 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
-    let rewind = rewinds::find(&config.log_dirs(), needs_proof);
-    if is_alone && let Some(rewind) = rewind {
+    // Fencing stops some consumers, so a mere kill must not cause it.
+    let fences_after = if is_alone { rewinds::find(&config.log_dirs(), false) } else { None };
+    if let Some(rewind) = fences_after {
         broker.groups.fence_at_load(&broker.cluster.image(), rewind);
     }
+    let rewind = rewinds::find(&config.log_dirs(), needs_proof);
     let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id(), needs_proof)?;
     let mut features = features::supported();
     if config.starts_cordoned() {
@@ -411,7 +413,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
         ClusterError::Refused { message, .. } => NodeError::Registration(message),
         other => other.into(),
     })?;
-    if is_alone && rewind.is_some() {
+    if fences_after.is_some() {
         broker.groups.wait_until_fenced().await;
     }
     rewinds::forget(&directories);

@@ -10,7 +10,7 @@ use crate::cluster::decide::rewinds::Rewind;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
 
-/// Call it before [`last_run::begin_all`], which removes the signs, and with the same `needs_proof`.
+/// Call it before [`last_run::begin_all`], which removes the signs. With `needs_proof`, it counts a kill as that does.
 pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
     let of_directory = |path: &PathBuf| {
         if Mark::LostWrites.is_in(path) {

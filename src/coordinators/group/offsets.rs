@@ -364,7 +364,7 @@ mod tests {
             expire_timestamp_ms: None,
             topic_id: Uuid::nil(),
             known_loss: None,
-            is_epoch_unchecked: false,
+            needs_fencing: true,
         }
     }
 

@@ -26,7 +26,8 @@ const TAG_TOPIC_ID: u32 = 0;
 /// Ottla's own, which Kafka skips. Only offsets of a partition that has lost its tail have them.
 const TAG_KNOWN_LOSS: u32 = 20_000;
 const TAG_EXPIRY: u32 = 20_001;
-const TAG_UNCHECKED_EPOCH: u32 = 20_002;
+/// Without it, an offset needs fencing if it has no leader epoch.
+const TAG_NEEDS_FENCING: u32 = 20_002;
 const GROUP_VALUE_LATEST: i16 = 4;
 const GROUP_VALUE_WRITTEN: i16 = 3;
 
@@ -57,14 +58,14 @@ pub struct CommittedOffset {
     pub topic_id: Uuid,
     /// The last lost tail of its partition that this offset takes into account (`lost_tails.rs`).
     pub known_loss: Option<LeaderEpoch>,
-    /// The client has sent a leader epoch, but may be too old to compare it with the log.
-    pub is_epoch_unchecked: bool,
+    /// Whether its consumer must be fenced after a lost tail (`shard/fencing.rs`).
+    pub needs_fencing: bool,
 }
 
 impl CommittedOffset {
     /// The leader epoch, if the client notices by itself that a log was truncated (KIP-320).
     pub(super) fn checked_epoch(&self) -> Option<LeaderEpoch> {
-        (self.leader_epoch >= 0 && !self.is_epoch_unchecked).then_some(self.leader_epoch)
+        (self.leader_epoch >= 0 && !self.needs_fencing).then_some(self.leader_epoch)
     }
 }
 
@@ -120,8 +121,10 @@ pub fn group_tombstone(group: &str) -> CoordinatorRecord {
 }
 
 fn offset_value(value: &CommittedOffset) -> Bytes {
+    let fencing = (value.needs_fencing != (value.leader_epoch < 0)).then_some([u8::from(value.needs_fencing)]);
     if let Some(expire_timestamp_ms) = value.expire_timestamp_ms
         && value.known_loss.is_none()
+        && fencing.is_none()
     {
         return Writer::new(OFFSET_VALUE_WITH_EXPIRY)
             .i64(value.offset)
@@ -137,7 +140,7 @@ fn offset_value(value: &CommittedOffset) -> Bytes {
     tagged.extend((!value.topic_id.is_nil()).then_some((TAG_TOPIC_ID, value.topic_id.as_bytes().as_slice())));
     tagged.extend(known_loss.as_ref().map(|bytes| (TAG_KNOWN_LOSS, bytes.as_slice())));
     tagged.extend(expiry.as_ref().map(|bytes| (TAG_EXPIRY, bytes.as_slice())));
-    tagged.extend(value.is_epoch_unchecked.then_some((TAG_UNCHECKED_EPOCH, [].as_slice())));
+    tagged.extend(fencing.as_ref().map(|bytes| (TAG_NEEDS_FENCING, bytes.as_slice())));
 
     Writer::new(OFFSET_VALUE_LATEST)
         .i64(value.offset)
@@ -208,12 +211,12 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
         if version == OFFSET_VALUE_WITH_EXPIRY { Some(reader.i64("the expire timestamp")?) } else { None };
     let mut topic_id = Uuid::nil();
     let mut known_loss = None;
-    let mut is_epoch_unchecked = false;
+    let mut needs_fencing = leader_epoch < 0;
     if version >= 4 {
         reader.tagged_fields(|tag, value| match tag {
             TAG_TOPIC_ID => topic_id = Uuid::from_slice(value).unwrap_or_default(),
             TAG_KNOWN_LOSS => known_loss = value.try_into().ok().map(i32::from_be_bytes),
-            TAG_UNCHECKED_EPOCH => is_epoch_unchecked = true,
+            TAG_NEEDS_FENCING => needs_fencing = value == [1],
             TAG_EXPIRY => expire_timestamp_ms = value.try_into().ok().map(i64::from_be_bytes),
             _ => {}
         })?;
@@ -226,7 +229,7 @@ pub fn parse_offset(bytes: &[u8]) -> Result<CommittedOffset, FormatError> {
         expire_timestamp_ms: expire_timestamp_ms.filter(|ms| *ms != -1),
         topic_id,
         known_loss,
-        is_epoch_unchecked,
+        needs_fencing,
     })
 }
 
@@ -333,7 +336,7 @@ mod tests {
             expire_timestamp_ms: None,
             topic_id: Uuid::from_u128(1),
             known_loss: None,
-            is_epoch_unchecked: false,
+            needs_fencing: false,
         }
     }
 
@@ -397,7 +400,7 @@ mod tests {
             format!("0004 {start} 00000003 05 6d657461 00000000000003e8 01 00 10 00000000000000000000000000000001");
         assert_eq!(offset_value(&committed()), hex(&newest));
         let no_id = CommittedOffset { topic_id: Uuid::nil(), ..committed() };
-        let plain = CommittedOffset { leader_epoch: -1, ..no_id.clone() };
+        let plain = CommittedOffset { leader_epoch: -1, needs_fencing: true, ..no_id.clone() };
         let expiring = CommittedOffset { expire_timestamp_ms: Some(2000), ..plain.clone() };
         let with_expiry = format!("0001 {start} 0004 6d657461 00000000000003e8 00000000000007d0");
         assert_eq!(offset_value(&expiring), hex(&with_expiry));

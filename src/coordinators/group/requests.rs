@@ -77,7 +77,7 @@ impl CommitPartition {
             expire_timestamp_ms: retention_ms.map(|ms| now_ms.saturating_add(ms)),
             topic_id,
             known_loss: None,
-            is_epoch_unchecked: false,
+            needs_fencing: leader_epoch < 0,
         }
     }
 }

@@ -53,7 +53,7 @@ pub enum ShardTimer {
     Member(Arc<str>, MemberTimer),
     /// A streams group has waited for more members.
     StreamsDelay(Arc<str>),
-    /// The sessions of a group's fenced members would have ended.
+    /// A group's fenced members have had time to notice it.
     Fenced(Arc<str>),
     /// Time to remove expired offsets.
     Expiry,
@@ -100,7 +100,7 @@ pub struct GroupShard {
     metrics: GroupMetrics,
     groups: HashMap<Arc<str>, Group>,
     offsets: Offsets,
-    /// These take no commits from outside the group. A fenced member of aiokafka sends its old position like that.
+    /// The groups whose members were fenced lately.
     fenced_groups: HashSet<Arc<str>>,
     ends: EndedTransactions,
     hashes: TopicHashes,
@@ -262,7 +262,9 @@ impl GroupShard {
     fn replay_record(&mut self, transaction: Option<i64>, key: &[u8], value: Option<&[u8]>) -> Result<(), FormatError> {
         match (parse_key(key)?, value) {
             (Key::Offset { group, topic, partition }, Some(value)) => {
-                let value = parse_offset(value)?;
+                let mut value = parse_offset(value)?;
+                // The record may be from Kafka or an older version.
+                value.needs_fencing &= transaction.is_none();
                 let group = match self.groups.get_key_value(group) {
                     Some((group, _)) => group.clone(),
                     None => {

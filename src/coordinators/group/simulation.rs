@@ -110,7 +110,7 @@ impl World {
         self.coordinator.describe(GROUP).await.unwrap().map(|group| group.state)
     }
 
-    pub async fn commit(&self, offset: i64) -> Result<Vec<TopicResults>, ResponseError> {
+    async fn commit(&self, offset: i64) -> Result<Vec<TopicResults>, ResponseError> {
         self.coordinator.commit_offsets(commit_request(GROUP, "", -1, offset)).await
     }
 

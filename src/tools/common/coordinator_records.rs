@@ -166,7 +166,7 @@ mod tests {
             expire_timestamp_ms,
             topic_id,
             known_loss: None,
-            is_epoch_unchecked: false,
+            needs_fencing: true,
         };
         let record = records::offset_record("g", "t", 3, &value);
         read(GROUP_RECORDS, &record.key, record.value.as_deref()).unwrap()

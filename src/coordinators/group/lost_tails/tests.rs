@@ -5,6 +5,7 @@ use kafka_protocol::ResponseError::{CoordinatorLoadInProgress, UnknownMemberId};
 use super::*;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::memory_log::Fault;
+use crate::coordinator::records::Producer;
 use crate::group::classic::JoinReply;
 use crate::group::config::GroupConfig;
 use crate::group::consumer::partitions::Partitions;
@@ -66,10 +67,32 @@ async fn a_fenced_member_cannot_commit_from_outside_the_group() {
     let (mut world, _) = member_at(10, OLD).await;
     world.topics(|topics| topics.lose_tail("topic"));
     correct(&world).await.unwrap();
-    assert_eq!(world.commit(25).await, Err(UnknownMemberId));
+    let outsider = JoinReply::refused(UnknownMemberId, "");
+    assert_eq!(commit(&world, &outsider, OLD, 25).await, Err(UnknownMemberId));
+    assert_eq!(commit(&world, &outsider, NEW, 0).await, Ok(()), "tools can reset the offsets");
 
-    tokio::time::sleep(Duration::from_secs(11)).await;
-    world.commit(25).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(301)).await;
+    assert_eq!(commit(&world, &outsider, OLD, 25).await, Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_commits_in_transactions_is_neither_held_nor_fenced() {
+    let (mut world, member) = member_at(3, OLD).await;
+    let send_offset = async |world: &World, offset| {
+        let mut request = commit_request(GROUP, "", -1, offset);
+        request.topics[0].partitions[0].leader_epoch = -1;
+        let producer = Producer { id: 7, epoch: 0 };
+        let results = world.coordinator.commit_transactional_offsets(producer, request, async || Ok(())).await;
+        assert_eq!(results.unwrap()[0].partitions, [(0, None)]);
+    };
+    send_offset(&world, 4).await;
+    world.topics(|topics| topics.lose_tail("topic"));
+    correct(&world).await.unwrap();
+    send_offset(&world, 5).await;
+
+    let pending = world.coordinator.read(world.partition(), |shard| shard.all_pending_offsets()).await.unwrap();
+    assert!(!pending[0].2.needs_fencing);
+    assert_eq!(world.heartbeat(&member).await, Ok(()));
 }
 
 #[tokio::test(start_paused = true)]

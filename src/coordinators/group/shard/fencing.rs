@@ -1,18 +1,54 @@
 //! Fences the members of a group whose positions in memory may be ahead of a log (`../lost_tails.rs`).
 //!
 //! To a client this looks like a session timeout: it drops its positions, joins again and fetches the committed offsets.
+//!
+//! Groups that commit in transactions are left alone. Their client either checks leader epochs, or does not name the
+//! member in its commits. Such a commit would pass the fence, and the records would be processed twice.
 
 use std::sync::Arc;
+use std::time::Duration;
 use tracing::warn;
 
-use super::{GroupEffects, GroupShard, ShardTimer, millis};
+use super::{GroupEffects, GroupShard, ShardTimer};
 use crate::cluster::decide::rewinds::Rewind;
 use crate::group::classic::ClassicGroup;
 use crate::group::kinds::Group;
 use crate::group::offsets::OffsetKey;
+use crate::group::requests::CommitRequest;
 use crate::group::streams::StreamsGroup;
+use crate::types::LeaderEpoch;
+
+/// Clients with older versions of OffsetCommit may only pass leader epochs on, as kafka-python 2 does.
+const CHECKED_EPOCH_VERSION: i16 = 8;
+/// Clients with this version check leader epochs even if the application commits none.
+const ALWAYS_CHECKED_VERSION: i16 = 9;
+
+/// The default of `max.poll.interval.ms`.
+const FENCED_FOR: Duration = Duration::from_secs(300);
 
 impl GroupShard {
+    /// Whether the consumer that reads from this commit on would not notice a lost tail (KIP-320).
+    pub(super) fn misses_truncations(
+        &self,
+        request: &CommitRequest,
+        key: &OffsetKey,
+        leader_epoch: LeaderEpoch,
+    ) -> bool {
+        if request.generation < 0 && leader_epoch < 0 {
+            // A reset says nothing about the group's clients.
+            let before = self.offsets.get(&key.group, &key.topic, key.partition);
+            return before.is_none_or(|entry| entry.value.needs_fencing);
+        }
+        request.version < if leader_epoch < 0 { ALWAYS_CHECKED_VERSION } else { CHECKED_EPOCH_VERSION }
+    }
+
+    /// A fenced member of aiokafka commits its old position once more, without naming itself.
+    pub(super) fn may_be_fenced_member(&self, request: &CommitRequest) -> bool {
+        request.generation < 0
+            && request.version < CHECKED_EPOCH_VERSION
+            && self.fenced_groups.contains(&request.group_id)
+    }
+
     fn has_reader(&self, key: &OffsetKey) -> bool {
         self.groups.get(&key.group).is_some_and(|group| group.member_count() > 0 && group.is_subscribed_to(&key.topic))
     }
@@ -21,12 +57,14 @@ impl GroupShard {
     pub(super) fn needs_fencing(&self, key: &OffsetKey) -> bool {
         // Without an offset, a fenced member would follow `auto.offset.reset`, and could skip even more.
         let committed = self.offsets.get(&key.group, &key.topic, key.partition);
-        committed.is_some_and(|entry| entry.value.checked_epoch().is_none()) && self.has_reader(key)
+        committed.is_some_and(|entry| entry.value.needs_fencing)
+            && self.has_reader(key)
+            && !self.offsets.has_pending_in(&key.group)
     }
 
     /// Whether a member could skip records after the only broker went back.
     pub(super) fn may_skip_after(&self, group_id: &Arc<str>, rewind: Rewind) -> bool {
-        // A restored node uses leader epochs again, so no client can notice the loss.
+        // A restored node uses leader epochs again, so no client can notice the loss. Its producers must restart anyway.
         let is_restored = rewind >= Rewind::Whole;
         let keys = self.offsets.keys_of(group_id);
         keys.iter().any(|key| if is_restored { self.has_reader(key) } else { self.needs_fencing(key) })
@@ -37,10 +75,8 @@ impl GroupShard {
         let Some(group) = self.groups.get(group_id) else { return };
         warn!(group = %group_id, members = group.member_count(), "a partition may have lost records that this group had read. Its members must join again, so that they skip no new ones");
 
-        if let Some(session_ms) = longest_classic_session_ms(group) {
-            self.fenced_groups.insert(Arc::clone(group_id));
-            effects.set_timer(ShardTimer::Fenced(Arc::clone(group_id)), millis(session_ms));
-        }
+        self.fenced_groups.insert(Arc::clone(group_id));
+        effects.set_timer(ShardTimer::Fenced(Arc::clone(group_id)), FENCED_FOR);
 
         let fenced = match group {
             Group::Classic(_) => {
@@ -62,16 +98,5 @@ impl GroupShard {
             Group::Share(_) => Ok(()),
         };
         debug_assert!(fenced.is_ok(), "the group exists, and no member stays that could need a migration");
-    }
-}
-
-fn longest_classic_session_ms(group: &Group) -> Option<i32> {
-    match group {
-        Group::Classic(group) => group.members().map(|member| member.session_timeout_ms).max(),
-        Group::Consumer(group) => {
-            let classic = group.members().filter_map(|(_, member)| member.data.classic.as_ref());
-            classic.map(|member| member.session_timeout_ms).max()
-        }
-        Group::Streams(_) | Group::Share(_) => None,
     }
 }

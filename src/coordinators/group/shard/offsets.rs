@@ -20,9 +20,6 @@ use crate::group::requests::{
 const TOMBSTONES_PER_BATCH: usize = 500;
 /// First version of OffsetCommit in which clients expect `GroupIdNotFound` (KIP-848).
 const GROUP_NOT_FOUND_VERSION: i16 = 9;
-/// Clients with older versions of OffsetCommit and TxnOffsetCommit may only pass leader epochs on, as kafka-python 2 does.
-const CHECKED_EPOCH_VERSION: i16 = 8;
-const CHECKED_EPOCH_TXN_VERSION: i16 = 3;
 
 impl GroupShard {
     /// OffsetCommit from a member, a consumer with manually assigned partitions, or an administrator. Returns one
@@ -34,7 +31,7 @@ impl GroupShard {
         request: &CommitRequest,
         effects: &mut GroupEffects,
     ) -> Result<Vec<TopicResults>, ResponseError> {
-        if request.generation < 0 && self.fenced_groups.contains(&request.group_id) {
+        if self.may_be_fenced_member(request) {
             return Err(ResponseError::UnknownMemberId);
         }
         if matches!(self.groups.get(&request.group_id), Some(Group::Share(_))) {
@@ -91,7 +88,6 @@ impl GroupShard {
         let now_ms = effects.now_ms;
         let max_metadata_units = self.environment.config().offset_metadata_max_units;
         let topics = self.environment.topics();
-        let checked_version = if transaction.is_some() { CHECKED_EPOCH_TXN_VERSION } else { CHECKED_EPOCH_VERSION };
         let mut results = Vec::with_capacity(request.topics.len());
         for (topic_place, topic) in request.topics.iter().enumerate() {
             let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -110,7 +106,8 @@ impl GroupShard {
                     partition: partition.index,
                 };
                 let mut value = partition.value(topic.topic_id, now_ms, request.retention_ms);
-                value.is_epoch_unchecked = value.leader_epoch >= 0 && request.version < checked_version;
+                value.needs_fencing =
+                    transaction.is_none() && self.misses_truncations(request, &key, value.leader_epoch);
                 value.known_loss = match self.known_loss(&topics.image, &key, value.offset) {
                     Ok(known_loss) => known_loss,
                     Err(error) => {
