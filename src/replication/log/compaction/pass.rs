@@ -91,6 +91,11 @@ pub async fn compact(
     go_on: impl AsyncFn(u64) -> bool,
 ) -> Result<Report, CompactionError> {
     let Some(_unmoved) = log.keep_content() else { return Err(CompactionError::Stopped) };
+    if log.truncations() != order.truncations {
+        // Old values may have come back below the order's clean end. The pass would remove only their tombstones.
+        return Err(CompactionError::Stopped);
+    }
+
     let purged_end = log.purged_end()?;
     let pass = Pass {
         log,

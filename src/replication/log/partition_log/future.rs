@@ -326,6 +326,7 @@ impl<'a> Hold<'a> {
             // This fails if an eviction is among the held writes. That one then drops the prefix again.
             let start = &self.log.start_offset;
             let _ = start.compare_exchange(prefix.end_offset, prefix.start_offset, Ordering::AcqRel, Ordering::Acquire);
+            self.log.note_rewritten();
         }
         let refused = self.log.release(&mut state.course);
         drop(state);

@@ -29,7 +29,7 @@ pub(super) struct Part {
 
 impl Part {
     /// The end of the last batch that lacks records, or follows missing ones. The log ends at `next_offset` so far.
-    fn compacted_end(&self, mut next_offset: i64) -> Option<i64> {
+    pub(super) fn compacted_end(&self, mut next_offset: i64) -> Option<i64> {
         let mut compacted_end = None;
         for (_, header) in &self.headers {
             let end_offset = header.last_offset() + 1;

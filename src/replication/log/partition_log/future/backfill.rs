@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{Content, FutureLog, last_batch, parts, submit};
+use crate::log::compaction::{clean_end_row, purged_end_row};
 use crate::log::transactions::AbortedTransaction;
 use crate::log::{LogError, PartitionLog};
 use crate::protocol::end_marker::EndMarker;
@@ -34,6 +35,8 @@ pub struct Backfill {
     aborted: BTreeMap<i64, AbortedTransaction>,
     /// Producer and offset.
     abort_markers: BTreeSet<(i64, i64)>,
+    /// Below this offset, the prefix may lack tombstones.
+    purged_end: i64,
 }
 
 /// The producer and the offset of each abort marker.
@@ -72,7 +75,14 @@ impl Backfill {
 
         let copy = FutureLog::create(Arc::clone(log), Arc::clone(&log.place().store)).await?;
         copy.discard();
-        Ok(Some(Self { copy, unchanged, prefix, aborted: BTreeMap::new(), abort_markers: BTreeSet::new() }))
+        Ok(Some(Self {
+            copy,
+            unchanged,
+            prefix,
+            aborted: BTreeMap::new(),
+            abort_markers: BTreeSet::new(),
+            purged_end: 0,
+        }))
     }
 
     /// The offsets that it still needs.
@@ -83,6 +93,7 @@ impl Backfill {
     /// Adds the next batches, with the aborted transactions that touch them.
     pub async fn append(&mut self, batches: &Bytes, aborted: &[AbortedTransaction]) -> Result<(), LogError> {
         for part in parts(batches)? {
+            self.purged_end = part.compacted_end(self.missing().start).unwrap_or(self.purged_end);
             let append = self.copy.append_of(batches, &part);
             let end_offset = append.last_offset + 1;
             submit(self.copy.store(), vec![Write::Append(append)], Durability::Written).await?;
@@ -101,7 +112,7 @@ impl Backfill {
     pub async fn finish(self, memory: &Budget) -> Result<(), LogError> {
         assert!(self.missing().is_empty(), "a backfill must not leave a hole at {:?}", self.missing());
         self.check_markers(memory).await?;
-        let Self { mut copy, unchanged, mut prefix, aborted, .. } = self;
+        let Self { mut copy, unchanged, mut prefix, aborted, purged_end, .. } = self;
 
         let own = copy.log.aborted_transactions(&copy.log.place())?;
         for transaction in merged(aborted, own).values() {
@@ -110,6 +121,10 @@ impl Backfill {
             prefix.rows.push(StateRow { kind: StateKind::AbortedTransaction, key, value: Some(value) });
         }
         prefix.rows.push(super::super::evicted::row(copy.log.undeleted_from()..prefix.start_offset));
+
+        // The prefix has old values. They must go before their tombstones do.
+        prefix.rows.push(clean_end_row(None));
+        prefix.rows.push(purged_end_row(purged_end.max(copy.log.purged_end()?)));
 
         let local_id = copy.place.local_id;
         let start = Write::SetLogStart { local_id, log_start_offset: prefix.start_offset, state: Vec::new() };
