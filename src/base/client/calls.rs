@@ -36,6 +36,7 @@ tags! {
     Console = 20_020,
     Bucket = 20_030,
     MakeRoom = 20_051,
+    CleanEnd = 20_052,
     OpenTransactions = 20_070,
     ProducerTraces = 20_071,
     DescribeNodes = 20_080,

@@ -13,6 +13,8 @@ use super::disk_budget;
 use crate::api::Broker;
 use crate::cluster::decide::tokens;
 use crate::metrics::registry::UPKEEP;
+use crate::peers::brokers::Brokers;
+use crate::replica::compactor::clean_ends::CleanEnds;
 use crate::replica::compactor::{Compactor, CompactorParts};
 use crate::replica::usage;
 use crate::replica::{Chosen, Partition, truncated};
@@ -69,7 +71,9 @@ pub fn compactor(broker: &Arc<Broker>) -> Result<Option<Compactor>, NodeError> {
         return Ok(None);
     }
     let configured = Arc::clone(broker);
+    let brokers = Brokers::new(&broker.quorum_leader, broker.id, &broker.config().listeners.inter_broker);
     let parts = CompactorParts {
+        clean_ends: CleanEnds::new(brokers),
         replicas: Arc::clone(&broker.replicas),
         config: Box::new(move || configured.config()),
         clock: Arc::clone(&broker.clock),

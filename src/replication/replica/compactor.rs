@@ -3,6 +3,7 @@
 //! The compactor has its own thread with a low priority. Requests and the store's writer come first when the processors
 //! are busy.
 
+pub mod clean_ends;
 mod status;
 
 use ahash::RandomState;
@@ -28,6 +29,7 @@ use crate::types::budget::Budget;
 use crate::types::pace::Pace;
 use crate::types::time::SharedClock;
 use crate::types::{TopicIdPartition, topic_name};
+use clean_ends::CleanEnds;
 use status::{Status, Tally};
 
 /// Added to the nice value of the thread. With this, the thread gets a tenth of a processor that one other thread keeps
@@ -46,6 +48,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 pub struct CompactorParts {
     pub replicas: Arc<ReplicaManager>,
+    pub clean_ends: CleanEnds,
     /// Returns the current configuration.
     pub config: Box<dyn Fn() -> Arc<BrokerConfig> + Send>,
     pub clock: SharedClock,
@@ -219,12 +222,17 @@ impl Work {
 
     async fn compact(&mut self, due: &Due) {
         let (partition, config, begun) = (&due.partition, (self.parts.config)(), Instant::now());
+        let mut purgeable_end = partition.purgeable_end();
+        if purgeable_end > 0 {
+            purgeable_end = purgeable_end.min(self.parts.clean_ends.lowest(partition.id()).await);
+        }
+
         let order = Order {
             clean_end: due.clean_end,
             cleanable_end: due.cleanable_end,
             now_ms: self.parts.clock.wall_ms(),
             delete_retention_ms: partition.config().delete_retention_ms,
-            purgeable_end: partition.purgeable_end(),
+            purgeable_end,
             is_schemas_topic: **partition.topic() == *topic_name::SCHEMAS_TOPIC,
             key_bytes: usize::try_from(config.compaction_memory_bytes()).unwrap_or(usize::MAX),
             load_factor: config.log_cleaner_io_buffer_load_factor,
