@@ -43,8 +43,9 @@ struct Findings {
     wants_audit: bool,
     /// The log's end when it was opened. A replica does not know what was found while it was offline.
     end_at_start: i64,
-    /// The objects below this offset need no download any more.
-    verified_end: i64,
+    /// The objects that need no download any more: their end offsets, and the random parts of their names. A new chain has
+    /// other objects for the same offsets.
+    verified: BTreeSet<(i64, u64)>,
     /// The log belongs on the disk, but does not fit.
     lacks_room: bool,
     /// The offsets whose objects were seen last, and when.
@@ -126,7 +127,7 @@ impl Partition {
             && segment.leader_epoch == leadership.leader_epoch
             && segment.base_offset >= findings.end_at_start;
 
-        !leader_verifies && segment.end_offset > findings.verified_end
+        !leader_verifies && !findings.verified.contains(&(segment.end_offset, segment.random))
     }
 
     /// Whether a segment with a good footer may replace this replica's copy.
@@ -185,7 +186,23 @@ impl Partition {
 
         let place = self.log.place();
         let offset = place.store.retained_from(place.local_id, Retention { end_offset, ..retention }).await?;
-        Ok(offset.min(end_offset))
+        self.round_eviction(offset.min(end_offset))
+    }
+
+    /// These offsets are evicted together or not at all. The archive may come from a replica that had compacted less. A
+    /// reader would get old values from there, and then miss their tombstones on this disk.
+    fn purged_offsets(&self) -> Result<Range<i64>, LogError> {
+        let end_offset = if self.has_compacted_part()? { self.log.purged_end()? } else { 0 };
+        Ok(self.start_offset().max(self.log.start_offset())..end_offset)
+    }
+
+    /// Moves a new local start out of [`Self::purged_offsets`].
+    fn round_eviction(&self, offset: i64) -> Result<i64, LogError> {
+        let purged = self.purged_offsets()?;
+        if offset <= purged.start || offset >= purged.end {
+            return Ok(offset);
+        }
+        Ok(if purged.end <= self.evictable_end() { purged.end } else { purged.start })
     }
 
     /// Drops the records below `offset` from the disk, up to the first one whose object is lost.
@@ -194,14 +211,25 @@ impl Partition {
     /// [`LogError::Bucket`] if the bucket does not answer.
     pub async fn evict_below(&self, offset: i64) -> Result<(), LogError> {
         loop {
-            let wanted = self.log.start_offset()..offset.min(self.evictable_end());
+            let wanted = self.log.start_offset()..self.round_eviction(offset.min(self.evictable_end()))?;
             if wanted.is_empty() {
                 return Ok(());
             }
 
-            let seen_end = self.seen_end(wanted.clone()).await?;
+            let purged = self.purged_offsets()?;
+            let mut seen_end = self.seen_end(wanted.clone()).await?;
+            while purged.start < seen_end && seen_end < purged.end.min(wanted.end) {
+                match self.seen_end(seen_end..wanted.end).await? {
+                    further if further > seen_end => seen_end = further,
+                    _ => break,
+                }
+            }
+
             // The bucket may have taken long, and the topic may have left it meanwhile.
-            let end_offset = wanted.end.min(self.evictable_end());
+            let mut end_offset = wanted.end.min(self.evictable_end());
+            if purged.contains(&end_offset.min(seen_end)) {
+                end_offset = purged.start;
+            }
             if self.log.advance_start_offset(end_offset, Reason::Evicted { seen_end }).await? <= wanted.start {
                 return Ok(());
             }
@@ -249,7 +277,9 @@ impl Partition {
                     return Ok(end_offset);
                 }
                 end_offset = segment.end_offset;
-                self.archive.evidence.0.lock().verified_end = end_offset;
+                let verified = &mut self.archive.evidence.0.lock().verified;
+                *verified = verified.split_off(&(self.log.start_offset() + 1, 0));
+                verified.insert((end_offset, segment.random));
             }
         }
         Ok(end_offset)
