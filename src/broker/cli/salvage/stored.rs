@@ -77,10 +77,9 @@ impl Stored {
         let mut is_damaged = contents.has_holes;
         for run in &contents.runs {
             let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
-            let Some(batches) = file.read(run) else {
-                is_damaged = true;
-                continue;
-            };
+            let intact = file.read(run);
+            is_damaged |= intact.is_none();
+            let batches = intact.or_else(|| file.read_unchecked(run)).unwrap_or_default();
             for batch in Batches::new(&batches) {
                 let is_added =
                     batch.is_ok_and(|batch| partition.add(path, run.position + batch.position as u64, &batch));
