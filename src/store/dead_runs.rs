@@ -4,6 +4,7 @@
 //! They return to the log only if they have the damaged run's checksum. Others may have deleted keys and aborted
 //! transactions whose tombstones and markers are gone. Those go to `truncated/`.
 
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -116,17 +117,8 @@ impl DeadRuns {
             runs.dedup_by_key(|dead| (Rc::as_ptr(&dead.file), dead.run.position));
             let Some(first) = of_partition.first().filter(|_| !runs.is_empty()) else { continue };
 
-            let folder = format!("{}-{}", uuid_text(first.id.topic_id), first.id.partition);
-            // A repetition overwrites only a file with the same runs.
             let crc = runs.iter().fold(0, |crc, dead| crc32c_append(crc, &dead.run.crc.to_le_bytes()));
-            let name = format!("{:020}.{crc:08x}.committed.log", first.base_offset);
-            let path = log_dir.join(TRUNCATED).join(folder).join(name);
-            if let Err(error) = write(&path, &runs) {
-                // This only frees the space.
-                let _ = fs::remove_file(&path);
-                return Err(failed(&path, &error));
-            }
-            saved.push(path);
+            saved.push(save(log_dir, first, crc, runs.iter().map(|dead| dead.file.read(&dead.run)))?);
         }
         Ok(saved)
     }
@@ -136,11 +128,35 @@ fn key_of(broken: &Broken) -> (LocalId, i64) {
     (broken.local_id, broken.last_offset)
 }
 
-fn write(path: &Path, runs: &[&DeadRun]) -> io::Result<()> {
+/// Saves batches of a damaged run as [`DeadRuns::save`] does.
+pub fn save_batches(log_dir: &Path, broken: &Broken, batches: Bytes) -> Result<PathBuf, StoreError> {
+    save(log_dir, broken, crc32c_append(0, &batches), std::iter::once(Some(batches)))
+}
+
+/// With `crc` in its name, a repetition overwrites only a file with the same content. `None` is an unreadable piece.
+fn save(
+    log_dir: &Path,
+    first: &Broken,
+    crc: u32,
+    pieces: impl Iterator<Item = Option<Bytes>>,
+) -> Result<PathBuf, StoreError> {
+    let folder = format!("{}-{}", uuid_text(first.id.topic_id), first.id.partition);
+    let name = format!("{:020}.{crc:08x}.committed.log", first.base_offset);
+    let path = log_dir.join(TRUNCATED).join(folder).join(name);
+
+    if let Err(error) = write(&path, pieces) {
+        // This only frees the space.
+        let _ = fs::remove_file(&path);
+        return Err(failed(&path, &error));
+    }
+    Ok(path)
+}
+
+fn write(path: &Path, pieces: impl Iterator<Item = Option<Bytes>>) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
     let mut file = File::create(path)?;
-    for dead in runs {
-        file.write_all(&dead.file.read(&dead.run).ok_or(io::ErrorKind::InvalidData)?)?;
+    for piece in pieces {
+        file.write_all(&piece.ok_or(io::ErrorKind::InvalidData)?)?;
     }
     // The file, and the three folders that may have a new entry.
     path.ancestors().take(4).try_for_each(|path| File::open(path)?.sync_all())

@@ -10,11 +10,11 @@ use super::{FAILED, REFUSED, file_owner};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
-use crate::log::repair::remove_damaged;
+use crate::log::repair::{remove_damaged, unplaced_batches};
 use crate::replica::rows;
 use crate::store::backup;
 use crate::store::check::Broken;
-use crate::store::dead_runs::DeadRuns;
+use crate::store::dead_runs::{self, DeadRuns};
 use crate::store::disk::{self, DiskStore, OpenError, StoreOptions};
 use crate::store::{Durability, Health, LogStore, PartitionRow, StoreAdmin, StoreError, StoreStatus, Write};
 use crate::store::{continuity, spare};
@@ -400,7 +400,7 @@ fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
         }
         false => store,
     };
-    finish(path, store, &broken, &dead, lost_writes)
+    finish(path, store, &broken, &dead, lost_writes, options)
 }
 
 /// Repairs a log directory that does not open, because something is missing that cannot be made again.
@@ -418,7 +418,7 @@ fn go_on_without(path: &Path, options: RepairOptions, error: &str) -> Result<u8,
     let broken = find(&store)?;
     show(path, &broken, &store.partitions().map_err(|error| error.to_string())?);
     let dead = find_dead_runs(&store, &broken, options)?;
-    finish(path, store, &broken, &dead, true)
+    finish(path, store, &broken, &dead, true, options)
 }
 
 /// Opens the store without what follows a loss. That removes the signs of the loss, and the repair may be interrupted
@@ -454,6 +454,22 @@ fn use_dead_runs(store: &DiskStore, broken: &[Broken], dead: &DeadRuns) -> Resul
     Ok(left)
 }
 
+fn save_unplaced(store: &Arc<DiskStore>, broken: &[Broken]) -> Result<(), Box<dyn std::error::Error>> {
+    for row in store.partitions()? {
+        for one in broken.iter().filter(|one| one.local_id == row.local_id) {
+            let batches = block_on(unplaced_batches(store.clone(), &row, one))??;
+            if !batches.is_empty() {
+                let file = dead_runs::save_batches(store.path(), one, batches.concat().into())?;
+                println!(
+                    "Saved records whose offsets may be damaged. To get them, run: ottla store salvage {}",
+                    file.display()
+                );
+            }
+        }
+    }
+    Ok(())
+}
+
 fn without_old_copies(error: impl std::fmt::Display) -> String {
     format!(
         "cannot save old copies of the damaged records: {error}. Remove the cause and repeat the command, or give them up with --ignore-old-copies"
@@ -461,11 +477,22 @@ fn without_old_copies(error: impl std::fmt::Display) -> String {
 }
 
 /// Removes what is broken, and notes what is missing.
-fn finish(path: &Path, store: DiskStore, broken: &[Broken], dead: &DeadRuns, lost_writes: bool) -> Result<u8, String> {
+fn finish(
+    path: &Path,
+    store: DiskStore,
+    broken: &[Broken],
+    dead: &DeadRuns,
+    lost_writes: bool,
+    options: RepairOptions,
+) -> Result<u8, String> {
     let broken = &use_dead_runs(&store, broken, dead).map_err(without_old_copies)?;
+    let store = Arc::new(store);
+    if !options.ignore_old_copies {
+        save_unplaced(&store, broken).map_err(without_old_copies)?;
+    }
+
     store.mark_repaired().map_err(|error| error.to_string())?;
     crate::adopt::records::note_repair(path, broken).map_err(|error| error.to_string())?;
-    let store = Arc::new(store);
     let places: Vec<_> = broken.iter().map(|found| (found.local_id, found.base_offset)).collect();
     let removed = block_on(remove_damaged(store.clone(), &places))?.map_err(|error| {
         format!(

@@ -128,7 +128,8 @@ impl Upload<'_> {
             builder.follow(followed, self.archive.start_offset).await?;
             (chain.first_number, chain.whole) = (followed.first_number, followed.whole);
         } else if self.partition.stays_whole() {
-            chain.whole = Some(Whole { written_ms: now_ms, clean_end: log.clean_end()? });
+            // It may have copied a compacted part that it has not compacted itself.
+            chain.whole = Some(Whole { written_ms: now_ms, clean_end: log.clean_end()?.max(log.purged_end()?) });
         }
         let most = match extent {
             Extent::Tail(most) if followed.is_some() || chain.whole.is_none() => most,

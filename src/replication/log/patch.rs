@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::compaction::clean_end_row;
+use self::remains::Remains;
 use super::partition_log::Place;
 use super::transactions::AbortedTransaction;
 use super::{LogError, PartitionLog};
@@ -46,6 +46,10 @@ pub struct Patch {
     runs: Vec<RunInfo>,
     /// By base offset. They do not overlap.
     batches: BTreeMap<i64, Batch>,
+    /// Where damaged batches may have been, as long as no other copy has shown that. In order.
+    unknown: Vec<Range<i64>>,
+    /// Batches of damaged runs whose records are intact, but whose offsets are in doubt.
+    pub unplaced: Vec<Bytes>,
     aborted: Vec<AbortedTransaction>,
     added_bytes: usize,
     truncations: usize,
@@ -106,6 +110,8 @@ impl PartitionLog {
             place: self.place(),
             runs: Vec::new(),
             batches: BTreeMap::new(),
+            unknown: Vec::new(),
+            unplaced: Vec::new(),
             aborted: Vec::new(),
             added_bytes: 0,
             replaces_compacted: false,
@@ -119,6 +125,8 @@ impl PartitionLog {
         if let Some(last) = patch.runs.last() {
             patch.offsets.end = last.last_offset + 1;
         }
+        // Nobody needs deleted records.
+        patch.confirm(i64::MIN..self.start_offset());
         patch.aborted = self.aborted_between(patch.offsets.start, patch.offsets.end)?;
         Ok(patch)
     }
@@ -168,6 +176,7 @@ impl Patch {
                 Err(error) if self.runs.is_empty() => {
                     let (id, offset) = (log.id(), run.info.base_offset);
                     self.damage = Some(LogError::DamagedRecords { id, offset, what: error.to_string() });
+                    self.unknown.push(offset..run.info.last_offset + 1);
                     return self.runs.push(run.info);
                 }
                 Err(_) => return,
@@ -187,12 +196,7 @@ impl Patch {
         self.damage = Some(error);
         let mut bytes = 0;
         loop {
-            let remains = self.place.store.read_remains(self.place.local_id, run.base_offset).await?;
-            for batch in remains::intact_batches(&remains, &run) {
-                if log.has_epoch_of(&batch.header)? {
-                    self.batches.insert(batch.header.base_offset, batch);
-                }
-            }
+            self.take_remains(log, &run).await?;
             self.runs.push(run);
             bytes += run.length_bytes;
             let rest = run.last_offset + 1..self.offsets.end;
@@ -206,6 +210,51 @@ impl Patch {
         }
     }
 
+    async fn take_remains(&mut self, log: &PartitionLog, run: &RunInfo) -> Result<(), LogError> {
+        let bytes = self.place.store.read_remains(self.place.local_id, run.base_offset).await?;
+        let epochs = log.epochs()?;
+        let start_offset = log.start_offset();
+        let is_deleted = |header: &BatchHeader| header.last_offset() < start_offset;
+        let Remains { intact, unknown, unplaced } = Remains::of(&bytes, run, |header| {
+            is_deleted(header) || epochs.epoch_at(header.last_offset()) == Some(header.leader_epoch)
+        });
+
+        let live = intact.into_iter().filter(|batch| !is_deleted(&batch.header));
+        self.batches.extend(live.map(|batch| (batch.header.base_offset, batch)));
+        self.unknown.extend(unknown);
+        self.unplaced.extend(unplaced);
+        Ok(())
+    }
+
+    /// The offsets at which damage may still hide records.
+    pub fn unknown(&self) -> &[Range<i64>] {
+        &self.unknown
+    }
+
+    /// It has got all that an intact copy has of these offsets.
+    pub fn confirm(&mut self, known: Range<i64>) {
+        let around = |one: &Range<i64>| [one.start..one.end.min(known.start), one.start.max(known.end)..one.end];
+        self.unknown = self.unknown.iter().flat_map(around).filter(|offsets| !offsets.is_empty()).collect();
+    }
+
+    /// Whether it is damaged, and intact copies have shown all that the damage hides.
+    pub fn is_confirmed(&self) -> bool {
+        self.damage.is_some() && self.unknown.is_empty()
+    }
+
+    /// For an offer from this offset on: keeps a part that is intact, or one that is unknown. So the other replica can
+    /// tell the gaps of compaction from damage. Returns whether it is intact.
+    pub fn narrow(&mut self, from_offset: i64) -> bool {
+        let next = self.unknown.iter().find(|offsets| offsets.end > from_offset);
+        let is_intact = next.is_none_or(|next| from_offset < next.start);
+        let end_offset = next.map_or(self.offsets.end, |next| if is_intact { next.start } else { next.end });
+
+        self.offsets = from_offset..end_offset;
+        self.batches.retain(|base_offset, _| *base_offset < end_offset);
+        self.aborted.retain(|one| one.last_offset >= from_offset);
+        is_intact
+    }
+
     pub fn run_count(&self) -> usize {
         self.runs.len()
     }
@@ -217,6 +266,20 @@ impl Patch {
 
     pub(super) fn batches(&self) -> impl Iterator<Item = &Batch> {
         self.batches.values()
+    }
+
+    /// The offset after the last record that it may lack. A tombstone that another replica has removed may have been there.
+    pub fn compacted_end(&self) -> Option<i64> {
+        let mut end_offset = self.offsets.end;
+        for Batch { header, .. } in
+            self.batches.values().rev().filter(|batch| batch.header.base_offset < self.offsets.end)
+        {
+            if i64::from(header.record_count) < end_offset - header.base_offset {
+                break;
+            }
+            end_offset = header.base_offset;
+        }
+        (end_offset > self.offsets.start).then_some(end_offset)
     }
 
     /// The first of its offsets from `offset` on for which it has no real batch.
@@ -249,7 +312,14 @@ impl Patch {
             if batch.marker().is_some_and(|marker| !marker.committed) {
                 aborting.remove(&header.producer_id);
             }
-            if batch.is_filler() || !self.offsets.contains(&header.last_offset()) {
+            if batch.is_filler() {
+                continue;
+            }
+            if !self.offsets.contains(&header.last_offset()) {
+                // A damaged run ends with a batch, so one that crosses its end is of another history.
+                added.differs |= self.damage.is_some()
+                    && header.base_offset < self.offsets.end
+                    && header.last_offset() >= self.offsets.end;
                 continue;
             }
             if self.takes_only_deletions && !header.attributes.is_control() && !has_tombstone(&view)? {
@@ -357,7 +427,7 @@ impl Patch {
         }
         // Old values may have come back. They must go again before their tombstones do.
         let is_dirty_again = self.added_bytes > 0 && self.offsets.start < log.clean_end()?;
-        let mut state = Vec::from_iter(is_dirty_again.then(|| clean_end_row(None)));
+        let mut state = if is_dirty_again { log.clean_end_rows(None)? } else { Vec::new() };
         if self.added_bytes > 0 {
             state.push(StateRow { kind: StateKind::Partition, key: MENDED.into(), value: Some(Bytes::new()) });
         }

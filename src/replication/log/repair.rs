@@ -3,6 +3,7 @@
 //! The state rows still know how each transaction ended. But consumers, followers and coordinators learn that from the
 //! markers among the records. So each lost marker that somebody needs gets a stand-in ([`super::patch`]).
 
+use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,8 +12,8 @@ use super::partition_log::Unheard;
 use super::patch::{PATCH_RUNS, Patch};
 use super::{LogError, PartitionLog};
 use crate::protocol::record_batch::BatchHeader;
-use crate::store::check;
-use crate::store::{LocalId, LogStore, StoreError};
+use crate::store::check::{self, Broken};
+use crate::store::{LocalId, LogStore, PartitionRow, StoreError};
 
 /// Removes what is damaged in these runs, each named by its base offset, and notes that their partitions lack records.
 /// Returns how many runs it has replaced.
@@ -27,6 +28,17 @@ pub async fn remove_damaged(store: Arc<dyn LogStore>, broken: &[(LocalId, i64)])
         }
     }
     Ok(replaced)
+}
+
+/// The batches that a repair removes from a damaged run although their records are intact.
+pub async fn unplaced_batches(
+    store: Arc<dyn LogStore>,
+    row: &PartitionRow,
+    broken: &Broken,
+) -> Result<Vec<Bytes>, LogError> {
+    let log = PartitionLog::open(store, row, Arc::new(Unheard::default()));
+    let offsets = broken.base_offset.max(log.start_offset())..broken.last_offset + 1;
+    Ok(log.begin_patch(offsets, 1).await?.unplaced)
 }
 
 async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
@@ -90,18 +102,11 @@ impl Commits {
 
     /// Takes the next part of the log.
     fn follow(&mut self, patch: &Patch) {
-        let mut at = patch.offsets.start;
+        self.lost.extend_from_slice(patch.unknown());
         for header in patch.batches().map(|batch| &batch.header) {
-            if patch.damage.is_some() && at < header.base_offset {
-                self.lost.push(at..header.base_offset);
-            }
-            at = at.max(header.last_offset() + 1);
             if header.attributes.is_transactional() && header.last_offset() >= patch.offsets.start {
                 self.take(header);
             }
-        }
-        if patch.damage.is_some() && at < patch.offsets.end {
-            self.lost.push(at..patch.offsets.end);
         }
     }
 

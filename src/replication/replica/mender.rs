@@ -27,6 +27,7 @@ use super::replicator::Replicator;
 use super::rows;
 use crate::cluster::PartitionState;
 use crate::log::LogError;
+use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
 use crate::store::{Replacement, StateRow};
 use crate::types::task::JoinSet;
@@ -252,6 +253,9 @@ impl<'a> Attempt<'a> {
         let mut patch = log.begin_patch(live, most_runs).await?;
         self.to_follow.clear();
         let outcome = self.fill(&mut patch).await?;
+        if outcome == Outcome::Done {
+            self.note_purged(&patch).await?;
+        }
         let (end, damage) = (patch.offsets.end, patch.damage.clone());
         if outcome != Outcome::Done && damage.is_some() {
             // The runs stay, so that readers get an error and do not skip the records.
@@ -272,12 +276,25 @@ impl<'a> Attempt<'a> {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "records are missing, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
                 }
                 (Outcome::Awaited, _) => {
-                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer");
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer, and the bucket if there is one");
                 }
                 _ => {}
             }
         }
         Ok(Some(end))
+    }
+
+    /// A damaged tombstone does not come back if the other replicas have removed it. Followers that have missed it must
+    /// then copy the log anew.
+    async fn note_purged(&self, patch: &Patch) -> Result<(), LogError> {
+        let may_lose_tombstones = self.is_compacted && (patch.damage.is_some() || self.partition.damage().has_holes);
+        let Some(compacted_end) = patch.compacted_end().filter(|_| may_lose_tombstones) else { return Ok(()) };
+
+        let purged_end = compacted_end.min(self.partition.uploaded_tombstones_end());
+        if purged_end > self.partition.log().purged_end()? {
+            self.store_rows(vec![purged_end_row(purged_end)]).await?;
+        }
+        Ok(())
     }
 
     /// First notes from which replicas the tombstones must follow.
@@ -305,7 +322,7 @@ impl<'a> Attempt<'a> {
         // Of a compacted log, the archive has more old values than a replica. So it comes last.
         let lacks_records = (is_damaged || has_holes) && patch.first_missing(patch.offsets.start).is_some();
         let is_complete = self.is_compacted && answers.iter().any(|(_, answer)| *answer == Answer::Whole);
-        if (lacks_records && !is_complete) || self.partition.damage().follows_archive {
+        if (lacks_records && !is_complete && !self.is_confirmed(patch)) || self.partition.damage().follows_archive {
             let bytes_before = patch.added_bytes();
             let answer = archive::copy(&self.replicator.replicas, self.partition, patch).await?;
             if self.is_compacted && patch.added_bytes() > bytes_before {
@@ -326,7 +343,7 @@ impl<'a> Attempt<'a> {
         if patch.first_missing(patch.offsets.start).is_none() || (!is_damaged && !has_holes) {
             return Ok(Outcome::Done);
         }
-        if answers.iter().all(|(_, answer)| *answer == Answer::Partial) {
+        if answers.iter().all(|(_, answer)| *answer == Answer::Partial) && !self.is_confirmed(patch) {
             self.ask_outdated(patch, &mut answers).await?;
             if patch.first_missing(patch.offsets.start).is_none() {
                 return Ok(Outcome::Done);
@@ -339,7 +356,7 @@ impl<'a> Attempt<'a> {
             *answer == Answer::Whole && (is_leader(*id) || all_have_answered || self.is_compacted)
         };
         let outcome = match is_damaged {
-            _ if answers.iter().any(is_final) => Outcome::Done,
+            _ if answers.iter().any(is_final) || self.is_confirmed(patch) => Outcome::Done,
             // People have agreed to lose these records.
             false if all_have_answered => Outcome::Done,
             #[cfg(any(test, feature = "testing"))]
@@ -354,11 +371,16 @@ impl<'a> Attempt<'a> {
             let log = self.partition.log();
             // In the compacted part, offsets without records are normal.
             let dirty_from = log.clean_end()?.max(log.purged_end()?).max(patch.offsets.start);
-            if !is_complete || patch.first_missing(dirty_from).is_some() {
+            if !(is_complete || self.is_confirmed(patch)) || patch.first_missing(dirty_from).is_some() {
                 self.note_loss(patch.offsets.end).await?;
             }
         }
         Ok(outcome)
+    }
+
+    /// A compacted log lacks offsets anyway. So it is enough that each damaged place is intact in some other copy.
+    fn is_confirmed(&self, patch: &Patch) -> bool {
+        self.is_compacted && patch.is_confirmed() && !self.partition.damage().has_holes
     }
 
     /// `None` if one is silent that has brought old values back: perhaps only it has their tombstones.
@@ -470,6 +492,9 @@ impl<'a> Attempt<'a> {
                 answer = Answer::Partial;
             }
             let Some(end_offset) = added.end_offset.filter(|end| *end > from) else { return Ok(Answer::Silent) };
+            if data.error_code == 0 && !added.differs && !patch.takes_only_deletions {
+                patch.confirm(from..end_offset);
+            }
             at = end_offset;
             if patch.damage.is_none() && patch.added_bytes() >= STEP_BYTES {
                 patch.offsets.end = patch.offsets.end.min(at);

@@ -271,7 +271,8 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
 async fn intact_batches(log: &PartitionLog, offsets: Range<i64>) -> Result<Records, LogError> {
     let patch = log.begin_patch(offsets, 1).await?;
     let end_offset = patch.offsets.end;
-    let (pieces, _) = patch.offer(log)?;
+    let mut pieces = patch.unplaced.clone();
+    pieces.extend(patch.offer(log)?.0);
     Ok(Records { bytes: pieces.iter().map(|piece| piece.len()).sum(), pieces, more: true, end_offset })
 }
 

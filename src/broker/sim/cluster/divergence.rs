@@ -520,3 +520,28 @@ fn readers_wait_at_a_hole_while_a_replica_that_has_the_records_is_silent() {
         assert_eq!(replica(world, 1).checked_end(0..2), 2);
     });
 }
+
+#[test]
+fn a_leader_that_has_lost_a_tombstone_to_damage_has_a_backup_copied_anew() {
+    check(OldBug::MissedTombstones, "replicas differ", async |world| {
+        let [leader, followers @ ..] = roles(world);
+        let restored = followers[1];
+        let backup = world.machines.lock()[&restored].copy_of_running();
+        write(world, "key", None).await;
+        write(world, "other", Some("stays")).await;
+        sleep(SETTLED).await;
+        for id in followers {
+            compact_replica(&replica(world, id)).await;
+        }
+
+        set_compacted(&replica(world, leader));
+        (0..2).for_each(|offset| spoil_run(world, leader, offset));
+        replica(world, leader).offer(0, -1, -1, 1 << 20).await.expect("what is intact");
+        sleep(SETTLED).await;
+        for id in followers {
+            world.stop(id).await;
+        }
+        world.machines.lock().insert(restored, backup);
+        check_all_have(world, "key", None).await;
+    });
+}

@@ -36,7 +36,7 @@ pub(super) fn clean_end_row(offset: Option<i64>) -> StateRow {
 /// The key of the row that holds [`PartitionLog::purged_end`].
 const PURGED_END: &[u8] = b"purged-end";
 
-pub(super) fn purged_end_row(offset: i64) -> StateRow {
+pub(crate) fn purged_end_row(offset: i64) -> StateRow {
     let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
     StateRow { kind: StateKind::Partition, key: Bytes::from_static(PURGED_END), value }
 }
@@ -47,10 +47,22 @@ impl PartitionLog {
     pub fn purged_end(&self) -> Result<i64, LogError> {
         let place = self.place();
         let rows = place.store.state(place.local_id, StateKind::Partition)?;
-        let Some((_, value)) = rows.iter().find(|(key, _)| key == PURGED_END) else { return Ok(0) };
+        let row = |name: &[u8]| rows.iter().find(|(key, _)| key == name);
+        // Kafka and 0.2.0 did not note it, so they may have removed any in the clean part.
+        let Some((_, value)) = row(PURGED_END).or_else(|| row(CLEAN_END)) else { return Ok(0) };
 
         let offset = value.as_ref().try_into().map(i64::from_be_bytes);
         offset.map_err(|_| LogError::DamagedState { id: self.id(), what: "the end of the removed tombstones" })
+    }
+
+    /// [`clean_end_row`], and what keeps [`Self::purged_end`] as it is. Blocks for an index read.
+    pub(super) fn clean_end_rows(&self, offset: Option<i64>) -> Result<Vec<StateRow>, LogError> {
+        let place = self.place();
+        let mut rows = vec![clean_end_row(offset)];
+        if place.store.state(place.local_id, StateKind::Partition)?.iter().all(|(key, _)| key != PURGED_END) {
+            rows.push(purged_end_row(self.purged_end()?));
+        }
+        Ok(rows)
     }
 
     /// The end of the compacted part. If the log was never compacted, this is its start. Blocks for an index read.

@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::filter::{Filter, LastWrite, LastWrites, Left};
 use super::key_map::KeyMap;
 use super::markers::Markers;
-use super::{clean_end_row, purged_end_row};
+use super::purged_end_row;
 use crate::log::partition_log::Place;
 use crate::log::read::open;
 use crate::log::transactions::{self, AbortedTransaction};
@@ -170,14 +170,15 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         if self.log.truncations() == self.order.truncations { Ok(()) } else { Err(CompactionError::Stopped) }
     }
 
-    async fn store_clean_end(&self, offset: Option<i64>) -> Result<(), StoreError> {
+    async fn store_clean_end(&self, offset: Option<i64>) -> Result<(), LogError> {
         let noted = Replacement {
             local_id: self.place.local_id,
             replaced: Vec::new(),
             runs: Vec::new(),
-            state: vec![clean_end_row(offset)],
+            state: self.log.clean_end_rows(offset)?,
         };
-        self.place.store.replace(noted).await.map(drop)
+        self.place.store.replace(noted).await?;
+        Ok(())
     }
 
     /// Notes the newest offset of each key in the dirty part. Returns the end of the noted part, because the memory may

@@ -1,9 +1,11 @@
 //! Compaction of a log with transactions, while the log changes at its ends and is read.
 
-use super::transactions::{end, produce, produce_value, queue_one};
+use super::transactions::{copy, end, produce, produce_value, queue_one};
 use super::*;
+use crate::log::compaction::clean_end_row;
 use crate::log::compaction::dirt::{Dirt, Rules};
 use crate::log::compaction::pass::{CompactionError, Order, compact};
+use crate::log::partition_log::Backfill;
 use crate::log::removal::Reason;
 use crate::store::{NewRun, ReadRequest, Replacement};
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -135,4 +137,42 @@ fn append_large(log: &Arc<PartitionLog>) {
     let records = batch.build().expect("batch");
     let header = BatchView::parse(&records).expect("header").header;
     queue_one(log, records, BatchInfo::new(0, &header, None));
+}
+
+#[tokio::test]
+async fn backfilled_records_are_dirty() {
+    let leader = fixture().log;
+    produce(&leader, 7, 0, 0);
+    produce(&leader, 7, 0, 2);
+    end(&leader, 7, 1, true);
+    let follower = fixture().log;
+    follower.start_over_at(2).await.expect("started over");
+    copy(&leader, &follower).await;
+    run(&follower, order(&follower)).await.expect("compacted");
+    let planned_before = order(&follower);
+
+    let prefix = leader.read(&first_batch_from(&leader, 0)).await.expect("records").pieces.concat();
+    let mut backfill = Backfill::begin(&follower, 0).await.expect("a copy").expect("nothing else runs");
+    backfill.append(&prefix.into(), &[]).await.expect("appended");
+    backfill.finish(&Budget::new(1 << 30)).await.expect("finished");
+
+    assert_eq!(run(&follower, planned_before).await, Err(CompactionError::Stopped));
+    run(&follower, order(&follower)).await.expect("compacted");
+    assert_eq!(records_at(&follower, 0).await, 0);
+}
+
+#[tokio::test]
+async fn only_what_an_older_version_has_compacted_counts_as_purged() {
+    for old_clean_end in [None, Some(2)] {
+        let log = fixture().log;
+        produce(&log, 7, 0, 0);
+        end(&log, 7, 1, true);
+        let place = log.place();
+        let state = vec![clean_end_row(old_clean_end)];
+        let noted = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
+        place.store.replace(noted).await.expect("stored");
+
+        assert_eq!(run(&log, order(&log)).await, Ok(3));
+        assert_eq!(log.purged_end(), Ok(old_clean_end.unwrap_or(0)));
+    }
 }

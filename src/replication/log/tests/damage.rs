@@ -175,3 +175,15 @@ async fn a_transaction_that_only_the_source_has_seen_aborted_comes_back() {
     assert_eq!(all_batches(&behind.log).await, all_batches(&source.log).await);
     assert_eq!(visible(&behind.log).await, [].into());
 }
+
+#[tokio::test]
+async fn a_longer_batch_of_another_leader_does_not_show_that_offsets_are_empty() {
+    let damaged = fixture();
+    let diverged = fixture();
+    append_in_epoch(&damaged.log, &plain(&[1]), 1).expect("append");
+    append_in_epoch(&diverged.log, &plain(&[2, 2]), 2).expect("append");
+    damaged.store.break_run(0);
+
+    let mut patch = damaged.log.begin_patch(0..1, PATCH_RUNS).await.expect("a patch");
+    assert!(patch.add(&damaged.log, &all_batches(&diverged.log).await, &[]).expect("batches").differs);
+}

@@ -1,9 +1,12 @@
 //! The bucket as one more source of a patch.
 
+use tracing::error;
+
 use super::{Answer, STEP_BYTES};
 use crate::bucket::Bucket;
 use crate::bucket::inventory::unless_lost;
 use crate::cluster::metadata::archive::Chain;
+use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::LogError;
 use crate::log::patch::Patch;
 use crate::replica::{Partition, ReplicaManager};
@@ -20,9 +23,19 @@ pub(super) async fn copy(
     }
     let chain = partition.archive().and_then(|archive| archive.chain);
     let Some(chain) = chain.filter(|chain| patch.offsets.start < chain.end_offset()) else { return Ok(None) };
-    if chain.whole.is_some() && partition.log().purged_end()? > chain.end_offset() {
-        // Uploads were disabled. The archive would bring back keys whose tombstones are gone.
-        return Ok(None);
+    // Uploads were disabled, or an older version has compacted the log. The archive may have keys whose tombstones are gone.
+    let is_outdated = chain.whole.is_some() && partition.log().purged_end()? > chain.end_offset();
+    if is_outdated && !partition.damage().follows_archive {
+        match OutdatedReplicaPolicy::of(&partition.config()) {
+            OutdatedReplicaPolicy::Copy => {}
+            OutdatedReplicaPolicy::Ignore => return Ok(None),
+            OutdatedReplicaPolicy::Wait => {
+                if partition.note_declined() {
+                    error!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?patch.offsets, "the bucket has these records, but deleted keys could come back with them. If no other replica has them, set ottla.outdated.replica.policy for the topic or for all brokers: copy takes them, and ignore lets `ottla store repair` give them up");
+                }
+                return Ok(Some(Answer::Silent));
+            }
+        }
     }
     let Some(bucket) = replicas.bucket() else { return Ok(Some(Answer::Silent)) };
 
@@ -58,7 +71,10 @@ async fn copy_blocks(
         if let (Some(footer), Some(block), Some(batches)) = (&footer, &block, &batches) {
             let touching = footer.aborted.iter().filter(|one| one.last_offset >= block.base_offset);
             let aborted: Vec<_> = touching.map(|one| (one.producer_id, one.first_offset)).collect();
-            is_whole &= !patch.add(partition.log(), batches, &aborted)?.differs;
+            match patch.add(partition.log(), batches, &aborted)?.differs {
+                true => is_whole = false,
+                false => patch.confirm(offset..block.end_offset),
+            }
         } else {
             partition.suspect(offset);
             is_whole = false;

@@ -370,7 +370,7 @@ impl Partition {
         }
         let has_holes = self.look_at_damage(|damage| damage.has_holes);
         let end = if max_bytes == COMPARES { end.min(from_offset.max(start) + COMPARED_OFFSETS) } else { end };
-        let patch = self.log.begin_patch(from_offset.max(start)..end, PATCH_RUNS).await?;
+        let mut patch = self.log.begin_patch(from_offset.max(start)..end, PATCH_RUNS).await?;
         if self.is_evicted(from_offset) {
             // The patch may lack their aborted transactions.
             return Ok(evicted());
@@ -378,7 +378,8 @@ impl Partition {
         if let Some(error) = &patch.damage {
             self.read_failed(error);
         }
-        let is_partial = has_holes || patch.damage.is_some() || from_offset < self.log.start_offset();
+        let is_intact = patch.narrow(from_offset.max(start));
+        let is_partial = has_holes || !is_intact || from_offset < self.log.start_offset();
         let (batches, aborted) = patch.offer(&self.log)?;
         let aborted = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
         Ok(Offer { batches, aborted, is_partial, ..Offer::default() })

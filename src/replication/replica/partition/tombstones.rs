@@ -17,8 +17,11 @@ impl Partition {
         if self.awaits_replicas() {
             return 0;
         }
+        self.uploaded_tombstones_end()
+    }
 
-        // The mender may bring old values back from the archive, so that needs their tombstones too.
+    /// The mender may bring old values back from the archive, so no replica removes a tombstone that is still to be uploaded.
+    pub(in crate::replica) fn uploaded_tombstones_end(&self) -> i64 {
         let is_uploaded = self.config.load().remote == RemoteStorage::Copy;
         let chain = self.archive().and_then(|archive| archive.chain).filter(|_| is_uploaded);
         chain.map_or(i64::MAX, |chain| chain.end_offset())
