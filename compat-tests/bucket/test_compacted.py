@@ -2,7 +2,8 @@
 
 import re
 
-from kit import COLD, EARLIEST_LOCAL, LATEST, MIB, RECORD_BYTES, Site, ottla, same, says
+from confluent_kafka import TopicPartition
+from kit import COLD, EARLIEST_LOCAL, LATEST, MIB, RECORD_BYTES, Site, ask, ottla, same, says
 from nodes import eventually
 from runner import Schedule
 from test_last_copies import spoil_disk, spoil_record
@@ -11,6 +12,7 @@ from test_replicas import until_in_sync
 EAGER = {"delete.retention.ms": 1, "min.cleanable.dirty.ratio": 0, "segment.ms": 1}
 COMPACTED = EAGER | {"cleanup.policy": "compact"}
 ONLY_ON_DISK = COMPACTED | {"remote.storage.enable": "false"}
+COORDINATOR_LOAD_IN_PROGRESS = 14
 # What compaction leaves of the numbers below 20.
 EVEN = list(range(0, 20, 2))
 
@@ -186,3 +188,32 @@ def test_a_repair_saves_batches_whose_offsets_are_in_doubt(folder):
         says(ottla("store", "salvage", saved), "records")
         with open(saved, "rb") as file:
             assert b"record000000006" in file.read()
+
+
+@Schedule(seconds=8)
+def test_a_damaged_commit_costs_no_other_group_its_offset_and_is_not_taken_for_none(folder):
+    with Site(folder) as site:
+        offsets = site.create("__consumer_offsets", ONLY_ON_DISK)
+        topic = site.create("letters", {})
+
+        def commit(group):
+            with topic.consumer({"group.id": str(group)}) as consumer:
+                consumer.commit(offsets=[TopicPartition("letters", 0, 5, f"record{group:09}")], asynchronous=False)
+
+        def fetch(group):
+            request = {"GroupId": str(group), "Topics": [{"Name": "letters", "PartitionIndexes": [0]}]}
+            answer = ask(site.node.bootstrap, "OffsetFetch", 5, request)
+            return answer["ErrorCode"], [one["CommittedOffset"] for found in answer["Topics"] for one in found["Partitions"]]
+
+        for group in range(4):
+            commit(group)
+        eventually("compaction joins the commits", lambda: commit(0) or next(offsets.messages()).offset() > 0)
+        spoil_disk(site.node, 2)
+        site.start_again()
+        eventually("the others have their offsets", lambda: fetch(1) == fetch(3) == (0, [5]))
+        same(fetch(2)[0], COORDINATOR_LOAD_IN_PROGRESS)
+
+        same(site.node.stop(), 0)
+        ottla("store", "repair", "--yes", "--config", site.node.write_properties())
+        site.start_again()
+        eventually("the repair ends the wait", lambda: fetch(2) == (0, [-1]))

@@ -5,6 +5,7 @@ use bytes::BytesMut;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::internal_topic;
@@ -266,10 +267,10 @@ async fn load_chunk(
                     return Err(LoadError::Damaged(error.to_string()));
                 }
                 // Nobody else has them. Waiting would keep all groups of the partition from working.
-                tracing::error!(partition = partition.id().partition, %error, "groups are loaded without damaged records");
-                let next_offset = run.last_offset + 1;
-                let next_offset = (next_offset < end_offset).then_some(next_offset);
-                return Ok(LoadChunk { next_offset, lost_below: Some(run.last_offset + 1), ..LoadChunk::default() });
+                tracing::error!(topic = %partition.topic(), partition = partition.id().partition, %error, "a coordinator is loaded without damaged records, so consumers without a committed offset may wait. Stop this broker, and run `ottla store repair`");
+                let chunk = load_remains(partition, run.base_offset.max(from_offset)..end_offset).await;
+                let chunk = chunk.map_err(|error| LoadError::Storage(error.to_string()))?;
+                return Ok(LoadChunk { memory: Some(Arc::new(memory)), ..chunk });
             }
             Err(error) => match error.long_run_bytes().filter(|needed| *needed > range.most_bytes) {
                 Some(needed) => range.most_bytes = needed,
@@ -286,6 +287,16 @@ async fn load_chunk(
     };
     let next_offset = (next_offset < end_offset).then_some(next_offset);
     Ok(LoadChunk { batches: records.pieces, next_offset, memory: Some(Arc::new(memory)), ..LoadChunk::default() })
+}
+
+/// The intact batches of the damaged run with the first of these offsets. After compaction, it may have all groups.
+async fn load_remains(partition: &Partition, offsets: Range<i64>) -> Result<LoadChunk, LogError> {
+    let patch = partition.log().begin_patch(offsets.clone(), 1).await?;
+    let run_end = patch.offsets.end;
+    let (batches, _) = patch.offer(partition.log())?;
+
+    let next_offset = (run_end < offsets.end).then_some(run_end);
+    Ok(LoadChunk { batches, next_offset, lost_below: Some(run_end), ..LoadChunk::default() })
 }
 
 #[cfg(test)]
@@ -381,7 +392,7 @@ mod tests {
             settle(&*store);
             store.break_run(1);
             match load(&partition).await {
-                Ok(batches) => assert_eq!((batches, replicas), (2, 1)),
+                Ok(batches) => assert_eq!((batches, replicas), (3, 1), "an empty batch stands in for the lost one"),
                 Err(error) => assert!(replicas > 1 && matches!(error, LoadError::Damaged(_)), "{error}"),
             }
         }

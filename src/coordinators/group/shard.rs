@@ -109,6 +109,8 @@ pub struct GroupShard {
     syncs: HashMap<Token, oneshot::Sender<SyncReply>>,
     /// Records of an unknown type or version that were skipped while loading.
     skipped: u64,
+    /// The log has damaged records, and nobody has agreed yet to go on without them.
+    is_damaged: bool,
     /// No retention of offsets begins before this time.
     adopted_at_ms: Option<i64>,
 }
@@ -132,6 +134,7 @@ impl GroupShard {
             joins: HashMap::default(),
             syncs: HashMap::default(),
             skipped: 0,
+            is_damaged: false,
             adopted_at_ms: None,
         }
     }
@@ -349,6 +352,10 @@ impl Shard for GroupShard {
             }
             Replayed::Marker { producer_id, committed } => drop(self.offsets.end_transaction(producer_id, committed)),
         }
+    }
+
+    fn lost_records(&mut self, _: i64) {
+        self.is_damaged = true;
     }
 
     fn adopted(&mut self, at_ms: i64) {

@@ -12,7 +12,7 @@ use crate::group::kinds::Group;
 use crate::group::offsets::OffsetKey;
 use crate::group::records::{offset_record, offset_tombstone};
 use crate::group::requests::{
-    CommitRequest, CommitTopic, FetchRequest, FetchedOffset, FetchedTopic, TopicPartitions, TopicResults,
+    CommitRequest, CommitTopic, FetchRequest, FetchTopic, FetchedOffset, FetchedTopic, TopicPartitions, TopicResults,
 };
 
 /// Maximum number of tombstones in one batch, where they may be split. Even with the longest names this is well below
@@ -150,7 +150,8 @@ impl GroupShard {
     /// that an open transaction may change gets `UnstableOffsetCommit`.
     ///
     /// # Errors
-    /// As [`crate::group::consumer::ConsumerGroup::check_fetch`].
+    /// As [`crate::group::consumer::ConsumerGroup::check_fetch`]. `CoordinatorLoadInProgress` if an offset may be in
+    /// a damaged record: the consumer would follow `auto.offset.reset`, and could skip records.
     pub fn fetch_offsets(&self, group_id: &str, request: &FetchRequest) -> Result<Vec<FetchedTopic>, ResponseError> {
         // A share group has no committed offsets, so it is told the same as a group that does not exist.
         let mut known = true;
@@ -160,6 +161,13 @@ impl GroupShard {
             Some(Group::Classic(_)) => {}
             Some(Group::Share(_)) | None => known = false,
         }
+        let lacks_offset = |topic: &FetchTopic| {
+            topic.partitions.iter().any(|index| self.offsets.get(group_id, &topic.name, *index).is_none())
+        };
+        if self.is_damaged && request.topics.iter().flatten().any(lacks_offset) {
+            return Err(ResponseError::CoordinatorLoadInProgress);
+        }
+
         let require_stable = request.require_stable;
         let fetch = |topic: &Arc<str>, topic_id: &Uuid, partition: i32| {
             if known && require_stable && self.offsets.has_pending(group_id, topic, partition) {
