@@ -270,3 +270,19 @@ def test_a_former_replica_brings_a_lost_object_back_after_restarts(folder):
         until_in_sync(topic, {2})
         topic.check(range(300))
         until_intact(site)
+
+
+@Schedule(seconds=8)
+def test_a_replica_that_was_repaired_while_it_was_set_aside_is_mended_when_it_returns(folder):
+    with Site(folder, outside=1) as site:
+        topic = site.create("letters", {"remote.storage.enable": "false"}, replicas="1:2")
+        topic.write(range(100))
+        node = site.nodes[2]
+        spoil_disk(node, 40)
+        site.reassign(topic, [1])
+        says(ottla("store", "repair", "--yes", "--config", node.write_properties()), "removed 1 damaged")
+
+        site.restart(node)
+        site.reassign(topic, [2])
+        until_in_sync(topic, {2})
+        topic.check(range(100))

@@ -459,7 +459,15 @@ impl ReplicaManager {
                 partition.skip_archive();
             }
         }
-        if (partition.config().cleanup_compact || partition.stays_whole() || wanted.rewound_in.is_some())
+        // A repair may have cut records out while the replica was set aside. Then no start has seen that.
+        if wanted.state.replicas.len() > 1
+            && row.log_end_offset > 0
+            && let Err(error) = partition.find_gap()
+        {
+            warn!(partition = %row.id, %error, "cannot read where records are missing");
+        }
+        let config = partition.config();
+        if (config.cleanup_compact || config.was_compacted || partition.stays_whole() || wanted.rewound_in.is_some())
             && row.log_end_offset > 0
             && let Err(error) = partition.resume_following()
         {
@@ -468,6 +476,10 @@ impl ReplicaManager {
         partition.set_rewound_in(wanted.rewound_in);
         partition.set_leadership(&wanted.state);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
+        if partition.gap().is_some() {
+            // The mender finds the partition only now.
+            self.pending_changes.mend.add(row.id);
+        }
         if wanted.state.is_reassigning() {
             // The verifier finds the partition only now.
             self.pending_changes.handover.add(row.id);
