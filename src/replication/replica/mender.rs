@@ -276,7 +276,7 @@ impl<'a> Attempt<'a> {
                     warn!(%topic, partition = index, from, to, replicas = ?self.others, "records are missing, and a replica or the bucket that may have them does not answer; consumers wait there. Bring it back, or run `ottla cluster unregister` for a broker that is gone for good");
                 }
                 (Outcome::Awaited, _) => {
-                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer, and the bucket if there is one");
+                    warn!(%topic, partition = index, from, to, replicas = ?self.others, "cannot get missing records yet; waiting until all other replicas answer, and the bucket if there is one. If all replicas log this for the same offsets, stop one broker and run `ottla store repair`");
                 }
                 _ => {}
             }
