@@ -78,11 +78,16 @@ impl Stored {
         for run in &contents.runs {
             let partition = self.partitions.entry(format!("{folder}#{}", run.local_id.0)).or_default();
             let intact = file.read(run);
-            is_damaged |= intact.is_none();
+            let is_intact = intact.is_some();
+            is_damaged |= !is_intact;
             let batches = intact.or_else(|| file.read_unchecked(run)).unwrap_or_default();
             for batch in Batches::new(&batches) {
+                // In a damaged run, no checksum covers a batch's offset.
+                let batch = batch.ok().filter(|batch| {
+                    is_intact || (run.base_offset..=run.last_offset).contains(&batch.header.base_offset)
+                });
                 let is_added =
-                    batch.is_ok_and(|batch| partition.add(path, run.position + batch.position as u64, &batch));
+                    batch.is_some_and(|batch| partition.add(path, run.position + batch.position as u64, &batch));
                 is_damaged |= !is_added;
             }
         }
