@@ -10,7 +10,8 @@ use crate::cluster::decide::rewinds::Rewind;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
 
-/// Call it before [`last_run::begin_all`], which removes the signs. With `needs_proof`, it counts a kill as that does.
+/// Call it before [`last_run::begin_all`], which removes the signs. With `needs_proof`, a kill counts as a power
+/// failure unless the disk proves that it has not gone back.
 pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
     let of_directory = |path: &PathBuf| {
         if Mark::LostWrites.is_in(path) {

@@ -152,7 +152,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Comes before a new member joins, which would be fenced with the others later.
+    /// Corrects one group now. A new member calls it before it joins, or it would be fenced with the old ones.
     pub(super) async fn correct_group(&self, group_id: &str) {
         if !self.environment.topics().image.has_lost_tails() {
             return;

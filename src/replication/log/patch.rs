@@ -46,7 +46,7 @@ pub struct Patch {
     runs: Vec<RunInfo>,
     /// By base offset. They do not overlap.
     batches: BTreeMap<i64, Batch>,
-    /// Where damaged batches may have been, as long as no other copy has shown that. In order.
+    /// The offsets of damaged bytes for which no intact copy has answered yet. In order.
     unknown: Vec<Range<i64>>,
     /// Batches of damaged runs whose records are intact, but whose offsets are in doubt.
     pub unplaced: Vec<Bytes>,
@@ -142,6 +142,11 @@ pub(crate) fn is_stand_in_marker(header: &BatchHeader) -> bool {
     header.attributes.is_control() && header.max_timestamp_ms == NO_TIMESTAMP
 }
 
+pub(crate) fn remove_range(ranges: &mut Vec<Range<i64>>, gone: &Range<i64>) {
+    let around = |known: &Range<i64>| [known.start..known.end.min(gone.start), known.start.max(gone.end)..known.end];
+    *ranges = ranges.iter().flat_map(around).filter(|offsets| !offsets.is_empty()).collect();
+}
+
 fn has_tombstone(batch: &BatchView<'_>) -> Result<bool, LogError> {
     if batch.header.record_count == 0 {
         return Ok(false);
@@ -231,10 +236,9 @@ impl Patch {
         &self.unknown
     }
 
-    /// It has got all that an intact copy has of these offsets.
+    /// Call it when an intact copy has sent all its batches for these offsets.
     pub fn confirm(&mut self, known: Range<i64>) {
-        let around = |one: &Range<i64>| [one.start..one.end.min(known.start), one.start.max(known.end)..one.end];
-        self.unknown = self.unknown.iter().flat_map(around).filter(|offsets| !offsets.is_empty()).collect();
+        remove_range(&mut self.unknown, &known);
     }
 
     /// Whether it is damaged, and intact copies have shown all that the damage hides.

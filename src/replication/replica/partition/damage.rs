@@ -13,7 +13,7 @@ use super::{Partition, ReplicaError, rows};
 use crate::cluster::PartitionState;
 use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
-use crate::log::patch::PATCH_RUNS;
+use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
 use crate::store::StoreError;
 use crate::types::{BrokerId, LeaderEpoch};
@@ -107,11 +107,6 @@ impl Damage {
 
 fn holds(ranges: &[Range<i64>], offset: i64) -> bool {
     ranges.iter().any(|offsets| offsets.contains(&offset))
-}
-
-fn remove(ranges: &mut Vec<Range<i64>>, gone: &Range<i64>) {
-    let around = |known: &Range<i64>| [known.start..known.end.min(gone.start), known.start.max(gone.end)..known.end];
-    *ranges = ranges.iter().flat_map(around).filter(|offsets| !offsets.is_empty()).collect();
 }
 
 fn add(ranges: &mut Vec<Range<i64>>, new: Range<i64>) {
@@ -303,9 +298,9 @@ impl Partition {
     pub(in crate::replica) fn note_mended(&self, offsets: Range<i64>, outcome: Outcome) -> bool {
         self.change_damage(|damage| {
             let (was_lost, was_awaited) = (holds(&damage.lost, offsets.start), holds(&damage.awaited, offsets.start));
-            remove(&mut damage.lost, &offsets);
-            remove(&mut damage.awaited, &offsets);
-            remove(&mut damage.holes, &offsets);
+            remove_range(&mut damage.lost, &offsets);
+            remove_range(&mut damage.awaited, &offsets);
+            remove_range(&mut damage.holes, &offsets);
             if damage.unchecked_from.is_some_and(|offset| offsets.contains(&offset)) {
                 damage.unchecked_from = Some(offsets.end);
             }
