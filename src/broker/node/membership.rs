@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
-use tracing::{debug, error, info, warn};
+use tracing::{debug, info, warn};
 use uuid::Uuid;
 
 use super::{NodeError, backups, generation, last_run, quorum_note, rewinds};
@@ -17,7 +17,6 @@ use crate::adopt::back::HAS_KAFKAS_FILES;
 use crate::adopt::{Adopted, Folder, meeting};
 use crate::api::Broker;
 use crate::cluster::decide::features;
-use crate::cluster::decide::losses::Losses;
 use crate::cluster::decide::placement::CORDONED;
 use crate::cluster::metadata::record::{BrokerState, Endpoint};
 use crate::cluster::quorum::raft::network::{NoTransport, QuorumTransport};
@@ -402,12 +401,8 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let heartbeats = Duration::from_millis(time_ms(config.broker_heartbeat_interval_ms));
     let was_repaired = directories.iter().any(|directory| last_run::was_repaired(directory));
     let (replicas, incarnation) = (Arc::clone(&broker.replicas), broker.cluster.incarnation_id());
-    let take_stock = move |image: &MetadataImage, lacks_directory| {
-        replicas.losses(image, lacks_directory, was_repaired).unwrap_or_else(|error| {
-            error!(%error, "cannot compare the log directories with the metadata");
-            Losses::default()
-        })
-    };
+    let take_stock =
+        move |image: &MetadataImage, lacks_directory| replicas.losses(image, lacks_directory, was_repaired);
     let registered = broker.cluster.register_broker(state, found, rewind, take_stock, heartbeats).await;
     registered.map_err(|error| match error {
         ClusterError::Refused { message, .. } => NodeError::Registration(message),

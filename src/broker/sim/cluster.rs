@@ -219,9 +219,7 @@ async fn serve(
     let register = async {
         let take_stock = {
             let replicas = Arc::clone(&stock);
-            move |image: &MetadataImage, lacks_directory| {
-                replicas.losses(image, lacks_directory, was_repaired).expect("a disk in memory")
-            }
+            move |image: &MetadataImage, lacks_directory| replicas.losses(image, lacks_directory, was_repaired)
         };
         let heartbeats = Duration::from_secs(2);
         // A real process ends when it is refused, and is started again.

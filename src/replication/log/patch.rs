@@ -52,6 +52,7 @@ pub struct Patch {
     pub unplaced: Vec<Bytes>,
     aborted: Vec<AbortedTransaction>,
     added_bytes: usize,
+    has_new_markers: bool,
     truncations: usize,
 }
 
@@ -114,6 +115,7 @@ impl PartitionLog {
             unplaced: Vec::new(),
             aborted: Vec::new(),
             added_bytes: 0,
+            has_new_markers: false,
             replaces_compacted: false,
             takes_only_deletions: false,
             truncations: self.truncations(),
@@ -286,6 +288,25 @@ impl Patch {
         (end_offset > self.offsets.start).then_some(end_offset)
     }
 
+    /// Where [`Self::put_marker`] would replace nothing that somebody needs. In order.
+    pub(super) fn free_offsets(&self, within: Range<i64>) -> Vec<Range<i64>> {
+        let is_needed = |batch: &&Batch| {
+            let is_single = batch.header.base_offset == batch.header.last_offset();
+            batch.header.record_count > 0 || !is_single || !(batch.header.attributes.is_control() || batch.is_filler())
+        };
+
+        let mut free = Vec::new();
+        let mut offset = within.start.max(self.offsets.start);
+        let end_offset = within.end.min(self.offsets.end);
+        for Batch { header, .. } in self.batches.values().filter(is_needed) {
+            free.push(offset..header.base_offset.min(end_offset));
+            offset = offset.max(header.last_offset() + 1);
+        }
+        free.push(offset..end_offset);
+        free.retain(|offsets| !offsets.is_empty());
+        free
+    }
+
     /// The first of its offsets from `offset` on for which it has no real batch.
     pub fn first_missing(&self, mut offset: i64) -> Option<i64> {
         let from = self.batches.range(..=offset).next_back().map_or(offset, |(base_offset, _)| *base_offset);
@@ -384,7 +405,7 @@ impl Patch {
         if self.batches.get(&offset).is_some_and(|other| other.header.last_offset() == offset) {
             self.batches.remove(&offset);
         }
-        self.put(Batch::parse(bytes.freeze())?);
+        self.has_new_markers |= self.put(Batch::parse(bytes.freeze())?);
         Ok(())
     }
 
@@ -417,7 +438,7 @@ impl Patch {
     /// Puts its batches in the place of its runs. Returns false, and changes nothing, if the log has changed there.
     /// Nobody may compact or move the log meanwhile.
     pub async fn apply(mut self, log: &PartitionLog) -> Result<bool, LogError> {
-        if self.damage.is_none() && self.added_bytes == 0 {
+        if self.damage.is_none() && self.added_bytes == 0 && !self.has_new_markers {
             return Ok(true);
         }
         self.put_abort_markers(log)?;

@@ -1,4 +1,4 @@
-//! Removes damaged batches from a log that no broker uses, for `ottla store repair`.
+//! Removes damaged batches from a log that no broker uses, for `ottla store repair`. Also restores the markers of a mended log.
 //!
 //! The state rows still know how each transaction ended. But consumers, followers and coordinators learn that from the
 //! markers among the records. So each lost marker that somebody needs gets a stand-in ([`super::patch`]).
@@ -46,7 +46,7 @@ async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
     let mut at = log.start_offset();
     while at < log.end_offset() {
         let patch = log.begin_patch(at..log.end_offset(), PATCH_RUNS).await?;
-        commits.follow(&patch);
+        commits.follow(&patch, patch.unknown());
         at = patch.offsets.end;
         if patch.damage.is_some() {
             damaged.push(patch.offsets);
@@ -74,6 +74,33 @@ async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
     Ok(replaced)
 }
 
+/// A mended log may have kept records whose damaged commit marker the other replicas have compacted away. Gives these a
+/// stand-in at a free offset from `mended_from` on. Returns false if the log has changed meanwhile.
+pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64) -> Result<bool, LogError> {
+    // In this order, because appends may go on. The rows know the outcome of each transaction below the stable offset.
+    let end_offset = log.end_offset();
+    let stable_offset = log.last_stable_offset(end_offset)?;
+    let mut commits = Commits::of(log)?;
+
+    let mut at = log.start_offset();
+    while at < end_offset {
+        let patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
+        // A repair or a later mending deals with runs that are still damaged.
+        let free = if patch.damage.is_none() { patch.free_offsets(mended_from..stable_offset) } else { Vec::new() };
+        commits.follow(&patch, &free);
+        at = patch.offsets.end;
+    }
+
+    for (offset, producer_id) in commits.lost_markers() {
+        let mut patch = log.begin_patch(offset..offset + 1, 1).await?;
+        patch.put_marker(log, offset, producer_id, true)?;
+        if patch.damage.is_some() || !patch.apply(log).await? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
 /// Finds committed transactions whose marker is lost. No row says where it was. A follower would take their records for a
 /// part of the producer's next transaction, which may be aborted, or for one that never ends.
 struct Commits {
@@ -83,7 +110,7 @@ struct Commits {
     unended: HashMap<i64, i64>,
     /// A producer, and the offsets among which it needs a marker.
     wanted: Vec<(i64, Range<i64>)>,
-    /// The offsets of lost batches, in order.
+    /// The offsets that a lost marker may have had, in order.
     lost: Vec<Range<i64>>,
 }
 
@@ -100,13 +127,19 @@ impl Commits {
         Ok(Self { uncommitted, unended: HashMap::new(), wanted: Vec::new(), lost: Vec::new() })
     }
 
-    /// Takes the next part of the log.
-    fn follow(&mut self, patch: &Patch) {
-        self.lost.extend_from_slice(patch.unknown());
+    /// Takes the next part of the log, and its offsets that a lost marker may have had.
+    fn follow(&mut self, patch: &Patch, lost: &[Range<i64>]) {
         for header in patch.batches().map(|batch| &batch.header) {
-            if header.attributes.is_transactional() && header.last_offset() >= patch.offsets.start {
+            // Only its record makes a batch a marker.
+            let is_emptied_marker = header.attributes.is_control() && header.record_count == 0;
+            if header.attributes.is_transactional() && !is_emptied_marker && header.last_offset() >= patch.offsets.start
+            {
                 self.take(header);
             }
+        }
+
+        if !self.unended.is_empty() || !self.wanted.is_empty() {
+            self.lost.extend_from_slice(lost);
         }
     }
 

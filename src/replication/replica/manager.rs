@@ -460,18 +460,15 @@ impl ReplicaManager {
             }
         }
         // A repair may have cut records out while the replica was set aside. Then no start has seen that.
-        if wanted.state.replicas.len() > 1
-            && row.log_end_offset > 0
-            && let Err(error) = partition.find_gap()
-        {
-            warn!(partition = %row.id, %error, "cannot read where records are missing");
+        if wanted.state.replicas.len() > 1 && row.log_end_offset > 0 {
+            partition.find_gap();
         }
         let config = partition.config();
         if (config.cleanup_compact || config.was_compacted || partition.stays_whole() || wanted.rewound_in.is_some())
             && row.log_end_offset > 0
             && let Err(error) = partition.resume_following()
         {
-            warn!(partition = %row.id, %error, "cannot read whether records were being mended");
+            partition.note_unread_rows(&error);
         }
         partition.set_rewound_in(wanted.rewound_in);
         partition.set_leadership(&wanted.state);

@@ -29,6 +29,7 @@ use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
+use crate::log::repair::restore_commit_markers;
 use crate::store::{Replacement, StateRow};
 use crate::types::task::JoinSet;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
@@ -198,6 +199,7 @@ impl<'a> Attempt<'a> {
     async fn run(mut self) -> Result<(), ReplicaError> {
         let (partition, log) = (self.partition, self.partition.log());
         let Some(_unchanged) = log.keep_content() else { return Ok(()) };
+        partition.retry_unread_rows().map_err(LogError::from)?;
         self.is_compacted |= partition.has_compacted_part()?;
         // Without a gap, the fetcher changes the log.
         if partition.gap().is_some() && self.others.contains(&self.state.leader) {
@@ -216,7 +218,24 @@ impl<'a> Attempt<'a> {
                 return Ok(());
             }
         }
+        if !self.restore_markers().await? {
+            return Ok(());
+        }
         self.finish(end_offset).await
+    }
+
+    /// Returns false if the log has changed meanwhile.
+    async fn restore_markers(&self) -> Result<bool, LogError> {
+        let Some(from) = self.partition.damage().lacks_markers_from else { return Ok(true) };
+        #[cfg(any(test, feature = "testing"))]
+        let from = if crate::sim::old_bugs::OldBug::PurgedCommitMarker.is_back() { i64::MAX } else { from };
+
+        if !restore_commit_markers(self.partition.log(), from).await? {
+            return Ok(false);
+        }
+        self.store_rows(vec![rows::row(rows::LACKS_MARKERS, None)]).await?;
+        self.partition.set_lacks_markers_from(None);
+        Ok(true)
     }
 
     /// Removes the records that the leader does not have, as each follower does. Nobody has a copy of those.
@@ -297,8 +316,14 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// First notes from which replicas the tombstones must follow.
+    /// First notes from which replicas the tombstones must follow, and that markers may be missing.
     async fn apply(&self, patch: Patch) -> Result<bool, LogError> {
+        let is_noted = self.partition.damage().lacks_markers_from.is_some_and(|from| from <= patch.offsets.start);
+        if self.is_compacted && (patch.damage.is_some() || patch.added_bytes() > 0) && !is_noted {
+            self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(patch.offsets.start))]).await?;
+            self.partition.set_lacks_markers_from(Some(patch.offsets.start));
+        }
+
         for source in &self.to_follow {
             if !self.partition.damage().follows_replicas.contains(source) {
                 let first = self.partition.gap().unwrap_or(i64::MAX).min(patch.offsets.start);

@@ -37,6 +37,8 @@ pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
 const FOLLOWS_REPLICA: &[u8] = b"follows-replica";
 /// Set while a compacted log copies back the values that it had removed in favour of truncated records.
 pub const REFILLS: &[u8] = b"refills";
+/// From here on, a compacted log was mended, and may lack commit markers.
+pub const LACKS_MARKERS: &[u8] = b"lacks-markers";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

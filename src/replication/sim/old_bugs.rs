@@ -24,6 +24,8 @@ pub enum OldBug {
     ForgottenHoles,
     /// Readers skipped the hole of a repair while a replica that had the records did not answer.
     SkippedHoles,
+    /// A mended replica keeps records without their commit marker, which the others have compacted away.
+    PurgedCommitMarker,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
     /// A batch that came after the end of its transaction was taken, and opened one that nobody ended (KAFKA-14884).

@@ -14,8 +14,9 @@ use tracing::debug;
 
 use crate::client::calls::{AnsweredBy, Call, CallError, Needs, Tag};
 use crate::cluster::ApiError;
+use crate::log::LogError;
 use crate::peers::brokers::Brokers;
-use crate::replica::ReplicaManager;
+use crate::replica::{Partition, ReplicaManager};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// All other partitions wait meanwhile.
@@ -35,10 +36,13 @@ impl Call for CleanEnd {
 }
 
 pub fn answer(replicas: &ReplicaManager, CleanEnd { id }: CleanEnd) -> Result<i64, ApiError> {
-    // A backfill or the mender may still bring old values back.
-    let whole = replicas.partition(id.topic_id, id.partition).filter(|one| !one.is_tiered() && one.gap().is_none());
-    let clean_end = whole.map_or(Ok(0), |partition| partition.log().clean_end());
+    let clean_end = replicas.partition(id.topic_id, id.partition).map_or(Ok(0), |partition| of(&partition));
     clean_end.map_err(|error| ApiError::new(ResponseError::KafkaStorageError, error.to_string()))
+}
+
+/// How far a replica is compacted for good. A backfill or the mender may still bring old values back.
+pub fn of(partition: &Partition) -> Result<i64, LogError> {
+    if partition.is_tiered() || partition.gap().is_some() { Ok(0) } else { partition.log().clean_end() }
 }
 
 /// The compactor's way to the other replicas.

@@ -10,7 +10,6 @@ use tracing::{error, info};
 use super::ReplicaManager;
 use crate::cluster::decide::losses::{Losses, is_counted_on, is_given_up};
 use crate::cluster::{MetadataImage, PartitionState};
-use crate::store::StoreError;
 use crate::types::TopicIdPartition;
 
 /// Replicas that are not in any log directory. They are created when the quorum knows. `None`: at once.
@@ -43,15 +42,7 @@ impl ReplicaManager {
 
     /// Compares the log directories with the metadata. `lacks_directory` says whether one is missing that this broker had when it was registered before. `was_repaired`
     /// says whether `ottla store repair` may have cut records out. Blocks.
-    ///
-    /// # Errors
-    /// When a log directory cannot be read.
-    pub fn losses(
-        &self,
-        image: &MetadataImage,
-        lacks_directory: bool,
-        was_repaired: bool,
-    ) -> Result<Losses, StoreError> {
+    pub fn losses(&self, image: &MetadataImage, lacks_directory: bool, was_repaired: bool) -> Losses {
         let own_id = self.options.broker_id;
         let mut losses = Losses::default();
         if lacks_directory {
@@ -63,11 +54,11 @@ impl ReplicaManager {
             let Some(state) = image.partition(&id) else { continue };
             if is_given_up(state, own_id) {
                 losses.back.push(id);
-            } else if was_repaired && state.replicas.len() > 1 && partition.find_gap()?.is_some() {
+            } else if was_repaired && state.replicas.len() > 1 && partition.find_gap().is_some() {
                 losses.damaged.push(id);
             } else if was_repaired && state.replicas.len() == 1 && partition.has_other_copy(0) {
                 // No other replica has what the repair has cut out, but the bucket may.
-                partition.find_gap()?;
+                partition.find_gap();
             }
         }
         if !losses.gone.is_empty() {
@@ -82,7 +73,7 @@ impl ReplicaManager {
         if !losses.back.is_empty() {
             info!(partitions = losses.back.len(), "partitions are there again that were missing at the last start");
         }
-        Ok(losses)
+        losses
     }
 
     /// The quorum knows what is missing: creates the replicas that this broker should have.

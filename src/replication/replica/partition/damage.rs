@@ -47,6 +47,10 @@ pub struct Damage {
     pub follows_archive: bool,
     /// The replicas that have given it records whose tombstones it may have removed already.
     pub follows_replicas: Vec<BrokerId>,
+    /// As [`rows::LACKS_MARKERS`].
+    pub lacks_markers_from: Option<i64>,
+    /// Whether the index could not say if a repair or a mending has left work to do.
+    has_unread_rows: bool,
     was_repaired: bool,
     /// Whether a reader has met lost records since the last attempt to get them.
     wants_lost: bool,
@@ -97,7 +101,7 @@ impl Default for Gap {
 
 impl Damage {
     fn gap(&self) -> Option<i64> {
-        self.awaited.iter().map(|offsets| offsets.start).chain(self.unchecked_from).min()
+        self.awaited.iter().map(|offsets| offsets.start).chain(self.unchecked_from).chain(self.lacks_markers_from).min()
     }
 
     fn check_from(&mut self, offset: i64) {
@@ -151,16 +155,41 @@ impl Partition {
     }
 
     /// Reads whether `ottla store repair` has left a gap. Blocks.
-    pub fn find_gap(&self) -> Result<Option<i64>, StoreError> {
+    pub fn find_gap(&self) -> Option<i64> {
         let place = self.log.place();
-        if let Some(offset) = rows::read(&*place.store, place.local_id)?.number(rows::GAP) {
-            self.change_damage(|damage| {
-                damage.check_from(offset);
-                (damage.has_holes, damage.was_repaired) = (true, true);
-            });
-            self.pending_changes.mend.add(self.id());
+        match rows::read(&*place.store, place.local_id).map(|rows| rows.number(rows::GAP)) {
+            Ok(Some(offset)) => {
+                self.change_damage(|damage| {
+                    damage.check_from(offset);
+                    (damage.has_holes, damage.was_repaired) = (true, true);
+                });
+                self.pending_changes.mend.add(self.id());
+            }
+            Ok(None) => {}
+            Err(error) => self.note_unread_rows(&error),
         }
-        Ok(self.gap())
+        self.gap()
+    }
+
+    /// Without its rows, this log may have a hole anywhere. Readers wait until the mender has searched it.
+    pub(in crate::replica) fn note_unread_rows(&self, error: &StoreError) {
+        warn!(partition = %self.id(), %error, "cannot read whether records are missing; this replica is compared with the others");
+        self.change_damage(|damage| {
+            damage.check_from(self.log.start_offset());
+            damage.has_holes = true;
+            damage.was_repaired = true;
+            damage.has_unread_rows = true;
+        });
+        self.pending_changes.mend.add(self.id());
+    }
+
+    /// Blocks.
+    pub(in crate::replica) fn retry_unread_rows(&self) -> Result<(), StoreError> {
+        if self.look_at_damage(|damage| damage.has_unread_rows) {
+            self.resume_following()?;
+            self.change_damage(|damage| damage.has_unread_rows = false);
+        }
+        Ok(())
     }
 
     /// Whether a repair had left a gap at the start. A crash may bring it back, even if it is closed now.
@@ -187,10 +216,8 @@ impl Partition {
         let is_known = self.look_at_damage(|damage| damage.unchecked_from.is_some_and(|known| known <= offset));
         if !is_awaited && !is_known {
             // `ottla store repair` may have left an earlier gap that nobody has read yet.
-            if !self.was_repaired()
-                && let Err(error) = self.find_gap()
-            {
-                warn!(partition = %self.id(), %error, "cannot read where records are missing");
+            if !self.was_repaired() {
+                self.find_gap();
             }
             self.change_damage(|damage| damage.check_from(offset));
             error!(topic = %self.topic, partition = self.id().partition, offset, %error, "records are damaged; this broker copies them from another replica or the bucket");
@@ -233,7 +260,7 @@ impl Partition {
             }
 
             let ahead = damage.holes.iter().filter(|hole| hole.end > wanted.start);
-            ahead.map(|hole| hole.start).chain(unchecked_from).min()
+            ahead.map(|hole| hole.start).chain(unchecked_from).chain(damage.lacks_markers_from).min()
         });
         first_doubtful.map_or(wanted.end, |offset| offset.min(wanted.end))
     }
@@ -269,7 +296,11 @@ impl Partition {
         });
     }
 
-    /// Goes on with both after a restart. Blocks.
+    pub(in crate::replica) fn set_lacks_markers_from(&self, offset: Option<i64>) {
+        self.change_damage(|damage| damage.lacks_markers_from = offset);
+    }
+
+    /// Goes on with these three after a restart. Blocks.
     pub(in crate::replica) fn resume_following(&self) -> Result<(), StoreError> {
         let place = self.log.place();
         let rows = rows::read(&*place.store, place.local_id)?;
@@ -278,6 +309,9 @@ impl Partition {
         }
         for (broker, offset) in rows.followed_replicas() {
             self.follow_replica_from(broker, offset);
+        }
+        if let Some(offset) = rows.number(rows::LACKS_MARKERS) {
+            self.set_lacks_markers_from(Some(offset));
         }
 
         if self.gap().is_some() {
