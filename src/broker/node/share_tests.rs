@@ -17,7 +17,7 @@ use crate::replica::partition::Acks;
 use crate::share::delivery::{Acknowledgement, Answer, Wish};
 use crate::share::groups::ShareGroups;
 use crate::share::persister::Persister;
-use crate::types::share_partition::SharePartitionId;
+use crate::types::share_partition::{NOT_BEGUN, SharePartitionId};
 
 const LIMITS: Limits =
     Limits { window: 100, deliveries: 5, lock_ms: 60_000, dead_letters: false, read_committed: false };
@@ -91,5 +91,24 @@ async fn a_share_group_stays_until_its_states_can_be_deleted() {
     assert_eq!(deleted, [(name, Ok(())), ("other".into(), Err(ResponseError::GroupIdNotFound))]);
     // A new group with this name begins with an older epoch.
     assert_eq!(node.broker.share_groups.set_offsets("group", offsets()).await, Ok(vec![Ok(())]));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_group_keeps_its_beginning_without_an_acknowledgement() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(folder.path(), "topics: [{name: jobs, partitions: 1}]").await.unwrap();
+    let groups = &node.broker.share_groups;
+    let topic_id = node.broker.cluster.image().topic_id("jobs").unwrap();
+    let partition = node.broker.replicas.partition(topic_id, 0).unwrap();
+    let leader_epoch = partition.check_leader(-1).unwrap().leader_epoch;
+    let id = SharePartitionId { group_id: "group".into(), topic_id, partition: 0 };
+    assert_eq!(groups.states.initialize(vec![(id.clone(), (1, NOT_BEGUN))]).await, [Ok(())]);
+
+    for latest in [3, 100] {
+        groups.leaders.open(&id, &partition, leader_epoch, &LIMITS, async { Ok(latest) }).await.unwrap();
+        groups.leaders.close_group("group");
+        assert_eq!(groups.states.read(id.clone(), leader_epoch).await.unwrap().start_offset, 3);
+    }
     node.stop().await;
 }

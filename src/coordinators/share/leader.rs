@@ -205,8 +205,40 @@ impl ShareLeaders {
     /// `beginning` finds the offset of a new group.
     ///
     /// # Errors
-    /// The state cannot be read.
+    /// The state cannot be read, or the offset of a new group cannot be stored.
     pub async fn open(
+        self: &Arc<Self>,
+        id: &SharePartitionId,
+        partition: &Arc<Partition>,
+        leader_epoch: LeaderEpoch,
+        limits: &Limits,
+        beginning: impl Future<Output = Result<i64, ResponseError>>,
+    ) -> Result<Arc<Led>, ResponseError> {
+        let led = self.load(id, partition, leader_epoch, limits, beginning).await?;
+        let stored = *led.stored.lock();
+        if !stored.has_begun {
+            Box::pin(self.store_beginning(&led, stored.start)).await?;
+        }
+        Ok(led)
+    }
+
+    /// Otherwise the next load would find a later beginning, and skip the records in between. Members that come
+    /// together share one [`Led`], so they all store the same offset.
+    async fn store_beginning(&self, led: &Arc<Led>, start_offset: i64) -> Result<(), ResponseError> {
+        let write =
+            Write { state_epoch: led.state_epoch, leader_epoch: led.leader_epoch, start_offset, ..Write::default() };
+        // The fetch has other partitions to serve, and tries again.
+        let written = self.states.write_within(led.id.clone(), write, Duration::ZERO).await;
+        if matches!(written, Err(ResponseError::FencedLeaderEpoch | ResponseError::FencedStateEpoch)) {
+            self.close(led);
+        }
+        written.map_err(told)?;
+
+        led.stored.lock().has_begun = true;
+        Ok(())
+    }
+
+    async fn load(
         self: &Arc<Self>,
         id: &SharePartitionId,
         partition: &Arc<Partition>,

@@ -73,6 +73,15 @@ impl Persister {
     /// # Errors
     /// As `ShareShard::write`, and those of the coordinator.
     pub async fn write(&self, id: SharePartitionId, write: Write) -> Result<(), ResponseError> {
+        self.write_within(id, write, self.patience).await
+    }
+
+    pub(super) async fn write_within(
+        &self,
+        id: SharePartitionId,
+        write: Write,
+        patience: Duration,
+    ) -> Result<(), ResponseError> {
         let part = WritePart {
             partition: id.partition,
             state_epoch: write.state_epoch,
@@ -81,7 +90,7 @@ impl Persister {
             delivery_complete_count: write.complete,
             state_batches: write.batches.into_iter().map(WireBatch::from).collect(),
         };
-        self.ask_one::<WriteShareGroupStateRequest>(id, part, self.patience).await.map(drop)
+        self.ask_one::<WriteShareGroupStateRequest>(id, part, patience).await.map(drop)
     }
 
     /// Returns the positions of groups.

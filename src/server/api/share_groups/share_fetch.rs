@@ -1,6 +1,7 @@
 //! ShareFetch v1-2 (KIP-932, KIP-1206, KIP-1222): applies a member's acknowledgements, and locks new records for it.
 
 use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::ShareFetchRequest;
 use std::collections::HashMap;
@@ -187,6 +188,9 @@ fn reply(
 /// How long a fetch waits before it looks again for a state that was loading.
 const LOADING_PAUSE: Duration = Duration::from_millis(50);
 
+/// A new group stores its beginning in each partition. So many of these writes can share a sync.
+const OPENED_AT_ONCE: usize = 16;
+
 struct Fetch<'a> {
     broker: &'a Arc<Broker>,
     context: &'a RequestContext,
@@ -231,18 +235,22 @@ impl Fetch<'_> {
         answers: &mut HashMap<PartitionId, SharePartitionReply>,
     ) -> Vec<PartitionId> {
         let mut loading = Vec::new();
-        for id in wanted {
-            let found = match check_topic(self.access, &self.broker.cluster.image(), &id.0) {
-                Ok(()) => find(self.broker, self.member, self.delivery, id).await,
-                Err(error) => Err(error),
-            };
-            match found {
-                Ok((partition, led)) => readable.push(Readable { id, partition, led }),
-                Err(ResponseError::CoordinatorNotAvailable) => loading.push(id),
-                Err(error) => answers.entry(id).or_insert_with(|| reply_of(id)).error_code = error.code(),
+        for ids in wanted.chunks(OPENED_AT_ONCE) {
+            let results = join_all(ids.iter().map(|id| self.open_one(*id))).await;
+            for (&id, found) in ids.iter().zip(results) {
+                match found {
+                    Ok((partition, led)) => readable.push(Readable { id, partition, led }),
+                    Err(ResponseError::CoordinatorNotAvailable) => loading.push(id),
+                    Err(error) => answers.entry(id).or_insert_with(|| reply_of(id)).error_code = error.code(),
+                }
             }
         }
         loading
+    }
+
+    async fn open_one(&self, id: PartitionId) -> Result<(Arc<Partition>, Arc<Led>), ResponseError> {
+        check_topic(self.access, &self.broker.cluster.image(), &id.0)?;
+        find(self.broker, self.member, self.delivery, id).await
     }
 
     fn max_bytes(&self) -> usize {
