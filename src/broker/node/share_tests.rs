@@ -112,3 +112,31 @@ async fn a_new_group_keeps_its_beginning_without_an_acknowledgement() {
     }
     node.stop().await;
 }
+
+async fn set_offset(groups: &ShareGroups, id: &SharePartitionId, offset: i64) {
+    groups.groups.ensure_topic().await.unwrap();
+    let set = async {
+        while groups.set_offsets(&id.group_id, vec![(id.topic_id, id.partition, offset)]).await != Ok(vec![Ok(())]) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), set).await.expect("the coordinators load");
+}
+
+async fn start_offset(groups: &ShareGroups, id: &SharePartitionId) -> i64 {
+    groups.states.progress(vec![id.clone()]).await[0].unwrap().start_offset
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_administrator_can_unset_a_position() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(folder.path(), "topics: [{name: jobs, partitions: 1}]").await.unwrap();
+    let topic_id = node.broker.cluster.image().topic_id("jobs").unwrap();
+    let id = SharePartitionId { group_id: "group".into(), topic_id, partition: 0 };
+
+    for offset in [7, NOT_BEGUN] {
+        set_offset(&node.broker.share_groups, &id, offset).await;
+        assert_eq!(start_offset(&node.broker.share_groups, &id).await, offset);
+    }
+    node.stop().await;
+}

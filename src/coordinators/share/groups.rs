@@ -11,6 +11,7 @@ use crate::group::GroupCoordinator;
 use crate::group::consumer::GroupError;
 use crate::group::share::heartbeat::{ShareHeartbeat, ShareHeartbeatReply};
 use crate::group::share::topics::Beginning;
+use crate::types::share_partition::NOT_BEGUN;
 
 pub struct ShareGroups {
     pub groups: Arc<GroupCoordinator>,
@@ -103,6 +104,12 @@ impl ShareGroups {
         offsets: Vec<(Uuid, i32, i64)>,
     ) -> Result<Vec<Result<(), ResponseError>>, GroupError> {
         let beginnings = self.groups.share_set_offsets(group_id, offsets).await?;
+
+        // Here a person asks for `share.auto.offset.reset`, so the position must go.
+        let unset = beginnings.iter().filter(|beginning| beginning.start_offset == NOT_BEGUN);
+        let unset = unset.map(|beginning| beginning.id.clone()).collect();
+        self.states.delete(unset).await.into_iter().collect::<Result<(), _>>()?;
+
         Ok(self.begin(group_id, beginnings).await)
     }
 

@@ -54,7 +54,7 @@ impl ShareShard {
         effects.follow_up(Before(id.clone(), before));
     }
 
-    /// Creates the state of a partition, or sets another offset.
+    /// Creates the state of a partition, or sets another offset. [`NOT_BEGUN`] leaves an existing state as it is.
     ///
     /// # Errors
     /// `FencedStateEpoch` if there is a newer state, `UnknownTopicOrPartition`.
@@ -66,6 +66,10 @@ impl ShareShard {
         effects: &mut ShareEffects,
     ) -> Result<(), ResponseError> {
         let previous = self.kept.get(id).map(|kept| &kept.state);
+        // The group coordinator repeats its request, or has lost its record of this state.
+        if start == NOT_BEGUN && previous.is_some() {
+            return self.check_partition(id);
+        }
         if previous.is_some_and(|previous| previous.state_epoch > state_epoch) {
             return Err(ResponseError::FencedStateEpoch);
         }

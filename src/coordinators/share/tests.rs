@@ -205,3 +205,17 @@ async fn what_the_log_did_not_take_did_not_happen() {
     world.delete().await.unwrap();
     assert_eq!(world.states.read(id(0), 4).await, Err(ResponseError::InvalidRequest));
 }
+
+#[tokio::test]
+async fn a_group_that_begins_once_more_keeps_its_position() {
+    let world = World::new(500).await;
+    world.initialize(0, 1, NOT_BEGUN).await.unwrap();
+    world.write(20, 1, vec![batch(22, 22, Fate::Acknowledged, 1)]).await.unwrap();
+    let before = world.states.read(id(0), 4).await.unwrap();
+
+    // The group may have lost its epoch, too.
+    for state_epoch in [1, 2, 0] {
+        world.initialize(0, state_epoch, NOT_BEGUN).await.unwrap();
+        assert_eq!(world.states.read(id(0), 4).await.unwrap(), before);
+    }
+}
