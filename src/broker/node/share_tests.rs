@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::bootstrap::tests::start;
 use crate::group::config::Limits;
+use crate::group::share::heartbeat::ShareHeartbeat;
 use crate::log::append::BatchInfo;
 use crate::log::fixtures::{build, plain};
 use crate::log::producers::AppendOrigin;
@@ -138,5 +139,29 @@ async fn an_administrator_can_unset_a_position() {
         set_offset(&node.broker.share_groups, &id, offset).await;
         assert_eq!(start_offset(&node.broker.share_groups, &id).await, offset);
     }
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_group_whose_state_is_lost_gets_all_records_again() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = start(folder.path(), "topics: [{name: jobs, partitions: 2}]").await.unwrap();
+    let groups = &node.broker.share_groups;
+    let topic_id = node.broker.cluster.image().topic_id("jobs").unwrap();
+    let [intact, lost] = [0, 1].map(|partition| SharePartitionId { group_id: "group".into(), topic_id, partition });
+    set_offset(groups, &intact, 7).await;
+    set_offset(groups, &lost, 7).await;
+    assert_eq!(groups.states.delete(vec![lost.clone()]).await, [Ok(())]);
+
+    let topics = Some(["jobs".into()].into());
+    let joining = ShareHeartbeat { member_id: "member".into(), topics, ..ShareHeartbeat::default() };
+    groups.heartbeat("group", joining).await.unwrap();
+    let replaced = async {
+        while start_offset(groups, &lost).await != 0 {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), replaced).await.expect("the state is replaced");
+    assert_eq!(start_offset(groups, &intact).await, 7);
     node.stop().await;
 }

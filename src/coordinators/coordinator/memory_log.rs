@@ -54,6 +54,11 @@ impl MemoryLog {
         self.partitions.lock().entry(partition).or_default().faults.clear();
     }
 
+    /// Removes a batch and leaves a gap in the offsets, as `ottla store repair` does.
+    pub fn lose_batch(&self, partition: i32, index: usize) {
+        self.partitions.lock().entry(partition).or_default().batches.remove(index);
+    }
+
     pub fn fail_load(&self, partition: i32, error: LoadError) {
         self.partitions.lock().entry(partition).or_default().load_faults.push_back(error);
     }

@@ -65,6 +65,8 @@ pub trait Shard: Send + Sized + 'static {
     fn lost_records(&mut self, _below_offset: i64) {}
     /// The records below this offset have had all their effects outside of this log.
     fn settled_records(&mut self, _below_offset: i64) {}
+    /// The replayed log ends at this offset. A repair may have removed its last records.
+    fn reached_end(&mut self, _end_offset: i64) {}
     /// All records were replayed.
     fn loaded(&mut self, effects: &mut Effects<Self>);
     fn timer(&mut self, timer: Self::Timer, effects: &mut Effects<Self>);
@@ -524,6 +526,9 @@ impl<S: Shard> Worker<S> {
             for batches in &chunk.batches {
                 decode_batches(batches, &mut |replayed| self.shard.replay(replayed))?;
             }
+        }
+        if let Some(end_offset) = self.log.end_offset(self.partition) {
+            self.shard.reached_end(end_offset);
         }
         if let Some(at_ms) = self.log.adopted_at_ms(self.partition) {
             self.shard.adopted(at_ms);

@@ -114,6 +114,8 @@ pub struct ShareGroup {
     seen_topics: u64,
     /// When states were last requested, if some are still missing.
     asked_ms: Option<i64>,
+    /// When the last search for lost states began.
+    checked_ms: Option<i64>,
     /// The start offset in each partition whose state is still missing. It stays the same if the request is repeated.
     starts: BTreeMap<(Uuid, i32), i64>,
     /// Whether the target has all partitions with a state.
@@ -185,6 +187,7 @@ impl ShareGroup {
             topics: Arc::default(),
             seen_topics: 0,
             asked_ms: None,
+            checked_ms: None,
             starts: BTreeMap::new(),
             target_is_whole: false,
         }

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::leader::ShareLeaders;
 use super::persister::Persister;
+use super::state::{NO_STATE_EPOCH, START_AFTER_LOSS};
 use super::{Progress, SharePartitionId};
 use crate::group::GroupCoordinator;
 use crate::group::consumer::GroupError;
@@ -41,7 +42,31 @@ impl ShareGroups {
                 this.begin(&group_id, beginnings).await;
             });
         }
+
+        let to_check = std::mem::take(&mut reply.to_check);
+        if !to_check.is_empty() {
+            tokio::spawn(Arc::clone(self).replace_lost_states(group_id.to_owned(), to_check));
+        }
         Ok(reply)
+    }
+
+    /// Only the group can tell a lost state from one that never existed. After an error, the next check tries again.
+    async fn replace_lost_states(self: Arc<Self>, group_id: String, ids: Vec<SharePartitionId>) {
+        let is_missing =
+            |progress: Progress| progress.state_epoch == NO_STATE_EPOCH && progress.start_offset == NOT_BEGUN;
+        let progress = self.states.progress(ids.clone()).await;
+        for (id, _) in ids.into_iter().zip(progress).filter(|(_, progress)| progress.is_ok_and(is_missing)) {
+            // An administrator may have deleted it meanwhile. If there is a new state already, its epoch wins.
+            let topics = self.groups.share_topics(&group_id).await;
+            if !topics.is_ok_and(|topics| topics.has_begun(&id.topic_id, id.partition)) {
+                continue;
+            }
+
+            if self.states.initialize(vec![(id.clone(), (NO_STATE_EPOCH, START_AFTER_LOSS))]).await != [Ok(())] {
+                return;
+            }
+            tracing::warn!(share_partition = %id, "the position of a share group is lost, so it gets all records of the partition again. To set another one, stop its members and run `ottla share-groups --reset-offsets`");
+        }
     }
 
     /// Creates states of partitions, and tells the group. Returns one result per partition.

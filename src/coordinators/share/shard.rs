@@ -4,7 +4,7 @@ use kafka_protocol::ResponseError;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use super::state::{ShareState, UNKNOWN, Update, combined};
+use super::state::{NO_STATE_EPOCH, START_AFTER_LOSS, ShareState, UNKNOWN, Update, combined};
 use super::{Progress, SharePartitionId, Surroundings, Write, records};
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
@@ -24,6 +24,9 @@ pub struct ShareShard {
     kept: HashMap<SharePartitionId, Kept>,
     /// The number of records in the log, about.
     records: usize,
+    /// While loading: the offset after the last record. The log is not compacted, so a gap is a loss.
+    next_offset: Option<i64>,
+    has_lost_records: bool,
 }
 
 /// The state before a change, to revert it.
@@ -33,7 +36,7 @@ pub type ShareEffects = Effects<ShareShard>;
 
 impl ShareShard {
     pub fn new(partition: i32, around: Arc<Surroundings>) -> Self {
-        Self { partition, around, kept: HashMap::new(), records: 0 }
+        Self { partition, around, kept: HashMap::new(), records: 0, next_offset: None, has_lost_records: false }
     }
 
     fn check_partition(&self, id: &SharePartitionId) -> Result<(), ResponseError> {
@@ -175,7 +178,7 @@ impl ShareShard {
         self.check_partition(id)?;
         let state = self.kept.get(id).map(|kept| &kept.state);
         Ok(state.map_or(
-            Progress { state_epoch: 0, leader_epoch: 0, start_offset: NOT_BEGUN, complete: UNKNOWN },
+            Progress { state_epoch: NO_STATE_EPOCH, leader_epoch: 0, start_offset: NOT_BEGUN, complete: UNKNOWN },
             |state| Progress {
                 state_epoch: state.state_epoch,
                 leader_epoch: state.leader_epoch,
@@ -209,6 +212,35 @@ impl ShareShard {
         true
     }
 
+    fn replay_update(&mut self, id: SharePartitionId, update: &Update) {
+        // Its snapshot is lost, or it is pruned and a newer one follows.
+        let without_snapshot =
+            || Kept { state: ShareState::begun(NO_STATE_EPOCH, START_AFTER_LOSS, None, 0), updates: 0 };
+        let kept = self.kept.entry(id).or_insert_with(without_snapshot);
+        if update.snapshot_epoch > kept.state.snapshot_epoch {
+            // The missing snapshot may have moved the group back.
+            kept.state.batches.clear();
+            kept.state.snapshot_epoch = update.snapshot_epoch;
+        }
+
+        kept.state = kept.state.updated(update);
+        kept.updates += 1;
+    }
+
+    fn check_for_gap(&mut self, offset: i64) {
+        if self.next_offset.is_some_and(|expected| expected < offset) {
+            self.replay_loss();
+        }
+    }
+
+    /// The lost record may have had the first position of any state that has none yet. Later records overrule this.
+    fn replay_loss(&mut self) {
+        self.has_lost_records = true;
+        for kept in self.kept.values_mut().filter(|kept| kept.state.start_offset == NOT_BEGUN) {
+            kept.state.start_offset = START_AFTER_LOSS;
+        }
+    }
+
     /// Deletes everything about these topics.
     pub fn topics_deleted(&mut self, topic_ids: &[uuid::Uuid], effects: &mut ShareEffects) {
         let mut gone: Vec<SharePartitionId> =
@@ -234,27 +266,35 @@ impl Shard for ShareShard {
 
     fn replay(&mut self, replayed: Replayed<'_>) {
         let Replayed::Record { key, value, offset, .. } = replayed else { return };
+        self.check_for_gap(offset);
+        self.next_offset = Some(offset + 1);
         self.records += 1;
+
         match records::read(key, value) {
             Ok(Some((id, records::Loaded::Snapshot(state)))) => {
                 self.kept.insert(id, Kept { state, updates: 0 });
             }
-            Ok(Some((id, records::Loaded::Update(update)))) => {
-                // The log may begin after the snapshot of this update. Then a newer snapshot follows.
-                if let Some(kept) = self.kept.get_mut(&id) {
-                    kept.state = kept.state.updated(&update);
-                    kept.updates += 1;
-                }
-            }
+            Ok(Some((id, records::Loaded::Update(update)))) => self.replay_update(id, &update),
             Ok(Some((id, records::Loaded::Removed))) => drop(self.kept.remove(&id)),
             Ok(None) => {}
             Err(error) => {
-                tracing::error!(partition = self.partition, offset, %error, "skipped an invalid record of a share group's state")
+                tracing::error!(partition = self.partition, offset, %error, "skipped an invalid record of a share group's state");
+                self.replay_loss();
             }
         }
     }
 
+    fn reached_end(&mut self, end_offset: i64) {
+        self.check_for_gap(end_offset);
+    }
+
     fn loaded(&mut self, effects: &mut Effects<Self>) {
+        if self.has_lost_records {
+            tracing::warn!(
+                partition = self.partition,
+                "__share_group_state has lost records. Share groups may get records again that they have acknowledged"
+            );
+        }
         tracing::info!(
             partition = self.partition,
             share_partitions = self.kept.len(),

@@ -48,6 +48,13 @@ pub struct StateBatch {
 /// Unknown, or not to be changed.
 pub const UNKNOWN: i32 = -1;
 
+/// The state epoch of a state that is missing, or that replaces a lost one. It is below the epochs of all groups, so it
+/// fences nobody.
+pub const NO_STATE_EPOCH: i32 = 0;
+
+/// Where a group goes on whose position is lost. The partition's leader moves it up to the log start.
+pub const START_AFTER_LOSS: i64 = 0;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareState {
     /// Increases with each snapshot.

@@ -219,3 +219,35 @@ async fn a_group_that_begins_once_more_keeps_its_position() {
         assert_eq!(world.states.read(id(0), 4).await.unwrap(), before);
     }
 }
+
+#[tokio::test]
+async fn a_group_skips_nothing_when_records_of_its_state_are_lost() {
+    // The log has the snapshot, two updates, and a record of another partition.
+    let cases: [(&[usize], i64); 5] = [(&[0], 20), (&[1], 20), (&[2], 10), (&[2, 1], 0), (&[3, 2, 1], 0)];
+    for (lost, start_offset) in cases {
+        let mut world = World::new(500).await;
+        world.initialize(0, 1, NOT_BEGUN).await.unwrap();
+        world.write(10, 0, Vec::new()).await.unwrap();
+        world.write(20, 0, Vec::new()).await.unwrap();
+        world.initialize(1, 1, NOT_BEGUN).await.unwrap();
+
+        lost.iter().for_each(|index| world.log.lose_batch(0, *index));
+        world.lead().await;
+        assert_eq!(world.states.read(id(0), 4).await.unwrap().start_offset, start_offset, "{lost:?}");
+        assert_eq!(world.states.progress(vec![id(1)]).await[0].unwrap().start_offset, NOT_BEGUN);
+        world.write(30, 0, Vec::new()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn acknowledgements_from_before_a_lost_reset_do_not_count() {
+    let mut world = World::new(500).await;
+    world.initialize(0, 1, 0).await.unwrap();
+    world.write(10, 5, vec![batch(10, 14, Fate::Acknowledged, 1)]).await.unwrap();
+    world.initialize(0, 1, 3).await.unwrap();
+    let before = world.states.read(id(0), 4).await.unwrap();
+
+    world.log.lose_batch(0, 2);
+    world.lead().await;
+    assert_eq!(world.states.read(id(0), 4).await.unwrap(), before);
+}

@@ -14,6 +14,7 @@ use crate::group::consumer::partitions::Partitions;
 use crate::group::consumer::{GroupError, LEFT_EPOCH, MemberTimer, Surroundings, TimerCall};
 use crate::group::elapsed::is_over;
 use crate::group::kinds::GroupState;
+use crate::types::share_partition::SharePartitionId;
 
 #[derive(Clone, Debug, Default)]
 pub struct ShareHeartbeat {
@@ -36,6 +37,8 @@ pub struct ShareHeartbeatReply {
     pub assignment: Option<Arc<Partitions>>,
     /// Partitions that need a state before members can read them.
     pub beginnings: Vec<Beginning>,
+    /// Partitions that have got a state. It is time to check that the share coordinator still has it.
+    pub to_check: Vec<SharePartitionId>,
 }
 
 impl ShareDraft<'_> {
@@ -85,6 +88,7 @@ impl ShareDraft<'_> {
             interval_ms: around.settings.next_heartbeat_ms(waits, self.members.len()),
             assignment: has_news.then_some(current.assigned),
             beginnings,
+            to_check: self.partitions_to_check(around),
         })
     }
 

@@ -123,6 +123,22 @@ impl ShareDraft<'_> {
         beginnings
     }
 
+    /// All partitions that have a state: at the first heartbeat after a load, and then once per interval.
+    pub(super) fn partitions_to_check(&mut self, around: &Surroundings<'_>) -> Vec<SharePartitionId> {
+        let interval_ms = i64::from(around.config.share.begin_retry_interval_ms);
+        if self.checked_ms.is_some_and(|checked_ms| !is_over(checked_ms, interval_ms, around.now_ms)) {
+            return Vec::new();
+        }
+        self.soft().checked_ms = Some(around.now_ms);
+
+        let mut ids = Vec::new();
+        for (&topic_id, topic) in &self.topics.begun {
+            let id = |&partition: &i32| SharePartitionId { group_id: self.group_id.clone(), topic_id, partition };
+            ids.extend(topic.partitions.iter().map(id));
+        }
+        ids
+    }
+
     /// The state of these partitions was created, or could not be created.
     pub fn partitions_have_begun(&mut self, partitions: &[(Uuid, i32)], succeeded: bool) {
         let mut topics = ShareTopics::clone(&self.topics);
