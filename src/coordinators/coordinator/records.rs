@@ -79,6 +79,7 @@ pub fn encode_batch(
 pub enum Replayed<'a> {
     Record {
         offset: i64,
+        timestamp_ms: i64,
         /// The producer id if the record belongs to a transaction.
         transaction: Option<i64>,
         key: &'a [u8],
@@ -109,7 +110,13 @@ pub fn decode_batches(batches: &[u8], each: &mut dyn FnMut(Replayed<'_>)) -> Res
                     }
                 }
             } else {
-                each(Replayed::Record { offset: record.offset, transaction, key, value: record.value });
+                each(Replayed::Record {
+                    offset: record.offset,
+                    timestamp_ms: record.timestamp_ms,
+                    transaction,
+                    key,
+                    value: record.value,
+                });
             }
         }
     }
@@ -338,7 +345,7 @@ mod tests {
     fn decoded(batches: &[u8]) -> Vec<Owned> {
         let mut out = Vec::new();
         let result = decode_batches(batches, &mut |replayed| match replayed {
-            Replayed::Record { offset, transaction, key, value } => {
+            Replayed::Record { offset, transaction, key, value, .. } => {
                 out.push((offset, transaction, key.to_vec(), value.map(<[u8]>::to_vec)));
             }
             Replayed::Marker { .. } => panic!("no marker was written"),

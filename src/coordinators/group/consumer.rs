@@ -229,6 +229,8 @@ pub struct ConsumerGroup {
     target_epoch: i32,
     /// When the target was computed. 0 if that does not matter.
     target_timestamp_ms: i64,
+    /// The time of the group's last record. In an empty group, that is when the last member left.
+    pub(super) changed_at_ms: i64,
     members: HashMap<Arc<str>, Member>,
     targets: HashMap<Arc<str>, Arc<Partitions>>,
     regexes: BTreeMap<Arc<str>, ResolvedRegex>,
@@ -269,6 +271,7 @@ impl ConsumerGroup {
             metadata_hash: 0,
             target_epoch: 1,
             target_timestamp_ms: 0,
+            changed_at_ms: 0,
             members: HashMap::new(),
             targets: HashMap::new(),
             regexes: BTreeMap::new(),

@@ -292,3 +292,14 @@ async fn a_member_soon_has_the_partitions_of_one_that_leaves() {
     assert_eq!(a.owned.iter().count(), 2 * before);
     assert_eq!(a.interval_ms, 5_000, "nobody else is there");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_retention_of_offsets_begins_when_the_last_member_leaves() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 42)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(6 * 24 * 3600)).await;
+
+    Client::new("a").beat(&world.coordinator).await.unwrap();
+    world.coordinator.consumer_leave(GROUP, "a".into(), None, false).await.unwrap();
+    world.assert_retention_begins(42).await;
+}

@@ -172,7 +172,14 @@ impl Group {
 
     /// Since when the group's offsets age. `None` while they do not expire.
     pub fn retention_from(&self) -> Option<RetentionFrom> {
-        let Self::Classic(group) = self else { return Some(RetentionFrom::Commit) };
+        let is_empty = self.state().is_empty();
+        let group = match self {
+            Self::Classic(group) => group,
+            Self::Consumer(group) if is_empty => return Some(RetentionFrom::Time(group.changed_at_ms)),
+            Self::Streams(group) if is_empty => return Some(RetentionFrom::Time(group.changed_at_ms)),
+            Self::Consumer(_) | Self::Share(_) | Self::Streams(_) => return Some(RetentionFrom::Commit),
+        };
+
         match (group.protocol_type(), group.state()) {
             (None, _) => Some(RetentionFrom::Commit),
             (Some(_), classic::State::Empty) => {

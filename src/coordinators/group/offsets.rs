@@ -45,7 +45,7 @@ enum Undo {
 pub enum RetentionFrom {
     /// At the commit of the offset.
     Commit,
-    /// When the group became empty.
+    /// When the group became empty, or at the commit if that was later.
     Time(i64),
 }
 
@@ -342,7 +342,7 @@ fn is_expired(offset: &CommittedOffset, from: RetentionFrom, retention_ms: i64, 
     }
     let since_ms = match from {
         RetentionFrom::Commit => offset.commit_timestamp_ms,
-        RetentionFrom::Time(ms) => ms,
+        RetentionFrom::Time(ms) => ms.max(offset.commit_timestamp_ms),
     };
     now_ms.saturating_sub(since_ms) >= retention_ms
 }

@@ -262,7 +262,13 @@ impl GroupShard {
         self.groups.values().map(|group| (group, self.offsets.group(group.id())))
     }
 
-    fn replay_record(&mut self, transaction: Option<i64>, key: &[u8], value: Option<&[u8]>) -> Result<(), FormatError> {
+    fn replay_record(
+        &mut self,
+        timestamp_ms: i64,
+        transaction: Option<i64>,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), FormatError> {
         match (parse_key(key)?, value) {
             (Key::Offset { group, topic, partition }, Some(value)) => {
                 let mut value = parse_offset(value)?;
@@ -296,14 +302,14 @@ impl GroupShard {
                 self.groups.remove(group);
             }
             (Key::Other(kind), value) => match consumer_records::parse(key, value)? {
-                Some((group_id, loaded)) => self.replay_change::<ConsumerGroup>(group_id, loaded),
+                Some((group_id, loaded)) => self.replay_change::<ConsumerGroup>(group_id, loaded, timestamp_ms),
                 None => {
                     if let Some((group_id, loaded)) = share_records::parse(key, value)? {
-                        self.replay_change::<ShareGroup>(group_id, loaded);
+                        self.replay_change::<ShareGroup>(group_id, loaded, timestamp_ms);
                         return Ok(());
                     }
                     if let Some((group_id, loaded)) = streams_records::parse(key, value)? {
-                        self.replay_change::<StreamsGroup>(group_id, loaded);
+                        self.replay_change::<StreamsGroup>(group_id, loaded, timestamp_ms);
                         return Ok(());
                     }
                     self.skipped += 1;
@@ -344,8 +350,8 @@ impl Shard for GroupShard {
 
     fn replay(&mut self, replayed: Replayed<'_>) {
         match replayed {
-            Replayed::Record { offset, transaction, key, value } => {
-                if let Err(error) = self.replay_record(transaction, key, value) {
+            Replayed::Record { offset, timestamp_ms, transaction, key, value } => {
+                if let Err(error) = self.replay_record(timestamp_ms, transaction, key, value) {
                     self.skipped += 1;
                     tracing::error!(partition = self.partition, offset, %error, "skipped an invalid record");
                 }

@@ -121,6 +121,21 @@ impl World {
         fetched[0].partitions[0].offset
     }
 
+    /// Checks that the offset stays for the default retention from now on. A new coordinator does not restart that time.
+    pub async fn assert_retention_begins(&mut self, offset: i64) {
+        let config = GroupConfig::default();
+        let retention = Duration::from_millis(config.offsets_retention_ms as u64);
+        let check = Duration::from_millis(config.offsets_retention_check_interval_ms as u64);
+
+        tokio::time::sleep(retention / 2).await;
+        self.fail_over().await;
+        tokio::time::sleep(retention / 2 - check).await;
+        assert_eq!(self.committed().await, offset);
+
+        tokio::time::sleep(check * 3).await;
+        assert_eq!(self.committed().await, -1);
+    }
+
     /// Creates a stable group with one member.
     pub async fn stable_with_one(&self, member: &mut MemberSim) -> JoinReply {
         let joined = member.enter(self).await;
@@ -597,6 +612,19 @@ async fn offsets_expire_and_empty_groups_go() {
     assert_eq!(world.committed().await, -1);
     world.fail_over().await;
     assert_eq!(world.state().await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_to_an_empty_group_gets_the_whole_retention() {
+    let mut world = World::new(GroupConfig::default()).await;
+    world.stable_with_one(&mut MemberSim::new()).await;
+    // The member is silent, and is removed.
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    world.commit(42).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(6 * 24 * 3600)).await;
+
+    world.commit(3).await.unwrap();
+    world.assert_retention_begins(3).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -204,6 +204,8 @@ pub struct StreamsGroup {
     topology: Option<Arc<Topology>>,
     target_epoch: i32,
     target_timestamp_ms: i64,
+    /// The time of the group's last record. In an empty group, that is when the last member left.
+    pub(super) changed_at_ms: i64,
     members: BTreeMap<Arc<str>, StreamsMember>,
     targets: HashMap<Arc<str>, Arc<Tasks>>,
 
@@ -301,6 +303,7 @@ impl StreamsGroup {
             topology: None,
             target_epoch: 1,
             target_timestamp_ms: 0,
+            changed_at_ms: 0,
             members: BTreeMap::new(),
             targets: HashMap::new(),
             static_members: HashMap::new(),

@@ -225,3 +225,15 @@ proptest! {
         runtime.block_on(run(steps));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_retention_of_offsets_begins_when_the_last_member_leaves() {
+    let mut world = world().await;
+    world.coordinator.commit_offsets(commit_request(GROUP, "", -1, 42)).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(6 * 24 * 3600)).await;
+
+    let mut instance = Instance::new(0);
+    instance.beat(&world.coordinator).await.unwrap();
+    instance.leave(&world.coordinator).await;
+    world.assert_retention_begins(42).await;
+}

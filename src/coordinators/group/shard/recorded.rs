@@ -29,6 +29,8 @@ pub(super) trait Recorded: Logged + Sized {
     fn into_group(self) -> Group;
     fn settings(group_id: &Arc<str>, config: &GroupConfig, image: &MetadataImage) -> Self::Settings;
     fn forget_soft_state(&mut self);
+    /// Notes the time of the group's last record, if the group can have offsets.
+    fn note_change(&mut self, _at_ms: i64) {}
     fn followup(group_id: Arc<str>, undo: Vec<Self::Change>) -> Followup;
     fn record(group_id: &str, change: &Self::Change) -> CoordinatorRecord;
     /// Whether the change creates a missing group.
@@ -62,6 +64,10 @@ impl Recorded for ConsumerGroup {
 
     fn forget_soft_state(&mut self) {
         self.forget_soft_state();
+    }
+
+    fn note_change(&mut self, at_ms: i64) {
+        self.changed_at_ms = at_ms;
     }
 
     fn followup(group_id: Arc<str>, undo: Vec<Change>) -> Followup {
@@ -150,6 +156,10 @@ impl Recorded for StreamsGroup {
         self.forget_soft_state();
     }
 
+    fn note_change(&mut self, at_ms: i64) {
+        self.changed_at_ms = at_ms;
+    }
+
     fn followup(group_id: Arc<str>, undo: Vec<StreamsChange>) -> Followup {
         Followup::StreamsChanges { group_id, undo }
     }
@@ -169,13 +179,22 @@ impl Recorded for StreamsGroup {
 
 impl GroupShard {
     /// Applies a record while loading. It replaces a group of another type.
-    pub(super) fn replay_change<G: Recorded>(&mut self, group_id: Arc<str>, loaded: Loaded<G::Change>) {
+    pub(super) fn replay_change<G: Recorded>(
+        &mut self,
+        group_id: Arc<str>,
+        loaded: Loaded<G::Change>,
+        timestamp_ms: i64,
+    ) {
         let group = self.groups.get_mut(&group_id).and_then(G::of);
         match (loaded, group) {
-            (Loaded::Change(change), Some(group)) => drop(group.apply(change)),
+            (Loaded::Change(change), Some(group)) => {
+                group.apply(change);
+                group.note_change(timestamp_ms);
+            }
             (Loaded::Change(change), None) if G::says_something(&change) => {
                 let mut group = G::new(group_id.clone());
                 group.apply(change);
+                group.note_change(timestamp_ms);
                 self.groups.insert(group_id, group.into_group());
             }
             (Loaded::Removed, Some(_)) => drop(self.groups.remove(&group_id)),
@@ -205,6 +224,9 @@ impl GroupShard {
         let mut draft = Draft::new(group);
         let decided = decide(&mut draft, &mut around)?;
         let changes = draft.finish();
+        if !changes.made.is_empty() {
+            group.note_change(now_ms);
+        }
         Self::append_changes::<G>(&group_id, changes, effects);
         Ok(decided)
     }
