@@ -41,7 +41,7 @@ pub struct Environment {
     quick_until_us: AtomicI64,
     /// For the ends of transactions.
     pub moments: Moments,
-    /// The shards that have not been loaded since the only broker went back (`lost_tails.rs`).
+    /// The shards that have not stored their fences since the only broker went back (`lost_tails.rs`).
     pub(super) rewinds: Mutex<BTreeMap<i32, Rewind>>,
 }
 

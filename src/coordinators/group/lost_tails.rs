@@ -26,7 +26,7 @@ use crate::types::topic_name::GROUP_METADATA_TOPIC;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// A start waits no longer for groups that do not load.
+/// A start waits no longer for groups that do not load, or cannot store their fence.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 const LOAD_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -188,7 +188,7 @@ impl GroupCoordinator {
     pub async fn wait_until_fenced(&self) {
         let all_stored = async {
             for partition in self.runtime.partitions() {
-                while self.write_at(partition, |_, _| Ok(())).await == Err(ResponseError::CoordinatorLoadInProgress) {
+                while self.environment.rewinds.lock().contains_key(&partition) {
                     tokio::time::sleep(LOAD_POLL_INTERVAL).await;
                 }
             }

@@ -55,6 +55,8 @@ pub enum ShardTimer {
     StreamsDelay(Arc<str>),
     /// A group's fenced members have had time to notice it.
     Fenced(Arc<str>),
+    /// Time for another try to store a group's fence after a rewind.
+    FenceAgain(Arc<str>),
     /// Time to remove expired offsets.
     Expiry,
 }
@@ -68,6 +70,8 @@ pub enum Followup {
         then: AfterStore,
     },
     Offset(OffsetUndo),
+    /// This group's members were fenced because the only broker went back.
+    Fence(Arc<str>),
     /// An offset commit has created this group.
     GroupCreated(Arc<str>),
     GroupRemoved(Group),
@@ -102,6 +106,8 @@ pub struct GroupShard {
     offsets: Offsets,
     /// The groups whose members were fenced lately.
     fenced_groups: HashSet<Arc<str>>,
+    /// The groups whose fence after a rewind is not in the log yet.
+    pending_fences: HashSet<Arc<str>>,
     ends: EndedTransactions,
     hashes: TopicHashes,
     next_token: Token,
@@ -129,6 +135,7 @@ impl GroupShard {
             groups: HashMap::default(),
             offsets: Offsets::default(),
             fenced_groups: HashSet::default(),
+            pending_fences: HashSet::default(),
             hashes: TopicHashes::default(),
             next_token: 0,
             joins: HashMap::default(),
@@ -378,15 +385,15 @@ impl Shard for GroupShard {
         self.forget_missing_topics(effects);
         let mut group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         group_ids.sort();
-        let rewind = self.environment.rewinds.lock().remove(&self.partition);
+        let rewind = self.environment.rewinds.lock().get(&self.partition).copied();
         for group_id in group_ids {
             self.with_classic(&group_id, effects, ClassicGroup::loaded);
             self.begin_sessions(&group_id, effects);
             if rewind.is_some_and(|rewind| self.may_skip_after(&group_id, rewind)) {
-                self.fence_members(&group_id, effects);
-                effects.cut();
+                self.fence_after_rewind(group_id, effects);
             }
         }
+        self.forget_rewind_if_fenced();
         self.expire_later(effects);
     }
 
@@ -402,6 +409,7 @@ impl Shard for GroupShard {
             },
             ShardTimer::StreamsDelay(group_id) => self.streams_delay_is_over(&group_id, effects),
             ShardTimer::Fenced(group_id) => drop(self.fenced_groups.remove(&group_id)),
+            ShardTimer::FenceAgain(group_id) => self.fence_after_rewind(group_id, effects),
             ShardTimer::Expiry => self.expire(effects),
         }
     }
@@ -420,6 +428,7 @@ impl Shard for GroupShard {
         let error = result.err().map(client_error);
         match (followup, error) {
             (Followup::Group { group_id, then }, error) => self.classic_stored(&group_id, then, error, effects),
+            (Followup::Fence(group_id), error) => self.fence_stored(group_id, error, effects),
             (Followup::Offset(undo), Some(_)) => self.offsets.undo(undo),
             (Followup::GroupCreated(group_id), Some(_)) => {
                 if self.classic(&group_id).is_some_and(ClassicGroup::is_untouched) {

@@ -128,3 +128,43 @@ async fn the_only_broker_fences_at_its_first_load_and_moves_no_offset() {
         assert_eq!(world.heartbeat(&member).await, Ok(()));
     }
 }
+
+/// The only broker is restored, and the first write of the group's shard has this fault.
+async fn restore(world: &mut World, fault: Fault) {
+    world.topics(|topics| topics.create(GROUP_METADATA_TOPIC, 3));
+    world.coordinator.fence_at_load(&world.coordinator.environment.topics().image, Rewind::Whole);
+    world.log.inject(world.partition(), fault);
+    world.fail_over().await;
+}
+
+fn full_disk() -> Fault {
+    Fault::Fail(AppendError::Storage("the disk is full".into()))
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_only_broker_tries_until_its_fence_is_stored() {
+    for fault in [full_disk(), Fault::LoseLeadership { survives: false }] {
+        let (mut world, member) = member_at(10, NEW).await;
+        restore(&mut world, fault).await;
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(!world.coordinator.environment.rewinds.lock().contains_key(&world.partition()));
+
+        world.fail_over().await;
+        assert_eq!(world.heartbeat(&member).await, Err(UnknownMemberId));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_commits_nothing_while_its_fence_is_not_stored() {
+    let mut world = World::new(GroupConfig::default()).await;
+    let joining = MemberSim::new().beat("member", 0, &Partitions::default());
+    let generation = world.coordinator.consumer_heartbeat(GROUP, joining).await.unwrap().epoch;
+    let request = |offset| commit_request(GROUP, "member", generation, offset);
+    world.coordinator.commit_offsets(request(10)).await.unwrap();
+
+    restore(&mut world, full_disk()).await;
+    assert_eq!(world.coordinator.commit_offsets(request(25)).await.unwrap_err(), CoordinatorLoadInProgress);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(world.coordinator.commit_offsets(request(25)).await.unwrap_err(), UnknownMemberId);
+    assert_eq!(world.committed().await, 10);
+}

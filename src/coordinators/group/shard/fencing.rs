@@ -5,11 +5,12 @@
 //! Groups that commit in transactions are left alone. Their client either checks leader epochs, or does not name the
 //! member in its commits. Such a commit would pass the fence, and the records would be processed twice.
 
+use kafka_protocol::ResponseError;
 use std::sync::Arc;
 use std::time::Duration;
 use tracing::warn;
 
-use super::{GroupEffects, GroupShard, ShardTimer};
+use super::{Followup, GroupEffects, GroupShard, ShardTimer};
 use crate::cluster::decide::rewinds::Rewind;
 use crate::group::classic::ClassicGroup;
 use crate::group::kinds::Group;
@@ -25,6 +26,8 @@ const ALWAYS_CHECKED_VERSION: i16 = 9;
 
 /// The default of `max.poll.interval.ms`.
 const FENCED_FOR: Duration = Duration::from_secs(300);
+
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl GroupShard {
     /// Whether the consumer that reads from this commit on would not notice a lost tail (KIP-320).
@@ -68,6 +71,34 @@ impl GroupShard {
         let is_restored = rewind >= Rewind::Whole;
         let keys = self.offsets.keys_of(group_id);
         keys.iter().any(|key| if is_restored { self.has_reader(key) } else { self.needs_fencing(key) })
+    }
+
+    pub(super) fn fence_after_rewind(&mut self, group_id: Arc<str>, effects: &mut GroupEffects) {
+        self.fence_members(&group_id, effects);
+        self.pending_fences.insert(Arc::clone(&group_id));
+        effects.follow_up(Followup::Fence(group_id));
+        effects.cut();
+    }
+
+    pub(super) fn fence_stored(
+        &mut self,
+        group_id: Arc<str>,
+        error: Option<ResponseError>,
+        effects: &mut GroupEffects,
+    ) {
+        if error.is_some() {
+            effects.set_timer(ShardTimer::FenceAgain(group_id), RETRY_PAUSE);
+        } else {
+            self.pending_fences.remove(&group_id);
+            self.forget_rewind_if_fenced();
+        }
+    }
+
+    /// Until all fences are stored, a new load brings the members back, and must fence them again.
+    pub(super) fn forget_rewind_if_fenced(&self) {
+        if self.pending_fences.is_empty() {
+            self.environment.rewinds.lock().remove(&self.partition);
+        }
     }
 
     /// All members go, because any of them may have the partition during a rebalance.

@@ -34,6 +34,10 @@ impl GroupShard {
         if self.may_be_fenced_member(request) {
             return Err(ResponseError::UnknownMemberId);
         }
+        // A failed write has brought the members back. Their commits may cover skipped records.
+        if request.generation >= 0 && self.pending_fences.contains(&request.group_id) {
+            return Err(ResponseError::CoordinatorLoadInProgress);
+        }
         if matches!(self.groups.get(&request.group_id), Some(Group::Share(_))) {
             return Err(ResponseError::GroupIdNotFound);
         }
