@@ -441,8 +441,9 @@ impl Patch {
         if self.damage.is_none() && self.added_bytes == 0 && !self.has_new_markers {
             return Ok(true);
         }
+        self.take_overlapped_runs(log).await?;
         self.put_abort_markers(log)?;
-        // A stand-in may lie within the offsets of a real batch. If a run ended there, no later patch could take that batch.
+        // A stand-in may lie within the offsets of a real batch, so a run should not end there.
         let ends_with_stand_in = self.batches.values().next_back().is_some_and(Batch::is_stand_in);
         if self.offsets.end >= log.end_offset() || ends_with_stand_in {
             self.put_end(log)?;
@@ -463,6 +464,27 @@ impl Patch {
             log.note_rewritten();
         }
         Ok(is_replaced)
+    }
+
+    /// Its first batch may reach back over stand-ins at the end of earlier runs. These runs must be replaced too.
+    async fn take_overlapped_runs(&mut self, log: &PartitionLog) -> Result<(), LogError> {
+        let Some(first_offset) = self.batches.keys().next() else { return Ok(()) };
+        let own_start = self.runs.first().map_or(i64::MAX, |run| run.base_offset).min(self.offsets.start);
+        let mut overlapped = log.start_offset().max(*first_offset)..own_start;
+
+        while !overlapped.is_empty() {
+            let earlier = log.begin_patch(overlapped.clone(), PATCH_RUNS).await?;
+            if let Some(error) = earlier.damage {
+                return Err(error);
+            }
+            overlapped.start = earlier.offsets.end;
+            self.runs.extend(earlier.runs);
+            for batch in earlier.batches.into_values() {
+                self.put(batch);
+            }
+        }
+        self.runs.sort_unstable_by_key(|run| run.base_offset);
+        Ok(())
     }
 
     fn new_runs(&self) -> Vec<NewRun> {

@@ -9,8 +9,9 @@ use crate::log::patch::PATCH_RUNS;
 use crate::log::repair::remove_damaged;
 use crate::log::transactions::removed;
 use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::empty_batch;
 use crate::sim::memory_store::Fault;
-use crate::store::Replacement;
+use crate::store::{NewRun, Replacement};
 
 async fn all_batches(log: &PartitionLog) -> Bytes {
     let (from_offset, end_offset) = (log.start_offset(), log.end_offset());
@@ -186,4 +187,34 @@ async fn a_longer_batch_of_another_leader_does_not_show_that_offsets_are_empty()
 
     let mut patch = damaged.log.begin_patch(0..1, PATCH_RUNS).await.expect("a patch");
     assert!(patch.add(&damaged.log, &all_batches(&diverged.log).await, &[]).expect("batches").differs);
+}
+
+#[tokio::test]
+async fn a_batch_replaces_a_stand_in_at_the_end_of_the_run_before() {
+    let source = fixture();
+    produce(&source.log, 7, 0, 0);
+    end(&source.log, 7, 1, true);
+
+    // As a follower has copied them from a repaired leader.
+    let own = fixture();
+    let epoch = source.log.epoch_at(0).expect("rows").expect("an epoch");
+    produce(&own.log, 7, 0, 0);
+    end(&own.log, 7, 1, true);
+    let place = own.log.place();
+    let filler = |offset| NewRun {
+        base_offset: offset,
+        last_offset: offset,
+        max_timestamp_ms: 0,
+        batches: empty_batch(offset, offset, epoch),
+    };
+    let replaced = place.store.list_runs(place.local_id, 0, 1).await.expect("runs");
+    let runs = vec![filler(0), filler(1)];
+    assert_eq!(
+        place.store.replace(Replacement { local_id: place.local_id, replaced, runs, state: Vec::new() }).await,
+        Ok(true)
+    );
+
+    own.store.break_run(1);
+    mend(&own.log, &source.log).await;
+    assert_eq!(visible(&own.log).await, [0].into());
 }
