@@ -226,7 +226,7 @@ impl<'a> Attempt<'a> {
 
     /// Returns false if the log has changed meanwhile.
     async fn restore_markers(&self) -> Result<bool, LogError> {
-        let Some(from) = self.partition.damage().lacks_markers_from else { return Ok(true) };
+        let Some(Range { start: from, .. }) = self.partition.damage().lacks_markers else { return Ok(true) };
         #[cfg(any(test, feature = "testing"))]
         let from = if crate::sim::old_bugs::OldBug::PurgedCommitMarker.is_back() { i64::MAX } else { from };
 
@@ -234,7 +234,7 @@ impl<'a> Attempt<'a> {
             return Ok(false);
         }
         self.store_rows(vec![rows::row(rows::LACKS_MARKERS, None)]).await?;
-        self.partition.set_lacks_markers_from(None);
+        self.partition.set_lacks_markers(None);
         Ok(true)
     }
 
@@ -318,10 +318,11 @@ impl<'a> Attempt<'a> {
 
     /// First notes from which replicas the tombstones must follow, and that markers may be missing.
     async fn apply(&self, patch: Patch) -> Result<bool, LogError> {
-        let is_noted = self.partition.damage().lacks_markers_from.is_some_and(|from| from <= patch.offsets.start);
-        if self.is_compacted && (patch.damage.is_some() || patch.added_bytes() > 0) && !is_noted {
-            self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(patch.offsets.start))]).await?;
-            self.partition.set_lacks_markers_from(Some(patch.offsets.start));
+        if self.is_compacted && (patch.damage.is_some() || patch.added_bytes() > 0) {
+            let before = self.partition.damage().lacks_markers.unwrap_or(patch.offsets.clone());
+            let offsets = before.start.min(patch.offsets.start)..before.end.max(patch.offsets.end);
+            self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(offsets.start))]).await?;
+            self.partition.set_lacks_markers(Some(offsets));
         }
 
         for source in &self.to_follow {

@@ -47,8 +47,8 @@ pub struct Damage {
     pub follows_archive: bool,
     /// The replicas that have given it records whose tombstones it may have removed already.
     pub follows_replicas: Vec<BrokerId>,
-    /// As [`rows::LACKS_MARKERS`].
-    pub lacks_markers_from: Option<i64>,
+    /// The mended offsets of a compacted log, until their commit markers are restored. Readers wait before them.
+    pub lacks_markers: Option<Range<i64>>,
     /// Whether the index could not say if a repair or a mending has left work to do.
     has_unread_rows: bool,
     was_repaired: bool,
@@ -101,7 +101,7 @@ impl Default for Gap {
 
 impl Damage {
     fn gap(&self) -> Option<i64> {
-        self.awaited.iter().map(|offsets| offsets.start).chain(self.unchecked_from).chain(self.lacks_markers_from).min()
+        self.awaited.iter().chain(&self.lacks_markers).map(|offsets| offsets.start).chain(self.unchecked_from).min()
     }
 
     fn check_from(&mut self, offset: i64) {
@@ -259,8 +259,8 @@ impl Partition {
                 return unchecked_from;
             }
 
-            let ahead = damage.holes.iter().filter(|hole| hole.end > wanted.start);
-            ahead.map(|hole| hole.start).chain(unchecked_from).chain(damage.lacks_markers_from).min()
+            let ahead = damage.holes.iter().chain(&damage.lacks_markers).filter(|hole| hole.end > wanted.start);
+            ahead.map(|hole| hole.start).chain(unchecked_from).min()
         });
         first_doubtful.map_or(wanted.end, |offset| offset.min(wanted.end))
     }
@@ -296,8 +296,8 @@ impl Partition {
         });
     }
 
-    pub(in crate::replica) fn set_lacks_markers_from(&self, offset: Option<i64>) {
-        self.change_damage(|damage| damage.lacks_markers_from = offset);
+    pub(in crate::replica) fn set_lacks_markers(&self, offsets: Option<Range<i64>>) {
+        self.change_damage(|damage| damage.lacks_markers = offsets);
     }
 
     /// Goes on with these three after a restart. Blocks.
@@ -311,7 +311,7 @@ impl Partition {
             self.follow_replica_from(broker, offset);
         }
         if let Some(offset) = rows.number(rows::LACKS_MARKERS) {
-            self.set_lacks_markers_from(Some(offset));
+            self.set_lacks_markers(Some(offset..self.log.end_offset()));
         }
 
         if self.gap().is_some() {
