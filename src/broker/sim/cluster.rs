@@ -8,6 +8,7 @@
 
 mod archives;
 mod balancing;
+mod compacted;
 mod damage;
 mod disk_policies;
 mod divergence;
@@ -617,7 +618,7 @@ impl World {
                 let hosted = self.hosted();
                 let told = |(id, number, partition): &(BrokerId, i32, Arc<Partition>)| {
                     let ends = (partition.log().end_offset(), partition.high_watermark());
-                    let gap = partition.gap();
+                    let gap = partition.gap().map(|_| partition.damage());
                     format!(
                         "{id}: partition {number}: {:?}, end and high watermark {ends:?}, {gap:?}",
                         partition.leadership()

@@ -305,16 +305,16 @@ pub(super) fn finding_in(seed: u64, history: impl Future<Output = ()>) -> Option
     Some(format!("{seed}: {}", message.and_then(|all| all.lines().next()).unwrap_or("?")))
 }
 
-fn seeds(default_count: u64) -> Range<u64> {
+pub(super) fn seeds(count_variable: &str, default_count: u64) -> Range<u64> {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     let first = number("CLUSTER_FIRST_SEED").unwrap_or(0);
-    let all = first..first + number("CLUSTER_BUCKET_SEEDS").unwrap_or(default_count);
+    let all = first..first + number(count_variable).unwrap_or(default_count);
     number("CLUSTER_SEED").map_or(all, |seed| seed..seed + 1)
 }
 
 #[test]
 fn archives_survive_anything() {
-    let found: Vec<String> = seeds(12).filter_map(finding).collect();
+    let found: Vec<String> = seeds("CLUSTER_BUCKET_SEEDS", 12).filter_map(finding).collect();
     assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N cargo test --lib archives_survive: {found:#?}");
 }
 

@@ -12,13 +12,13 @@ use crate::store::{LocalId, LogStore, ReadRequest, RunInfo};
 const ROUNDS: usize = 10;
 
 /// A replica on its disk.
-struct Stored {
-    disk: Arc<MemoryStore>,
-    local_id: LocalId,
+pub(super) struct Stored {
+    pub disk: Arc<MemoryStore>,
+    pub local_id: LocalId,
 }
 
 impl Stored {
-    fn runs(&self) -> Vec<RunInfo> {
+    pub fn runs(&self) -> Vec<RunInfo> {
         now(self.disk.list_runs(self.local_id, 0, usize::MAX)).expect("runs")
     }
 
@@ -33,7 +33,7 @@ impl Stored {
 }
 
 impl World {
-    fn stored(&self, id: BrokerId, partition: i32) -> Option<Stored> {
+    pub(super) fn stored(&self, id: BrokerId, partition: i32) -> Option<Stored> {
         self.machines.lock()[&id].disks().into_iter().find_map(|disk| {
             let row = disk.partitions().expect("rows").into_iter().find(|row| row.id.partition == partition)?;
             Some(Stored { disk, local_id: row.local_id })

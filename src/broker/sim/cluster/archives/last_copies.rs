@@ -31,8 +31,11 @@ pub fn with_overrides(image: &MetadataImage, mut config: Arc<TopicConfig>) -> Ar
     if is_set(DELETE_ON_DISABLE) {
         Arc::make_mut(&mut config).remote = RemoteStorage::Delete;
     }
-    if is_set(CLEANUP_POLICY) {
-        Arc::make_mut(&mut config).cleanup_compact = true;
+    if let Some(policy) = image.configs(&ConfigResource::topic(TOPIC)).and_then(|all| all.get(CLEANUP_POLICY)) {
+        let config = Arc::make_mut(&mut config);
+        config.cleanup_compact = policy.contains("compact");
+        // No history sets another policy first.
+        config.was_compacted = !config.cleanup_compact;
     }
     config
 }
@@ -273,14 +276,14 @@ async fn run_with_damage(seed: u64) {
 
 #[test]
 fn no_last_copy_is_dropped() {
-    let found: Vec<String> = seeds(4).filter_map(|seed| finding_in(seed, run(seed))).collect();
+    let found: Vec<String> = seeds("CLUSTER_BUCKET_SEEDS", 4).filter_map(|seed| finding_in(seed, run(seed))).collect();
     assert!(found.is_empty(), "repeat one with CLUSTER_SEED=N cargo test --lib no_last_copy: {found:#?}");
 }
 
 #[test]
 fn a_damaged_compacted_log_takes_its_records_from_the_bucket() {
     let finding = |seed| finding_in(seed, run_with_damage(seed));
-    assert_eq!(seeds(4).find_map(finding), None);
+    assert_eq!(seeds("CLUSTER_BUCKET_SEEDS", 4).find_map(finding), None);
 
     let found =
         OldBug::MendedWithoutBucket.put_back(|| (0..100).filter_map(finding).find(|what| what.contains("skips")));
