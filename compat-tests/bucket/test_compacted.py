@@ -174,6 +174,19 @@ def test_a_repair_keeps_the_intact_batches_between_the_gaps_of_compaction(folder
         same(old_numbers(topic), [number for number in EVEN if number != 6])
 
 
+def test_a_repair_takes_a_batch_from_before_the_compaction_if_it_is_the_same(folder):
+    with Site(folder) as site:
+        topic = site.create("table", ONLY_ON_DISK)
+        write_with_gaps(topic)
+        same(site.node.stop(), 0)
+        for path in (site.node.folder / "data" / "records").glob("*.moved"):
+            path.write_bytes(spoil_record(path.read_bytes(), 6))
+        says(ottla("store", "repair", "--yes", "--config", site.node.write_properties()), "with old copies", "__consumer_offsets")
+
+        site.start_again()
+        same(old_numbers(topic), EVEN)
+
+
 def test_a_repair_saves_batches_whose_offsets_are_in_doubt(folder):
     with Site(folder) as site:
         write_with_gaps(site.create("table", ONLY_ON_DISK))

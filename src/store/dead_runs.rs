@@ -1,7 +1,7 @@
 //! A run that was moved or compacted leaves its old bytes behind, until their file is freed. If the run is damaged,
 //! these **dead runs** may be the last copy. So a repair looks for them.
 //!
-//! They return to the log only if they have the damaged run's checksum. Others may have deleted keys and aborted
+//! They return to the log only if that gives the damaged run its checksum back. Others may have deleted keys and aborted
 //! transactions whose tombstones and markers are gone. Those go to `truncated/`.
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use crate::check::Broken;
 use crate::disk::DiskStore;
 use crate::format::loose_file::{self, LooseFile, LooseRun};
 use crate::format::record_file::Seed;
+use crate::format::segment::Overlay;
 use crate::types::crc::crc32c_append;
 use crate::types::id::uuid_text;
 use crate::{LocalId, LogStore, NewRun, Replacement, StoreError, StoreStatus, TRUNCATED};
@@ -70,7 +71,7 @@ impl DeadRuns {
         let mut has_replaced = false;
         let mut failure = None;
         for one in broken {
-            let replaced = match self.exact_copy(store, one) {
+            let replaced = match self.exact_copy(store, one).await {
                 Some(replacement) => store.replace(replacement).await,
                 None => Ok(false),
             };
@@ -88,25 +89,41 @@ impl DeadRuns {
         failure.map_or(Ok(left), Err)
     }
 
-    fn exact_copy(&self, store: &DiskStore, broken: &Broken) -> Option<Replacement> {
+    async fn exact_copy(&self, store: &DiskStore, broken: &Broken) -> Option<Replacement> {
         let Broken { local_id, base_offset, last_offset, ref run, .. } = *broken;
+        let seed = Seed { file_id: run.file_id, salt: store.reader().salt(run.file_id)? };
+        let is_exact =
+            |bytes: &Vec<u8>| bytes.len() == run.length_bytes as usize && seed.checksum(run.position, bytes) == run.crc;
 
-        // The mover joins short runs.
+        let batches = match self.joined(broken).filter(is_exact) {
+            Some(batches) => batches,
+            None => self.overlaid(store, broken).await.filter(is_exact)?,
+        };
+        let copy = NewRun { base_offset, last_offset, max_timestamp_ms: run.max_timestamp_ms, batches: batches.into() };
+        Some(Replacement { local_id, replaced: vec![run.info(base_offset)], runs: vec![copy], state: Vec::new() })
+    }
+
+    /// The mover joins short runs.
+    fn joined(&self, broken: &Broken) -> Option<Vec<u8>> {
         let mut batches = Vec::new();
-        let mut next_offset = base_offset;
+        let mut next_offset = broken.base_offset;
         for dead in self.of(broken) {
-            if dead.run.base_offset >= next_offset && batches.len() < run.length_bytes as usize {
+            if dead.run.base_offset >= next_offset && batches.len() < broken.run.length_bytes as usize {
                 batches.extend_from_slice(&dead.file.read(&dead.run)?);
                 next_offset = dead.run.last_offset + 1;
             }
         }
+        Some(batches)
+    }
 
-        let seed = Seed { file_id: run.file_id, salt: store.reader().salt(run.file_id)? };
-        if batches.len() != run.length_bytes as usize || seed.checksum(run.position, &batches) != run.crc {
-            return None;
+    /// Compaction leaves many batches as they were.
+    async fn overlaid(&self, store: &DiskStore, broken: &Broken) -> Option<Vec<u8>> {
+        let dead_runs = self.found.get(&key_of(broken))?;
+        let mut overlay = Overlay::new(store.read_remains(broken.local_id, broken.base_offset).await.ok()?.into());
+        for dead in dead_runs {
+            overlay.add(&dead.file.read(&dead.run)?);
         }
-        let copy = NewRun { base_offset, last_offset, max_timestamp_ms: run.max_timestamp_ms, batches: batches.into() };
-        Some(Replacement { local_id, replaced: vec![run.info(base_offset)], runs: vec![copy], state: Vec::new() })
+        Some(overlay.bytes)
     }
 
     /// Writes one file for each partition, in the format of Kafka's segments. Only people delete them.
@@ -224,7 +241,7 @@ mod tests {
             file.write_all_at(&vec![0; lost_bytes], 0).unwrap();
 
             let broken = store.check(|_, _| {}).unwrap();
-            assert!(DeadRuns::find(&store, &broken).unwrap().exact_copy(&store, &broken[0]).is_some());
+            assert!(block_on(DeadRuns::find(&store, &broken).unwrap().exact_copy(&store, &broken[0])).is_some());
         }
     }
 

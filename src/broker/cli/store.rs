@@ -377,6 +377,10 @@ fn repair(path: &Path, options: RepairOptions) -> Result<u8, String> {
         println!(
             "This folder has lost these records already; other replicas may have them. If you remove them, consumers can continue with the records behind them."
         );
+        // Only the metadata know which topic id that is.
+        println!(
+            "If they are in __consumer_offsets and have no other copy, groups lose offsets and follow auto.offset.reset. Then keep their consumers stopped until you have checked `ottla consumer-groups --describe --all-groups`."
+        );
     }
     if lost_writes {
         println!(

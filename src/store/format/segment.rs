@@ -9,6 +9,7 @@ pub(crate) mod tests;
 
 pub(crate) use division::{Indexes, Part, divide};
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use crate::types::crc::crc32c;
@@ -18,6 +19,7 @@ use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 const OVERHEAD_BYTES: u64 = 12;
 /// Where the part of a batch begins that its checksum covers.
 const CHECKED_FROM: usize = 21;
+const CRC_AT: usize = 17;
 
 /// What the store needs of a batch's header.
 #[derive(Clone, Copy)]
@@ -40,7 +42,7 @@ impl Header {
             base_offset,
             last_offset: base_offset.checked_add(u32::from_be_bytes(field(bytes, 23)?).into())?,
             size_bytes: OVERHEAD_BYTES + u64::from(u32::from_be_bytes(field(bytes, 8)?)),
-            crc: u32::from_be_bytes(field(bytes, 17)?),
+            crc: u32::from_be_bytes(field(bytes, CRC_AT)?),
             max_timestamp_ms: i64::from_be_bytes(field(bytes, 35)?),
         };
         let [magic] = field(bytes, 16)?;
@@ -60,4 +62,38 @@ pub(crate) fn are_intact(mut batches: &[u8], offsets: RangeInclusive<i64>) -> bo
         (last_offset, batches) = (header.last_offset, rest);
     }
     last_offset == *offsets.end()
+}
+
+/// A damaged run whose batches get their bytes back from old copies. Only the run's checksum proves the result.
+pub(crate) struct Overlay {
+    pub bytes: Vec<u8>,
+    /// By base offset, as far as the lengths lead.
+    positions: BTreeMap<i64, usize>,
+}
+
+impl Overlay {
+    pub(crate) fn new(bytes: Vec<u8>) -> Self {
+        Self { positions: positions(&bytes), bytes }
+    }
+
+    pub(crate) fn add(&mut self, old_run: &[u8]) {
+        for (base_offset, at) in positions(old_run) {
+            self.add_batch(base_offset, old_run.get(at..).unwrap_or_default());
+        }
+    }
+
+    fn add_batch(&mut self, base_offset: i64, from: &[u8]) -> Option<()> {
+        let old = from.get(..Header::parse(from)?.size_bytes as usize)?;
+        let own = self.bytes.get_mut(*self.positions.get(&base_offset)?..)?.get_mut(..old.len())?;
+
+        // If compaction has rewritten the batch, both differ.
+        let has_same_crc = field::<4>(own, CRC_AT) == field(old, CRC_AT);
+        (has_same_crc || own.get(CHECKED_FROM..) == old.get(CHECKED_FROM..)).then(|| own.copy_from_slice(old))
+    }
+}
+
+fn positions(run: &[u8]) -> BTreeMap<i64, usize> {
+    let next = |at: &usize| Some(at + OVERHEAD_BYTES as usize + u32::from_be_bytes(field(run, at + 8)?) as usize);
+    let starts = std::iter::successors(Some(0), next);
+    starts.filter_map(|at| Some((i64::from_be_bytes(field(run, at)?), at))).collect()
 }
