@@ -61,7 +61,10 @@ impl PartitionLog {
         reason: Reason,
         done: Done,
     ) -> Result<(), LogError> {
-        let mut epochs = self.loaded(state)?.epochs.clone();
+        let loaded = self.loaded(state)?;
+        let mut epochs = loaded.epochs.clone();
+        // Only its epoch tells whether an open transaction began before a rewind, which may have taken its marker.
+        let first_open = loaded.producers.open_transactions().min().unwrap_or(i64::MAX);
         let is_tiered = self.is_tiered();
         if is_tiered && (self.truncating.load(Ordering::Acquire) || offset > state.next_offset) {
             return Err(LogError::Truncating(self.id));
@@ -72,7 +75,7 @@ impl PartitionLog {
             // Before the store drops anything, so that readers turn to the bucket.
             self.start_offset.fetch_max(offset, Ordering::AcqRel);
         }
-        let mut rows = state_rows(epochs.trim_start(self.epochs_from(offset)));
+        let mut rows = state_rows(epochs.trim_start(self.epochs_from(offset).min(first_open)));
         rows.extend(evicted_row);
 
         // DeleteRecords promises that the records stay deleted (KIP-107). A tiered log has that in the metadata.

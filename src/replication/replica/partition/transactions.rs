@@ -177,6 +177,8 @@ mod tests {
         partition.set_leadership(&led_by(ME, 1, 1, 1));
         write(9, 0).await.unwrap();
         partition.set_leadership(&led_by(ME, 2, 1, 1));
+        // The log start changes nothing about which of them are in doubt.
+        partition.log().advance_start_offset(6, crate::log::removal::Reason::Retention).await.unwrap();
 
         let in_doubt = Some(ProducerError::InDoubt { producer_id: 7, first_offset: 0 });
         assert_eq!(refused(write(7, 2).await), in_doubt);
