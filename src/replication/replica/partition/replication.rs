@@ -61,6 +61,9 @@ impl Partition {
             }
             return Ok(Location::Diverges { epoch, end_offset });
         }
+        if self.starts_too_late(fetch) {
+            return Ok(Location::Diverges { epoch: 0, end_offset: log.start_offset() });
+        }
         let (mut location, mut is_replica) = (Location::Continues, true);
         self.progress.written.with_reached(|end_offset| {
             if fetch.fetch_offset > end_offset {
@@ -85,6 +88,16 @@ impl Partition {
         }
         let (topic, partition) = (Arc::clone(&self.topic), self.id().partition);
         Err(ReplicaError::NotReplica { replica: fetch.replica, topic, partition })
+    }
+
+    /// An empty log without epochs may have its start from a history that is lost. If it led, the others would take that
+    /// start, and drop new records.
+    fn starts_too_late(&self, fetch: &FollowerFetch) -> bool {
+        let is_empty = fetch.last_fetched_epoch < 0 && fetch.log_start_offset == fetch.fetch_offset;
+        is_empty
+            && fetch.fetch_offset > self.log.start_offset()
+            && !self.is_tiered()
+            && self.progress.followers.lock().as_ref().is_some_and(|known| !known.is_counted_on(fetch.replica))
     }
 
     /// Waits until the other replicas have deleted all records before `offset`, too, except those whose brokers do not work (KIP-107). Until then, another leader could
