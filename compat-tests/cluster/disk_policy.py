@@ -167,3 +167,20 @@ def test_disk_policy_is_delete_with_a_budget_which_all_log_directories_share() -
         eventually("the oldest records go", lambda: start(node, "old") > 0)
         assert start(node, "new") == 0
         assert "ottla.disk.full.policy is delete, because ottla.disk.budget.bytes is set" in node.log
+
+
+@Schedule(seconds=30)
+def test_disk_policy_first_deletes_what_share_groups_have_read() -> None:
+    """One group has its coordinator on the full broker, and one on the other."""
+    settings = {"offsets.topic.num.partitions": "2", "share.coordinator.state.topic.num.partitions": "1"}
+    with small_disk(DELETE | settings, outside=1) as cluster:
+        node = cluster.nodes[1]
+        for name in ("a", "b"):
+            create(node, name, "1")
+            write(node, name, range(10))
+            tool("share-groups", "--reset-offsets", "--group", name, "--topic", name, "--to-earliest", "--execute", node=node)
+
+        create(node, "busy", "1")
+        write(node, "busy", range(400))
+        assert start(node, "busy") > 0
+        assert (start(node, "a"), start(node, "b")) == (0, 0)

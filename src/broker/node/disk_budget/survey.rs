@@ -1,5 +1,6 @@
-//! Finds out how far the consumer groups of the whole cluster have read.
+//! Finds out how far the consumer groups and share groups of the whole cluster have read.
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::{ListGroupsRequest, OffsetFetchRequest};
 use std::collections::HashMap;
@@ -10,11 +11,14 @@ use tracing::{debug, warn};
 use crate::api::Broker;
 use crate::client::ClientError;
 use crate::client::offsets::NEWEST_BY_NAME;
+use crate::group::kinds::GroupKind;
 use crate::peers::brokers::Brokers;
+use crate::protocol::messages::{DescribeShareGroupOffsetsRequest, OffsetsOfGroupRequest};
 use crate::replica::Partition;
 use crate::types::BrokerId;
 
 /// How long a group without members is active after its last commit. Other brokers do not tell that time, so their groups are active until their offsets expire.
+/// Share groups have no such time, so they are always active.
 const ACTIVE_MS: i64 = 24 * 3600 * 1000;
 /// How long an answer counts before the next question. This broker's own coordinators are asked more often.
 const OWN_COUNTS_FOR: Duration = Duration::from_secs(2);
@@ -117,7 +121,26 @@ impl Survey {
                 }
             }
         }
-        (reads, survey.missing_partitions.is_empty())
+
+        let mut is_complete = survey.missing_partitions.is_empty();
+        for group in survey.groups.iter().filter(|group| group.kind == GroupKind::Share) {
+            is_complete &= Self::ask_own_share_group(broker, &group.group_id, &mut reads).await;
+        }
+        (reads, is_complete)
+    }
+
+    /// Returns whether all its positions are known.
+    async fn ask_own_share_group(broker: &Broker, group_id: &Arc<str>, reads: &mut Reads) -> bool {
+        let Ok(described) = broker.share_groups.describe_offsets(group_id, None).await else { return false };
+        let image = broker.cluster.image();
+        for (id, progress) in &described {
+            if let (Ok(progress), Some(topic)) = (progress, image.topic_name(&id.topic_id))
+                && progress.start_offset >= 0
+            {
+                reads.add(group_id, topic, id.partition, progress.start_offset);
+            }
+        }
+        described.iter().all(|(_, progress)| progress.is_ok())
     }
 
     /// Returns whether all brokers have answered.
@@ -161,6 +184,31 @@ impl Survey {
                 }
             }
         }
-        Ok(listed.error_code == 0)
+
+        let mut is_complete = listed.error_code == 0;
+        for group in listed.groups.iter().filter(|group| group.group_type.as_str() == GroupKind::Share.name()) {
+            is_complete &= Self::ask_other_share_group(brokers, broker, &group.group_id.as_str().into(), reads).await?;
+        }
+        Ok(is_complete)
+    }
+
+    async fn ask_other_share_group(
+        brokers: &Brokers,
+        broker: BrokerId,
+        group_id: &Arc<str>,
+        reads: &mut Reads,
+    ) -> Result<bool, ClientError> {
+        let groups = vec![OffsetsOfGroupRequest { group_id: group_id.to_string(), topics: None }];
+        let answer = brokers.send(broker, &DescribeShareGroupOffsetsRequest { groups }).await?;
+
+        for topic in answer.groups.iter().flat_map(|group| &group.topics) {
+            let name = Arc::from(topic.topic_name.as_str());
+            for one in topic.partitions.iter().filter(|one| one.error_code == 0 && one.start_offset >= 0) {
+                reads.add(group_id, &name, one.partition_index, one.start_offset);
+            }
+        }
+
+        let mut partitions = answer.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| &topic.partitions);
+        Ok(partitions.all(|one| one.error_code != ResponseError::CoordinatorLoadInProgress.code()))
     }
 }
