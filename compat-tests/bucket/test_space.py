@@ -55,3 +55,10 @@ def test_a_follower_with_a_small_disk_asks_for_uploads(folder):
         assert topic.segments(folder)
         eventually("the follower is in sync", lambda: topic.in_sync() == {1, 2})
         same(sum(1 for _ in topic.messages(partitions=5)), 5000)
+
+
+@Schedule(seconds=10)
+def test_the_budget_deletes_nothing_of_a_topic_whose_uploads_stopped_before_the_first_one(folder):
+    with Site(folder, SMALL) as site:
+        topic = site.create("letters", {"remote.log.copy.disable": "true"})
+        topic.check(range(write_until_refused(topic, 0, 6000)))

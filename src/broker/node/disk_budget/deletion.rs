@@ -65,7 +65,8 @@ impl Policy {
     pub fn may_delete(&self, partition: &Partition) -> bool {
         let topic = partition.config();
         let has_retention = topic.cleanup_delete && (topic.retention_ms >= 0 || topic.retention_bytes >= 0);
-        has_retention && self.deletes(&topic) && !partition.stays_whole() && !uses_bucket(partition)
+        let is_for_bucket = topic.remote.is_enabled() || uses_bucket(partition);
+        has_retention && self.deletes(&topic) && !partition.stays_whole() && !is_for_bucket
     }
 
     /// Says so if records will be deleted although nobody has set the policy.
