@@ -5,7 +5,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::CreateTopicsRequest;
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
@@ -37,6 +37,8 @@ pub struct Rounds {
     done: watch::Sender<u64>,
     /// Counts chunks with records, which show that a long round goes on.
     chunks: AtomicU64,
+    /// How far the rounds have read since the last one that succeeded.
+    furthest_offset: AtomicI64,
     last_error: Mutex<Option<RegistryError>>,
 }
 
@@ -99,6 +101,7 @@ impl SchemaRegistry {
                     }
                 } else {
                     succeeded_at = Instant::now();
+                    rounds.furthest_offset.store(0, Ordering::Relaxed);
                     rounds.done.send_replace(round);
                     rounds.ended.notify_one();
                 }
@@ -143,7 +146,9 @@ impl SchemaRegistry {
                 let applied = tokio::task::spawn_blocking(move || apply(state, &batches)).await;
                 state = applied.map_err(RegistryError::store)?.map_err(RegistryError::store)?;
                 // A round that fails again and again is no progress.
-                if self.rounds.last_error.lock().as_ref().is_none_or(RegistryError::is_retriable) {
+                let is_new =
+                    self.rounds.furthest_offset.fetch_max(after_last_record, Ordering::Relaxed) < after_last_record;
+                if is_new || self.rounds.last_error.lock().is_none() {
                     self.rounds.chunks.fetch_add(1, Ordering::Relaxed);
                 }
             }
