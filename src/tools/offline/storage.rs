@@ -200,25 +200,35 @@ fn list(terminal: &mut Terminal, title: &str, entries: &[String]) {
 /// Checks in Kafka's order, because it decides which error message appears.
 fn format(parsed: &Parsed, terminal: &mut Terminal) -> Result<u8, Fault> {
     let (config, has_roles) = config(parsed)?;
-    if !has_roles {
+    let in_use = if has_roles { None } else { identity_in_use(&config) };
+    if !has_roles && in_use.is_none() {
         return Err(Fault::thrown(
             "The kafka configuration file appears to be for a legacy cluster. Formatting is only supported for clusters in KRaft mode.",
         ));
     }
     let release = parsed.value(RELEASE_VERSION)?.map(versions::production_level).transpose()?;
     let asked = levels::asked(&parsed.all(FEATURE))?;
-    let (kind, directory_id) = metadata_directory(parsed, &config)?;
+    let (kind, directory_id) = match in_use {
+        Some(_) => ("metadata directory", None),
+        None => metadata_directory(parsed, &config)?,
+    };
     let metadata = levels::check(release, &asked, config.voters.is_empty())?;
     let users = parsed.all(ADD_SCRAM).into_iter().map(FirstUser::parse).collect::<Result<Vec<_>, _>>();
     let users = users.map_err(Fault::thrown)?;
     let cluster_id = parsed.value(CLUSTER_ID)?.unwrap_or_default();
     let cluster_id = kafka_folder::stored_spelling(cluster_id, &Vec::from_iter(directories(&config)));
-    let mut meta = MetaProperties::new(cluster_id, config.node_id);
+    let mut meta = MetaProperties::new(cluster_id, in_use.map_or(config.node_id, |meta| meta.node_id));
     meta.directory_id = directory_id.or(meta.directory_id);
     let levels = levels::chosen(metadata, asked);
     let to_come =
         Formatting { meta: &meta, kind, metadata, levels, users, ignore_formatted: parsed.has(IGNORE_FORMATTED) };
     to_come.run(&config, terminal)
+}
+
+/// Ottla needs neither roles nor a node id in its properties. Such a node must still be able to format a new disk.
+fn identity_in_use(config: &BrokerConfig) -> Option<MetaProperties> {
+    let mut used = directories(config).into_iter().filter(|path| path.join(meta_properties::OWN).exists());
+    used.find_map(|path| meta_properties::read(&path).ok().flatten())
 }
 
 /// How to format new directories.
