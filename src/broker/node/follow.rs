@@ -182,6 +182,11 @@ pub(super) fn resolver(config: Arc<ArcSwap<BrokerConfig>>) -> ResolveConfig {
         // People and tools create this topic with the default policy, which would delete the schemas after a week.
         if topic == SCHEMAS_TOPIC && config.registry_enable {
             Arc::make_mut(&mut resolved).cleanup_delete = false;
+        } else if topic == SCHEMAS_TOPIC && image.brokers().any(|broker| broker.id != config.node_id) {
+            // Another broker may run the registry, and would follow this one's log start.
+            let resolved = Arc::make_mut(&mut resolved);
+            resolved.retention_ms = -1;
+            resolved.retention_bytes = -1;
         }
         if image.topic_id(topic).is_some_and(|id| once_compacted::contains(image, id)) {
             Arc::make_mut(&mut resolved).was_compacted = true;

@@ -14,6 +14,11 @@ use crate::config::BrokerConfig;
 
 /// Seven days. The properties in Kafka's images name it, so it counts as not set.
 const DEFAULT_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
+/// The times for which compaction keeps records: the topic's key, the broker's key, and Kafka's default.
+const COMPACTION_TIMES: [(&str, &str, i64); 2] = [
+    ("min.compaction.lag.ms", "log.cleaner.min.compaction.lag.ms", 0),
+    ("delete.retention.ms", "log.cleaner.delete.retention.ms", 24 * 3600 * 1000),
+];
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 pub(super) type Settings = BTreeMap<String, String>;
@@ -23,6 +28,8 @@ struct Defaults {
     /// `i64::MAX`: for ever.
     retention_ms: i64,
     policy: String,
+    /// Those of [`COMPACTION_TIMES`] that are not Kafka's default, by the broker's key.
+    compaction_ms: BTreeMap<&'static str, i64>,
 }
 
 impl Defaults {
@@ -30,11 +37,17 @@ impl Defaults {
         let mut values: Settings = serde_json::from_str(text).ok()?;
         let given_ms: i64 = values.get("retention.ms")?.parse().ok()?;
         let retention_ms = if given_ms < 0 { i64::MAX } else { given_ms };
-        Some(Self { retention_ms, policy: values.remove("cleanup.policy")? })
+        let changed = |(topic_key, key, default_ms): (&str, &'static str, i64)| {
+            Some((key, values.get(topic_key)?.parse().ok().filter(|ms| *ms != default_ms)?))
+        };
+        let compaction_ms = COMPACTION_TIMES.into_iter().filter_map(changed).collect();
+        Some(Self { retention_ms, compaction_ms, policy: values.remove("cleanup.policy")? })
     }
 
     fn keeps_more_than_kafkas(&self) -> bool {
-        self.retention_ms > DEFAULT_RETENTION_MS || !self.deletes()
+        let compacts_later =
+            COMPACTION_TIMES.iter().any(|(_, key, default_ms)| self.compaction_ms.get(key) > Some(default_ms));
+        self.retention_ms > DEFAULT_RETENTION_MS || !self.deletes() || compacts_later
     }
 
     fn deletes(&self) -> bool {
@@ -47,6 +60,13 @@ impl Defaults {
         if self.retention_ms == DEFAULT_RETENTION_MS && longest_ms > DEFAULT_RETENTION_MS {
             let value = if longest_ms == i64::MAX { -1 } else { longest_ms };
             settings.insert("log.retention.ms".into(), value.to_string());
+        }
+
+        for (_, key, default_ms) in COMPACTION_TIMES {
+            let longest_ms = others.iter().filter_map(|other| other.compaction_ms.get(key)).max();
+            if let Some(ms) = longest_ms.filter(|ms| **ms > default_ms && !self.compaction_ms.contains_key(key)) {
+                settings.insert(key.into(), ms.to_string());
+            }
         }
 
         // Not `compact`: that would remove records that this broker has kept so far.
@@ -106,6 +126,9 @@ mod tests {
             (&["log.retention.hours=168"], "log.retention.hours=1000", "log.retention.ms=3600000000"),
             (&["log.retention.hours=24"], "log.retention.hours=-1", ""),
             (&[], "log.retention.hours=1", ""),
+            (&[], "log.cleaner.min.compaction.lag.ms=9", "log.cleaner.min.compaction.lag.ms=9"),
+            (&["log.cleaner.min.compaction.lag.ms=5"], "log.cleaner.min.compaction.lag.ms=9", ""),
+            (&[], "log.cleaner.delete.retention.ms=9", ""),
             (&[], "log.cleanup.policy=compact", "log.cleanup.policy="),
             (&[], "log.cleanup.policy=compact,delete", ""),
             (&["log.cleanup.policy=compact"], "log.cleanup.policy=compact", ""),
