@@ -203,7 +203,8 @@ fn id_in_records(path: &Path) -> io::Result<Option<Uuid>> {
 
 /// Whether the log directory has ever had a partition. What cannot be read counts as a record.
 pub fn has_records(path: &Path) -> bool {
-    let Ok(entries) = std::fs::read_dir(path.join("records")) else { return false };
+    let folder = path.join("records");
+    let Ok(entries) = std::fs::read_dir(&folder) else { return folder.is_dir() };
     let is_written = |name: &Path| {
         let mut first = [0; 1];
         let read = File::open(name).and_then(|file| file.read_at(&mut first, FILE_HEADER_BYTES as u64));

@@ -127,7 +127,7 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
             let _ = may_block(|| File::create(&path));
             return Err(LogError::Truncating(partition.id()));
         }
-        Err(error) if may_be_needed && lacks_room(&error) => {
+        Err(error) if may_be_needed && error.kind() != io::ErrorKind::InvalidData => {
             // They may be acknowledged: an only replica stores no high watermark, and restored metadata can forget it.
             let _ = may_block(|| fs::remove_file(&path));
             return Box::pin(save_from(partition, cut, true, is_copied_anew)).await;
@@ -140,10 +140,6 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
         }
     }
     Ok(())
-}
-
-fn lacks_room(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::FileTooLarge | io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 /// Saves records of a move's unfinished copy, in the log directory of that copy.
@@ -164,10 +160,10 @@ pub(super) async fn save_copy(partition: &Partition, copy: &PartitionLog, offset
     may_block(|| remove_earlier_attempts(&path))
 }
 
-/// A store in memory has no folder.
+/// A store in memory has no folder. If the disk cannot say that, the attempt to save fails too.
 fn log_dir_of(log: &PartitionLog) -> Option<PathBuf> {
     let log_dir = log.place().store.path().to_owned();
-    may_block(|| log_dir.join("records").is_dir()).then_some(log_dir)
+    may_block(|| log_dir.join("records").try_exists().unwrap_or(true)).then_some(log_dir)
 }
 
 /// Deletes the files beside `saved` that are a beginning of it. Each truncation that is interrupted leaves one.
