@@ -63,10 +63,10 @@ use crate::coordinator::replica_log::ReplicaLog;
 use crate::metrics::Registry;
 use crate::net::listener::{NetError, RunningServer, Server};
 use crate::net::settings::{Counted, Endpoint, NetSettings};
+use crate::peers::brokers::Brokers;
 use crate::peers::leader::LeaderChannel;
 use crate::peers::link::Links;
 use crate::registry::SchemaRegistry;
-use crate::replica::ReplicaManager;
 use crate::replica::compactor::Compactor;
 use crate::replica::leaders::RegisteredLeaders;
 use crate::replica::manager::ReplicaOptions;
@@ -335,13 +335,14 @@ impl Node {
             lag_time_max: replicator_options(&config).lag_time_max,
             metrics: Arc::clone(&metrics),
         };
-        let replicas = match ReplicaManager::open(options) {
+        let replicas = match backups::open_replicas(options).await {
             Ok(replicas) => Arc::new(replicas),
             Err(error) => {
                 close(&stores, Some(&cluster)).await;
-                return Err(error.into());
+                return Err(error);
             }
         };
+        replicas.set_brokers(Brokers::new(&quorum_leader, config.node_id, &config.listeners.inter_broker));
         if let Some(cloud) = status.cloud.get() {
             replicas.set_bucket(Bucket::new(cloud.clone(), Arc::clone(&identity.cluster_id), Arc::clone(&current)));
         }

@@ -37,6 +37,8 @@ tags! {
     Bucket = 20_030,
     MakeRoom = 20_051,
     CleanEnd = 20_052,
+    Scrub = 20_053,
+    WallTime = 20_054,
     OpenTransactions = 20_070,
     ProducerTraces = 20_071,
     DescribeNodes = 20_080,

@@ -139,7 +139,7 @@ fn finishing(directory: &Path) -> Option<Range<SystemTime>> {
 }
 
 /// Whether the directory is a copy with the times of its original, as `cp -a` makes it.
-fn has_kept_times(directory: &Path) -> bool {
+pub fn has_kept_times(directory: &Path) -> bool {
     let is_kept = |file: fs::Metadata| Ok(file.modified()? < file.created()?);
     fs::metadata(directory.join(LAST_RUN)).and_then(is_kept).unwrap_or(false)
 }

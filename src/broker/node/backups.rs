@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::PathBuf;
+use std::fs::File;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tracing::warn;
@@ -15,6 +17,8 @@ use crate::config::directory_history::Mark;
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP, OWN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history};
+use crate::replica::ReplicaManager;
+use crate::replica::manager::ReplicaOptions;
 use crate::store::moment;
 use crate::store::{Health, RecordStore, StoreAdmin};
 use crate::types::BrokerId;
@@ -55,12 +59,55 @@ pub(super) fn check_restore(config: &BrokerConfig, directories: &[PathBuf]) -> R
         if is_overruled && path.join(OWN).exists() {
             overrules::put(Mark::LostWrites, path, true);
         }
+        if super::last_run::is_copy(path)
+            && let Err(error) = sync_copy(path)
+        {
+            warn!(path = %path.display(), %error, "cannot sync this copy of a log directory");
+        }
         // Opening the directory reports why it cannot be written.
         if let Err(error) = backup_manifest::remove(path) {
             warn!(path = %path.display(), %error, "cannot remove the list of the backup's files");
         }
     }
     Ok(())
+}
+
+/// `cp` and `rsync` do not sync. A power failure could take the metadata, and with them the way to all new records.
+fn sync_copy(directory: &Path) -> io::Result<()> {
+    let directory = File::open(directory)?;
+    #[cfg(target_os = "linux")]
+    rustix::fs::syncfs(&directory)?;
+    #[cfg(not(target_os = "linux"))]
+    rustix::fs::sync();
+    directory.sync_all()
+}
+
+/// # Errors
+/// When only an outdated copy of a replica is there. To go on with it is the same as to restore a part of a backup.
+pub(super) async fn open_replicas(options: ReplicaOptions) -> Result<ReplicaManager, NodeError> {
+    let config = options.config.load_full();
+    let replicas = ReplicaManager::open(options)?;
+    let differences = replicas.newest_copies().load(&config.metadata_log_dir(), replicas.stores())?;
+
+    if let Some((id, path)) = differences.outdated.first() {
+        let problem = format!(
+            "{} has an outdated copy of partition {id}, and the log directory with the newer one is missing ({} in all)",
+            path.display(),
+            differences.outdated.len()
+        );
+        if !Overrule::Partial.ask(&config) {
+            return Err(ConfigError::Relation(format!(
+                "{problem}. Records would be missing, and deleted keys could return. Mount that directory, and name it in log.dirs. If it is lost for good, start once with ottla.restore.partial=true: other replicas then give this broker what they have"
+            ))
+            .into());
+        }
+
+        warn!("{problem}, which ottla.restore.partial allows");
+        differences.outdated.iter().for_each(|(_, path)| overrules::put(Mark::LostWrites, path, true));
+    }
+
+    replicas.newest_copies().accept(differences).await?;
+    Ok(replicas)
 }
 
 /// Notes that the directories that could be opened belong together, for [`check_restore`].

@@ -21,6 +21,7 @@ use super::generation;
 use crate::cluster::decide::losses::{ANY_REGISTRATION, FoundDirectory};
 use crate::cluster::decide::rewinds::UNKNOWN_REGISTRATION;
 use crate::config::BrokerConfig;
+use crate::config::directory_history;
 use crate::config::meta_properties::{
     self, LAST_REGISTRATION, LAST_RUN, LOST_END, MetaError, REPAIRED, STOPPED, boot_id,
 };
@@ -106,11 +107,20 @@ fn was_log_put_back(store: &Path) -> io::Result<bool> {
 /// Whether the directory was copied while its broker ran, in this boot of the machine. A reboot may change inodes too.
 pub(super) fn is_copy_of_running(directory: &Path) -> bool {
     let last = fs::read_to_string(directory.join(LAST_RUN)).unwrap_or_default();
+    has_other_inode(directory) && boot_id().is_some_and(|now| last.trim() == now)
+}
+
+/// Whether the directory may have been copied since a broker has used it.
+pub(super) fn is_copy(directory: &Path) -> bool {
+    directory_history::is_backup(directory) == Some(true)
+        || has_other_inode(directory)
+        || directory_history::has_kept_times(directory)
+}
+
+fn has_other_inode(directory: &Path) -> bool {
     let path = directory.join(LAST_REGISTRATION);
     let noted = fs::read_to_string(&path).ok().and_then(|text| text.lines().next()?.parse::<u64>().ok());
-
-    let is_copy = noted.zip(fs::metadata(&path).ok()).is_some_and(|(inode, file)| file.ino() != inode);
-    is_copy && boot_id().is_some_and(|now| last.trim() == now)
+    noted.zip(fs::metadata(&path).ok()).is_some_and(|(inode, file)| file.ino() != inode)
 }
 
 /// Whether `ottla store repair` may have cut records out since the last registration.

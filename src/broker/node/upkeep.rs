@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, Interval, MissedTickBehavior};
 use tracing::{debug, info, warn};
 
@@ -15,7 +15,9 @@ use crate::cluster::decide::tokens;
 use crate::metrics::registry::UPKEEP;
 use crate::peers::brokers::Brokers;
 use crate::replica::compactor::clean_ends::CleanEnds;
+use crate::replica::compactor::confirmed_time::ConfirmedTime;
 use crate::replica::compactor::{Compactor, CompactorParts};
+use crate::replica::confirmed_time::confirmed_time_ms;
 use crate::replica::usage;
 use crate::replica::{Chosen, Partition, truncated};
 use crate::status::few_replicas;
@@ -32,6 +34,10 @@ const STRAY_CHECK: Duration = Duration::from_secs(60);
 const SIZE_CHECK: Duration = Duration::from_millis(250);
 const FAST_SIZE_CHECK: Duration = Duration::from_millis(100);
 const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
+
+const CONFIRMATION_RETRY: Duration = Duration::from_millis(500);
+/// An election takes less.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(30);
 
 /// The longest timer. The largest value of `log.flush.scheduler.interval.ms` means never.
 const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -74,6 +80,7 @@ pub fn compactor(broker: &Arc<Broker>) -> Result<Option<Compactor>, NodeError> {
     let brokers = Brokers::new(&broker.quorum_leader, broker.id, &broker.config().listeners.inter_broker);
     let parts = CompactorParts {
         clean_ends: CleanEnds::new(brokers),
+        time: ConfirmedTime::new(Arc::clone(&broker.cluster)),
         replicas: Arc::clone(&broker.replicas),
         config: Box::new(move || configured.config()),
         clock: Arc::clone(&broker.clock),
@@ -116,7 +123,8 @@ async fn producers(broker: Arc<Broker>) {
     let mut ticks = every(interval, interval);
     loop {
         ticks.tick().await;
-        let (now_ms, expiration_ms) = (broker.clock.wall_ms(), i64::from(broker.config().producer_id_expiration_ms));
+        let now_ms = wait_for_time_ms(&broker).await;
+        let expiration_ms = i64::from(broker.config().producer_id_expiration_ms);
         for partition in broker.replicas.partitions() {
             if let Err(error) = partition.log().expire_producers(now_ms, expiration_ms) {
                 warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot remove idle producers");
@@ -148,6 +156,10 @@ async fn strays(broker: Arc<Broker>) {
         delay_ms => delay_ms,
     };
     let interval = millis(delay_ms / 4).clamp(Duration::from_millis(100), STRAY_CHECK);
+    tokio::join!(remove_strays(&broker, interval, delay_ms), remove_truncated(&broker, interval, delay_ms));
+}
+
+async fn remove_strays(broker: &Broker, interval: Duration, delay_ms: i64) {
     let mut ticks = every(Duration::ZERO, interval);
     loop {
         tokio::select! {
@@ -158,7 +170,15 @@ async fn strays(broker: Arc<Broker>) {
         if let Err(error) = broker.replicas.remove_strays(&image, now_ms, delay_ms).await {
             warn!(%error, "cannot remove partitions that were set aside");
         }
+    }
+}
 
+async fn remove_truncated(broker: &Broker, interval: Duration, delay_ms: i64) {
+    let mut ticks = every(Duration::ZERO, interval);
+    loop {
+        ticks.tick().await;
+        let now = UNIX_EPOCH + Duration::from_millis(wait_for_time_ms(broker).await.try_into().unwrap_or(0));
+        let image = broker.cluster.image();
         for store in broker.replicas.stores() {
             let log_dir = store.path().to_owned();
             let delay = Duration::from_millis(delay_ms.unsigned_abs());
@@ -169,7 +189,8 @@ async fn strays(broker: Arc<Broker>) {
                 let topic = by_id.map_or(topic, |name| &**name);
                 replicas.topic_config(&image, topic).map_or(delay, |config| truncated::retention(&config).max(delay))
             };
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, delay_of)).await
+            if let Ok(Err(error)) =
+                tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, now, delay_of)).await
             {
                 warn!(log_dir = %store.path().display(), %error, "cannot delete old files of truncated records");
             }
@@ -183,9 +204,10 @@ async fn retention(broker: Arc<Broker>) {
     let mut ticks = every(millis(config.log_initial_task_delay_ms), millis(config.log_retention_check_interval_ms));
     loop {
         ticks.tick().await;
+        let now_ms = wait_for_time_ms(&broker).await;
         let mut moved = 0;
         for partition in broker.replicas.partitions() {
-            moved += u32::from(retain(&broker, &partition).await);
+            moved += u32::from(retain(&partition, now_ms).await);
         }
         if moved > 0 {
             info!(partitions = moved, "deleted expired records");
@@ -206,21 +228,41 @@ async fn sizes(broker: Arc<Broker>) {
         }
         pause = FAST_SIZE_CHECK;
         limited.follow(&broker.replicas, |partition| partition.config().retention_bytes >= 0);
-        for partition in limited.partitions() {
+        let is_too_large = |partition: &Arc<Partition>| {
             let most_bytes = u64::try_from(partition.config().retention_bytes).unwrap_or(u64::MAX);
             // One run more than that may stay.
-            if partition.log().size_bytes() > most_bytes.saturating_add(RUN_TARGET_BYTES as u64) {
-                retain(&broker, partition).await;
+            partition.log().size_bytes() > most_bytes.saturating_add(RUN_TARGET_BYTES as u64)
+        };
+        if limited.partitions().iter().any(is_too_large) {
+            let now_ms = wait_for_time_ms(&broker).await;
+            for partition in limited.partitions() {
+                if is_too_large(partition) {
+                    retain(partition, now_ms).await;
+                }
             }
         }
         checked_bytes = live_bytes();
     }
 }
 
+/// Waits until the other nodes confirm a time.
+async fn wait_for_time_ms(broker: &Broker) -> i64 {
+    let mut warns_at = Some(Instant::now() + CONFIRMED_WITHIN);
+    loop {
+        if let Some(now_ms) = confirmed_time_ms(&broker.cluster, &broker.replicas).await {
+            return now_ms;
+        }
+        if warns_at.take_if(|at| *at <= Instant::now()).is_some() {
+            warn!("retention and compaction wait until the quorum confirms that this broker has the newest settings");
+        }
+        tokio::time::sleep(CONFIRMATION_RETRY).await;
+    }
+}
+
 /// Returns whether records were deleted.
-async fn retain(broker: &Broker, partition: &Partition) -> bool {
+async fn retain(partition: &Partition, now_ms: i64) -> bool {
     let (topic, index) = (partition.topic(), partition.id().partition);
-    match partition.retain(broker.clock.wall_ms()).await {
+    match partition.retain(now_ms).await {
         Ok(None) => false,
         Ok(Some(log_start_offset)) => {
             debug!(%topic, partition = index, log_start_offset, "deleted expired records");

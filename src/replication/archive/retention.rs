@@ -17,6 +17,7 @@ use crate::config::topic::RemoteStorage;
 use crate::log::removal::Reason;
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
+use crate::replica::confirmed_time::confirmed_time_ms;
 use crate::types::LeaderEpoch;
 
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -43,16 +44,23 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
     loop {
         sleep(archiver.interval()).await;
         let checks_age = aged_at.elapsed() >= millis(archiver.config.load().log_retention_check_interval_ms);
-        if checks_age {
-            aged_at = Instant::now();
-        }
         let mut led = archiver.replicas.partitions();
         led.retain(|one| one.archive().is_some_and(|archive| archive.chain.is_some()) && one.check_leader(-1).is_ok());
         let ids: HashSet<_> = led.iter().map(|partition| partition.id()).collect();
         let report = &archiver.replicas.archiving().report;
         report.lock().problems.retain(|(id, work), _| *work != Work::Retention || ids.contains(id));
+
+        let may_expire = |one: &Arc<Partition>| {
+            let config = one.config();
+            config.retention_bytes >= 0 || (checks_age && config.retention_ms >= 0)
+        };
+        let needs_time = led.iter().any(may_expire);
+        let now_ms = if needs_time { confirmed_time_ms(&archiver.cluster, &archiver.replicas).await } else { None };
+        if checks_age && (now_ms.is_some() || !needs_time) {
+            aged_at = Instant::now();
+        }
         let check = |partition: Arc<Partition>| async move {
-            let result = retain(archiver, &partition, checks_age).await;
+            let result = retain(archiver, &partition, now_ms, checks_age).await;
             archiver.note(&partition, Work::Retention, &result);
         };
         futures_util::stream::iter(led).for_each_concurrent(PARTITIONS_AT_ONCE, check).await;
@@ -72,7 +80,13 @@ pub(super) async fn clear(
     Ok(())
 }
 
-async fn retain(archiver: &Archiver, partition: &Partition, checks_age: bool) -> Result<(), ArchiveError> {
+/// Without `now_ms`, nothing expires.
+async fn retain(
+    archiver: &Archiver,
+    partition: &Partition,
+    now_ms: Option<i64>,
+    checks_age: bool,
+) -> Result<(), ArchiveError> {
     let Ok(_no_repair) = partition.chain_lock().try_read() else { return Ok(()) };
     let (id, config) = (partition.id(), partition.config());
     let leader_epoch = partition.check_leader(-1)?.leader_epoch;
@@ -87,10 +101,11 @@ async fn retain(archiver: &Archiver, partition: &Partition, checks_age: bool) ->
         return Ok(());
     }
     // A whole log has its retention on the disk, and its archive follows.
-    let (start_offset, expires) = (partition.start_offset(), config.cleanup_delete && chain.whole.is_none());
-    let from_ms = match expires && checks_age && config.retention_ms >= 0 {
-        true => archiver.clock.wall_ms().saturating_sub(config.retention_ms),
-        false => i64::MIN,
+    let start_offset = partition.start_offset();
+    let expires = config.cleanup_delete && chain.whole.is_none() && now_ms.is_some();
+    let from_ms = match now_ms {
+        Some(now_ms) if expires && checks_age && config.retention_ms >= 0 => now_ms.saturating_sub(config.retention_ms),
+        _ => i64::MIN,
     };
     let needed_bytes = match u64::try_from(config.retention_bytes) {
         Ok(keep_bytes) if expires => needed_bytes(partition, &chain, keep_bytes).await?,

@@ -201,7 +201,7 @@ fn check_room(archiver: &Archiver, partition: &Partition, start_offset: i64) -> 
     let room_bytes = (allowed_bytes + cached_bytes).saturating_sub(store.live_bytes());
     if needed_bytes > room_bytes {
         let why = format!(
-            "its records need {needed_bytes} bytes on this broker, which has room for {room_bytes}. It needs none if you delete the records below offset {}",
+            "its records need {needed_bytes} bytes on this broker, which has room for {room_bytes}. It needs none if you delete the records below offset {}, which needs `delete` in cleanup.policy",
             log.start_offset()
         );
         return Err(ArchiveError::Waits(why));

@@ -1,5 +1,6 @@
 //! A broker whose lease was over may have lost its partitions. The answer to its next heartbeat does not say so: it only
 //! lets the broker in again. So the broker follows the metadata up to that answer before it renews its lease.
+//! It does the same before it deletes records by a topic's settings.
 
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -14,6 +15,21 @@ use crate::types::BrokerId;
 const PATIENCE: Duration = Duration::from_secs(2);
 
 impl Cluster {
+    /// The time of the voters, if they confirm that each earlier change has taken effect here. Use it through
+    /// `replica::confirmed_time`.
+    pub async fn time_of_quorum_ms(&self) -> Option<i64> {
+        if self.is_only_voter() {
+            return Some(self.clocks.network.contacts.wall_ms());
+        }
+
+        let time_ms = self.clocks.agreed_time_ms().await?;
+        self.is_up_to_date().await.then_some(time_ms)
+    }
+
+    pub fn is_only_voter(&self) -> bool {
+        matches!(self.part(), Part::Voter(_)) && self.clocks.other_voters().is_empty()
+    }
+
     /// Whether everything that the quorum has decided so far has taken effect here. `leader` led the quorum when the
     /// heartbeat was sent, and this node had followed the metadata up to `followed` then.
     pub(super) async fn has_newest_metadata(&self, leader: Option<BrokerId>, followed: i64) -> bool {

@@ -4,6 +4,7 @@
 //! are busy.
 
 pub mod clean_ends;
+pub mod confirmed_time;
 mod status;
 
 use ahash::RandomState;
@@ -30,6 +31,7 @@ use crate::types::pace::Pace;
 use crate::types::time::SharedClock;
 use crate::types::{TopicIdPartition, topic_name};
 use clean_ends::CleanEnds;
+use confirmed_time::{ConfirmedTime, Limit};
 use status::{Status, Tally};
 
 /// Added to the nice value of the thread. With this, the thread gets a tenth of a processor that one other thread keeps
@@ -49,6 +51,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(60);
 pub struct CompactorParts {
     pub replicas: Arc<ReplicaManager>,
     pub clean_ends: CleanEnds,
+    pub time: ConfirmedTime,
     /// Returns the current configuration.
     pub config: Box<dyn Fn() -> Arc<BrokerConfig> + Send>,
     pub clock: SharedClock,
@@ -138,6 +141,7 @@ impl Work {
             let backoff = Duration::from_millis(u64::try_from(backoff_ms).unwrap_or(0).max(1));
             tokio::time::sleep(backoff.min(INTERNAL_CHECK)).await;
             let only_internal = looked_at_all.elapsed() < backoff;
+            self.parts.time.forget();
             while let Some(due) = self.dirtiest(only_internal).await {
                 self.compact(&due).await;
             }
@@ -159,11 +163,18 @@ impl Work {
             self.known.retain(|id, _| ids.contains(id));
         }
         let compacted = std::mem::take(&mut self.compacted);
+        let has_others = || compacted.partitions().iter().any(|partition| !topic_name::is_internal(partition.topic()));
+        if !only_internal && has_others() {
+            self.parts.time.renew(Arc::clone(&replicas), compacted.partitions()).await;
+        }
         for partition in compacted.partitions() {
-            if only_internal && !topic_name::is_internal(partition.topic()) {
-                continue;
-            }
-            match self.look(partition, now_ms, &mut tally).await {
+            let limit = match topic_name::is_internal(partition.topic()) {
+                // Coordinators need only the newest values, whatever the settings say.
+                true => Some(Limit { now_ms, end_offset: i64::MAX }),
+                false => self.parts.time.limit_of(partition),
+            };
+            let Some(limit) = limit else { continue };
+            match self.look(partition, limit, &mut tally).await {
                 Ok(Some(due)) if dirtiest.as_ref().is_none_or(|most| due.ratio > most.ratio) => dirtiest = Some(due),
                 Ok(_) => {}
                 Err(error) => self.failed(partition, &error.into()),
@@ -179,7 +190,7 @@ impl Work {
     async fn look(
         &mut self,
         partition: &Arc<Partition>,
-        now_ms: i64,
+        Limit { now_ms, end_offset }: Limit,
         tally: &mut Tally,
     ) -> Result<Option<Due>, LogError> {
         let log = partition.log();
@@ -210,7 +221,7 @@ impl Work {
         if matches!(health, Health::ReadOnly { .. }) || is_held || known.rests_until > Instant::now() {
             return Ok(None);
         }
-        known.dirt.update(log, partition.last_stable_offset(), rules, now_ms).await?;
+        known.dirt.update(log, partition.last_stable_offset().min(end_offset), rules, now_ms).await?;
         let (dirt, size_bytes) = (&known.dirt, log.size_bytes());
         let ratio = dirt.ratio(size_bytes);
         tally.max_ratio = tally.max_ratio.max(ratio);
@@ -227,11 +238,14 @@ impl Work {
             purgeable_end = purgeable_end.min(self.parts.clean_ends.lowest(partition.id()).await);
         }
 
+        // If the clocks differ, tombstones stay from the later time on, until the earlier one has passed their horizon.
+        let own_ms = self.parts.clock.wall_ms();
+        let now_ms = self.parts.time.advanced_ms().map_or(own_ms, |confirmed_ms| confirmed_ms.min(own_ms));
         let order = Order {
             clean_end: due.clean_end,
             cleanable_end: due.cleanable_end,
-            now_ms: self.parts.clock.wall_ms(),
-            delete_retention_ms: partition.config().delete_retention_ms,
+            now_ms,
+            delete_retention_ms: partition.config().delete_retention_ms.saturating_add(own_ms - now_ms),
             purgeable_end,
             is_schemas_topic: **partition.topic() == *topic_name::SCHEMAS_TOPIC,
             key_bytes: usize::try_from(config.compaction_memory_bytes()).unwrap_or(usize::MAX),

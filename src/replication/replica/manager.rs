@@ -5,6 +5,7 @@
 
 mod creation;
 mod moves;
+pub mod newest_copies;
 mod stock;
 mod strays;
 #[cfg(test)]
@@ -15,8 +16,8 @@ use arc_swap::ArcSwap;
 use metrics::Gauge;
 use parking_lot::{Mutex, RwLock};
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
@@ -41,6 +42,7 @@ use crate::cluster::metadata::record::{NO_LEADER, PartitionState, ResourceKind};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::log::partition_log::{Place, Standing};
 use crate::metrics::{Registry, TopicMetrics, table};
+use crate::peers::brokers::Brokers;
 use crate::store::{Durability, PartitionRow, RecordStore, StoreError, Write};
 use crate::types::lease::Lease;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition, task};
@@ -101,6 +103,8 @@ pub struct ReplicaManager {
     space: Arc<DiskSpace>,
     copy_gate: CopyGate,
     moves: Moves,
+    brokers: OnceLock<Brokers>,
+    newest_copies: Arc<newest_copies::NewestCopies>,
     missing: Missing,
     /// Metadata changes that failed in a log directory.
     failures: Gauge,
@@ -143,7 +147,8 @@ impl ReplicaManager {
         let throttles = Arc::new(Throttles::default());
         throttles.set(&options.config.load());
         let space = Arc::new(DiskSpace::new(&options.stores));
-        let moves = Moves::new(Arc::clone(&options.config), Arc::clone(&space), futures);
+        let newest_copies = Arc::default();
+        let moves = Moves::new(Arc::clone(&options.config), Arc::clone(&space), Arc::clone(&newest_copies), futures);
         let counter = |metric| options.metrics.counter(metric, &[]);
         let isr = IsrMetrics { shrinks: counter(&table::ISR_SHRINKS), expands: counter(&table::ISR_EXPANDS) };
         let failures = options.metrics.gauge(&table::METADATA_ERROR_COUNT, &[]);
@@ -166,6 +171,8 @@ impl ReplicaManager {
             archiving: Arc::default(),
             space,
             moves,
+            brokers: OnceLock::new(),
+            newest_copies,
             missing: Missing::default(),
             failures,
         })
@@ -184,8 +191,21 @@ impl ReplicaManager {
         self.archiving.bucket.get_or_init(|| bucket);
     }
 
+    /// Call it once, before the first image. Without it, nobody is asked before a deletion.
+    pub fn set_brokers(&self, brokers: Brokers) {
+        self.brokers.get_or_init(|| brokers);
+    }
+
+    pub(super) fn brokers(&self) -> Option<&Brokers> {
+        self.brokers.get()
+    }
+
     pub fn bucket(&self) -> Option<&Arc<Bucket>> {
         self.archiving.bucket.get()
+    }
+
+    pub fn newest_copies(&self) -> &Arc<newest_copies::NewestCopies> {
+        &self.newest_copies
     }
 
     pub fn copy_gate(&self) -> &CopyGate {
@@ -496,11 +516,12 @@ impl ReplicaManager {
     /// The topic was deleted, or the partition was moved to other brokers.
     fn give_up(&self, image: &MetadataImage, id: &TopicIdPartition, changes: &mut Changes) {
         self.moves.forget(id);
+        self.newest_copies.forget(id);
         let mut creating = self.creating.lock();
         creating.remove(id);
         let gone = self.partitions.write().remove(id);
         if let Some(partition) = gone {
-            if strays::may_delete_at_once(image, &partition) {
+            if strays::may_delete_at_once(image, &partition) && !self.needs_scrub(image, &partition) {
                 changes.gone.push(partition);
             } else {
                 self.suspend(image, partition);
@@ -579,18 +600,19 @@ fn rank(stores: &[Arc<dyn RecordStore>], found: &Found) -> Result<rows::CopyRank
     rows::rank_of_copy(&**store, &found.row, found.standing)
 }
 
-/// In directories from different times, a copy from before a move can have got records since. A mark tells later starts
-/// that. Returns whether it stays.
-fn keep_if_restored(options: &ReplicaOptions, copy: &Found) -> bool {
+/// In directories from different times, a copy from before a move can have got records since.
+fn may_have_own_records(options: &ReplicaOptions, copy: &Found) -> bool {
     let Some(store) = options.stores.get(copy.store) else { return true };
-    if !options.config.load().restore_partial {
-        return !rows::read(&**store, copy.row.local_id).is_ok_and(|rows| rows.number(rows::STRAY_KEPT).is_none());
-    }
+    options.config.load().restore_partial
+        || !rows::read(&**store, copy.row.local_id).is_ok_and(|rows| rows.number(rows::STRAY_KEPT).is_none())
+}
 
+/// The mark tells later starts that the copy stays, and lets a person remove it.
+fn keep(options: &ReplicaOptions, copy: &Found) {
+    let Some(store) = options.stores.get(copy.store) else { return };
     if let Err(error) = store.submit(strays::mark_as_kept(copy.row.local_id), Durability::Synced, Box::new(|_| {})) {
-        warn!(partition = %copy.row.id, %error, "cannot mark a copy as kept; leave ottla.restore.partial set");
+        warn!(partition = %copy.row.id, %error, "cannot mark a copy as kept; if ottla.restore.partial is set, leave it set");
     }
-    true
 }
 
 /// Removes a copy of a partition that is served from another log directory, if it is empty or from before a move. Another copy with records stays.
@@ -601,8 +623,9 @@ fn leave(options: &ReplicaOptions, kept: &Found, left: &Found) {
 
     let has_moved = matches!((rank(stores, left), rank(stores, kept)), (Ok(left), Ok(kept)) if left.has_moved_to(kept));
     let has_records = left.row.log_end_offset > 0;
-    if has_records && (!has_moved || keep_if_restored(options, left)) {
-        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the copy that was made last. The other one stays, and may have records that this one lacks");
+    if has_records && (!has_moved || may_have_own_records(options, left)) {
+        keep(options, left);
+        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the newer copy. The other one may have records that this one lacks, so it stays until `ottla store strays --remove`");
         return;
     }
     let done = move |result: Result<(), StoreError>| {

@@ -86,6 +86,8 @@ impl Rows {
 pub struct CopyRank {
     /// A copy that has moved has the row of the first one.
     created_at: Option<i64>,
+    /// After a crash at the end of a move, the old copy goes on if the directory of the new one is away.
+    latest_epoch: Option<LeaderEpoch>,
     standing: Standing,
     end_offset: i64,
 }
@@ -100,5 +102,7 @@ impl CopyRank {
 /// Reads the index, so it may block.
 pub fn rank_of_copy(store: &dyn LogStore, row: &PartitionRow, standing: Standing) -> Result<CopyRank, StoreError> {
     let created_at = read(store, row.local_id)?.number(CREATED_AT);
-    Ok(CopyRank { created_at, standing, end_offset: row.log_end_offset })
+    let epochs = Epochs::from_rows(&store.state(row.local_id, StateKind::LeaderEpoch)?);
+    let latest_epoch = epochs.and_then(|epochs| epochs.latest()).map(|latest| latest.epoch);
+    Ok(CopyRank { created_at, latest_epoch, standing, end_offset: row.log_end_offset })
 }

@@ -1,8 +1,12 @@
 //! A leader reads its log before it tells a follower to copy that log anew (`partition/tombstones.rs`). If it finds
-//! damage, the follower may have the last intact copy.
+//! damage, the follower may have the last intact copy. A former replica asks for the same before it goes ([`Scrub`]).
 
+use kafka_protocol::ResponseError;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 use tracing::warn;
@@ -10,12 +14,54 @@ use tracing::warn;
 use super::gathered::Gathered;
 use super::handover::{Obstacle, READ_WITHIN};
 use super::{Partition, ReplicaManager};
+use crate::client::calls::{AnsweredBy, Call, Needs, Tag};
+use crate::cluster::ApiError;
 use crate::log::LogError;
 use crate::log::patch::PATCH_RUNS;
 use crate::types::TopicIdPartition;
 
 /// A follower that waits for its mender asks again and again.
 const VALID_FOR: Duration = Duration::from_secs(600);
+
+/// Asks a leader to read the first of these offsets. With the last one, it also syncs them.
+#[derive(Serialize, Deserialize)]
+pub struct Scrub {
+    pub id: TopicIdPartition,
+    pub offsets: Range<i64>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Scrubbed {
+    IntactBelow(i64),
+    Damaged,
+}
+
+impl Call for Scrub {
+    const TAG: Tag = Tag::Scrub;
+    const NEEDS: Needs<Self> = Needs::Broker;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = Scrubbed;
+}
+
+pub async fn answer(replicas: &ReplicaManager, Scrub { id, offsets }: Scrub) -> Result<Scrubbed, ApiError> {
+    let is_whole_leader = |partition: &Arc<Partition>| partition.check_leader(-1).is_ok() && partition.gap().is_none();
+    let partition = replicas.partition(id.topic_id, id.partition).filter(is_whole_leader);
+    let partition = partition.ok_or_else(|| ApiError::bare(ResponseError::ReplicaNotAvailable))?;
+
+    let read = async {
+        let next_offset = read_some(replicas, &partition, offsets.clone()).await?;
+        if next_offset >= offsets.end {
+            partition.log().flush().await?;
+            sync_mended(&partition).await?;
+        }
+        Ok(next_offset)
+    };
+    match read.await {
+        Ok(next_offset) => Ok(Scrubbed::IntactBelow(next_offset)),
+        Err(Obstacle::Damaged) => Ok(Scrubbed::Damaged),
+        Err(why) => Err(ApiError::new(ResponseError::KafkaStorageError, why.to_string())),
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct Scrubs {
@@ -57,29 +103,35 @@ pub(super) async fn keep(replicas: &ReplicaManager) {
 }
 
 async fn scrub(replicas: &ReplicaManager, partition: &Partition) -> Result<(), Obstacle> {
-    let log = partition.log();
     // Such a follower has no later records.
-    let end_offset = log.purged_end()?;
-    let mut offset = 0;
-    loop {
-        replicas.pending_changes.stalled.check(log)?;
-        let unread = offset.max(log.start_offset())..end_offset.min(log.end_offset());
-        if unread.is_empty() {
-            break;
-        }
+    let mut unread = 0..partition.log().purged_end()?;
+    while !unread.is_empty() {
+        unread.start = read_some(replicas, partition, unread.clone()).await?;
+    }
+    sync_mended(partition).await
+}
 
-        let patch =
-            timeout(READ_WITHIN, log.begin_patch(unread, PATCH_RUNS)).await.map_err(|_| Obstacle::Stalled)??;
-        if let Some(error) = &patch.damage {
-            partition.read_failed(error);
-            return Err(Obstacle::Damaged);
-        }
-        offset = patch.offsets.end;
+/// Returns where to go on.
+async fn read_some(replicas: &ReplicaManager, partition: &Partition, offsets: Range<i64>) -> Result<i64, Obstacle> {
+    let log = partition.log();
+    replicas.pending_changes.stalled.check(log)?;
+    let unread = offsets.start.max(log.start_offset())..offsets.end.min(log.end_offset());
+    if unread.is_empty() {
+        return Ok(offsets.end);
     }
 
-    // Otherwise a crash could bring back damage that the follower has just mended.
+    let patch = timeout(READ_WITHIN, log.begin_patch(unread, PATCH_RUNS)).await.map_err(|_| Obstacle::Stalled)??;
+    if let Some(error) = &patch.damage {
+        partition.read_failed(error);
+        return Err(Obstacle::Damaged);
+    }
+    Ok(patch.offsets.end)
+}
+
+/// Otherwise a crash could bring back damage that the other replica has just mended.
+async fn sync_mended(partition: &Partition) -> Result<(), Obstacle> {
     if partition.has_had_damage() {
-        let synced = timeout(READ_WITHIN, log.place().store.sync_replacements()).await;
+        let synced = timeout(READ_WITHIN, partition.log().place().store.sync_replacements()).await;
         synced.map_err(|_| Obstacle::Stalled)?.map_err(LogError::from)?;
     }
     Ok(())

@@ -313,7 +313,7 @@ pub fn retention(config: &TopicConfig) -> Duration {
 ///
 /// # Errors
 /// A folder cannot be read, or a file cannot be deleted.
-pub fn remove_old(log_dir: &Path, delay_of: impl Fn(&str) -> Duration) -> io::Result<()> {
+pub fn remove_old(log_dir: &Path, now: SystemTime, delay_of: impl Fn(&str) -> Duration) -> io::Result<()> {
     let root = log_dir.join(TRUNCATED);
     if !root.is_dir() {
         return Ok(());
@@ -325,7 +325,8 @@ pub fn remove_old(log_dir: &Path, delay_of: impl Fn(&str) -> Duration) -> io::Re
 
         for file in fs::read_dir(&folder)? {
             let file = file?;
-            if !is_kept(&file.path()) && file.metadata()?.modified()?.elapsed().is_ok_and(|age| age >= delay) {
+            if !is_kept(&file.path()) && now.duration_since(file.metadata()?.modified()?).is_ok_and(|age| age >= delay)
+            {
                 fs::remove_file(file.path())?;
                 info!(file = %file.path().display(), "deleted truncated records after their retention");
                 // This fails unless it was the last file.
@@ -375,10 +376,10 @@ mod tests {
         let kept = new.join(format!("0.0{KEPT}"));
         create(&kept).unwrap().0.set_modified(SystemTime::now() - 2 * delay).unwrap();
 
-        remove_old(log_dir.path(), |topic| if topic == "old" { 3 * delay } else { delay }).unwrap();
+        remove_old(log_dir.path(), SystemTime::now(), |topic| if topic == "old" { 3 * delay } else { delay }).unwrap();
         assert!(old.exists());
 
-        remove_old(log_dir.path(), |_| delay).unwrap();
+        remove_old(log_dir.path(), SystemTime::now(), |_| delay).unwrap();
         assert!(!old.exists() && new.join("0.0.log").exists() && kept.exists());
     }
 }

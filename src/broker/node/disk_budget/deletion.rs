@@ -31,12 +31,16 @@ const WARNED_BEFORE: Duration = Duration::from_secs(3600);
 const WARNED_AGAIN: Duration = Duration::from_secs(600);
 /// Producers wait so long for a leader to delete. Then they get an error.
 const LEADER_PATIENCE: Duration = Duration::from_secs(10);
+/// If a write of the metadata log takes longer, it may be a change of the policy.
+const METADATA_STALL: Duration = Duration::from_secs(1);
 
 /// What decides the policy of a topic, besides its own configuration.
 pub struct Policy {
     config: Arc<BrokerConfig>,
     cluster_refuses: bool,
     may_have_moved_replicas: bool,
+    /// Whether this broker may not have heard of a change to `refuse`.
+    may_be_outdated: bool,
 }
 
 impl Policy {
@@ -46,10 +50,15 @@ impl Policy {
             config: broker.config(),
             cluster_refuses: image.refuses_when_full_by_default(),
             may_have_moved_replicas: image.may_have_moved_replicas(),
+            may_be_outdated: broker.cluster.lease().is_over() || broker.cluster.stall(METADATA_STALL).is_some(),
         }
     }
 
     fn deletes(&self, topic: &TopicConfig) -> bool {
+        if self.may_be_outdated {
+            return false;
+        }
+
         // A replica that has moved to a small disk would lose its records on all brokers, so no default may delete.
         if self.may_have_moved_replicas {
             return DiskFullPolicy::configured(topic) == Some(DiskFullPolicy::Delete);

@@ -3,7 +3,7 @@
 pub(super) mod addresses;
 pub(super) mod broker_messages;
 pub(super) mod catch_up;
-pub(super) mod clocks;
+pub(crate) mod clocks;
 pub(super) mod contacts;
 pub(super) mod early_users;
 pub(super) mod elect;

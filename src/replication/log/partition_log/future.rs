@@ -167,7 +167,13 @@ impl FutureLog {
     }
 
     /// Copies the last records and makes the copy the current replica. Writes to the log wait until the future ends.
-    pub async fn take_over(&self, _unchanged: Content, memory: &Budget) -> Result<(), LogError> {
+    /// `last_step` runs when the copy counts on the disk, before it takes a write.
+    pub async fn take_over(
+        &self,
+        _unchanged: Content,
+        memory: &Budget,
+        last_step: impl Future<Output = ()>,
+    ) -> Result<(), LogError> {
         let mut hold = Hold::begin(&self.log)?;
         let old = self.log.place();
         submit(&old.store, vec![Write::Barrier], Durability::Written).await?;
@@ -189,6 +195,7 @@ impl FutureLog {
             hold.is_decided_on_disk = false;
             return Err(error.into());
         }
+        last_step.await;
         hold.move_to(&self.place, self.prefix.as_ref())
     }
 
@@ -455,7 +462,7 @@ mod tests {
         assert!(log.keep_content().is_none(), "a compaction could begin");
         let content = future.begin().await.unwrap();
         while future.copy_some(&memory).await.unwrap().more {}
-        future.take_over(content, &memory).await.unwrap();
+        future.take_over(content, &memory, async {}).await.unwrap();
         assert!(log.is_in(to));
     }
 
@@ -493,7 +500,7 @@ mod tests {
         let compacted_bytes = log.size_bytes();
 
         let future = FutureLog::open(Arc::clone(&log), Arc::clone(&to), &to.partitions().unwrap()[0]);
-        future.take_over(future.begin().await.unwrap(), &memory).await.unwrap();
+        future.take_over(future.begin().await.unwrap(), &memory, async {}).await.unwrap();
         assert!(log.is_in(&to));
         assert_eq!(log.size_bytes(), compacted_bytes);
     }

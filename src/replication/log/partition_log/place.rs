@@ -52,7 +52,8 @@ impl Drop for Place {
             }
         };
         let told = report.clone();
-        if let Err(error) = self.store.submit(Write::Delete { local_id }, Durability::Written, Box::new(report)) {
+        // If a power failure brought the copy back, a start without the new one's directory would refuse.
+        if let Err(error) = self.store.submit(Write::Delete { local_id }, Durability::Synced, Box::new(report)) {
             told(Err(error));
         }
     }

@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{debug, info, warn};
 
+use super::newest_copies::Version;
 use super::{ReplicaManager, Wanted, strays, submit_and_wait};
 use crate::store::{Health, PartitionRow, RecordStore, StoreError, Write};
 use crate::types::{TopicIdPartition, task};
@@ -133,6 +134,10 @@ impl ReplicaManager {
                 return Err(error);
             }
         };
+        let version = Version { created_at: Some(metadata_offset), moves: 0 };
+        let new = wanted.iter().filter(|id| self.may_have_had(id)).map(|id| (*id, version)).collect();
+        self.newest_copies.note(store.path(), new).await;
+
         let unwanted: Vec<Write> = rows.iter().filter_map(|row| self.serve_created(directory, row)).collect();
         if !unwanted.is_empty() {
             let partitions = unwanted.len();
@@ -141,6 +146,11 @@ impl ReplicaManager {
             }
         }
         Ok(())
+    }
+
+    /// Whether a log directory may have an earlier copy of a partition that is being created.
+    fn may_have_had(&self, id: &TopicIdPartition) -> bool {
+        self.creating.lock().get(id).is_some_and(|one| one.wanted.state.partition_epoch > 0)
     }
 
     /// Whether the partition is as it was created, and this broker was not there then. So it has no replica yet, or one on which nobody has ever counted.

@@ -11,6 +11,7 @@ use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
+use super::newest_copies::{NewestCopies, Version};
 use super::{Found, ReplicaManager, SharedConfig, strays, submit_and_wait, unfinished_copy};
 use crate::cluster::MetadataImage;
 use crate::log::LogError;
@@ -45,6 +46,7 @@ struct Shared {
     pace: Pace,
     config: SharedConfig,
     space: Arc<DiskSpace>,
+    newest_copies: Arc<NewestCopies>,
 }
 
 /// A replica on its way to another log directory.
@@ -70,7 +72,12 @@ impl Move {
 }
 
 impl Moves {
-    pub(super) fn new(config: SharedConfig, space: Arc<DiskSpace>, found: ById<Vec<Found>>) -> Self {
+    pub(super) fn new(
+        config: SharedConfig,
+        space: Arc<DiskSpace>,
+        newest_copies: Arc<NewestCopies>,
+        found: ById<Vec<Found>>,
+    ) -> Self {
         let log_dirs = space.directories.len();
         let workers = config.load().num_replica_alter_log_dirs_threads;
         let workers = workers.and_then(|workers| usize::try_from(workers).ok()).unwrap_or(log_dirs).max(1);
@@ -81,6 +88,7 @@ impl Moves {
             pace: Pace::default(),
             config,
             space,
+            newest_copies,
         };
         Self {
             shared: Arc::new(shared),
@@ -144,7 +152,9 @@ impl Shared {
         };
         let done = match copied {
             // From here on, it is too late to cancel.
-            Some(Ok((content, _worker))) => Some(future.take_over(content, &self.memory).await),
+            Some(Ok((content, _worker))) => {
+                Some(future.take_over(content, &self.memory, self.note_newest(moving)).await)
+            }
             Some(Err(error)) => Some(Err(error)),
             None => None,
         };
@@ -175,6 +185,15 @@ impl Shared {
             under_way.remove(&id);
         }
         has_left_copy
+    }
+
+    async fn note_newest(&self, moving: &Move) {
+        let id = moving.partition.id();
+        let store = moving.future.store();
+        match Version::read(&**store, moving.future.local_id()) {
+            Ok(Some(version)) => self.newest_copies.note(store.path(), [(id, version)].into()).await,
+            failure => warn!(partition = %id, ?failure, "cannot note that a replica has moved"),
+        }
     }
 
     /// Copies all records but the newest ones.

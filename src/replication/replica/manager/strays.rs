@@ -6,7 +6,8 @@
 //! `ottla store strays` removes it when people say so.
 //!
 //! The handover of a reassignment (`../handover.rs`) leaves out a broker that is away, which that broker cannot know. So
-//! each downloads the objects of a replica that has moved away, and keeps the replica if one is lost.
+//! each downloads the objects of a replica that has moved away, and keeps the replica if one is lost. A cancellation has no
+//! handover either. If only the leader is in sync after one of these, it first reads the records that the stray has.
 //!
 //! A replica also stays while its partition is offline, and if it has missed an unclean election: no leader has
 //! compared its records with its own.
@@ -21,9 +22,12 @@ use tracing::{debug, error, info, warn};
 use super::super::rows::{self, CREATED_AT, STRAY_KEPT, STRAY_SINCE, row};
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
+use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
+use crate::peers::brokers::Brokers;
+use crate::replica::scrub::{Scrub, Scrubbed};
 use crate::store::{Durability, LocalId, PartitionRow, StoreError, Write};
-use crate::types::TopicIdPartition;
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// If the metadata comes from an old copy, the other brokers may have added this many records before this one registers.
 const MOST_BY_OTHERS: i64 = 1000;
@@ -40,13 +44,15 @@ pub(super) struct Stray {
     verified_end: i64,
     /// Whether the object with the next record is lost.
     has_last_copy: bool,
-    /// Whether the log has said that it stays because of an unclean election.
+    /// The leader has read its own records below this offset.
+    scrubbed_end: i64,
+    /// Whether the log has said that it stays, because of an unclean election or the leader's damage.
     is_reported: bool,
 }
 
 impl Stray {
     fn new(since_ms: i64, is_over: bool) -> Self {
-        Self { since_ms, is_over, verified_end: 0, has_last_copy: false, is_reported: false }
+        Self { since_ms, is_over, verified_end: 0, has_last_copy: false, scrubbed_end: 0, is_reported: false }
     }
 
     pub(super) fn lost_offset(self) -> Option<i64> {
@@ -147,6 +153,7 @@ impl ReplicaManager {
 
     /// Makes a stray of a replica that this process has served. It goes as soon as that is safe, without a delay.
     pub(super) fn suspend(&self, image: &MetadataImage, partition: Arc<Partition>) {
+        let scrubbed_end = if partition.is_handed_over() { i64::MAX } else { 0 };
         partition.suspend();
         let (id, log) = (partition.id(), partition.log());
         let place = log.place();
@@ -166,10 +173,74 @@ impl ReplicaManager {
         let _ =
             place.store.submit(Write::State { local_id: place.local_id, state }, Durability::Written, Box::new(|_| {}));
 
-        let stray = Some(Stray::new(MOVED_AWAY, is_over));
+        let stray = Some(Stray { scrubbed_end, ..Stray::new(MOVED_AWAY, is_over) });
         let found = Found { store, row, standing: Standing::Current { moves: 0 }, stray, suspended: Some(partition) };
         self.found.write().insert(id, found);
         self.has_suspended.notify_one();
+    }
+
+    /// The leader, if no other replica is in sync that could mend it.
+    fn lone_leader(&self, image: &MetadataImage, id: &TopicIdPartition) -> Option<(&Brokers, BrokerId)> {
+        let state = image.partition(id).filter(|state| state.isr.len() == 1)?;
+        Some((self.brokers.get()?, state.leader))
+    }
+
+    /// For a replica that the image has just taken from this broker.
+    pub(super) fn needs_scrub(&self, image: &MetadataImage, partition: &Partition) -> bool {
+        let has_records = partition.log().start_offset() < partition.log().end_offset();
+        has_records && !partition.is_handed_over() && self.lone_leader(image, &partition.id()).is_some()
+    }
+
+    /// Whether the partition can do without the stray's records. The next call goes on where this one has stopped.
+    async fn is_leader_intact(&self, image: &MetadataImage, found: &Found) -> bool {
+        let id = found.row.id;
+        let (Some((brokers, leader)), Some(stray)) = (self.lone_leader(image, &id), found.stray) else { return true };
+
+        let mut unread = stray.scrubbed_end.max(found.row.log_start_offset)..found.row.log_end_offset;
+        if unread.is_empty() {
+            return true;
+        }
+
+        while !unread.is_empty() {
+            // Each call to a leader that is gone would wait for its timeout.
+            if !brokers.cluster.image().is_active(leader) {
+                return false;
+            }
+            match brokers.call(leader, &Scrub { id, offsets: unread.clone() }).await {
+                Ok(Scrubbed::IntactBelow(offset)) => unread.start = offset,
+                Ok(Scrubbed::Damaged) => {
+                    self.report_damaged_leader(image, &id);
+                    return false;
+                }
+                // An older version cannot say it.
+                Err(CallError::Unknown) => return true,
+                Err(error) => {
+                    debug!(partition = %id, %error, "a former replica stays until the leader answers");
+                    return false;
+                }
+            }
+            self.change_stray(&id, |stray| stray.scrubbed_end = unread.start);
+        }
+        info!(partition = %id, leader, "the leader has read its own copy of a former replica's records");
+        true
+    }
+
+    fn change_stray<T>(&self, id: &TopicIdPartition, change: impl FnOnce(&mut Stray) -> T) -> Option<T> {
+        self.found.write().get_mut(id)?.stray.as_mut().map(change)
+    }
+
+    fn is_first_report(&self, id: &TopicIdPartition) -> bool {
+        self.change_stray(id, |stray| std::mem::replace(&mut stray.is_reported, true)) == Some(false)
+    }
+
+    fn report_damaged_leader(&self, image: &MetadataImage, id: &TopicIdPartition) {
+        if self.is_first_report(id) {
+            error!(
+                topic = image.topic_name(&id.topic_id).map_or("", |name| &**name),
+                partition = id.partition,
+                "the leader has damaged records that a former replica on this broker may still have, so that replica stays. Add this broker to the partition with `ottla reassign-partitions`: the leader then copies them. Or give them up with `ottla store repair` on the leader"
+            );
+        }
     }
 
     /// Whether the bucket has all archived records of a stray. The next call goes on where this one has stopped.
@@ -223,9 +294,7 @@ impl ReplicaManager {
     }
 
     fn report_missed_rewind(&self, image: &MetadataImage, id: &TopicIdPartition) {
-        let mut found = self.found.write();
-        let stray = found.get_mut(id).and_then(|found| found.stray.as_mut());
-        if stray.is_some_and(|stray| !std::mem::replace(&mut stray.is_reported, true)) {
+        if self.is_first_report(id) {
             error!(
                 topic = image.topic_name(&id.topic_id).map_or("", |name| &**name),
                 topic_id = %id.topic_id,
@@ -271,6 +340,8 @@ impl ReplicaManager {
 
     /// Removes strays that were set aside at least `delay_ms` ago, if the metadata has surely seen their end.
     pub async fn remove_strays(&self, image: &MetadataImage, now_ms: i64, delay_ms: i64) -> Result<usize, StoreError> {
+        self.newest_copies.retry();
+
         let is_due = |stray: &Stray| stray.is_over && now_ms.saturating_sub(stray.since_ms) >= delay_ms;
         let due: Vec<(TopicIdPartition, Found)> = {
             let found = self.found.read();
@@ -294,10 +365,11 @@ impl ReplicaManager {
                     continue;
                 }
             }
-            if !self.forget_stray(stray) {
+            if !self.is_leader_intact(image, stray).await || !self.forget_stray(stray) {
                 continue;
             }
             removed += 1;
+            self.newest_copies.forget(id);
             if let Some(partition) = &stray.suspended {
                 join_all(self.delete(vec![Arc::clone(partition)])).await;
                 continue;

@@ -287,6 +287,29 @@ async fn a_directory_that_returns_keeps_a_replica_that_had_moved_there() {
 }
 
 #[tokio::test]
+async fn the_source_of_a_move_stays_the_replica_if_it_has_gone_on_without_the_target() {
+    let mut world = World::new(2);
+    let partition = with_a_record(&mut world).await;
+    let TopicIdPartition { topic_id, .. } = partition.id();
+    let before_deletion = Arc::new(world.stores[0].copy());
+    world.replicas.move_to(&partition, 1).await.unwrap();
+    settled(&world, &[0, 1]).await;
+
+    let target = world.stores.pop().unwrap();
+    world.stores = vec![before_deletion];
+    world.restart().await;
+    let mut state = world.image.partition(&partition.id()).unwrap().clone();
+    state.leader_epoch += 1;
+    state.partition_epoch += 1;
+    world.follow(&[Record::PartitionChanged { topic_id, partition: 0, state }]).await;
+    append(&world.replicas.hosted(topic_id, 0).unwrap()).unwrap().done().await.unwrap();
+
+    world.stores.push(target);
+    world.restart().await;
+    assert_eq!(world.replicas.hosted(topic_id, 0).unwrap().log().end_offset(), 2);
+}
+
+#[tokio::test]
 async fn an_unfinished_copy_stays_while_its_source_is_offline() {
     let mut world = World::new(2);
     let partition = with_a_record(&mut world).await;

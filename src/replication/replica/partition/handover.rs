@@ -29,6 +29,8 @@ struct Handover {
     began: Instant,
     /// Whether this replica was new when it began.
     is_new: bool,
+    /// Whether it removes this replica, which is an old one and in sync.
+    replaces_this: bool,
 }
 
 impl Partition {
@@ -49,9 +51,24 @@ impl Partition {
             *handover = None;
         } else if handover.is_none() {
             let awaited = state.removing().iter().copied().filter(|broker| state.isr.contains(broker)).collect();
-            *handover =
-                Some(Box::new(Handover { checked: i64::MAX..i64::MAX, awaited, began: Instant::now(), is_new }));
+            *handover = Some(Box::new(Handover {
+                checked: i64::MAX..i64::MAX,
+                awaited,
+                began: Instant::now(),
+                is_new,
+                replaces_this: false,
+            }));
         }
+
+        if let Some(handover) = handover {
+            handover.replaces_this =
+                state.removing().contains(own) && state.isr.contains(own) && !state.adding().contains(own);
+        }
+    }
+
+    /// Whether the running reassignment ends only after another replica has read or copied this one's records.
+    pub(in crate::replica) fn is_handed_over(&self) -> bool {
+        self.handover.running.lock().as_ref().is_some_and(|handover| handover.replaces_this)
     }
 
     /// Whether this replica is to replace another, with records that it had before and has not read since.

@@ -134,7 +134,7 @@ impl Backfill {
         while copy.copy_some(memory).await?.more {}
         copy.sync().await?;
         copy.place.stay();
-        copy.take_over(unchanged, memory).await.inspect_err(|_| copy.discard())
+        copy.take_over(unchanged, memory, async {}).await.inspect_err(|_| copy.discard())
     }
 
     /// Without its marker, an aborted transaction would hide the later records of its producer from consumers.

@@ -21,6 +21,8 @@ use crate::api::request::decision::code_and_message;
 use crate::client::calls::{self, Call, CallError, Tag};
 use crate::cluster::ApiError;
 use crate::replica::compactor::clean_ends;
+use crate::replica::confirmed_time::WallTime;
+use crate::replica::scrub;
 use incoming::Incoming;
 
 /// A function gets its request only from [`Incoming`], which checks the right and forwards the call first.
@@ -38,6 +40,8 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         Tag::Join => call.answer(|asked| join::answer(broker, asked)).await,
         Tag::MakeRoom => call.answer(|wanted| ready(make_room::answer(broker, wanted))).await,
         Tag::CleanEnd => call.answer(|question| ready(clean_ends::answer(&broker.replicas, question))).await,
+        Tag::Scrub => call.answer(|request| scrub::answer(&broker.replicas, request)).await,
+        Tag::WallTime => call.answer(|WallTime {}| ready(Ok(broker.clock.wall_ms()))).await,
         Tag::OpenTransactions => call.answer(|question| broker.transactions.answer_about_open(question)).await,
         Tag::ProducerTraces => call.answer(|request| broker.transactions.markers.traces(request)).await,
         Tag::DescribeNodes => call.answer(|request| nodes::describe(broker, context, request)).await,

@@ -1,0 +1,71 @@
+"""One broker with old settings or a wrong clock deletes nothing that the others would keep."""
+
+import pathlib
+import time
+
+from losses import RECORDS, create, read, write
+from nodes import Cluster, Node, eventually, pause, resume, tool
+from outcomes import NotRun
+
+QUICK = {"log.retention.check.interval.ms": 100, "log.initial.task.delay.ms": 0, "log.cleaner.backoff.ms": 100}
+EAGER = ("--config=cleanup.policy=compact", "--config=segment.ms=1", "--config=min.cleanable.dirty.ratio=0")
+
+
+def write_one_key(node: Node, topic: str) -> None:
+    lines = "".join(f"key\tvalue-{number}\n" for number in range(RECORDS))
+    tool("console-producer", "--topic", topic, "--property", "parse.key=true", node=node, given=lines)
+
+
+def until_cleaned(node: Node, broker: int) -> None:
+    """Returns when retention and compaction have both run on this broker."""
+    create(node, "expires", str(broker), "--config=retention.ms=1")
+    create(node, "shrinks", str(broker), *EAGER)
+    write_one_key(node, "expires")
+    write_one_key(node, "shrinks")
+    eventually("retention runs", lambda: f":{RECORDS}" in tool("get-offsets", "--topic", "expires", "--time", "earliest", node=node))
+    eventually("compaction runs", lambda: read(node, "shrinks", "value") < RECORDS)
+
+
+def test_a_paused_broker_hears_of_a_longer_retention_before_it_deletes() -> None:
+    retention_s = 10
+    with Cluster(voters=1, outside=1, settings=QUICK) as cluster:
+        controller, paused = cluster.nodes.values()
+        create(controller, "records", "2", f"--config=retention.ms={retention_s * 1000}")
+        write(controller, "records", "kept")
+        pause(paused)
+        # Otherwise the change would wait in its socket, as the answer to its last question.
+        time.sleep(1)
+        tool("configs", "--alter", "--topic", "records", "--add-config", "retention.ms=-1", node=controller)
+
+        time.sleep(retention_s)
+        resume(paused)
+        eventually("it leads again", lambda: "Leader: 2" in tool("topics", "--describe", "--topic", "records", node=controller))
+        until_cleaned(controller, 2)
+        assert read(controller, "records", "kept") == RECORDS
+
+
+def run_with_clock_ahead(voters: int) -> None:
+    library = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
+    if library is None:
+        raise NotRun("it needs faketime, which is not installed")
+
+    with Cluster(voters, outside=3 - voters, settings=QUICK) as cluster:
+        wrong, right, _ = cluster.nodes.values()
+        create(right, "records", "1")
+        create(right, "table", "1", *EAGER, "--config=min.compaction.lag.ms=86400000")
+        write_one_key(right, "records")
+        write_one_key(right, "table")
+
+        assert wrong.stop() == 0
+        wrong.within = ("env", f"LD_PRELOAD={library}", "FAKETIME=+8d", "FAKETIME_DONT_FAKE_MONOTONIC=1")
+        cluster.restart(wrong)
+        until_cleaned(right, 1)
+        assert [read(right, topic, "value") for topic in ("records", "table")] == [RECORDS] * 2
+
+
+def test_a_clock_that_is_ahead_deletes_nothing_early() -> None:
+    run_with_clock_ahead(voters=3)
+
+
+def test_a_clock_that_is_ahead_deletes_nothing_early_on_the_only_controller() -> None:
+    run_with_clock_ahead(voters=1)

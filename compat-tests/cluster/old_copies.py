@@ -1,0 +1,185 @@
+"""Copies that a broker has left behind: they neither pass for the replica, nor go while they are the last intact ones."""
+
+import contextlib
+import json
+import pathlib
+import shutil
+import subprocess
+
+from disks import store
+from losses import RECORDS, create, damage, log_dirs, read, write
+from nodes import CLUSTER_ID, OTTLA, Cluster, Node, eventually, pause, resume, tool
+from replication import in_sync
+from wire.connection import Connection
+
+MOVED = "moved a replica to another log directory"
+
+
+def reassign(node: Node, action: str, replicas: list[int], **more: list[str]) -> None:
+    plan = node.folder / "plan.json"
+    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "replicas": replicas, **more}]}))
+    tool("reassign-partitions", *action.split(), "--reassignment-json-file", plan, node=node)
+
+
+def move(node: Node, replicas: list[int], directory: pathlib.Path) -> None:
+    before = node.log.count(MOVED)
+    reassign(node, "--execute", replicas, log_dirs=[str(directory) if one == node.node_id else "any" for one in replicas])
+    eventually("it has moved", lambda: node.log.count(MOVED) > before)
+
+
+def start_with(node: Node, *directories: pathlib.Path) -> None:
+    node.stop()
+    node.settings["log.dirs"] = ",".join(map(str, directories))
+    node.start()
+
+
+def test_an_outdated_copy_does_not_stand_in_for_a_missing_log_directory() -> None:
+    with Cluster(voters=1, outside=1, log_dirs=2) as cluster:
+        other, node = cluster.nodes.values()
+        first, old = log_dirs(node)
+        new = node.folder / "new"
+        create(other, "records", "2:1")
+        write(other, "records", "before")
+        move(node, [2, 1], old)
+
+        node.settings["cordoned.log.dirs"] = first
+        start_with(node, first, new)
+        cluster.until_ready()
+        eventually("the replica is rebuilt", lambda: in_sync(other, "records") == [2])
+        write(other, "records", "after")
+
+        start_with(node, first, old)
+        assert node.process.wait(60) != 0
+        assert f"{old} has an outdated copy" in node.log
+
+        node.settings["ottla.restore.partial"] = "true"
+        cluster.restart(node)
+        eventually("it has caught up", lambda: in_sync(other, "records") == [2])
+        reassign(other, "--execute", [2])
+        eventually("it is alone", lambda: in_sync(other, "records") == [1])
+        write(node, "records", "last")
+
+        # The copy that a person has chosen stays the newest one.
+        del node.settings["ottla.restore.partial"]
+        start_with(node, first, old, new)
+        cluster.until_ready()
+        assert [read(node, "records", name) for name in ("before", "after", "last")] == [RECORDS] * 3
+
+        tool("topics", "--delete", "--topic", "records", node=node)
+        start_with(node, first, old, new)
+        cluster.until_ready()
+
+
+def test_the_source_of_a_move_does_not_stand_in_for_its_missing_target() -> None:
+    with Cluster(voters=1, log_dirs=2) as cluster:
+        node = cluster.nodes[1]
+        source, target = log_dirs(node)
+        create(node, "records", "1")
+        write(node, "records", "before")
+        assert node.stop() == 0
+        saved = shutil.copytree(source, node.folder / "saved")
+        cluster.restart(node)
+        move(node, [1], target)
+        write(node, "records", "after")
+
+        # As if a power failure had taken the deletion back.
+        assert node.stop() == 0
+        for name in ("records", "index"):
+            shutil.rmtree(source / name)
+            (saved / name).rename(source / name)
+        start_with(node, source)
+        assert node.process.wait(60) != 0
+        assert f"{source} has an outdated copy" in node.log
+
+        start_with(node, source, target)
+        cluster.until_ready()
+        assert read(node, "records", "after") == RECORDS
+
+
+def test_a_cancelled_replica_stays_while_the_only_other_one_is_damaged() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        leader, arriving, absent = cluster.nodes.values()
+        create(leader, "records", "1")
+        write(leader, "records", "before")
+        assert absent.stop() == 0
+
+        def begin() -> None:
+            # The tool refuses brokers that are down.
+            wanted = [{"Name": "records", "Partitions": [{"PartitionIndex": 0, "Replicas": [2, 3]}]}]
+            with contextlib.closing(Connection(leader.bootstrap, "test")) as connection:
+                connection.send("AlterPartitionReassignments", 0, {"TimeoutMs": 60_000, "Topics": wanted})
+                connection.receive("AlterPartitionReassignments", 0, 60)
+            eventually("one has arrived", lambda: in_sync(leader, "records") == [2])
+
+        begin()
+        reassign(leader, "--cancel --preserve-throttles", [2, 3])
+        eventually("beside an intact leader it goes", lambda: "the leader has read its own copy" in arriving.log)
+
+        begin()
+        assert leader.stop() == 0
+        damage(leader, b"before-17")
+        cluster.restart(leader)
+        eventually("both are in sync", lambda: in_sync(leader, "records") == [2])
+        reassign(leader, "--cancel --preserve-throttles", [2, 3])
+        eventually("it stays", lambda: "a former replica on this broker may still have" in arriving.log)
+
+        reassign(leader, "--execute", [1, 2])
+        eventually("it is back", lambda: in_sync(leader, "records") == [2])
+        assert read(leader, "records", "before") == RECORDS
+
+
+def test_a_former_replica_that_was_away_stays_until_the_damaged_leader_is_repaired() -> None:
+    with Cluster(voters=1, outside=1, settings={"ottla.stray.delete.delay.ms": 1000}) as cluster:
+        leader, away = cluster.nodes.values()
+        create(leader, "records", "1:2")
+        write(leader, "records", "before")
+        pause(away)
+        eventually("it is fenced", lambda: in_sync(leader, "records") == [1])
+        reassign(leader, "--execute", [1])
+        assert leader.stop() == 0
+        damage(leader, b"before-17")
+        cluster.restart(leader)
+
+        resume(away)
+        eventually("it stays", lambda: "a former replica on this broker may still have" in away.log)
+        assert leader.stop() == 0
+        store(leader, "repair", "--yes")
+        cluster.restart(leader)
+        eventually("it goes", lambda: "the leader has read its own copy" in away.log)
+
+
+def test_the_log_start_of_a_lost_history_deletes_no_new_records() -> None:
+    with Cluster(voters=1, outside=3) as cluster:
+        controller, leader, behind, empty = cluster.nodes.values()
+        create(controller, "records", "2:3:4")
+        assert behind.stop() == empty.stop() == 0
+        write(controller, "records", "deleted")
+        plan = cluster.folder / "delete.json"
+        plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "offset": RECORDS}]}))
+        tool("delete-records", "--offset-json-file", plan, node=controller)
+        cluster.restart(empty)
+        eventually("it has started over", lambda: in_sync(controller, "records") == [2])
+        assert empty.stop() == leader.stop() == 0
+
+        cluster.restart(behind)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        write(controller, "records", "new")
+        cluster.restart(empty)
+        eventually("it is in sync", lambda: in_sync(controller, "records") == [2])
+        assert behind.stop() == 0
+        assert read(controller, "records", "new") == RECORDS
+
+
+def test_a_node_without_roles_can_format_a_new_disk() -> None:
+    with Cluster(voters=1, outside=1, log_dirs=2) as cluster:
+        node = cluster.nodes[2]
+        assert node.stop() == 0
+        new = log_dirs(node)[1]
+        shutil.rmtree(new)
+        properties = node.folder / "short.properties"
+        properties.write_text(f"log.dirs={node.settings['log.dirs']}\n")
+
+        subprocess.check_output([OTTLA, "storage", "format", "--ignore-formatted", "--cluster-id", CLUSTER_ID, "--config", properties])
+        cluster.restart(node)
+        create(node, "records", "2")
+        move(node, [2], new)

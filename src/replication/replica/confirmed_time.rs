@@ -1,0 +1,51 @@
+//! The time by which a broker may delete. Other nodes' clocks have reached it, and each setting that was changed before
+//! it has taken effect here.
+//!
+//! Each replica deletes by itself, and the others follow its log start when it leads. So one node that is paused, is cut
+//! off or has a wrong clock would delete for all.
+
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+use tokio::time::timeout;
+
+use super::ReplicaManager;
+use crate::client::calls::{AnsweredBy, Call, CallError, Needs, Tag};
+use crate::cluster::Cluster;
+use crate::cluster::quorum::clocks::agreed_ms;
+
+/// With this node they are three, so one wrong clock is outvoted.
+const ASKED_BROKERS: usize = 2;
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+/// Asks for a broker's time, in milliseconds since 1970.
+#[derive(Serialize, Deserialize)]
+pub struct WallTime {}
+
+impl Call for WallTime {
+    const TAG: Tag = Tag::WallTime;
+    const NEEDS: Needs<Self> = Needs::Broker;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = i64;
+}
+
+/// `None` if the other nodes cannot confirm a time now.
+pub async fn confirmed_time_ms(cluster: &Cluster, replicas: &ReplicaManager) -> Option<i64> {
+    let time_ms = cluster.time_of_quorum_ms().await?;
+    let Some(brokers) = replicas.brokers().filter(|_| cluster.is_only_voter()) else { return Some(time_ms) };
+
+    // The only voter has no other clocks than those of brokers. If none is active, it counts as a single node.
+    let image = cluster.image();
+    let others = image.brokers().filter(|broker| broker.is_active() && broker.id != brokers.own_id);
+    let asked: Vec<_> = others.map(|broker| broker.id).take(ASKED_BROKERS).collect();
+    let ask = |broker| async move {
+        match timeout(ANSWER_WITHIN, brokers.call(broker, &WallTime {})).await.ok()? {
+            // An older version cannot say it.
+            Err(CallError::Unknown) => Some(time_ms),
+            answer => answer.ok(),
+        }
+    };
+
+    let times_ms: Vec<i64> = join_all(asked.iter().copied().map(ask)).await.into_iter().flatten().collect();
+    (asked.is_empty() || !times_ms.is_empty()).then(|| agreed_ms(time_ms, times_ms))
+}
