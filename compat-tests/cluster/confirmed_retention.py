@@ -49,18 +49,21 @@ def run_with_clock_ahead(voters: int) -> None:
     if library is None:
         raise NotRun("it needs faketime, which is not installed")
 
-    with Cluster(voters, outside=3 - voters, settings=QUICK) as cluster:
+    with Cluster(voters, outside=3 - voters, settings=QUICK | {"offsets.retention.check.interval.ms": 100}) as cluster:
         wrong, right, _ = cluster.nodes.values()
         create(right, "records", "1")
         create(right, "table", "1", *EAGER, "--config=min.compaction.lag.ms=86400000")
         write_one_key(right, "records")
         write_one_key(right, "table")
+        create(right, "__consumer_offsets", "1", "--config=cleanup.policy=compact")
+        tool("consumer-groups", "--reset-offsets", "--group", "billing", "--topic", "records", "--to-earliest", "--execute", node=right)
 
         assert wrong.stop() == 0
         wrong.within = ("env", f"LD_PRELOAD={library}", "FAKETIME=+8d", "FAKETIME_DONT_FAKE_MONOTONIC=1")
         cluster.restart(wrong)
         until_cleaned(right, 1)
         assert [read(right, topic, "value") for topic in ("records", "table")] == [RECORDS] * 2
+        assert "records" in tool("consumer-groups", "--describe", "--group", "billing", node=right)
 
 
 def test_a_clock_that_is_ahead_deletes_nothing_early() -> None:

@@ -159,6 +159,9 @@ pub enum Mark {
     Restored,
     /// The same if it may have lost writes that the node's other directories rely on.
     LostWrites,
+    /// A single node has not stored yet that it fences the members of groups, after a power failure or a restore.
+    FencesAfterPowerFailure,
+    FencesAfterRestore,
 }
 
 impl Mark {
@@ -173,6 +176,8 @@ impl Mark {
             Self::Joinable => "joinable",
             Self::Restored => "restored",
             Self::LostWrites => "lost-writes",
+            Self::FencesAfterPowerFailure => "fences-after-power-failure",
+            Self::FencesAfterRestore => "fences-after-restore",
         }
     }
 

@@ -361,6 +361,9 @@ fn endpoint(broker: &Broker, listener: &Listener) -> Endpoint {
 /// Registers the broker and returns when it may lead.
 pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let config = broker.config();
+    // Groups load from now on, and no time is confirmed yet.
+    broker.groups.environment().limit_expiry(0);
+
     let mut directories = last_run::directories(&config);
     let is_alone = broker.cluster.image().brokers().all(|other| other.id == broker.id);
     if !is_alone {
@@ -374,6 +377,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let needs_proof = broker.cluster.image().elects_only_with_proof();
     // Fencing stops some consumers, so a mere kill must not cause it.
     let fences_after = if is_alone { rewinds::find(&config.log_dirs(), false) } else { None };
+    let fences_after = fences_after.max(rewinds::unfenced(&config.metadata_log_dir()));
     if let Some(rewind) = fences_after {
         broker.groups.fence_at_load(&broker.cluster.image(), rewind);
     }
@@ -408,8 +412,8 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
         ClusterError::Refused { message, .. } => NodeError::Registration(message),
         other => other.into(),
     })?;
-    if fences_after.is_some() {
-        broker.groups.wait_until_fenced().await;
+    if let Some(rewind) = fences_after {
+        rewinds::wait_for_fences(broker, rewind).await;
     }
     rewinds::forget(&directories);
     broker.replicas.create_missing(broker.cluster.image().offset());

@@ -2,13 +2,18 @@
 //! knows it, because a start can fail before.
 
 use std::fs::File;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tracing::warn;
 
 use super::{last_run, overrules};
+use crate::api::Broker;
 use crate::cluster::decide::rewinds::Rewind;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
+
+const FENCES: [(Mark, Rewind); 2] =
+    [(Mark::FencesAfterPowerFailure, Rewind::Unsynced), (Mark::FencesAfterRestore, Rewind::Whole)];
 
 /// Call it before [`last_run::begin_all`], which removes the signs. With `needs_proof`, a kill counts as a power
 /// failure unless the disk proves that it has not gone back.
@@ -45,5 +50,27 @@ pub(super) fn forget(log_dirs: &[PathBuf]) {
                 warn!(path = %path.display(), ?mark, %error, "cannot remove a mark; the next start counts as a restore too");
             }
         }
+    }
+}
+
+/// The rewind after which an earlier start could not store its fences.
+pub(super) fn unfenced(metadata_dir: &Path) -> Option<Rewind> {
+    FENCES.into_iter().filter(|(mark, _)| mark.is_in(metadata_dir)).map(|(_, rewind)| rewind).max()
+}
+
+/// Call it before [`forget`]. If the groups take long, the start goes on, and a mark tells the next one.
+pub(super) async fn wait_for_fences(broker: &Broker, rewind: Rewind) {
+    let are_stored = broker.groups.wait_until_fenced().await;
+    for (mark, least) in FENCES {
+        overrules::put(mark, &broker.config().metadata_log_dir(), !are_stored && rewind >= least);
+    }
+}
+
+/// Removes that mark when the fences are stored.
+pub(super) async fn finish_fences(broker: Arc<Broker>) {
+    let metadata_dir = broker.config().metadata_log_dir();
+    if unfenced(&metadata_dir).is_some() {
+        while !broker.groups.wait_until_fenced().await {}
+        FENCES.into_iter().for_each(|(mark, _)| overrules::put(mark, &metadata_dir, false));
     }
 }

@@ -55,6 +55,8 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(Arc::clone(&broker.transactions).keep_noting_settled()),
         Box::pin(Arc::clone(&broker.groups).keep_correcting_offsets()),
         Box::pin(super::producer_limit::keep(Arc::clone(broker))),
+        Box::pin(super::rewinds::finish_fences(Arc::clone(broker))),
+        Box::pin(offset_expiry(Arc::clone(broker))),
         Box::pin(strays(Arc::clone(broker))),
         Box::pin(retention(Arc::clone(broker))),
         Box::pin(sizes(Arc::clone(broker))),
@@ -242,6 +244,16 @@ async fn sizes(broker: Arc<Broker>) {
             }
         }
         checked_bytes = live_bytes();
+    }
+}
+
+/// Gives the groups the time by which their offsets expire.
+async fn offset_expiry(broker: Arc<Broker>) {
+    let environment = broker.groups.environment();
+    let mut ticks = every(Duration::ZERO, millis(environment.config().offsets_retention_check_interval_ms / 2));
+    loop {
+        ticks.tick().await;
+        environment.limit_expiry(wait_for_time_ms(&broker).await);
     }
 }
 

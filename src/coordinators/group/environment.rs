@@ -39,6 +39,8 @@ pub struct Environment {
     topics: ArcSwap<TopicsView>,
     /// Until when all quick heartbeats are given away, in microseconds.
     quick_until_us: AtomicI64,
+    /// Offsets expire by no later time than this, because this node's clock may be ahead.
+    expiry_limit_ms: AtomicI64,
     /// For the ends of transactions.
     pub moments: Moments,
     /// The shards that have not stored their fences since the only broker went back (`lost_tails.rs`).
@@ -53,6 +55,7 @@ impl Environment {
             config: ArcSwap::from_pointee(config),
             topics: ArcSwap::from_pointee(topics),
             quick_until_us: AtomicI64::new(0),
+            expiry_limit_ms: AtomicI64::new(i64::MAX),
             moments: Moments::default(),
             rewinds: Mutex::default(),
         }
@@ -64,6 +67,14 @@ impl Environment {
 
     pub fn topics(&self) -> Arc<TopicsView> {
         self.topics.load_full()
+    }
+
+    pub fn limit_expiry(&self, confirmed_ms: i64) {
+        self.expiry_limit_ms.store(confirmed_ms, Ordering::Relaxed);
+    }
+
+    pub(super) fn expiry_time_ms(&self, now_ms: i64) -> i64 {
+        now_ms.min(self.expiry_limit_ms.load(Ordering::Relaxed))
     }
 
     pub fn set_config(&self, config: GroupConfig) {

@@ -184,8 +184,8 @@ impl GroupCoordinator {
         *self.environment.rewinds.lock() = (0..partition_count).map(|partition| (partition, rewind)).collect();
     }
 
-    /// Waits until [`Self::fence_at_load`] has its effect in the log, because the next start will not know of the rewind.
-    pub async fn wait_until_fenced(&self) {
+    /// Waits until [`Self::fence_at_load`] has its effect in the log. Returns false if that takes too long.
+    pub async fn wait_until_fenced(&self) -> bool {
         let all_stored = async {
             for partition in self.runtime.partitions() {
                 while self.environment.rewinds.lock().contains_key(&partition) {
@@ -194,7 +194,7 @@ impl GroupCoordinator {
             }
         };
         // A shard that loads later still fences its members.
-        let _ = tokio::time::timeout(LOAD_TIMEOUT, all_stored).await;
+        tokio::time::timeout(LOAD_TIMEOUT, all_stored).await.is_ok()
     }
 
     /// Runs for ever.

@@ -284,7 +284,8 @@ impl GroupShard {
     /// Removes expired offsets, and empty groups without offsets (KIP-211).
     pub(super) fn expire(&mut self, effects: &mut GroupEffects) {
         let retention_ms = self.environment.config().offsets_retention_ms;
-        let is_too_early = self.adopted_at_ms.is_some_and(|at_ms| effects.now_ms.saturating_sub(at_ms) < retention_ms);
+        let now_ms = self.environment.expiry_time_ms(effects.now_ms);
+        let is_too_early = self.adopted_at_ms.is_some_and(|at_ms| now_ms.saturating_sub(at_ms) < retention_ms);
         let mut group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         group_ids.sort();
         for group_id in group_ids {
@@ -301,7 +302,7 @@ impl GroupShard {
                 Some(from) => {
                     let (expired, all) = self
                         .offsets
-                        .expired(&group_id, from, retention_ms, effects.now_ms, |topic| group.is_subscribed_to(topic));
+                        .expired(&group_id, from, retention_ms, now_ms, |topic| group.is_subscribed_to(topic));
                     self.metrics.expired.increment(expired.len() as u64);
                     self.remove_offsets(expired, true, effects);
                     all
