@@ -14,6 +14,7 @@ use crate::cluster::metadata::record::Record;
 use crate::cluster::{ConfigResource, Decision};
 use crate::log::append::TransactionEnd;
 use crate::log::compaction::pass::{Order, compact};
+use crate::log::removal::Reason;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::end_marker::EndMarker;
 use crate::replica::compactor::clean_ends;
@@ -396,4 +397,30 @@ fn a_mended_replica_gets_the_commit_markers_that_the_others_have_purged() {
     let finding = || archives::finding_in(1, lose_purged_markers());
     assert_eq!(finding(), None);
     assert_eq!(OldBug::PurgedCommitMarker.put_back(finding).as_deref(), Some("1: a transaction has no marker on 1"));
+}
+
+/// The next leader writes a marker where the old one has failed writes, and its log start passes that place.
+async fn hide_marker_below_log_start(failed_writes: usize) {
+    let mut history = History::new(1).await;
+    history.write(Some(0)).await;
+    let [old_leader, ..] = divergence::roles(&history.world);
+    let marker_offset = divergence::replica(&history.world, old_leader).log().end_offset();
+    history.world.quorum.isolate(old_leader);
+    (0..failed_writes).for_each(|_| drop(divergence::begin_write(&history.world, "key", Some("failed"))));
+    history.world.kill(old_leader).await;
+    sleep(divergence::SETTLED).await;
+
+    history.end_transaction(0).await;
+    let (_, leader) = history.leader().expect("a leader");
+    leader.log().advance_start_offset(marker_offset + 1, Reason::DeleteRecords).await.expect("deleted");
+    history.acknowledged = Entries::default();
+    history.write(None).await;
+    history.heal_and_check().await;
+}
+
+#[test]
+fn an_old_leader_keeps_no_transaction_open_whose_marker_is_below_the_log_start() {
+    for failed_writes in [1, 5] {
+        assert_eq!(archives::finding_in(1, hide_marker_below_log_start(failed_writes)), None);
+    }
 }

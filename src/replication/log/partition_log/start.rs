@@ -64,7 +64,9 @@ impl PartitionLog {
         let loaded = self.loaded(state)?;
         let mut epochs = loaded.epochs.clone();
         // Only its epoch tells whether an open transaction began before a rewind, which may have taken its marker.
-        let first_open = loaded.producers.open_transactions().min().unwrap_or(i64::MAX);
+        // A truncation can open those again whose marker is not committed.
+        let ended = self.listener.unstable().ended_from(0).into_iter().map(|ended| ended.first_offset);
+        let first_open = loaded.producers.open_transactions().chain(ended).min().unwrap_or(i64::MAX);
         let is_tiered = self.is_tiered();
         if is_tiered && (self.truncating.load(Ordering::Acquire) || offset > state.next_offset) {
             return Err(LogError::Truncating(self.id));

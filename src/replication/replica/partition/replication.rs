@@ -61,6 +61,9 @@ impl Partition {
             }
             return Ok(Location::Diverges { epoch, end_offset });
         }
+        if self.cannot_compare(fetch)? {
+            return Ok(Location::Outside);
+        }
         if self.starts_too_late(fetch) {
             return Ok(Location::Diverges { epoch: 0, end_offset: log.start_offset() });
         }
@@ -94,10 +97,22 @@ impl Partition {
     /// start, and drop new records.
     fn starts_too_late(&self, fetch: &FollowerFetch) -> bool {
         let is_empty = fetch.last_fetched_epoch < 0 && fetch.log_start_offset == fetch.fetch_offset;
-        is_empty
-            && fetch.fetch_offset > self.log.start_offset()
-            && !self.is_tiered()
-            && self.progress.followers.lock().as_ref().is_some_and(|known| !known.is_counted_on(fetch.replica))
+        is_empty && fetch.fetch_offset > self.log.start_offset() && self.may_start_over(fetch.replica)
+    }
+
+    /// Whether the follower's log ends at this one's start, in an epoch that this one has forgotten.
+    fn cannot_compare(&self, fetch: &FollowerFetch) -> Result<bool, LogError> {
+        let start_offset = self.log.start_offset();
+        if fetch.fetch_offset != start_offset || start_offset == 0 || fetch.last_fetched_epoch < 0 {
+            return Ok(false);
+        }
+
+        let first_epoch = self.log.epochs()?.entries().first().map(|first| first.epoch);
+        Ok(first_epoch > Some(fetch.last_fetched_epoch) && self.may_start_over(fetch.replica))
+    }
+
+    fn may_start_over(&self, follower: BrokerId) -> bool {
+        !self.is_tiered() && self.progress.followers.lock().as_ref().is_some_and(|known| !known.is_counted_on(follower))
     }
 
     /// Waits until the other replicas have deleted all records before `offset`, too, except those whose brokers do not work (KIP-107). Until then, another leader could
@@ -336,7 +351,12 @@ impl Partition {
                     let cut = log.diverges_at(epoch, most)?;
                     removes_epoch = cut < end_offset && log.epoch_at(end_offset - 1)? > Some(epoch);
                     info!(partition = %id, from = end_offset, to = cut, "removing records that the leader does not have");
-                    Some(Box::pin(log.truncate(cut)))
+                    // The leader knows no epochs below its start. So the logs may differ earlier, and this one may have
+                    // missed the markers of its open transactions.
+                    match leader.log_start_offset {
+                        start @ 1.. if cut <= start => Some(Box::pin(log.start_over_at(start))),
+                        _ => Some(Box::pin(log.truncate(cut))),
+                    }
                 }
                 Location::Outside if end_offset <= leader.log_start_offset => {
                     let start = leader.log_start_offset;

@@ -53,11 +53,11 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// `None` if the log is damaged. The replica does not hear of that.
+    /// `None` if the log is damaged or deleted. The replica does not hear of that.
     pub fn of(replica: &Partition) -> Option<Self> {
         let log = replica.log();
         let end_offset = log.end_offset();
-        let mut later_aborts = log.aborted_between(0, end_offset).expect("rows");
+        let mut later_aborts = log.aborted_between(0, end_offset).ok()?;
         let mut aborting = BTreeSet::new();
 
         let mut reading = Self::default();
