@@ -100,7 +100,31 @@ impl LogEnds {
         self.0.insert(broker, Told { broker_epoch, ends, tails });
     }
 
+    /// What a broker has told. An empty log has no last record, but all offsets below its start were committed. So it gets
+    /// an epoch with which it loses to longer logs, and beats shorter ones unless it is from before a rewind.
     fn of(
+        &self,
+        image: &MetadataImage,
+        id: &TopicIdPartition,
+        state: &PartitionState,
+        broker: BrokerId,
+    ) -> Option<ReplicaEnd> {
+        let end = self.as_told(image, id, state, broker)?;
+        let start_offset = self.0.get(&broker)?.tails.get(id).map(|tail| tail.start_offset);
+        let Some((own_epoch, own_end)) = end.last.filter(|(_, end_offset)| start_offset == Some(*end_offset)) else {
+            return Some(end);
+        };
+
+        let all = || state.replicas.iter().filter_map(|other| self.as_told(image, id, state, *other)?.last);
+        let epoch = match all().filter(|(_, end_offset)| *end_offset > own_end).min() {
+            Some((epoch, _)) => epoch,
+            None if image.rewound_in(id) > Some(own_epoch) => own_epoch,
+            None => all().max()?.0,
+        };
+        Some(ReplicaEnd { last: Some((epoch, own_end)), ..end })
+    }
+
+    fn as_told(
         &self,
         image: &MetadataImage,
         id: &TopicIdPartition,
@@ -338,6 +362,22 @@ mod tests {
         tell(&mut ends, &image, 2, None, false);
         assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "records may have been on 1 and 2 only");
         assert_eq!(elect_complete(&orphan("1"), &ends, 9).reply, 0);
+    }
+
+    #[test]
+    fn an_empty_log_counts_by_its_offset_and_not_by_its_epoch() {
+        let image = orphan("2");
+        for (epoch, start_offset, expected) in [(4, 50, 2), (-1, 100, 3)] {
+            let mut ends = LogEnds::default();
+            tell(&mut ends, &image, 1, Some((3, 80)), false);
+            tell(&mut ends, &image, 2, Some((3, 90)), false);
+            let last = Some((epoch, start_offset));
+            let empty =
+                ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced: false, gap: None, committed: start_offset };
+            let tail = Tail { start_offset, ..Tail::default() };
+            ends.note_with_tails(3, image.broker(3).unwrap().epoch, &[empty], vec![tail]);
+            assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), expected);
+        }
     }
 
     #[test]
