@@ -48,6 +48,9 @@ def test_an_outdated_copy_does_not_stand_in_for_a_missing_log_directory() -> Non
         eventually("the replica is rebuilt", lambda: in_sync(other, "records") == [2])
         write(other, "records", "after")
 
+        store(node, "backup", str(cluster.folder / "backup"))
+        assert list(cluster.folder.glob("backup/*/history/newest-copies.json")), "a restored node must know it too"
+
         start_with(node, first, old)
         assert node.process.wait(60) != 0
         assert f"{old} has an outdated copy" in node.log

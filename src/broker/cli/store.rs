@@ -11,6 +11,7 @@ use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::{remove_damaged, unplaced_batches};
+use crate::replica::manager::newest_copies::SavedNotes;
 use crate::replica::rows;
 use crate::store::backup;
 use crate::store::check::Broken;
@@ -186,7 +187,8 @@ fn remove_manifest(path: &Path) -> Result<bool, String> {
 }
 
 /// Lets a start notice if a backup is restored only in part.
-fn mark_copies(places: &[backup::Place]) -> io::Result<()> {
+fn mark_copies(places: &[backup::Place], notes: &[SavedNotes]) -> io::Result<()> {
+    places.iter().zip(notes).try_for_each(|(place, notes)| notes.write(&place.to))?;
     let copies: Vec<PathBuf> = places.iter().map(|place| place.to.clone()).collect();
     directory_history::note_backup(&copies)?;
     for mark in directory_history::Mark::BACKED_UP {
@@ -231,8 +233,10 @@ fn back_up(paths: &[PathBuf], to: &Path) -> Result<u8, String> {
     let note = format!("{}\n", meta_properties::BACKUP);
     let mark_restored =
         |copy: &Path| DiskQuorumStore::open(copy).and_then(|store| store.mark_restored()).map_err(io::Error::other);
+    let notes: Result<Vec<_>, _> = paths.iter().map(|path| SavedNotes::read(path)).collect();
+    let notes = notes.map_err(|error| format!("cannot back up: {error}"))?;
     let sizes = backup::back_up_all(&places, meta_properties::BACKED_UP, &[(LAST_RUN, &note)], mark_restored)
-        .and_then(|sizes| mark_copies(&places).map(|()| sizes))
+        .and_then(|sizes| mark_copies(&places, &notes).map(|()| sizes))
         .map_err(|error| format!("cannot back up: {error}"))?;
     for (backup::Place { from, to }, bytes) in places.iter().zip(sizes) {
         println!("{}: saved {} MiB of records in {}", from.display(), bytes / (1024 * 1024), to.display());

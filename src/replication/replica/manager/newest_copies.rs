@@ -203,3 +203,16 @@ fn read(metadata_dir: &Path) -> Result<Versions, StoreError> {
         }),
     }
 }
+
+/// The notes of a directory, for its backup. Read them first: later ones could name a copy that the backup lacks.
+pub struct SavedNotes(Versions);
+
+impl SavedNotes {
+    pub fn read(directory: &Path) -> Result<Self, StoreError> {
+        read(directory).map(Self)
+    }
+
+    pub fn write(&self, backup: &Path) -> io::Result<()> {
+        if self.0.is_empty() { Ok(()) } else { directory_history::write(backup, FILE, &Vec::from_iter(&self.0)) }
+    }
+}
