@@ -72,3 +72,12 @@ def test_a_clock_that_is_ahead_deletes_nothing_early() -> None:
 
 def test_a_clock_that_is_ahead_deletes_nothing_early_on_the_only_controller() -> None:
     run_with_clock_ahead(voters=1)
+
+
+def test_retention_goes_on_quietly_while_one_voter_is_down() -> None:
+    with Cluster(settings=QUICK) as cluster:
+        assert cluster.nodes[3].stop() == 0
+        for node in cluster.running():
+            until_cleaned(node, node.node_id)
+            tool("topics", "--delete", "--topic", "expires|shrinks", node=node)
+            assert node.log.count("confirming leadership") < 3

@@ -342,7 +342,9 @@ impl Node {
                 return Err(error);
             }
         };
-        replicas.set_brokers(Brokers::new(&quorum_leader, config.node_id, &config.listeners.inter_broker));
+        if config.is_broker() {
+            replicas.set_brokers(Brokers::new(&quorum_leader, config.node_id, &config.listeners.inter_broker));
+        }
         if let Some(cloud) = status.cloud.get() {
             replicas.set_bucket(Bucket::new(cloud.clone(), Arc::clone(&identity.cluster_id), Arc::clone(&current)));
         }
