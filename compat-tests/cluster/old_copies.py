@@ -173,6 +173,24 @@ def test_the_log_start_of_a_lost_history_deletes_no_new_records() -> None:
         assert read(controller, "records", "new") == RECORDS
 
 
+def test_the_isr_of_a_restored_controller_elects_no_replica_that_is_behind() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, behind, whole = cluster.nodes.values()
+        create(controller, "records", "2:3")
+        write(controller, "records", "before")
+        store(controller, "backup", str(cluster.folder / "backup"))
+        assert behind.stop() == 0
+        write(controller, "records", "after")
+
+        assert whole.stop() == controller.stop() == 0
+        controller.empty()
+        shutil.move(cluster.folder / "backup", log_dirs(controller)[0])
+        for node in (controller, behind, whole):
+            cluster.restart(node)
+        eventually("both are in sync", lambda: in_sync(controller, "records") == [2])
+        assert read(controller, "records", "after") == RECORDS
+
+
 def test_a_node_without_roles_can_format_a_new_disk() -> None:
     with Cluster(voters=1, outside=1, log_dirs=2) as cluster:
         node = cluster.nodes[2]

@@ -423,6 +423,9 @@ impl Node {
         progress.joins(&broker.cluster);
         broker.cluster.joined().await?;
         let knows_last_run = quorum_note::catch_up(&config, &broker.cluster).await?;
+        if !knows_last_run {
+            rewinds::follow_restored_controllers(&config);
+        }
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());

@@ -234,7 +234,7 @@ pub fn suspect(directory: &Path) {
     forget_registrations(directory, false);
 }
 
-fn forget_registrations(directory: &Path, waits: bool) {
+pub(super) fn forget_registrations(directory: &Path, waits: bool) {
     // Without this file, its volume is not mounted.
     if directory.join(meta_properties::FILE).is_file() && !note(directory, LAST_REGISTRATION, &[], waits) {
         // This works on a full disk, too. Without the file, the directory counts as one that lacks records.

@@ -9,6 +9,7 @@ use tracing::warn;
 use super::{last_run, overrules};
 use crate::api::Broker;
 use crate::cluster::decide::rewinds::Rewind;
+use crate::config::BrokerConfig;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
 
@@ -39,6 +40,15 @@ pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
         (has_lost_power || path.join(LOST_END).exists()).then_some(Rewind::Unsynced)
     };
     log_dirs.iter().filter_map(of_directory).max()
+}
+
+/// The controllers went back to a backup, so their ISRs and leader epochs say nothing about this broker's logs. These count
+/// as restored too: then the replicas are compared, and the one with most records leads.
+pub(super) fn follow_restored_controllers(config: &BrokerConfig) {
+    for path in last_run::directories(config) {
+        overrules::put(Mark::Restored, &path, true);
+        last_run::forget_registrations(&path, true);
+    }
 }
 
 /// The broker has registered. Waits for the disk, so that a power failure brings no mark back.
