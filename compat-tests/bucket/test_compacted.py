@@ -3,6 +3,7 @@
 import re
 
 from confluent_kafka import TopicPartition
+from divergence import size_bytes
 from kit import COLD, EARLIEST_LOCAL, LATEST, MIB, RECORD_BYTES, Site, ask, ottla, same, says
 from nodes import eventually
 from runner import Schedule
@@ -104,6 +105,8 @@ def test_compacted_replicas_with_damage_in_different_batches_mend_each_other(fol
     with Site(folder, outside=1) as site:
         topic = site.create("table", ONLY_ON_DISK, replicas="1:2")
         write_with_gaps(topic)
+        # There are 21 keys.
+        eventually("the follower is compacted too", lambda: size_bytes(site.nodes[2], "table") < 22 * RECORD_BYTES)
         spoil_disk(site.nodes[2], 12)
         spoil_disk(site.nodes[1], 6)
 

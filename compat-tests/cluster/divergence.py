@@ -1,5 +1,6 @@
 """Replicas that could differ although all are in sync. `src/broker/sim/cluster/divergence.rs` has more such histories."""
 
+import json
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
 
@@ -48,11 +49,16 @@ def keyed_values(node: Node) -> str:
     return eventually("the topic is read to its end", read)[0]
 
 
+def size_bytes(node: Node, topic: str) -> int:
+    said = tool("log-dirs", "--describe", "--topic-list", topic, "--broker-list", node.node_id, node=node)
+    return int(json.loads(said.splitlines()[-1])["brokers"][0]["logDirs"][0]["partitions"][0]["size"])
+
+
 def test_a_restarted_leader_notices_that_a_backup_lacks_the_last_tombstone() -> None:
     with Cluster(voters=1, outside=2, settings={"log.cleaner.backoff.ms": 100}) as cluster:
         quorum, leader, restored = cluster.nodes.values()
         configs = ["cleanup.policy=compact", "delete.retention.ms=1", "min.cleanable.dirty.ratio=0", "segment.ms=1", "min.insync.replicas=2"]
-        configs.append("min.compaction.lag.ms=3600000")
+        tool("configs", "--alter", "--broker", "2", "--add-config", "log.cleaner.min.compaction.lag.ms=3600000", node=leader)
         old_ms = int(time.time() - 7200) * 1000
         create(quorum, "records", "2:3", *(f"--config={config}" for config in configs))
         producer = Producer({"bootstrap.servers": quorum.bootstrap, "log_level": 0})
@@ -73,6 +79,7 @@ def test_a_restarted_leader_notices_that_a_backup_lacks_the_last_tombstone() -> 
         until_in_sync(cluster, 2, "records")
 
         eventually("the value is gone", lambda: "deleted\tvalue" not in keyed_values(quorum))
+        eventually("the follower has compacted too", lambda: size_bytes(restored, "records") <= size_bytes(leader, "records"))
         # The last record causes a second compaction.
         tool("configs", "--alter", "--topic", "records", "--add-config", "min.compaction.lag.ms=0", node=quorum)
         eventually("the tombstone is gone", lambda: "deleted" not in keyed_values(quorum))
