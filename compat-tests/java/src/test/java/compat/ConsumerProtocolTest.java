@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
@@ -15,6 +16,8 @@ import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ConsumerGroupDescription;
 import org.apache.kafka.clients.admin.ListGroupsOptions;
+import org.apache.kafka.clients.admin.NewTopic;
+import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
 import org.apache.kafka.clients.consumer.CooperativeStickyAssignor;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.consumer.OffsetAndMetadata;
@@ -160,16 +163,19 @@ class ConsumerProtocolTest {
     @Test
     void aRegularExpressionFollowsTheTopics() {
         String first = Kit.topic("pattern", 2);
+        String second = first + "-2";
         String group = group("pattern");
         try (KafkaConsumer<String, String> consumer = Kit.consumer("group.id", group, "group.protocol", "consumer")) {
-            consumer.subscribe(new SubscriptionPattern("^" + first + "(-.+)?$"));
-            awaitAssigned(consumer, 2);
+            consumer.subscribe(new SubscriptionPattern("^" + first + "(-.+)?$"), new NoFetches(consumer));
+            awaitAssigned(consumer, Map.of(first, 2));
             try (Admin admin = Kit.admin()) {
-                Kit.get(admin.createTopics(List.of(new org.apache.kafka.clients.admin.NewTopic(first + "-2", 3, (short) 1))).all());
-                awaitAssigned(consumer, 5);
+                Kit.get(admin.createTopics(List.of(new NewTopic(second, 3, (short) 1))).all());
+                awaitAssigned(consumer, Map.of(first, 2, second, 3));
+                // A failed ListOffsets would do the same harm as a failed fetch.
+                consumer.assignment().forEach(consumer::position);
                 Kit.get(admin.deleteTopics(List.of(first)).all());
             }
-            awaitAssigned(consumer, 3);
+            awaitAssigned(consumer, Map.of(second, 3));
         }
         try (KafkaConsumer<String, String> consumer = Kit.consumer("group.id", group, "group.protocol", "consumer")) {
             consumer.subscribe(new SubscriptionPattern("a(?=b)"));
@@ -177,10 +183,27 @@ class ConsumerProtocolTest {
         }
     }
 
-    private static void awaitAssigned(KafkaConsumer<?, ?> consumer, int partitions) {
-        Kit.await(partitions + " partitions", 45, () -> {
+    /**
+     * Avoids a bug of kafka-clients 4.4, also on Kafka. After a fetch from a deleted topic, a consumer with a regular
+     * expression asks for the topic's metadata by id, and throws on an answer without a name. If the answer to a
+     * heartbeat came in the same poll, it is lost, and the consumer sends no more heartbeats.
+     */
+    private record NoFetches(KafkaConsumer<?, ?> consumer) implements ConsumerRebalanceListener {
+        @Override
+        public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
+            consumer.pause(partitions);
+        }
+
+        @Override
+        public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
+    }
+
+    private static void awaitAssigned(KafkaConsumer<?, ?> consumer, Map<String, Integer> partitionCounts) {
+        Set<TopicPartition> expected = new HashSet<>();
+        partitionCounts.forEach((topic, count) -> expected.addAll(Kit.partitions(topic, count)));
+        Kit.awaitEquals(expected, 45, () -> {
             consumer.poll(Duration.ofMillis(100));
-            return consumer.assignment().size() == partitions;
+            return consumer.assignment();
         });
     }
 
