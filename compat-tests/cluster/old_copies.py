@@ -3,6 +3,7 @@
 import contextlib
 import json
 import pathlib
+import re
 import shutil
 import subprocess
 
@@ -67,6 +68,15 @@ def test_an_outdated_copy_does_not_stand_in_for_a_missing_log_directory() -> Non
         start_with(node, first, old, new)
         cluster.until_ready()
         assert [read(node, "records", name) for name in ("before", "after", "last")] == [RECORDS] * 3
+
+        def strays(*options: str) -> str:
+            return subprocess.check_output([OTTLA, "store", "strays", *options, new], text=True)
+
+        # The other copy goes only when a person names it.
+        assert node.stop() == 0
+        [topic_id] = re.findall(r"topic id (\S+)", strays("--remove"))
+        assert "1 partitions" in strays("--topic-id", topic_id)
+        cluster.restart(node)
 
         tool("topics", "--delete", "--topic", "records", node=node)
         start_with(node, first, old, new)

@@ -268,8 +268,20 @@ fn strays(path: &Path, remove: bool, only: &StrayFilter) -> Result<u8, String> {
     for row in store.partitions().map_err(failed)? {
         let (topic, partition) = (row.id.topic_id, row.id.partition);
         let is_chosen = only.topic_id.is_none_or(|id| id == topic) && only.partition.is_none_or(|one| one == partition);
-        if is_chosen && rows::read(&store, row.local_id).map_err(failed)?.number(rows::STRAY_SINCE).is_some() {
-            println!("{}: topic id {topic} partition {partition}, {} bytes", path.display(), row.size_bytes);
+        if !is_chosen {
+            continue;
+        }
+        let marks = rows::read(&store, row.local_id).map_err(failed)?;
+        if marks.number(rows::STRAY_SINCE).is_none() {
+            continue;
+        }
+
+        println!("{}: topic id {topic} partition {partition}, {} bytes", path.display(), row.size_bytes);
+        if only.topic_id.is_none() && marks.number(rows::SECOND_COPY).is_some() {
+            println!(
+                "  It is an unused copy of a replica, and may have records of its own. Removing it needs --topic-id."
+            );
+        } else {
             found.push(row.local_id);
         }
     }

@@ -625,7 +625,7 @@ fn leave(options: &ReplicaOptions, kept: &Found, left: &Found) {
     let has_records = left.row.log_end_offset > 0;
     if has_records && (!has_moved || may_have_own_records(options, left)) {
         keep(options, left);
-        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the newer copy. The other one may have records that this one lacks, so it stays until `ottla store strays --remove`");
+        warn!(partition = %id, ?serves, ?other, "a partition is in two log directories; serving the newer copy. The other one may have records that this one lacks, so it stays until `ottla store strays --remove --topic-id ID`");
         return;
     }
     let done = move |result: Result<(), StoreError>| {

@@ -15,6 +15,8 @@ pub const ADOPTED_AT: &[u8] = b"adopted-at";
 pub const STRAY_SINCE: &[u8] = b"stray-since";
 /// Set on a partition that was set aside although its topic may never have been deleted. It is never removed.
 pub const STRAY_KEPT: &[u8] = b"stray-kept";
+/// Set beside these on an unused copy of a replica. A person must name its topic to remove it.
+pub const SECOND_COPY: &[u8] = b"second-copy";
 /// Set on the unfinished copy of a move that has ended. No start continues that move.
 pub const MOVE_ENDED: &[u8] = b"move-ended";
 /// An epoch after the partition's last rewind whose leader had all records of this log.
@@ -39,6 +41,8 @@ const FOLLOWS_REPLICA: &[u8] = b"follows-replica";
 pub const REFILLS: &[u8] = b"refills";
 /// From here on, a compacted log was mended, and may lack commit markers.
 pub const LACKS_MARKERS: &[u8] = b"lacks-markers";
+/// Below this offset, a compacted log may have values whose tombstones it has lost (`mender/deleted_values.rs`).
+pub const LACKS_TOMBSTONES: &[u8] = b"lacks-tombstones";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

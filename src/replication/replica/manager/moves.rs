@@ -323,7 +323,7 @@ impl ReplicaManager {
                 || strays::is_offline(image, &id)
                 || self.has_missed_rewind(image, &found)
             {
-                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose records the cluster may have lost. `ottla dump-log --print-data-log --files FILE` prints each file in records/, and `ottla store strays --remove` removes the copy");
+                warn!(partition = %id, %log_dir, "keeping the unfinished copy of a replica whose records the cluster may have lost. `ottla dump-log --print-data-log --files FILE` prints each file in records/, and `ottla store strays --remove --topic-id ID` removes the copy");
                 // The next start tries again.
                 let _ = submit_and_wait(store, vec![strays::mark_as_kept(found.row.local_id)]).await;
                 continue;

@@ -19,7 +19,7 @@ use futures_util::future::join_all;
 use std::sync::Arc;
 use tracing::{debug, error, info, warn};
 
-use super::super::rows::{self, CREATED_AT, STRAY_KEPT, STRAY_SINCE, row};
+use super::super::rows::{self, CREATED_AT, SECOND_COPY, STRAY_KEPT, STRAY_SINCE, row};
 use super::{Found, Partition, ReplicaManager, Standing, submit_and_wait};
 use crate::bucket::BucketError;
 use crate::client::calls::CallError;
@@ -83,14 +83,17 @@ pub(super) fn note_creation(local_id: LocalId, metadata_offset: i64) -> Write {
     Write::State { local_id, state: vec![row(CREATED_AT, Some(metadata_offset))] }
 }
 
-/// Lets `ottla store strays` list and remove it.
+/// For an unused copy of a replica. Lets `ottla store strays` list and remove it.
 pub(super) fn mark_as_kept(local_id: LocalId) -> Write {
-    Write::State { local_id, state: vec![row(STRAY_SINCE, Some(MOVED_AWAY)), row(STRAY_KEPT, Some(1))] }
+    Write::State {
+        local_id,
+        state: vec![row(STRAY_SINCE, Some(MOVED_AWAY)), row(STRAY_KEPT, Some(1)), row(SECOND_COPY, Some(1))],
+    }
 }
 
 /// Removes the mark of a stray, because the metadata contains the partition.
 pub(super) fn unmark(local_id: LocalId) -> Write {
-    Write::State { local_id, state: vec![row(STRAY_SINCE, None), row(STRAY_KEPT, None)] }
+    Write::State { local_id, state: vec![row(STRAY_SINCE, None), row(STRAY_KEPT, None), row(SECOND_COPY, None)] }
 }
 
 impl ReplicaManager {
