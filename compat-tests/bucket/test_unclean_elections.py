@@ -6,6 +6,7 @@ import re
 from kit import Site, same
 from nodes import eventually
 from runner import Schedule
+from stores import FolderStore
 from test_replicas import until_in_sync
 
 LOST = range(10, 50)
@@ -74,3 +75,28 @@ def test_a_follower_saves_its_own_records_below_the_start_of_the_archive(folder)
             topic.until_evicted(110)
             site.restart(site.nodes[2])
             until_in_sync(topic, {2, 3})
+
+
+@Schedule(seconds=15)
+def test_the_archive_wins_over_a_log_that_is_compacted_at_its_end(folder: FolderStore) -> None:
+    with Site(folder, {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}, outside=2) as site:
+        _, former, other = site.nodes.values()
+        config = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0, "min.insync.replicas": 1}
+        topic = site.create("letters", config, replicas="2:3")
+        topic.write(range(10), keys=2000)
+        topic.until_archived(10)
+        same(other.stop(), 0)
+        with folder.away():
+            topic.write(LOST, keys=1)
+            eventually("compaction has removed offset 24", lambda: 24 not in topic.read())
+            former.kill()
+
+        site.restart(other)
+        elect(site, other)
+        topic.write(range(1000, 1015), topic.producer(), keys=2000)
+        topic.until_archived(25)
+        same(other.stop(), 0)
+
+        site.restart(former)
+        elect(site, former)
+        topic.check([*range(10), *range(1000, 1015)])

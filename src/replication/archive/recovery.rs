@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::builder::producers_of;
+use super::builder::{BLOCK_BYTES, producers_of};
 use super::copies::Copies;
 use super::peers::Peers;
 use super::{ArchiveError, Archiver, catching_panics, repair, retention};
@@ -26,7 +26,7 @@ use crate::log::partition_log::History;
 use crate::log::read::ReadRange;
 use crate::log::removal::Reason;
 use crate::protocol::end_marker::EndMarker;
-use crate::protocol::record_batch::{BatchView, TimestampType, stamp};
+use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
 use crate::replica::handover::verify_objects;
@@ -301,9 +301,47 @@ async fn diverges(partition: &Partition, chain: &Chain) -> Result<bool, LogError
         Err(error) if error.is_damage() => return Ok(true),
         read => read?,
     };
-    let Some(batch) = records.pieces.first() else { return Ok(false) };
-    let header = BatchView::parse(batch)?.header;
-    Ok(header.record_count > 0 && Some(header.leader_epoch) != chain.end_epoch)
+    if let Some(batch) = records.pieces.first() {
+        let header = BatchView::parse(batch)?.header;
+        if header.record_count > 0 {
+            return Ok(Some(header.leader_epoch) != chain.end_epoch);
+        }
+    }
+
+    // Compaction has removed that record. The log's epoch there may be a guess, and a wrong "yes" would drop an
+    // acknowledged tail. But epochs never fall, so a later record of an older epoch is proof.
+    if let Some(epoch) = epoch_of_next_record(partition, end_offset).await?
+        && Some(epoch) <= chain.end_epoch
+    {
+        return Ok(Some(epoch) < chain.end_epoch);
+    }
+
+    // Without proof, the epochs decide only for a log that has missed both a rewind and the leader of the last upload.
+    let latest_epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
+    Ok(latest_epoch < chain.newest.segment.leader_epoch && partition.was_rewound_after(latest_epoch))
+}
+
+/// `None` if no record follows, or if damage comes first.
+async fn epoch_of_next_record(partition: &Partition, mut from_offset: i64) -> Result<Option<LeaderEpoch>, LogError> {
+    let end_offset = partition.log().end_offset();
+    while from_offset < end_offset {
+        let range =
+            ReadRange { from_offset, end_offset, max_bytes: BLOCK_BYTES, at_least_one: true, most_bytes: usize::MAX };
+        let records = match partition.log().read_once(&range).await {
+            Err(error) if error.is_damage() => break,
+            Ok(records) if records.bytes == 0 => break,
+            read => read?,
+        };
+
+        for batch in records.pieces.iter().flat_map(|piece| Batches::new(piece)) {
+            let header = batch?.header;
+            if header.record_count > 0 && header.leader_epoch >= 0 {
+                return Ok(Some(header.leader_epoch));
+            }
+        }
+        from_offset = records.end_offset;
+    }
+    Ok(None)
 }
 
 async fn history_at_end(bucket: &Bucket, partition: &Partition, chain: &Chain) -> Result<History, ArchiveError> {
