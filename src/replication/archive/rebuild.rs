@@ -3,24 +3,21 @@
 //! Intact segments stay. Between them it takes orphans that fit, and uploads what any copy still has. The rest becomes
 //! a hole, at which readers get an error. A later rebuild fills that if a replica or an object returns.
 
-use futures_util::future::join_all;
 use std::ops::Range;
 use tracing::warn;
 
 use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
 use super::copies::{Copies, Found};
-use super::recovery::epochs_of;
+use super::orphans::{NOT_RESERVED, Orphans, Search, may_stand_in};
 use super::tails::SEGMENT_BYTES;
 use super::{ArchiveError, Archiver};
 use crate::bucket::Bucket;
-use crate::bucket::inventory::{Inventory, Object, unless_lost};
+use crate::bucket::inventory::{Inventory, unless_lost};
 use crate::bucket::segment::{Earlier, Footer, Link, Segment};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::replica::Partition;
 use crate::types::LeaderEpoch;
-
-const OBJECTS_AT_ONCE: usize = 16;
 
 /// The footers of so many of the newest segments lead to all others: see [`Link`].
 const LINKED_SEGMENTS: usize = 2;
@@ -52,30 +49,41 @@ impl Entry {
 impl Rebuild<'_> {
     /// Returns the offsets of which it has found no copy.
     pub async fn run(mut self, inventory: &Inventory) -> Result<Vec<Range<i64>>, ArchiveError> {
-        let orphans = self.usable_orphans(&inventory.orphans).await?;
+        let mut orphans = self.find_orphans(inventory).await?;
         let lost = inventory.lost.iter().map(|segment| Entry { segment: *segment, is_lost: true });
         let mut named: Vec<Entry> = inventory.intact.iter().copied().map(Entry::intact).chain(lost).collect();
         named.sort_by_key(|entry| entry.segment.base_offset);
+        if self.replaces_whole_chain() {
+            // The log was uploaded anew before it evicted. That upload may lack the tombstones of this chain's records.
+            named.clear();
+            orphans.usable.extend(&inventory.intact);
+        }
+        let kept_segments = named.iter().filter(|entry| !entry.is_lost).count();
 
         let mut entries = Vec::new();
         for entry in named {
-            self.fill_unnamed(&mut entries, entry.segment.base_offset, &orphans).await?;
+            self.fill_unnamed(&mut entries, entry.segment.base_offset, &orphans.usable).await?;
             if entry.is_lost {
-                self.replace(&mut entries, entry.segment, &orphans).await?;
+                self.replace(&mut entries, entry.segment, &orphans.usable).await?;
             } else {
                 entries.push(entry);
             }
         }
-        self.fill_unnamed(&mut entries, self.offsets.end, &orphans).await?;
+        self.fill_unnamed(&mut entries, self.offsets.end, &orphans.usable).await?;
 
-        let recovered_segments = entries.iter().filter(|entry| !entry.is_lost).count() - inventory.intact.len();
+        let recovered_segments = entries.iter().filter(|entry| !entry.is_lost).count() - kept_segments;
         let holes: Vec<_> = entries.iter().filter(|entry| entry.is_lost).map(|entry| entry.segment.offsets()).collect();
         if recovered_segments > 0 || !self.old_chain_works().await? {
-            self.commit(entries).await?;
+            self.commit(entries, &orphans).await?;
             let partition = self.partition.id().partition;
-            warn!(topic = %self.partition.topic(), partition, recovered_segments, holes = holes.len(), "rebuilt the partition's archive in the bucket");
+            let doubted_objects: usize = holes.iter().map(|hole| orphans.doubted_in(hole)).sum();
+            warn!(topic = %self.partition.topic(), partition, recovered_segments, holes = holes.len(), doubted_objects, "rebuilt the partition's archive in the bucket");
         }
         Ok(holes)
+    }
+
+    fn replaces_whole_chain(&self) -> bool {
+        self.archive.chain.is_some_and(|chain| chain.whole.is_some())
     }
 
     fn next_offset(&self, entries: &[Entry]) -> i64 {
@@ -84,7 +92,7 @@ impl Rebuild<'_> {
 
     /// Whether readers find every segment through the old chain, and uploads can follow it.
     async fn old_chain_works(&self) -> Result<bool, ArchiveError> {
-        let Some(chain) = self.archive.chain.filter(|chain| chain.end_offset() >= self.offsets.end) else {
+        let Some(chain) = self.archive.tiered().filter(|chain| chain.end_offset() >= self.offsets.end) else {
             return Ok(false);
         };
         let segments = self.bucket.uncached().segments(self.partition.id(), &chain.newest, self.offsets.start).await;
@@ -92,24 +100,16 @@ impl Rebuild<'_> {
     }
 
     /// Leaves out those of another history: from before an unclean election, or from a copy of this cluster.
-    async fn usable_orphans(&self, objects: &[Object]) -> Result<Vec<Segment>, ArchiveError> {
-        let mut objects = objects.to_vec();
-        let first_number = self.archive.chain.map_or(0, |chain| chain.first_number);
-        objects.retain(|one| one.name.number >= first_number && one.name.base_offset < self.offsets.end);
+    async fn find_orphans(&mut self, inventory: &Inventory) -> Result<Orphans, ArchiveError> {
+        let id = self.partition.id();
+        let offsets = self.offsets.clone();
+        let search = Search { bucket: self.bucket, id, chain: self.archive.chain, inventory, offsets };
+        let mut orphans = Box::pin(search.run(&mut self.copies)).await?;
 
-        let mut usable = Vec::new();
-        for some in objects.chunks(OBJECTS_AT_ONCE) {
-            for described in join_all(some.iter().map(|object| self.bucket.describe(*object))).await {
-                let Some((mut segment, footer)) = unless_lost(described)? else { continue };
-                if segment.max_timestamp_ms < 0 {
-                    segment.max_timestamp_ms = self.archiver.clock.wall_ms();
-                }
-                if self.copies.epochs.first_difference(&epochs_of(&footer), segment.offsets()).is_none() {
-                    usable.push(segment);
-                }
-            }
+        for segment in orphans.usable.iter_mut().filter(|segment| segment.max_timestamp_ms < 0) {
+            segment.max_timestamp_ms = self.archiver.clock.wall_ms();
         }
-        Ok(usable)
+        Ok(orphans)
     }
 
     /// Covers the offsets of a lost segment.
@@ -126,8 +126,7 @@ impl Rebuild<'_> {
             return Ok(());
         }
 
-        // A restored cluster may use the epochs of its original again. So other orphans count only if they are older.
-        self.copies.objects = orphans.iter().filter(|one| one.leader_epoch < lost.leader_epoch).copied().collect();
+        self.copies.objects = orphans.iter().filter(|one| may_stand_in(one, &lost)).copied().collect();
         if self.copies.first_copy(self.next_offset(entries)..lost.end_offset).await? == lost.end_offset {
             // It keeps its name, so that people know what to put back.
             entries.push(Entry { segment: lost, is_lost: true });
@@ -155,6 +154,10 @@ impl Rebuild<'_> {
             self.copies.objects = holding.copied().collect();
 
             let mut fitting = self.copies.objects.clone();
+            if self.archive.tiered().is_none() {
+                // Older uploads may be of a whole log, with values that compaction has deleted since.
+                fitting.truncate(1);
+            }
             fitting.retain(|one| one.end_offset <= end_offset && (one.base_offset == offset || entries.is_empty()));
             if let Some(orphan) = self.first_intact(fitting).await? {
                 entries.push(Entry::intact(orphan));
@@ -251,12 +254,15 @@ impl Rebuild<'_> {
         entries.extend(linked.into_iter().rev());
     }
 
-    async fn commit(&self, mut entries: Vec<Entry>) -> Result<(), ArchiveError> {
+    async fn commit(&self, mut entries: Vec<Entry>, orphans: &Orphans) -> Result<(), ArchiveError> {
         self.merge_last_holes(&mut entries);
         let mut segments: Vec<Segment> = Vec::new();
         for entry in &entries {
             let bytes_before = segments.last().map_or(0, Segment::bytes_to_end);
             let mut segment = Segment { bytes_before, ..entry.segment };
+            if segment.is_hole() {
+                segment.random = orphans.reservation(&segment.offsets()).unwrap_or(NOT_RESERVED);
+            }
             if !entry.is_lost && segments.len() + LINKED_SEGMENTS >= entries.len() {
                 segment = self.relink(segment, &segments).await?;
             }

@@ -1,0 +1,361 @@
+//! Decides which orphans have this partition's records, and which come from another history.
+//!
+//! Equal leader epochs prove nothing: a cluster that goes on from a backup or a snapshot may use them again. So orphans
+//! are compared with the chain, with the disks, and with each other. A footer names the segments before it, its
+//! **ancestors**, so a finding about one orphan also tells about others. If doubt is left, the offsets become a hole, and
+//! the garbage collector keeps all objects there.
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::ArchiveError;
+use super::copies::{Copies, Found};
+use super::recovery::epochs_of;
+use crate::bucket::Bucket;
+use crate::bucket::inventory::{Inventory, Object, unless_lost};
+use crate::bucket::segment::{Footer, Segment};
+use crate::cluster::metadata::archive::Chain;
+use crate::log::epochs::Epochs;
+use crate::protocol::record_batch::{BatchHeader, Batches};
+use crate::types::TopicIdPartition;
+
+const OBJECTS_AT_ONCE: usize = 16;
+
+/// An orphan keeps so many of its ancestors in memory. These lead to the others, unless all of them are lost.
+const NEAREST_ANCESTORS: usize = 64;
+
+#[derive(Default)]
+pub(super) struct Orphans {
+    /// The latest uploads first.
+    pub usable: Vec<Segment>,
+    /// Those that only today's evidence keeps out. A new chain or a claim may remove that evidence.
+    refused: Vec<Segment>,
+    /// Those that disagree with each other. A person can end that by moving the wrong ones away.
+    tied: Vec<Segment>,
+    /// The old chain's lost segments and reserved holes.
+    awaited: Vec<Segment>,
+}
+
+impl Orphans {
+    /// How many orphans have some of these offsets, but may be of another history.
+    pub fn doubted_in(&self, hole: &Range<i64>) -> usize {
+        self.refused.iter().chain(&self.tied).filter(|orphan| overlaps(orphan, hole)).count()
+    }
+
+    /// A hole forgets what the chain knew of its lost segments. So if it has a refused orphan, it is **reserved** for
+    /// one object and its ancestors. Returns that object's [`Segment::random`], which the hole takes as its own.
+    pub fn reservation(&self, hole: &Range<i64>) -> Option<u64> {
+        self.refused.iter().find(|orphan| overlaps(orphan, hole))?;
+        let awaited = self.awaited.iter().filter(|segment| overlaps(segment, hole));
+        Some(awaited.max_by_key(|segment| segment.end_offset).map_or(NO_OBJECT, |segment| segment.random))
+    }
+}
+
+/// [`Segment::random`] of a hole that any orphan may fill, and of one that only a disk may fill.
+pub(super) const NOT_RESERVED: u64 = 0;
+const NO_OBJECT: u64 = u64::MAX;
+
+/// Of two orphans that disagree, the one with the higher standing wins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Standing {
+    /// The chain or a disk has other records than it, or than one of its ancestors.
+    Foreign,
+    /// Only foreign orphans follow it. Nothing says whether the histories parted before or after it.
+    BeforeForeign,
+    Unknown,
+    /// It leads to the offset and the byte at which a lost segment began.
+    Adjacent,
+    Own,
+}
+
+struct Orphan {
+    segment: Segment,
+    /// Each by its [`Segment::random`].
+    ancestors: Vec<u64>,
+    has_same_epochs: bool,
+    standing: Standing,
+}
+
+impl Orphan {
+    fn follows(&self, others: &BTreeSet<u64>) -> bool {
+        self.ancestors.iter().any(|ancestor| others.contains(ancestor))
+    }
+
+    fn is_candidate(&self) -> bool {
+        self.has_same_epochs && self.standing >= Standing::Unknown
+    }
+}
+
+pub(super) struct Search<'a> {
+    pub bucket: &'a Bucket,
+    pub id: TopicIdPartition,
+    pub chain: Option<Chain>,
+    pub inventory: &'a Inventory,
+    pub offsets: Range<i64>,
+}
+
+impl Search<'_> {
+    /// `disks` must have no objects.
+    pub async fn run(&self, disks: &mut Copies<'_>) -> Result<Orphans, ArchiveError> {
+        let awaited = self.awaited().await?;
+        let mut orphans = self.describe(&awaited, &disks.epochs).await?;
+        self.compare_with_own(&mut orphans, disks).await?;
+        judge_ancestors(&mut orphans);
+
+        for orphan in orphans.iter_mut().filter(|orphan| orphan.standing != Standing::Own) {
+            if awaited.iter().any(|one| one.is_hole() && overlaps(one, &orphan.segment.offsets())) {
+                orphan.standing = Standing::Foreign;
+            }
+        }
+        let (beaten, tied) = self.compare_with_each_other(&orphans).await?;
+
+        let mut found = Orphans { awaited, ..Orphans::default() };
+        for orphan in orphans.iter().filter(|orphan| orphan.has_same_epochs) {
+            let segment = orphan.segment;
+            let is_refused = !orphan.is_candidate() || beaten.contains(&segment.random);
+            let rivals = |lost: &Segment| overlaps(lost, &segment.offsets()) && !may_stand_in(&segment, lost);
+            if is_refused || (orphan.standing != Standing::Own && found.awaited.iter().any(rivals)) {
+                found.refused.push(segment);
+            } else if tied.contains(&segment.random) {
+                found.tied.push(segment);
+            }
+            if !is_refused && !tied.contains(&segment.random) {
+                found.usable.push(segment);
+            }
+        }
+        found.usable.sort_by_key(|segment| Reverse(segment.number));
+        Ok(found)
+    }
+
+    async fn awaited(&self) -> Result<Vec<Segment>, ArchiveError> {
+        let Some(chain) = self.chain.filter(|chain| chain.whole.is_none()) else { return Ok(Vec::new()) };
+        let mut awaited = self.bucket.reachable_segments(self.id, &chain.newest, self.offsets.start).await?;
+        awaited.retain(|segment| segment.is_hole() && segment.random != NOT_RESERVED);
+        awaited.extend(&self.inventory.lost);
+        Ok(awaited)
+    }
+
+    /// Sorted by offset, so ancestors come first.
+    async fn describe(&self, awaited: &[Segment], epochs: &Epochs) -> Result<Vec<Orphan>, ArchiveError> {
+        let first_number = self.chain.map_or(0, |chain| chain.first_number);
+        let mut objects: Vec<Object> = self.inventory.orphans.clone();
+        objects.retain(|one| one.name.number >= first_number && one.name.base_offset < self.offsets.end);
+        objects.sort_by_key(|one| one.name.base_offset);
+
+        let mut orphans = Vec::new();
+        for some in objects.chunks(OBJECTS_AT_ONCE) {
+            for described in join_all(some.iter().map(|object| self.bucket.describe(*object))).await {
+                let Some((segment, footer)) = unless_lost(described)? else { continue };
+                orphans.push(self.judge_footer(segment, &footer, awaited, epochs));
+            }
+        }
+        Ok(orphans)
+    }
+
+    fn judge_footer(&self, segment: Segment, footer: &Footer, awaited: &[Segment], epochs: &Epochs) -> Orphan {
+        let in_pages = footer.earlier.pages.iter().map(|page| &page.last.segment);
+        let earlier = in_pages.chain(&footer.earlier.segments).rev();
+        let bytes_to_end = earlier.clone().next().map_or(0, Segment::bytes_to_end) + segment.bytes;
+        let ancestors = earlier.filter(|one| !one.is_hole()).take(NEAREST_ANCESTORS).map(|one| one.random).collect();
+
+        let has_same_epochs = epochs.first_difference(&epochs_of(footer), segment.offsets()).is_none();
+        // Other differences may be guesses about a compacted log, which must not condemn the later segments.
+        let is_deposed = !has_same_epochs && epochs.epoch_at(segment.end_offset - 1) > Some(segment.leader_epoch);
+        let mut named = awaited.iter().chain(self.chain.as_ref().map(|chain| &chain.oldest));
+        let mut lost = awaited.iter().filter(|one| !one.is_hole());
+
+        let standing = if named.any(|one| one.random == segment.random) {
+            Standing::Own
+        } else if is_deposed || lost.clone().any(|lost| contradicts(&segment, lost)) {
+            Standing::Foreign
+        } else if lost.any(|lost| (lost.base_offset, lost.bytes_before) == (segment.end_offset, bytes_to_end)) {
+            Standing::Adjacent
+        } else {
+            Standing::Unknown
+        };
+        Orphan { segment, ancestors, has_same_epochs, standing }
+    }
+
+    async fn compare_with_own(&self, orphans: &mut [Orphan], disks: &mut Copies<'_>) -> Result<(), ArchiveError> {
+        let mut foreign = BTreeSet::new();
+        for orphan in orphans.iter_mut().filter(|orphan| orphan.standing != Standing::Own) {
+            if orphan.follows(&foreign) {
+                orphan.standing = Standing::Foreign;
+            } else if orphan.is_candidate() {
+                match self.compare_with_copy(&orphan.segment, disks).await? {
+                    Comparison::Same => orphan.standing = Standing::Own,
+                    Comparison::Different => orphan.standing = Standing::Foreign,
+                    Comparison::Unknown => {}
+                }
+            }
+            if orphan.standing == Standing::Foreign {
+                foreign.insert(orphan.segment.random);
+            }
+        }
+        Ok(())
+    }
+
+    /// Histories that have parted do not meet again. So a difference counts anywhere, and agreement only at the end.
+    async fn compare_with_copy(&self, orphan: &Segment, disks: &mut Copies<'_>) -> Result<Comparison, ArchiveError> {
+        if let Some(intact) = self.inventory.intact.iter().rfind(|one| overlaps(one, &orphan.offsets())) {
+            let comparison = self.compare_objects(orphan, intact).await?;
+            if comparison == Comparison::Different || intact.end_offset >= orphan.end_offset {
+                return Ok(comparison);
+            }
+        }
+
+        let last_offset = orphan.end_offset - 1;
+        if let Found::Records(chunk) = disks.read(last_offset..orphan.end_offset).await? {
+            let comparison = compare(&chunk.batches, &self.block_at(orphan, last_offset).await?);
+            if comparison != Comparison::Unknown {
+                return Ok(comparison);
+            }
+        }
+
+        let mut offset = orphan.base_offset;
+        while offset < orphan.end_offset {
+            offset = match disks.read(offset..orphan.end_offset).await? {
+                Found::NothingBelow(next) => next,
+                Found::Records(chunk) => {
+                    let block = self.block_at(orphan, last_offset.min(chunk.end_offset - 1)).await?;
+                    if compare(&chunk.batches, &block) == Comparison::Different {
+                        return Ok(Comparison::Different);
+                    }
+                    chunk.end_offset
+                }
+            };
+        }
+        Ok(Comparison::Unknown)
+    }
+
+    /// Returns those that disagree with an orphan of a higher standing, and those that do so with an equal one. Both
+    /// include the orphans that follow them.
+    async fn compare_with_each_other(
+        &self,
+        orphans: &[Orphan],
+    ) -> Result<(BTreeSet<u64>, BTreeSet<u64>), ArchiveError> {
+        let mut beaten = BTreeSet::new();
+        let mut tied = BTreeSet::new();
+        let mut overlapping: Vec<&Orphan> = Vec::new();
+        for orphan in orphans.iter().filter(|orphan| orphan.is_candidate()) {
+            for losers in [&mut beaten, &mut tied] {
+                if orphan.follows(losers) {
+                    losers.insert(orphan.segment.random);
+                }
+            }
+
+            overlapping.retain(|other| other.segment.end_offset > orphan.segment.base_offset);
+            for &other in &overlapping {
+                let losers = if other.standing == orphan.standing { &mut tied } else { &mut beaten };
+                let lowest = other.standing.min(orphan.standing);
+                let weaker = [orphan, other].into_iter().filter(|one| one.standing == lowest);
+                let at_stake: BTreeSet<u64> = weaker.map(|one| one.segment.random).collect();
+                if !at_stake.is_subset(losers)
+                    && self.compare_objects(&orphan.segment, &other.segment).await? == Comparison::Different
+                {
+                    losers.extend(at_stake);
+                }
+            }
+            overlapping.push(orphan);
+        }
+        Ok((beaten, tied))
+    }
+
+    /// By the last blocks that they share.
+    async fn compare_objects(&self, one: &Segment, other: &Segment) -> Result<Comparison, ArchiveError> {
+        let first_offset = one.base_offset.max(other.base_offset);
+        let last_offset = one.end_offset.min(other.end_offset) - 1;
+        let at_end = compare(&self.block_at(one, last_offset).await?, &self.block_at(other, last_offset).await?);
+        if at_end != Comparison::Unknown {
+            return Ok(at_end);
+        }
+
+        // One of those blocks is damaged or compacted.
+        let at_start = compare(&self.block_at(one, first_offset).await?, &self.block_at(other, first_offset).await?);
+        Ok(if at_start == Comparison::Different { at_start } else { Comparison::Unknown })
+    }
+
+    /// Empty if the block is lost.
+    async fn block_at(&self, segment: &Segment, offset: i64) -> Result<Bytes, ArchiveError> {
+        let download = async {
+            let footer = self.bucket.download_footer(self.id, segment).await?;
+            match footer.blocks.iter().find(|block| block.end_offset > offset) {
+                Some(block) => self.bucket.block(self.id, segment, block).await,
+                None => Ok(Bytes::new()),
+            }
+        };
+        Ok(unless_lost(download.await)?.unwrap_or_default())
+    }
+}
+
+/// Passes each standing on to the ancestors.
+fn judge_ancestors(orphans: &mut [Orphan]) {
+    let mut best_follower = BTreeMap::<u64, Standing>::new();
+    // If the epochs show where a history parts from ours, it casts no doubt on what came before.
+    let mut parted = BTreeSet::new();
+    for orphan in orphans.iter() {
+        if orphan.standing == Standing::Foreign && (!orphan.has_same_epochs || orphan.follows(&parted)) {
+            parted.insert(orphan.segment.random);
+        }
+    }
+
+    for orphan in orphans.iter_mut().rev().filter(|one| one.has_same_epochs && !parted.contains(&one.segment.random)) {
+        orphan.standing = match (orphan.standing, best_follower.get(&orphan.segment.random)) {
+            (own @ (Standing::Own | Standing::Foreign), _) | (own, None) => own,
+            (_, Some(Standing::Foreign | Standing::BeforeForeign)) => Standing::BeforeForeign,
+            (own, Some(follower)) => own.max(*follower),
+        };
+        for ancestor in &orphan.ancestors {
+            let best = best_follower.entry(*ancestor).or_insert(orphan.standing);
+            *best = orphan.standing.max(*best);
+        }
+    }
+}
+
+/// Whether an orphan may give records for a lost segment with other contents. A restored cluster may use the epochs of
+/// its original again, so it must be older.
+pub(super) fn may_stand_in(orphan: &Segment, lost: &Segment) -> bool {
+    orphan.leader_epoch < lost.leader_epoch
+}
+
+/// A leader that repeats an upload sends the same batches for the same offsets.
+fn contradicts(orphan: &Segment, lost: &Segment) -> bool {
+    let upload = |segment: &Segment| (segment.number, segment.leader_epoch, segment.offsets());
+    let has_other_time = orphan.max_timestamp_ms >= 0 && orphan.max_timestamp_ms != lost.max_timestamp_ms;
+    upload(orphan) == upload(lost) && (orphan.bytes != lost.bytes || has_other_time)
+}
+
+fn overlaps(segment: &Segment, offsets: &Range<i64>) -> bool {
+    segment.base_offset < offsets.end && offsets.start < segment.end_offset
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Comparison {
+    Same,
+    Different,
+    Unknown,
+}
+
+/// Compares the batches at the offsets that both have.
+fn compare(one: &Bytes, other: &Bytes) -> Comparison {
+    let others = uncompacted_batches(other);
+    let mut comparison = Comparison::Unknown;
+    for own in uncompacted_batches(one) {
+        let place = others.partition_point(|other| other.last_offset() < own.base_offset);
+        let Some(other) = others.get(place).filter(|other| other.base_offset <= own.last_offset()) else { continue };
+        if (own.base_offset, own.crc) != (other.base_offset, other.crc) {
+            return Comparison::Different;
+        }
+        comparison = Comparison::Same;
+    }
+    comparison
+}
+
+/// Compaction changes the checksum of a batch, so two copies of the others may differ within one history.
+fn uncompacted_batches(batches: &Bytes) -> Vec<BatchHeader> {
+    let headers = Batches::new(batches).map_while(Result::ok).map(|batch| batch.header);
+    headers.filter(|one| one.record_count > one.last_offset_delta && !one.attributes.has_delete_horizon()).collect()
+}
