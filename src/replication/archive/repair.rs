@@ -18,8 +18,16 @@ use crate::types::LeaderEpoch;
 
 pub(super) fn is_due(partition: &Partition) -> bool {
     let leads = partition.check_leader(-1).is_ok();
-    let has_old_metadata = leads && !partition.unarchived_gap().is_empty() && !partition.stays_whole();
+    let has_unreachable_records = !partition.unarchived_gap().is_empty() || lacks_tiered_chain(partition);
+    let has_old_metadata = leads && has_unreachable_records && !partition.stays_whole();
     partition.config().remote.is_enabled() && (has_old_metadata || partition.is_suspect(0..i64::MAX))
+}
+
+/// Whether the log has evicted records, but the metadata is from a time when the disk had all of them.
+fn lacks_tiered_chain(partition: &Partition) -> bool {
+    partition.log().has_evicted()
+        && partition.is_evicted(partition.start_offset())
+        && partition.archive().is_some_and(|archive| archive.tiered().is_none())
 }
 
 pub(super) async fn run(archiver: &Archiver, partition: &Partition) -> Result<(), ArchiveError> {
@@ -76,14 +84,16 @@ pub(super) async fn audit(
     let bucket = &archiver.replicas.archiving().bucket()?.retrying();
     let archive = &*partition.archive().unwrap_or_default();
     let suspects = partition.suspects();
-    let is_whole = archive.chain.map_or(partition.stays_whole(), |chain| chain.whole.is_some());
+    let needs_new_chain = lacks_tiered_chain(partition);
+    let is_whole = !needs_new_chain && archive.chain.map_or(partition.stays_whole(), |chain| chain.whole.is_some());
     let mut offsets = partition.start_offset()..archive.end_offset();
     if !is_whole && partition.is_tiered() {
         offsets.end = offsets.end.max(partition.log().start_offset());
     }
 
     let inventory = verified_inventory(bucket, partition, archive, offsets.start).await?;
-    let mut holes = inventory.uncovered(offsets.clone());
+    // Readers do not use a whole chain, however intact it is.
+    let mut holes = if needs_new_chain { vec![offsets.clone()] } else { inventory.uncovered(offsets.clone()) };
     if let Some(first) = holes.first() {
         check_may_upload(archiver, first, is_whole)?;
         holes = if is_whole {
