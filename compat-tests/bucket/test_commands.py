@@ -95,7 +95,7 @@ def test_the_commands_need_their_rights(folder):
 
 
 def test_an_empty_bucket_is_not_used_until_it_is_claimed(folder):
-    with Site(folder) as site, contextlib.closing(FolderStore()) as empty:
+    with contextlib.closing(FolderStore()) as empty, Site(folder) as site:
         cold, warm = site.create("cold", COLD), site.create("warm", {"segment.ms": 1})
         cold.fill_cold(1)
         warm.write(range(100))
