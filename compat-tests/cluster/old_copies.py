@@ -65,6 +65,7 @@ def test_an_outdated_copy_does_not_stand_in_for_a_missing_log_directory() -> Non
 
         # The copy that a person has chosen stays the newest one.
         del node.settings["ottla.restore.partial"]
+        (new / "history" / "newest-copies.json").write_text("one damaged note stops no start")
         start_with(node, first, old, new)
         cluster.until_ready()
         assert [read(node, "records", name) for name in ("before", "after", "last")] == [RECORDS] * 3
@@ -81,6 +82,34 @@ def test_an_outdated_copy_does_not_stand_in_for_a_missing_log_directory() -> Non
         tool("topics", "--delete", "--topic", "records", node=node)
         start_with(node, first, old, new)
         cluster.until_ready()
+
+
+def test_an_outdated_copy_is_also_noticed_without_the_first_log_directory() -> None:
+    with Cluster(voters=1, outside=1, log_dirs=2) as cluster:
+        other, node = cluster.nodes.values()
+        first, old = log_dirs(node)
+        third = node.folder / "third"
+        node.settings["cordoned.log.dirs"] = f"{first},{third}"
+        start_with(node, first, old, third)
+        cluster.until_ready()
+        create(other, "records", "2:1")
+        write(other, "records", "before")
+
+        node.settings["cordoned.log.dirs"] = third
+        start_with(node, first, third)
+        cluster.until_ready()
+        eventually("the replica is rebuilt", lambda: in_sync(other, "records") == [2])
+        write(other, "records", "after")
+
+        del node.settings["cordoned.log.dirs"]
+        for directories, sentence in (([old, third], "has an outdated copy"), ([old], "may have an outdated copy")):
+            start_with(node, *directories)
+            assert node.process.wait(60) != 0
+            assert f"{old} {sentence}" in node.log
+
+        node.settings["ottla.restore.partial"] = "true"
+        cluster.restart(node)
+        eventually("it has caught up", lambda: in_sync(other, "records") == [2])
 
 
 def test_the_source_of_a_move_does_not_stand_in_for_its_missing_target() -> None:

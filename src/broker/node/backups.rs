@@ -16,7 +16,7 @@ use crate::cluster::{Backup, MetadataImage};
 use crate::config::directory_history::Mark;
 use crate::config::listener::SecurityProtocol;
 use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP, OWN};
-use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history};
+use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, meta_properties};
 use crate::replica::ReplicaManager;
 use crate::replica::manager::ReplicaOptions;
 use crate::store::moment;
@@ -95,19 +95,59 @@ pub(super) async fn open_replicas(options: ReplicaOptions) -> Result<ReplicaMana
             path.display(),
             differences.outdated.len()
         );
-        if !Overrule::Partial.ask(&config) {
-            return Err(ConfigError::Relation(format!(
-                "{problem}. Records would be missing, and deleted keys could return. Mount that directory, and name it in log.dirs. If it is lost for good, start once with ottla.restore.partial=true: other replicas then give this broker what they have"
-            ))
-            .into());
-        }
-
-        warn!("{problem}, which ottla.restore.partial allows");
-        differences.outdated.iter().for_each(|(_, path)| overrules::put(Mark::LostWrites, path, true));
+        refuse_outdated(&config, &problem, differences.outdated.iter().map(|(_, path)| &**path))?;
     }
 
     replicas.newest_copies().accept(differences).await?;
     Ok(replicas)
+}
+
+/// If all directories of the last run are missing, their notes are too. Any replica in the others may be outdated.
+pub(super) fn check_returned_directories(
+    config: &BrokerConfig,
+    image: &MetadataImage,
+    stores: &[Arc<dyn RecordStore>],
+) -> Result<(), NodeError> {
+    let Some(before) = image.broker(config.node_id).filter(|before| !before.log_dirs.is_empty()) else { return Ok(()) };
+    let is_explained = |path: &Path| {
+        let id = meta_properties::read(path).ok().flatten().and_then(|meta| meta.directory_id);
+        let is_restored = directory_history::is_backup(path) == Some(true) || Mark::Restored.is_in(path);
+        is_restored || Mark::LostWrites.is_in(path) || id.is_none_or(|id| before.log_dirs.contains(&id))
+    };
+    let online: Vec<_> = stores.iter().filter(|store| store.offline().is_none()).collect();
+    if online.iter().any(|store| is_explained(store.path())) {
+        return Ok(());
+    }
+
+    let is_replica = |id| image.partition(&id).is_some_and(|state| state.replicas.contains(&config.node_id));
+    for store in &online {
+        if let Some(row) = store.partitions()?.iter().find(|row| is_replica(row.id)) {
+            let problem = format!(
+                "{} may have an outdated copy of partition {}: this broker last ran with another log directory, which is missing",
+                store.path().display(),
+                row.id
+            );
+            return refuse_outdated(config, &problem, online.iter().map(|store| store.path()));
+        }
+    }
+    Ok(())
+}
+
+fn refuse_outdated<'a>(
+    config: &BrokerConfig,
+    problem: &str,
+    directories: impl Iterator<Item = &'a Path>,
+) -> Result<(), NodeError> {
+    if !Overrule::Partial.ask(config) {
+        return Err(ConfigError::Relation(format!(
+                "{problem}. Records would be missing, and deleted keys could return. Mount that directory, and name it in log.dirs. If it is lost for good, start once with ottla.restore.partial=true: other replicas then give this broker what they have"
+            ))
+            .into());
+    }
+
+    warn!("{problem}, which ottla.restore.partial allows");
+    directories.for_each(|path| overrules::put(Mark::LostWrites, path, true));
+    Ok(())
 }
 
 /// Notes that the directories that could be opened belong together, for [`check_restore`].

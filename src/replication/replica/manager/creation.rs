@@ -136,7 +136,7 @@ impl ReplicaManager {
         };
         let version = Version { created_at: Some(metadata_offset), moves: 0 };
         let new = wanted.iter().filter(|id| self.may_have_had(id)).map(|id| (*id, version)).collect();
-        self.newest_copies.note(store.path(), new).await;
+        self.newest_copies.note(new).await;
 
         let unwanted: Vec<Write> = rows.iter().filter_map(|row| self.serve_created(directory, row)).collect();
         if !unwanted.is_empty() {

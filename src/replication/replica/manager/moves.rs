@@ -191,7 +191,7 @@ impl Shared {
         let id = moving.partition.id();
         let store = moving.future.store();
         match Version::read(&**store, moving.future.local_id()) {
-            Ok(Some(version)) => self.newest_copies.note(store.path(), [(id, version)].into()).await,
+            Ok(Some(version)) => self.newest_copies.note([(id, version)].into()).await,
             failure => warn!(partition = %id, ?failure, "cannot note that a replica has moved"),
         }
     }

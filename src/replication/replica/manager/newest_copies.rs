@@ -2,11 +2,12 @@
 //!
 //! A log directory that has failed or was away can keep an old copy, while the replica goes on in another one. If that
 //! other one is missing at a later start, the old copy must not pass for the replica. Kafka has each replica's directory
-//! in the metadata (KIP-858). Here a file beside the metadata names only the replicas that may have an old copy.
+//! in the metadata (KIP-858). Here a file in each directory names only the replicas that may have an old copy.
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,10 +19,13 @@ use tracing::warn;
 use crate::config::directory_history;
 use crate::log::partition_log::Standing;
 use crate::replica::rows;
-use crate::store::{Durability, LocalId, LogStore, PartitionRow, RecordStore, StoreError, Write};
+use crate::store::{Durability, LocalId, LogStore, PartitionRow, RecordStore, StoreError, Write, spare};
 use crate::types::TopicIdPartition;
 
 const FILE: &str = "newest-copies.json";
+/// The free space that writing it needs, and more for each entry.
+const ROOM_BYTES: u64 = 64 * 1024;
+const ENTRY_BYTES: u64 = 128;
 
 /// Writes to the partition wait meanwhile. The note is stored later if its disk hangs.
 const STORED_WITHIN: Duration = Duration::from_secs(5);
@@ -46,9 +50,15 @@ impl Version {
 /// Notes nothing before [`Self::load`].
 #[derive(Default)]
 pub struct NewestCopies {
-    metadata_dir: OnceLock<PathBuf>,
-    versions: Mutex<Versions>,
-    /// What the file has, if this process has written it. Held while it is written.
+    files: OnceLock<Vec<Arc<NoteFile>>>,
+    versions: Arc<Mutex<Versions>>,
+}
+
+/// Each is written by itself, because any disk can fail or hang.
+struct NoteFile {
+    directory: PathBuf,
+    versions: Arc<Mutex<Versions>>,
+    /// What the file has, unless it is damaged. Held while it is written.
     stored: Mutex<Option<Versions>>,
     /// Set while a write for forgotten partitions waits. A topic can have very many.
     is_write_due: AtomicBool,
@@ -102,7 +112,23 @@ impl Differences {
 impl NewestCopies {
     /// Reads the notes, and compares them with the log directories. Blocks.
     pub fn load(&self, metadata_dir: &Path, stores: &[Arc<dyn RecordStore>]) -> Result<Differences, StoreError> {
-        let noted = read(metadata_dir)?;
+        let online = stores.iter().filter(|store| store.offline().is_none()).map(|store| store.path());
+        let mut noted = Versions::new();
+        let mut files = Vec::new();
+        for (directory, stored) in read_all(online.chain([metadata_dir]).collect())? {
+            for (id, version) in stored.iter().flatten() {
+                let newest = noted.entry(*id).or_insert(*version);
+                *newest = (*newest).max(*version);
+            }
+            files.push(Arc::new(NoteFile {
+                directory: directory.to_owned(),
+                versions: Arc::clone(&self.versions),
+                stored: Mutex::new(stored),
+                is_write_due: AtomicBool::new(false),
+                has_failed: AtomicBool::new(false),
+            }));
+        }
+
         let mut copies = BTreeMap::<_, Vec<_>>::new();
         if stores.len() > 1 || !noted.is_empty() {
             for store in stores {
@@ -119,12 +145,12 @@ impl NewestCopies {
         }
 
         *self.versions.lock() = noted;
-        self.metadata_dir.get_or_init(|| metadata_dir.to_owned());
+        self.files.get_or_init(|| files);
         Ok(differences)
     }
 
     /// The broker goes on with what it has found.
-    pub async fn accept(self: &Arc<Self>, differences: Differences) -> Result<(), StoreError> {
+    pub async fn accept(&self, differences: Differences) -> Result<(), StoreError> {
         for (store, promotion) in differences.promotions {
             let (sender, synced) = oneshot::channel();
             store.submit(promotion, Durability::Synced, Box::new(|result| drop(sender.send(result))))?;
@@ -134,30 +160,44 @@ impl NewestCopies {
         Ok(())
     }
 
-    /// Call it before these copies in this log directory take records.
-    pub(super) async fn note(self: &Arc<Self>, log_dir: &Path, mut new: Versions) {
-        // That directory is never missing while the notes are there.
-        if self.metadata_dir.get().is_some_and(|path| path == log_dir) {
+    fn files(&self) -> &[Arc<NoteFile>] {
+        self.files.get().map_or(&[], Vec::as_slice)
+    }
+
+    /// Call it before these copies take records.
+    pub(super) async fn note(&self, mut new: Versions) {
+        // An only directory is never missing while its notes are there.
+        if self.files().len() <= 1 {
             let noted = self.versions.lock();
             new.retain(|id, _| noted.contains_key(id));
         }
-        self.store(new).await;
+        if !new.is_empty() {
+            self.store(new).await;
+        }
     }
 
     /// The partition is not on this broker any more, so an old copy of it is only a stray.
-    pub(super) fn forget(self: &Arc<Self>, id: &TopicIdPartition) {
+    pub(super) fn forget(&self, id: &TopicIdPartition) {
         if self.versions.lock().remove(id).is_some() {
-            self.write_soon();
+            self.files().iter().for_each(NoteFile::write_soon);
         }
     }
 
-    /// Repeats a write that has failed.
-    pub(super) fn retry(self: &Arc<Self>) {
-        if self.has_failed.swap(false, Ordering::AcqRel) {
-            self.write_soon();
-        }
+    /// Repeats the writes that have failed.
+    pub(super) fn retry(&self) {
+        let failed = self.files().iter().filter(|file| file.has_failed.swap(false, Ordering::AcqRel));
+        failed.for_each(NoteFile::write_soon);
     }
 
+    async fn store(&self, new: Versions) {
+        self.versions.lock().extend(new);
+
+        let writes = self.files().iter().cloned().map(|file| tokio::task::spawn_blocking(move || file.write()));
+        let _ = tokio::time::timeout(STORED_WITHIN, join_all(writes)).await;
+    }
+}
+
+impl NoteFile {
     fn write_soon(self: &Arc<Self>) {
         if !self.is_write_due.swap(true, Ordering::AcqRel) {
             let this = Arc::clone(self);
@@ -165,35 +205,49 @@ impl NewestCopies {
         }
     }
 
-    async fn store(self: &Arc<Self>, new: Versions) {
-        if new.is_empty() || self.metadata_dir.get().is_none() {
+    fn write(&self) {
+        // Otherwise threads would pile up behind a disk that hangs.
+        let stored = self.stored.try_lock_for(STORED_WITHIN);
+        self.is_write_due.store(false, Ordering::Release);
+        let Some(mut stored) = stored else { return self.has_failed.store(true, Ordering::Release) };
+        let versions = self.versions.lock().clone();
+        if stored.as_ref() == Some(&versions) {
             return;
         }
-        self.versions.lock().extend(new);
 
-        let this = Arc::clone(self);
-        let _ = tokio::time::timeout(STORED_WITHIN, tokio::task::spawn_blocking(move || this.write())).await;
-    }
-
-    fn write(&self) {
-        let mut stored = self.stored.lock();
-        self.is_write_due.store(false, Ordering::Release);
-        let versions = self.versions.lock().clone();
-        let Some(metadata_dir) = self.metadata_dir.get().filter(|_| stored.as_ref() != Some(&versions)) else { return };
-
-        match directory_history::write(metadata_dir, FILE, &Vec::from_iter(&versions)) {
+        let write = || directory_history::write(&self.directory, FILE, &Vec::from_iter(&versions));
+        match spare::lend(&self.directory, ROOM_BYTES + ENTRY_BYTES * versions.len() as u64, write) {
             Ok(()) => *stored = Some(versions),
-            // People move replicas because a disk is full, so that must go on.
+            // People move replicas because a disk fails, so that must go on.
             Err(error) => {
                 self.has_failed.store(true, Ordering::Release);
-                warn!(path = %metadata_dir.display(), %error, "cannot note which copies of replicas are the newest; trying again later");
+                warn!(path = %self.directory.display(), %error, "cannot note which copies of replicas are the newest; trying again later");
             }
         }
     }
 }
 
-fn read(metadata_dir: &Path) -> Result<Versions, StoreError> {
-    let path = metadata_dir.join(directory_history::FOLDER).join(FILE);
+/// `None` for a file that cannot be read. One intact file is enough.
+fn read_all(directories: BTreeSet<&Path>) -> Result<Vec<(&Path, Option<Versions>)>, StoreError> {
+    let all: Vec<_> = directories.into_iter().map(|directory| (directory, read(directory))).collect();
+    let has_intact = all.iter().any(|(directory, notes)| notes.is_ok() && path_in(directory).exists());
+
+    let tolerate = |(directory, notes): (_, Result<_, StoreError>)| match notes {
+        Err(error) if has_intact => {
+            warn!(%error, "cannot read a note of the newest copies; using that of another directory");
+            Ok((directory, None))
+        }
+        notes => Ok((directory, Some(notes?))),
+    };
+    all.into_iter().map(tolerate).collect()
+}
+
+fn path_in(directory: &Path) -> PathBuf {
+    directory.join(directory_history::FOLDER).join(FILE)
+}
+
+fn read(directory: &Path) -> Result<Versions, StoreError> {
+    let path = path_in(directory);
     match std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Vec<_>>(&bytes)?)) {
         Ok(all) => Ok(Versions::from_iter(all)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Versions::new()),
