@@ -110,10 +110,7 @@ impl LogEnds {
         broker: BrokerId,
     ) -> Option<ReplicaEnd> {
         let end = self.as_told(image, id, state, broker)?;
-        let start_offset = self.0.get(&broker)?.tails.get(id).map(|tail| tail.start_offset);
-        let Some((own_epoch, own_end)) = end.last.filter(|(_, end_offset)| start_offset == Some(*end_offset)) else {
-            return Some(end);
-        };
+        let Some((own_epoch, own_end)) = self.empty_end(image, id, state, broker) else { return Some(end) };
 
         let all = || state.replicas.iter().filter_map(|other| self.as_told(image, id, state, *other)?.last);
         let epoch = match all().filter(|(_, end_offset)| *end_offset > own_end).min() {
@@ -122,6 +119,18 @@ impl LogEnds {
             None => all().max()?.0,
         };
         Some(ReplicaEnd { last: Some((epoch, own_end)), ..end })
+    }
+
+    /// The epoch and the end of a log without records.
+    fn empty_end(
+        &self,
+        image: &MetadataImage,
+        id: &TopicIdPartition,
+        state: &PartitionState,
+        broker: BrokerId,
+    ) -> Option<(LeaderEpoch, i64)> {
+        let start_offset = self.0.get(&broker)?.tails.get(id)?.start_offset;
+        self.as_told(image, id, state, broker)?.last.filter(|(_, end_offset)| *end_offset == start_offset)
     }
 
     fn as_told(
@@ -193,11 +202,19 @@ impl LogEnds {
         state: &PartitionState,
         broker: BrokerId,
     ) -> Option<Doubt> {
-        let (last_epoch, _) = self.of(image, id, state, broker)?.last?;
+        let own = self.of(image, id, state, broker)?;
+        let (last_epoch, end_offset) = own.last?;
         let tail = self.0.get(&broker)?.tails.get(id)?;
         let nobody_led_later = last_epoch.saturating_add(1) >= state.leader_epoch;
         if nobody_led_later {
             return None;
+        }
+
+        // A later leader has committed and deleted offsets that this log does not know as committed.
+        let mut empty_logs = state.replicas.iter().filter_map(|other| self.empty_end(image, id, state, *other));
+        let unconfirmed = own.committed.max(tail.start_offset) + 1..=end_offset;
+        if empty_logs.any(|(epoch, offset)| epoch > last_epoch && unconfirmed.contains(&offset)) {
+            return Some(Doubt::Likely);
         }
 
         // A replica syncs the removal of an epoch before it can lead. So the last leader has led with this one.
@@ -377,6 +394,21 @@ mod tests {
             let tail = Tail { start_offset, ..Tail::default() };
             ends.note_with_tails(3, image.broker(3).unwrap().epoch, &[empty], vec![tail]);
             assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), expected);
+        }
+    }
+
+    #[test]
+    fn the_tail_of_a_deposed_leader_does_not_beat_the_empty_log_of_a_later_one() {
+        let image = orphan("2");
+        for (committed, expected) in [(10, 3), (20, 2)] {
+            let mut ends = LogEnds::default();
+            for (broker, last, start_offset, committed) in [(2, (2, 40), 0, committed), (3, (3, 20), 20, 20)] {
+                let end =
+                    ReplicaEnd { id: FIRST, leader_epoch: 5, last: Some(last), is_synced: false, gap: None, committed };
+                let tail = Tail { start_offset, ..Tail::default() };
+                ends.note_with_tails(broker, image.broker(broker).unwrap().epoch, &[end], vec![tail]);
+            }
+            assert_eq!(ends.best(&image, &FIRST, image.partition(&FIRST).unwrap()), Some(expected));
         }
     }
 
