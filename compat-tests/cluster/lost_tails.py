@@ -75,6 +75,56 @@ def test_a_group_skips_nothing_after_an_unclean_election() -> None:
         assert committed(first, "ahead") == 10
 
 
+def elect_unclean(cluster: Cluster, node: Node) -> None:
+    cluster.restart(node)
+    tool("leader-election", "--election-type", "unclean", "--topic", TOPIC, "--partition", 0, node=node)
+    copy = log_dirs(node)[0] / "history" / "lost-tails.json"
+    eventually("the metadata know where the log went on", lambda: copy.exists() and '"resumed_at":5' in copy.read_text())
+
+
+def test_a_group_reads_the_records_that_a_second_unclean_election_brings_back() -> None:
+    with Cluster(voters=1, outside=2, settings=SETTINGS) as cluster:
+        first, leader, behind = cluster.nodes.values()
+        prepare(cluster, "2:3")
+        assert behind.stop() == 0
+        write(first, TOPIC, "unread", 5)
+        assert leader.stop() == 0
+
+        elect_unclean(cluster, behind)
+        write(first, TOPIC, "between", 20)
+        commit(first, far=25, near=7, slow=3)
+        assert behind.stop() == 0
+
+        elect_unclean(cluster, leader)
+        assert [committed(first, group) for group in ("far", "near", "slow")] == [5, 5, 3]
+
+
+def test_a_group_skips_nothing_if_restored_controllers_have_forgotten_the_loss() -> None:
+    with Cluster(voters=1, outside=2, settings=SETTINGS) as cluster:
+        controller, leader, behind = cluster.nodes.values()
+        # The coordinator is down during the election, so it cannot correct the group in time.
+        create(controller, "__consumer_offsets", "2")
+        create(controller, TOPIC, "2:3", "--config", "min.insync.replicas=1")
+        write(controller, TOPIC, "kept", 5)
+        store(controller, "backup", str(cluster.folder / "backup"))
+        assert behind.stop() == 0
+        write(controller, TOPIC, "lost", 5)
+        commit(controller, ahead=10)
+        assert leader.stop() == 0
+        elect_unclean(cluster, behind)
+        write(controller, TOPIC, "new", 20)
+        # This stores a high watermark that shows which of the two logs has won.
+        write(controller, TOPIC, "later", 1)
+
+        assert behind.stop() == controller.stop() == 0
+        controller.empty()
+        shutil.move(cluster.folder / "backup", log_dirs(controller)[0])
+        for node in (controller, leader, behind):
+            cluster.restart(node)
+        eventually("both are in sync", lambda: in_sync(controller, TOPIC) == [2])
+        assert committed(controller, "ahead") == 5
+
+
 def test_a_group_skips_nothing_after_a_power_failure_of_the_only_replica() -> None:
     with Cluster(voters=1, outside=1, settings=SETTINGS) as cluster:
         first, holder = cluster.nodes.values()

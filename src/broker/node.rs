@@ -20,6 +20,7 @@ mod http;
 mod inherited_retention;
 pub mod last_run;
 mod logging;
+mod lost_tails;
 mod membership;
 mod overrules;
 mod producer_limit;
@@ -426,6 +427,7 @@ impl Node {
         if !knows_last_run {
             rewinds::follow_restored_controllers(&config);
         }
+        backups::check_returned_directories(&config, &broker.cluster.image(), broker.replicas.stores())?;
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());
@@ -474,8 +476,12 @@ impl Node {
         if config.is_broker() {
             tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));
             progress.takes(Step::Registering);
+            let register = async {
+                lost_tails::report_forgotten(&broker, !knows_last_run).await?;
+                membership::register(&broker).await
+            };
             tokio::select! {
-                registered = membership::register(&broker) => registered?,
+                registered = register => registered?,
                 why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
             }
             tasks.spawn(generation::keep_raising(Arc::clone(&broker)));
@@ -486,6 +492,7 @@ impl Node {
             }
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
             tasks.spawn(quorum_note::keep_position(Arc::clone(&config), Arc::clone(&broker.cluster)));
+            tasks.spawn(lost_tails::keep(Arc::clone(&broker)));
             tasks.spawn(retention_note::keep(Arc::clone(&broker)));
             tasks.spawn(inherited_retention::publish_if_longer(Arc::clone(&broker)));
             progress.takes(Step::MakingDeclaredTopics);

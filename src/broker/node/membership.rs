@@ -18,6 +18,7 @@ use crate::adopt::{Adopted, Folder, meeting};
 use crate::api::Broker;
 use crate::cluster::decide::features;
 use crate::cluster::decide::placement::CORDONED;
+use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::metadata::record::{BrokerState, Endpoint};
 use crate::cluster::quorum::raft::network::{NoTransport, QuorumTransport};
 use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
@@ -407,11 +408,15 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     let (replicas, incarnation) = (Arc::clone(&broker.replicas), broker.cluster.incarnation_id());
     let take_stock =
         move |image: &MetadataImage, lacks_directory| replicas.losses(image, lacks_directory, was_repaired);
+    let epoch_before = broker.cluster.image().broker(broker.id).map_or(-1, |before| before.epoch);
     let registered = broker.cluster.register_broker(state, found, rewind, take_stock, heartbeats).await;
     registered.map_err(|error| match error {
         ClusterError::Refused { message, .. } => NodeError::Registration(message),
         other => other.into(),
     })?;
+    if rewind >= Some(Rewind::Whole) || broker.cluster.image().was_restored_after(epoch_before) {
+        rewinds::report_forgotten_epochs(broker).await?;
+    }
     if let Some(rewind) = fences_after {
         rewinds::wait_for_fences(broker, rewind).await;
     }

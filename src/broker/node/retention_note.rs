@@ -98,6 +98,14 @@ fn online_directories(broker: &Broker) -> Vec<PathBuf> {
     online.map(|store| store.path().to_owned()).collect()
 }
 
+/// Where a note outlasts a restore of the metadata.
+pub(super) fn note_directories(broker: &Broker) -> Vec<PathBuf> {
+    match broker.config().is_controller() {
+        true => online_directories(broker),
+        false => vec![broker.config().metadata_log_dir()],
+    }
+}
+
 fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
     Ok(serde_json::from_slice(&fs::read(path)?)?)
 }
@@ -197,10 +205,7 @@ pub(super) fn check(broker: &Broker) -> Result<(), String> {
 
 /// Runs for ever, after [`check`].
 pub(super) async fn keep(broker: Arc<Broker>) {
-    let directories = match broker.config().is_controller() {
-        true => online_directories(&broker),
-        false => vec![broker.config().metadata_log_dir()],
-    };
+    let directories = note_directories(&broker);
     // A disk that fails or hangs must not keep the note from the others.
     join_all(directories.iter().map(|directory| keep_in(&broker, directory))).await;
 }

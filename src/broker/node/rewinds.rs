@@ -8,10 +8,13 @@ use tracing::warn;
 
 use super::{last_run, overrules};
 use crate::api::Broker;
+use crate::cluster::ClusterError;
 use crate::cluster::decide::rewinds::Rewind;
 use crate::config::BrokerConfig;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
+use crate::replica::Partition;
+use crate::types::blocking::may_block;
 
 const FENCES: [(Mark, Rewind); 2] =
     [(Mark::FencesAfterPowerFailure, Rewind::Unsynced), (Mark::FencesAfterRestore, Rewind::Whole)];
@@ -48,6 +51,20 @@ pub(super) fn follow_restored_controllers(config: &BrokerConfig) {
     for path in last_run::directories(config) {
         overrules::put(Mark::Restored, &path, true);
         last_run::forget_registrations(&path, true);
+    }
+}
+
+/// A restore raises all leader epochs by the clock, which may be wrong. Call it before clients are served.
+pub(super) async fn report_forgotten_epochs(broker: &Broker) -> Result<(), ClusterError> {
+    let forgotten = |partition: Arc<Partition>| {
+        // A log that cannot read its epochs takes no records either.
+        let epoch = partition.log().latest_epoch().ok()??.epoch;
+        (epoch > partition.leadership().leader_epoch).then_some((partition.id(), epoch))
+    };
+    let epochs: Vec<_> = may_block(|| broker.replicas.partitions().into_iter().filter_map(forgotten).collect());
+    match broker.cluster.report_forgotten_epochs(&epochs).await {
+        Err(ClusterError::OldLeader { .. }) => Ok(()),
+        reported => reported,
     }
 }
 

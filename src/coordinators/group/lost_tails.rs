@@ -72,7 +72,9 @@ impl PartitionLeaders {
         let mut answers = Answers::default();
         for ((leader, topic, _), questions) in questions {
             if leader == self.brokers.own_id {
-                questions.iter().for_each(|(losses, question)| answers.add(*losses, self.look_up(losses, question)));
+                questions
+                    .iter()
+                    .for_each(|(losses, question)| answers.add(*losses, self.look_up(image, losses, question)));
             } else if !answers.unreachable.contains(&leader) {
                 self.ask_broker(leader, topic, &questions, &mut answers).await;
             }
@@ -80,11 +82,16 @@ impl PartitionLeaders {
         answers
     }
 
-    fn look_up(&self, losses: &Losses, question: &OffsetForLeaderPartition) -> Result<Option<i64>, ResponseError> {
+    fn look_up(
+        &self,
+        image: &MetadataImage,
+        losses: &Losses,
+        question: &OffsetForLeaderPartition,
+    ) -> Result<Option<i64>, ResponseError> {
         let look = || -> Result<_, ReplicaError> {
             let partition = self.replicas.hosted(losses.id.topic_id, losses.id.partition)?;
             partition.check_leader(question.current_leader_epoch)?;
-            Ok(partition.log().end_offset_for_epoch(question.leader_epoch)?.map(|(_, offset)| offset))
+            Ok(partition.epoch_end_for_consumer(image, question.leader_epoch)?.map(|(_, offset)| offset))
         };
         look().map_err(|error| match error {
             ReplicaError::Offline { .. } | ReplicaError::Store(_) | ReplicaError::Log(_) => {

@@ -15,7 +15,8 @@ use super::decide::brokers::{self, Newcomer};
 use super::decide::isr::{self, IsrChange};
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
 use super::decide::rewinds::{self, Rewind};
-use super::decide::{producer_ids, schemas, shrinking};
+use super::decide::{forgotten_epochs, producer_ids, schemas, shrinking};
+use super::metadata::lost_tails::LostTail;
 use super::metadata::record::BrokerState;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
 use super::quorum::raft::message::{Refusal, Request, Response};
@@ -23,7 +24,10 @@ use super::quorum::raft::network::TransportError;
 use super::voter::Voter;
 use super::{ApiError, Cluster, ClusterError, Decision, MetadataImage, Part};
 use crate::types::lease::Lease;
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
+
+/// Keeps one entry of the metadata log small.
+const REPORTED_AT_ONCE: usize = 10_000;
 
 /// How long a leader is looked for.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -120,6 +124,14 @@ impl Voter {
                 let decided = self.propose(move |image| super::static_retention::note(image, id, &defaults)).await;
                 decided.map(|_| BrokerAnswer::RetentionNoted)
             }
+            BrokerRequest::LostTails(tails) => {
+                let decided = self.propose(move |image| rewinds::note_lost_tails(image, tails)).await;
+                decided.map(|_| BrokerAnswer::LostTailsNoted)
+            }
+            BrokerRequest::ForgottenEpochs(epochs) => {
+                let decided = self.propose(move |image| forgotten_epochs::exceed(image, epochs)).await;
+                decided.map(|_| BrokerAnswer::EpochsExceeded)
+            }
             BrokerRequest::Usage { id, usage } => {
                 self.observations.lock().note_usage(id, usage);
                 Ok(BrokerAnswer::UsageNoted)
@@ -168,11 +180,19 @@ impl Voter {
     ) -> Result<BrokerAnswer, ClusterError> {
         let witnessed = self.contacts().witness.correct(broker.id, &mut directories).then_some(Rewind::Whole);
         let (id, incarnation) = (broker.id, broker.incarnation_id);
+        // The metadata tell of a restore only after their next command.
+        self.propose(|_| Decision { records: Vec::new(), reply: () }).await?;
+
         let compare = move |image: &MetadataImage| {
             // Its own first attempt would make each directory look old.
             let is_repeated = image.broker(id).is_some_and(|before| before.incarnation_id == incarnation);
             let rewind = rewind.max(witnessed).max(rewinds::of_directories(image, id, &directories));
-            (losses::compare(image, id, incarnation, &directories), rewind.filter(|_| !is_repeated))
+            let mut lacks = losses::compare(image, id, incarnation, &directories);
+
+            // A restored ISR says nothing about today's logs, so they must be compared.
+            let is_restored = image.broker(id).is_some_and(|before| image.was_restored_after(before.epoch));
+            lacks.records |= is_restored;
+            (lacks, rewind.max(is_restored.then_some(Rewind::Whole)).filter(|_| !is_repeated))
         };
 
         Ok(match self.register(broker, compare).await? {
@@ -482,6 +502,31 @@ impl Cluster {
     pub async fn report_losses(&self, losses: Losses) -> Result<usize, ClusterError> {
         let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
         self.report(epoch, losses).await
+    }
+
+    /// Adds these to the metadata.
+    pub async fn report_lost_tails(&self, tails: &[(TopicIdPartition, LostTail)]) -> Result<(), ClusterError> {
+        for some in tails.chunks(REPORTED_AT_ONCE) {
+            match self.ask_leader(BrokerRequest::LostTails(some.to_vec())).await? {
+                BrokerAnswer::LostTailsNoted => {}
+                other => return Err(refusal(other)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the quorum go on above these leader epochs.
+    pub async fn report_forgotten_epochs(
+        &self,
+        epochs: &[(TopicIdPartition, LeaderEpoch)],
+    ) -> Result<(), ClusterError> {
+        for some in epochs.chunks(REPORTED_AT_ONCE) {
+            match self.ask_leader(BrokerRequest::ForgottenEpochs(some.to_vec())).await? {
+                BrokerAnswer::EpochsExceeded => {}
+                other => return Err(refusal(other)),
+            }
+        }
+        Ok(())
     }
 
     async fn report(&self, epoch: i64, losses: Losses) -> Result<usize, ClusterError> {

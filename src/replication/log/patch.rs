@@ -1,12 +1,13 @@
 //! Puts a damaged part of a log together again, in its place.
 //!
-//! A patch begins with the batches that this log still has of some offsets. Batches of other replicas are added, and none
-//! is ever dropped. Then the store replaces the old runs in one step, after the new ones are on the disk. Offsets stay
-//! as they are, so what the log knows of producers, transactions and epochs stays right.
+//! A patch begins with the batches that this log still has of some offsets. Batches of other replicas are added, and only
+//! [`Patch::compact_like`] drops any. Then the store replaces the old runs in one step, after the new ones are on the disk.
+//! Offsets stay as they are, so what the log knows of producers, transactions and epochs stays right.
 //!
 //! A **stand-in** is a batch that was made here in the place of a lost one: a marker, or an empty batch. It has no
 //! timestamp, and it gives way to the real batch.
 
+mod compact_like;
 mod remains;
 
 use bytes::Bytes;
@@ -53,6 +54,7 @@ pub struct Patch {
     aborted: Vec<AbortedTransaction>,
     added_bytes: usize,
     has_new_markers: bool,
+    has_dropped: bool,
     truncations: usize,
 }
 
@@ -79,9 +81,15 @@ impl Batch {
         Ok(Batch { header: BatchView::parse(&bytes)?.header, bytes })
     }
 
+    fn lacks_records(&self) -> bool {
+        i64::from(self.header.record_count) <= self.header.last_offset() - self.header.base_offset
+    }
+
     fn is_compacted_otherwise_than(&self, other: &Self) -> bool {
-        let lacks_records = i64::from(self.header.record_count) <= self.header.last_offset() - self.header.base_offset;
-        lacks_records && other.header.record_count > 0 && !other.is_stand_in() && self.header.crc != other.header.crc
+        self.lacks_records()
+            && other.header.record_count > 0
+            && !other.is_stand_in()
+            && self.header.crc != other.header.crc
     }
 
     fn is_stand_in(&self) -> bool {
@@ -116,6 +124,7 @@ impl PartitionLog {
             aborted: Vec::new(),
             added_bytes: 0,
             has_new_markers: false,
+            has_dropped: false,
             replaces_compacted: false,
             takes_only_deletions: false,
             truncations: self.truncations(),
@@ -259,6 +268,11 @@ impl Patch {
         self.batches.retain(|base_offset, _| *base_offset < end_offset);
         self.aborted.retain(|one| one.last_offset >= from_offset);
         is_intact
+    }
+
+    /// For an offer: leaves out the batches from which compaction has removed records.
+    pub fn keep_only_complete_batches(&mut self) {
+        self.batches.retain(|_, batch| !batch.lacks_records());
     }
 
     pub fn run_count(&self) -> usize {
@@ -438,7 +452,7 @@ impl Patch {
     /// Puts its batches in the place of its runs. Returns false, and changes nothing, if the log has changed there.
     /// Nobody may compact or move the log meanwhile.
     pub async fn apply(mut self, log: &PartitionLog) -> Result<bool, LogError> {
-        if self.damage.is_none() && self.added_bytes == 0 && !self.has_new_markers {
+        if self.damage.is_none() && self.added_bytes == 0 && !self.has_new_markers && !self.has_dropped {
             return Ok(true);
         }
         self.take_overlapped_runs(log).await?;
@@ -460,7 +474,7 @@ impl Patch {
         let runs = self.new_runs();
         let replacement = Replacement { local_id: self.place.local_id, replaced: self.runs, runs, state };
         let is_replaced = self.place.store.replace(replacement).await?;
-        if is_dirty_again {
+        if is_dirty_again || self.has_dropped {
             log.note_rewritten();
         }
         Ok(is_replaced)

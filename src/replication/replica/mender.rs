@@ -6,6 +6,7 @@
 
 mod archive;
 mod connections;
+mod deleted_values;
 mod outdated;
 
 pub use connections::Connections;
@@ -40,6 +41,9 @@ pub const MENDER_ID: BrokerId = -2;
 
 /// As the most bytes of a mender's Fetch: it wants no records, but says that the bucket has lost the one at its offset.
 pub const REPORTS_LOST_OBJECT: i32 = 0;
+
+/// In the same place: only a replica without any known damage may answer.
+pub(super) const WHOLE_LOG_ONLY: i32 = 2;
 
 /// So many partitions are mended at the same time.
 const AT_ONCE: usize = 4;
@@ -218,7 +222,9 @@ impl<'a> Attempt<'a> {
                 return Ok(());
             }
         }
-        if !self.restore_markers().await? {
+        self.drop_deleted_values().await?;
+        let has_new_damage = partition.damage().unchecked_from.is_some_and(|from| from < end_offset);
+        if has_new_damage || !self.restore_markers().await? {
             return Ok(());
         }
         self.finish(end_offset).await
@@ -309,6 +315,7 @@ impl<'a> Attempt<'a> {
         let may_lose_tombstones = self.is_compacted && (patch.damage.is_some() || self.partition.damage().has_holes);
         let Some(compacted_end) = patch.compacted_end().filter(|_| may_lose_tombstones) else { return Ok(()) };
 
+        self.note_lost_tombstones(patch, compacted_end).await?;
         let purged_end = compacted_end.min(self.partition.uploaded_tombstones_end());
         if purged_end > self.partition.log().purged_end()? {
             self.store_rows(vec![purged_end_row(purged_end)]).await?;
@@ -415,13 +422,16 @@ impl<'a> Attempt<'a> {
         #[cfg(any(test, feature = "testing"))]
         let lacks_tombstones = lacks_tombstones && !crate::sim::old_bugs::OldBug::MissedTombstones.is_back();
 
-        let is_refill = self.is_refill()?;
+        let is_refill = self.partition.is_refilling()?;
         let mut is_refilled = false;
         let mut answers = Vec::new();
         for source in self.others.clone() {
             let needs_source = lacks_tombstones || (is_refill && !is_refilled);
             let is_followed = needs_source && self.partition.damage().follows_replicas.contains(&source);
-            let lacks_offsets = !is_refilled && patch.first_missing(patch.offsets.start).is_some();
+            let lacks_offsets = match is_refill {
+                true => !is_refilled && patch.compacted_end().is_some(),
+                false => patch.first_missing(patch.offsets.start).is_some(),
+            };
             if !(is_followed || lacks_offsets || (self.is_compacted && answers.is_empty())) {
                 continue;
             }
@@ -457,14 +467,11 @@ impl<'a> Attempt<'a> {
             }
             answers.push((source, answer));
         }
-        Ok(Some(answers))
-    }
 
-    /// Whether this log may lack values that it has compacted away (`Partition::plan_refill`).
-    fn is_refill(&self) -> Result<bool, LogError> {
-        let place = self.partition.log().place();
-        let follows_replicas = !self.partition.damage().follows_replicas.is_empty();
-        Ok(follows_replicas && rows::read(&*place.store, place.local_id)?.number(rows::REFILLS).is_some())
+        // If the leader is damaged here, a silent replica may be the only one with the values.
+        let has = |wanted: Answer| answers.iter().any(|(_, answer)| *answer == wanted);
+        let must_wait = is_refill && !has(Answer::Whole) && has(Answer::Silent) && patch.compacted_end().is_some();
+        Ok((!must_wait).then_some(answers))
     }
 
     /// Tells the transaction coordinator that records below this offset are lost for good.

@@ -26,6 +26,8 @@ pub enum OldBug {
     SkippedHoles,
     /// A mended replica keeps records without their commit marker, which the others have compacted away.
     PurgedCommitMarker,
+    /// A mended replica kept values whose tombstones were damaged there, and removed everywhere else.
+    DeletedValuesStay,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
     /// A batch that came after the end of its transaction was taken, and opened one that nobody ended (KAFKA-14884).

@@ -199,18 +199,6 @@ impl History {
         }
     }
 
-    async fn set_policy(&self, policy: &'static str) {
-        self.world.note(format!("the cleanup policy is {policy}"));
-        let decide = move |_: &MetadataImage| {
-            let resource = ConfigResource::topic(TOPIC);
-            let record = Record::ConfigChanged { resource, key: "cleanup.policy".into(), value: Some(policy.into()) };
-            Decision { records: vec![record], reply: () }
-        };
-        while self.world.quorum.leader().await.propose(decide).await.is_err() {
-            sleep(Duration::from_millis(100)).await;
-        }
-    }
-
     async fn work(&mut self) {
         let producer_id = self.world.random.below(TRANSACTIONAL_PRODUCERS) as i64;
         match self.world.random.below(10) {
@@ -320,11 +308,23 @@ impl History {
     }
 }
 
+pub(super) async fn set_policy(world: &World, policy: &'static str) {
+    world.note(format!("the cleanup policy is {policy}"));
+    let decide = move |_: &MetadataImage| {
+        let resource = ConfigResource::topic(TOPIC);
+        let record = Record::ConfigChanged { resource, key: "cleanup.policy".into(), value: Some(policy.into()) };
+        Decision { records: vec![record], reply: () }
+    };
+    while world.quorum.leader().await.propose(decide).await.is_err() {
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
 async fn run(seed: u64) {
     let mut history = History::new(seed).await;
     for round in 0..ROUNDS {
         let policy = if round > 0 && history.world.random.once_in(5) { "delete" } else { "compact" };
-        history.set_policy(policy).await;
+        set_policy(&history.world, policy).await;
         if history.world.random.once_in(2) {
             history.expire_producers();
         }
@@ -367,7 +367,7 @@ fn a_compacted_partition_keeps_its_meaning() {
 /// Broker 1 keeps old transactions, which the others compact away with their markers. Then its markers are damaged.
 async fn lose_purged_markers() {
     let mut history = History::new(1).await;
-    history.set_policy("compact").await;
+    set_policy(&history.world, "compact").await;
     for producer_id in 0..10 {
         history.write(Some(producer_id)).await;
         history.end_transaction(producer_id).await;
@@ -396,6 +396,7 @@ async fn lose_purged_markers() {
 fn a_mended_replica_gets_the_commit_markers_that_the_others_have_purged() {
     let finding = || archives::finding_in(1, lose_purged_markers());
     assert_eq!(finding(), None);
+    assert_eq!(OldBug::DeletedValuesStay.put_back(finding), None, "also while it keeps the old transactions");
     assert_eq!(OldBug::PurgedCommitMarker.put_back(finding).as_deref(), Some("1: a transaction has no marker on 1"));
 }
 

@@ -334,29 +334,109 @@ fn a_replica_from_a_backup_is_also_copied_anew_if_the_topic_is_not_compacted_any
 }
 
 #[test]
+fn a_deleted_value_goes_from_a_backup_whose_tombstone_is_damaged() {
+    check(OldBug::DeletedValuesStay, "replicas differ", async |world| {
+        let [.., restored] = roles(world);
+        begin_batch(world, &["stays", "gone"], Some("old")).done().await.expect("acknowledged");
+        let tombstone_offset = replica(world, restored).log().end_offset();
+        write(world, "gone", None).await;
+        for number in 0..8 {
+            write(world, &number.to_string(), Some("later")).await;
+        }
+        sleep(SETTLED).await;
+        let backup = world.machines.lock()[&restored].copy_of_running();
+        for id in BROKERS {
+            compact_replica(&replica(world, id)).await;
+        }
+
+        world.stop(restored).await;
+        world.machines.lock().insert(restored, backup);
+        world.heal().await;
+        set_compacted(&replica(world, restored));
+        let stored = world.stored(restored, 0).expect("a replica");
+        stored.disk.spoil(stored.local_id, tombstone_offset, Fault::BadSector);
+
+        check_all_have(world, "gone", None).await;
+        check_all_have(world, "stays", Some("old")).await;
+    });
+}
+
+/// Returns the roles. The last broker lacks the value that has replaced the first one.
+async fn compact_while_one_is_behind(world: &mut World) -> [BrokerId; 3] {
+    let roles @ [.., behind] = roles(world);
+    write(world, "later", Some("stays")).await;
+    world.stop(behind).await;
+    world.quorum.up(behind).await;
+    write(world, "key", Some("lost")).await;
+    compact_leader(world).await;
+    roles
+}
+
+async fn elect_the_one_behind(world: &mut World, [old_leader, other, behind]: [BrokerId; 3]) {
+    world.stop(other).await;
+    world.quorum.up(other).await;
+    world.stop(old_leader).await;
+    sleep(SETTLED).await;
+    world.quorum.down(behind).await;
+    world.start(behind).await;
+    sleep(SETTLED).await;
+    world.seen.lock().is_unclean = true;
+    let elect = |image: &MetadataImage| elect_unclean(image, &LogEnds::default(), |_| true, usize::MAX);
+    world.quorum.leader().await.propose(elect).await.expect("elected");
+    sleep(SETTLED).await;
+    assert_eq!(replica(world, behind).leadership().leader, behind);
+
+    world.quorum.down(other).await;
+}
+
+#[test]
+fn the_compaction_of_a_lost_history_does_not_prove_that_damaged_records_are_gone() {
+    check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
+        super::compacted::set_policy(world, "compact").await;
+        let roles @ [old_leader, intact, leader] = compact_while_one_is_behind(world).await;
+        elect_the_one_behind(world, roles).await;
+        world.start(intact).await;
+        sleep(SETTLED).await;
+        world.stop(intact).await;
+        world.quorum.up(intact).await;
+
+        spoil_run(world, leader, 0);
+        replica(world, leader).offer(0, -1, -1, 1 << 20).await.expect("what is intact");
+        world.start(old_leader).await;
+        sleep(SETTLED).await;
+        world.quorum.down(intact).await;
+        check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+#[test]
+fn a_value_also_comes_back_into_an_unfinished_copy_of_the_compacted_log() {
+    check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
+        super::compacted::set_policy(world, "compact").await;
+        let roles @ [_, copy, _] = compact_while_one_is_behind(world).await;
+        world.stop(copy).await;
+        world.machines.lock().get_mut(&copy).expect("a machine").empty(&mut Random::new(2));
+        world.start(copy).await;
+        sleep(SETTLED).await;
+
+        // As if it had not got to the newest record yet.
+        world.seen.lock().is_unclean = true;
+        let unfinished = replica(world, copy);
+        let truncated = unfinished.log().truncate(unfinished.log().end_offset() - 1);
+        world.settle();
+        now(truncated).expect("truncated");
+        world.kill(copy).await;
+
+        elect_the_one_behind(world, roles).await;
+        check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+#[test]
 fn a_value_comes_back_if_an_unclean_election_loses_the_one_that_replaced_it() {
     check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
-        let [old_leader, other, behind] = roles(world);
-        write(world, "later", Some("stays")).await;
-        world.stop(behind).await;
-        world.quorum.up(behind).await;
-        write(world, "key", Some("lost")).await;
-        compact_leader(world).await;
-
-        world.stop(other).await;
-        world.quorum.up(other).await;
-        world.stop(old_leader).await;
-        sleep(SETTLED).await;
-        world.quorum.down(behind).await;
-        world.start(behind).await;
-        sleep(SETTLED).await;
-        world.seen.lock().is_unclean = true;
-        let elect = |image: &MetadataImage| elect_unclean(image, &LogEnds::default(), |_| true, usize::MAX);
-        world.quorum.leader().await.propose(elect).await.expect("elected");
-        sleep(SETTLED).await;
-        assert_eq!(replica(world, behind).leadership().leader, behind);
-
-        world.quorum.down(other).await;
+        let roles = compact_while_one_is_behind(world).await;
+        elect_the_one_behind(world, roles).await;
         check_all_have(world, "key", Some("acknowledged")).await;
     });
 }

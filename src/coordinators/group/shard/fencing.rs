@@ -67,7 +67,7 @@ impl GroupShard {
 
     /// Whether a member could skip records after the only broker went back.
     pub(super) fn may_skip_after(&self, group_id: &Arc<str>, rewind: Rewind) -> bool {
-        // A restored node uses leader epochs again, so no client can notice the loss. Its producers must restart anyway.
+        // A node whose disk has lost writes uses leader epochs again, so no client can notice the loss.
         let is_restored = rewind >= Rewind::Whole;
         let keys = self.offsets.keys_of(group_id);
         keys.iter().any(|key| if is_restored { self.has_reader(key) } else { self.needs_fencing(key) })

@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use super::telemetry::{ClusterMetrics, elect_leaders};
 use crate::cluster::ClusterError;
 use crate::cluster::decide::Decision;
-use crate::cluster::decide::producer_ids;
+use crate::cluster::decide::{forgotten_epochs, producer_ids};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::image::MetadataImage;
@@ -210,6 +210,10 @@ impl Proposer {
         } else if self.resumed_at == Some(batch.base_offset) {
             // The next leader may be a node that was not restored, so the metadata must say it.
             let records = vec![Record::OwnerChanged(OwnerChange::Restored)];
+            batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
+        }
+        if self.restored_at == Some(batch.base_offset) {
+            let records = forgotten_epochs::after_restore(&batch.image, self.clock.wall_ms());
             batch.decide(Box::new(|_| Some((records, Box::new(|_| {})))));
         }
 

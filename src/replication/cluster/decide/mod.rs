@@ -15,6 +15,7 @@ pub mod elections;
 #[cfg(test)]
 mod elr_tests;
 pub mod features;
+pub mod forgotten_epochs;
 pub mod growth;
 #[cfg(test)]
 mod growth_tests;

@@ -8,23 +8,24 @@
 //! After both, groups may be ahead of the log (`metadata/lost_tails.rs`).
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use uuid::Uuid;
 
+use super::forgotten_epochs;
 use super::losses::{ANY_REGISTRATION, FoundDirectory};
+use crate::cluster::Decision;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::format::REWINDS_SINCE;
 use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::metadata::record::{BrokerState, PartitionState, Record};
 use crate::cluster::metadata::schema_ids::SchemaIds;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
-use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
+use crate::types::{BrokerId, TopicIdPartition};
 
 /// In [`FoundDirectory::whole_since`]: the list does not go back to a start that has registered. So it proves no older copy.
 pub const UNKNOWN_REGISTRATION: Uuid = Uuid::max();
-
-/// More elections than a partition has between a backup and its restore.
-const FORGOTTEN_EPOCHS: LeaderEpoch = 10_000;
 
 /// How the log directories of a broker went back. Of several, the last counts. The order is part of the format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -114,20 +115,32 @@ pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerI
     let partitions = after.topics().flat_map(|topic| topic.partitions_by_id());
     let rewound: Vec<_> = partitions.filter(|(_, state)| is_rewound(state)).collect();
 
-    // The epoch names the place of the rewind. So it must be above those that only the logs remember.
+    // The epoch names the place of the rewind. So it must be above those that only the logs remember. A restore
+    // has seen to that, but the controllers' disks may also be snapshots.
     let restore_offset = SchemaIds::of(image).restore_offset();
-    let has_forgotten = image.broker(id).is_some_and(|before| Some(before.epoch) <= restore_offset);
-    let skips = rewound.iter().filter(|_| has_forgotten).map(|(id, state)| skip_epochs(*id, state));
+    let has_forgotten = image
+        .broker(id)
+        .is_some_and(|before| Some(before.epoch) <= restore_offset && !image.was_restored_after(before.epoch));
+    let skips = rewound
+        .iter()
+        .filter(|_| has_forgotten)
+        .map(|(id, state)| forgotten_epochs::skip(*id, state, state.leader_epoch));
     skips.chain(record(rewound.iter().map(|(id, _)| *id).collect())).collect()
 }
 
-fn skip_epochs(id: TopicIdPartition, before: &PartitionState) -> Record {
-    let state = PartitionState {
-        leader_epoch: before.leader_epoch.saturating_add(FORGOTTEN_EPOCHS),
-        partition_epoch: before.partition_epoch + 1,
-        ..before.clone()
-    };
-    Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state }
+/// Takes a broker's report.
+pub fn note_lost_tails(image: &MetadataImage, mut tails: Vec<(TopicIdPartition, LostTail)>) -> Decision<()> {
+    tails.retain(|(id, tail)| image.partition(id).is_some() && !image.knows_lost_tail(id, *tail));
+    if tails.is_empty() || image.format_version() < REWINDS_SINCE {
+        return Decision { records: Vec::new(), reply: () };
+    }
+
+    // Restored metadata are behind the losses that they had forgotten. New records must count as later ones.
+    tails.sort_unstable_by_key(|(id, tail)| (*id, tail.leader_epoch));
+    let last_epochs: BTreeMap<_, _> = tails.iter().map(|(id, tail)| (*id, tail.leader_epoch)).collect();
+    let mut decision = forgotten_epochs::exceed(image, last_epochs);
+    decision.records.push(Record::LostTailsReported { tails });
+    decision
 }
 
 /// The record that follows [`after_registration`]: the partitions that may have lost their tails without being rewound.
@@ -188,6 +201,19 @@ mod tests {
         let fenced = brokers::fence(&image, 1, 10);
         take(&mut image, &fenced.records);
         image
+    }
+
+    #[test]
+    fn a_reported_loss_is_stored_once_and_lies_before_the_current_epoch() {
+        let mut image = after_failure(&[1, 2]);
+        let report = |offset| vec![(FIRST, LostTail { leader_epoch: 50, resumed_at: Some(offset) })];
+        let noted = note_lost_tails(&image, report(5));
+        take(&mut image, &noted.records);
+
+        let image = MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap();
+        assert!(image.partition(&FIRST).unwrap().leader_epoch > 50);
+        assert_eq!([1..=49, 1..=50].map(|epochs| image.lowest_resumption(&FIRST, epochs)), [None, Some(5)]);
+        assert_eq!(note_lost_tails(&image, report(9)).records, []);
     }
 
     #[test]

@@ -10,6 +10,7 @@ use super::delta::Delta;
 use super::fence::{self, Rules};
 use super::format::DISK_POLICY_SINCE;
 use super::image::{Configs, MetadataImage, Topic};
+use super::lost_tails::LostTail;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use super::record::{BrokerState, BrokerStatus, ConfigResource, Record, ResourceKind};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -53,6 +54,7 @@ fn apply_one(image: &mut MetadataImage, record: &Record, delta: &mut Delta) -> R
         | Record::LogsRewound { .. }
         | Record::LogsDoubted { .. }
         | Record::TailsDoubted { .. }
+        | Record::LostTailsReported { .. }
         | Record::TopicDeleted { .. } => return apply_topic(image, record, delta),
         Record::ConfigChanged { resource, key, value } => {
             set_config(image, resource, key, value.as_ref());
@@ -180,7 +182,7 @@ fn apply_topic(image: &mut MetadataImage, record: &Record, delta: &mut Delta) ->
             for id in partitions {
                 let leader_epoch = image.partition(id).ok_or_else(|| format!("no partition {id}"))?.leader_epoch;
                 image.rewinds.insert(*id, leader_epoch);
-                image.note_lost_tail(*id, leader_epoch);
+                image.note_lost_tail(*id, LostTail::before(leader_epoch));
                 delta.partition_changed(*id);
             }
         }
@@ -193,7 +195,13 @@ fn apply_topic(image: &mut MetadataImage, record: &Record, delta: &mut Delta) ->
         Record::TailsDoubted { partitions } => {
             for id in partitions {
                 let leader_epoch = image.partition(id).ok_or_else(|| format!("no partition {id}"))?.leader_epoch;
-                image.note_lost_tail(*id, leader_epoch);
+                image.note_lost_tail(*id, LostTail::before(leader_epoch));
+            }
+        }
+        Record::LostTailsReported { tails } => {
+            for (id, tail) in tails {
+                image.partition(id).ok_or_else(|| format!("no partition {id}"))?;
+                image.note_lost_tail(*id, *tail);
             }
         }
         Record::TopicDeleted { id } => {

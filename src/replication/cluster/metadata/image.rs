@@ -13,6 +13,7 @@ use super::archive::Archive;
 use super::balance::{Balance, BalanceChange};
 use super::deleted_topics::DeletedTopics;
 use super::format::{self, FormatError, decode_first, encode_as};
+use super::lost_tails::LostTail;
 use super::owner::Owner;
 use super::quota::{QuotaEntity, Quotas};
 use super::record::{BrokerState, ConfigResource, PartitionState};
@@ -79,7 +80,7 @@ pub struct MetadataImage {
     pub(crate) balance: Balance,
     pub(crate) rewinds: OrdMap<TopicIdPartition, LeaderEpoch>,
     pub(crate) doubts: OrdMap<TopicIdPartition, LeaderEpoch>,
-    pub(crate) lost_tails: OrdMap<TopicIdPartition, Vec<LeaderEpoch>>,
+    pub(crate) lost_tails: OrdMap<TopicIdPartition, Vec<LostTail>>,
     pub(crate) deleted_topics: DeletedTopics,
 }
 
@@ -285,6 +286,7 @@ type StoredTokens = Vec<Arc<DelegationToken>>;
 type StoredArchives = Vec<(TopicIdPartition, Arc<Archive>)>;
 type StoredEpochs = Vec<(TopicIdPartition, LeaderEpoch)>;
 type StoredLostTails = Vec<(TopicIdPartition, Vec<LeaderEpoch>)>;
+type StoredResumptions = Vec<(TopicIdPartition, LostTail)>;
 
 /// Takes the next part of a snapshot. It is empty if the snapshot is older.
 fn next_part<T: DeserializeOwned + Default>(what: &'static str, rest: &mut &[u8]) -> Result<T, FormatError> {
@@ -332,11 +334,13 @@ impl MetadataImage {
         let archives: StoredArchives = self.archives().map(|(id, archive)| (*id, Arc::clone(archive))).collect();
         let rewinds: StoredEpochs = self.rewinds.iter().map(|(id, epoch)| (*id, *epoch)).collect();
         let doubts: StoredEpochs = self.doubts.iter().map(|(id, epoch)| (*id, *epoch)).collect();
-        let lost_tails: StoredLostTails = self.lost_tails.clone().into_iter().collect();
+        let epochs = |tails: &[LostTail]| tails.iter().map(|tail| tail.leader_epoch).collect();
+        let lost_tails: StoredLostTails = self.lost_tails.iter().map(|(id, tails)| (*id, epochs(tails))).collect();
+        let resumptions: StoredResumptions = self.lost_tails().filter(|(_, tail)| tail.resumed_at.is_some()).collect();
         let parts = (image, quotas, acls, credentials, tokens, archives, &self.owner, self.refuses_when_full);
         encode_as(
             self.format_version(),
-            &(parts, self.balance.to_changes(), rewinds, self.deleted_topics.to_vec(), doubts, lost_tails),
+            &(parts, self.balance.to_changes(), rewinds, self.deleted_topics.to_vec(), doubts, lost_tails, resumptions),
         )
     }
 
@@ -362,6 +366,7 @@ impl MetadataImage {
         let deleted_topics: Vec<Uuid> = next_part(what, &mut rest)?;
         let doubts: StoredEpochs = next_part(what, &mut rest)?;
         let lost_tails: StoredLostTails = next_part(what, &mut rest)?;
+        let resumptions: StoredResumptions = next_part(what, &mut rest)?;
         let mut image = Self {
             offset: stored.offset,
             cluster_id: stored.cluster_id,
@@ -378,11 +383,16 @@ impl MetadataImage {
             refuses_when_full,
             rewinds: rewinds.into_iter().collect(),
             doubts: doubts.into_iter().collect(),
-            lost_tails: lost_tails.into_iter().collect(),
             ..Self::default()
         };
         for topic in stored.topics {
             image.insert_topic(topic);
+        }
+        for (id, epochs) in lost_tails {
+            image.lost_tails.insert(id, epochs.into_iter().map(LostTail::before).collect());
+        }
+        for (id, tail) in resumptions {
+            image.note_lost_tail(id, tail);
         }
         for id in deleted_topics {
             image.deleted_topics.add(id);

@@ -104,6 +104,14 @@ impl Writers {
     }
 }
 
+impl MetadataImage {
+    /// Whether a person has restored the metadata from a backup that had this offset. False below format version 7.
+    pub fn was_restored_after(&self, offset: i64) -> bool {
+        let leaders = self.member_notes().writers.leaders.iter().rev();
+        leaders.take_while(|writer| writer.first_offset > offset).any(|writer| writer.restored_at_ms.is_some())
+    }
+}
+
 /// The offset of an image, and who has written it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {

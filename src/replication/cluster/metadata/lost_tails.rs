@@ -3,24 +3,61 @@
 //! New records then get the offsets of the lost ones. A group that had read those would skip them. Each loss is named by
 //! the first leader epoch after it.
 
+use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
+
 use super::image::MetadataImage;
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// Of each partition. The oldest always stays: for a group that has missed all, it is the one that counts.
 const MOST_LOSSES: usize = 32;
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostTail {
+    pub leader_epoch: LeaderEpoch,
+    /// From this offset on, the log may differ from the one before the loss. `None` until a leader has reported it.
+    pub resumed_at: Option<i64>,
+}
+
+impl LostTail {
+    pub(super) fn before(leader_epoch: LeaderEpoch) -> Self {
+        Self { leader_epoch, resumed_at: None }
+    }
+}
+
 impl MetadataImage {
-    pub(super) fn note_lost_tail(&mut self, id: TopicIdPartition, leader_epoch: LeaderEpoch) {
-        // No record is older than the first epoch.
-        if leader_epoch <= self.last_lost_tail(&id).unwrap_or(0) {
+    pub(super) fn note_lost_tail(&mut self, id: TopicIdPartition, new: LostTail) {
+        if self.knows_lost_tail(&id, new) {
             return;
         }
 
-        let epochs = self.lost_tails.entry(id).or_default();
-        epochs.push(leader_epoch);
-        if epochs.len() > MOST_LOSSES {
-            epochs.remove(1);
+        let tails = self.lost_tails.entry(id).or_default();
+        tails.retain(|known| known.leader_epoch != new.leader_epoch);
+        tails.push(new);
+        tails.sort_unstable_by_key(|tail| tail.leader_epoch);
+        if tails.len() > MOST_LOSSES {
+            tails.remove(1);
         }
+    }
+
+    pub fn knows_lost_tail(&self, id: &TopicIdPartition, tail: LostTail) -> bool {
+        let known = self.lost_tails_of(id).iter().find(|known| known.leader_epoch == tail.leader_epoch);
+        // No record is older than the first epoch.
+        tail.leader_epoch <= 0 || known.is_some_and(|known| known.resumed_at.is_some() || tail.resumed_at.is_none())
+    }
+
+    fn lost_tails_of(&self, id: &TopicIdPartition) -> &[LostTail] {
+        self.lost_tails.get(id).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn lost_tails(&self) -> impl Iterator<Item = (TopicIdPartition, LostTail)> {
+        self.lost_tails.iter().flat_map(|(id, tails)| tails.iter().map(|tail| (*id, *tail)))
+    }
+
+    /// The lowest offset at which the log went on after the losses in these epochs.
+    pub fn lowest_resumption(&self, id: &TopicIdPartition, epochs: RangeInclusive<LeaderEpoch>) -> Option<i64> {
+        let within = self.lost_tails_of(id).iter().filter(|tail| epochs.contains(&tail.leader_epoch));
+        within.filter_map(|tail| tail.resumed_at).min()
     }
 
     pub fn has_lost_tails(&self) -> bool {
@@ -32,11 +69,11 @@ impl MetadataImage {
     }
 
     pub fn last_lost_tail(&self, id: &TopicIdPartition) -> Option<LeaderEpoch> {
-        self.lost_tails.get(id)?.last().copied()
+        self.lost_tails_of(id).last().map(|tail| tail.leader_epoch)
     }
 
     /// The first loss that a position from this epoch does not know of.
     pub fn lost_tail_after(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
-        self.lost_tails.get(id)?.iter().copied().find(|lost_in| *lost_in > leader_epoch)
+        self.lost_tails_of(id).iter().map(|tail| tail.leader_epoch).find(|lost_in| *lost_in > leader_epoch)
     }
 }

@@ -11,7 +11,7 @@ pub(super) mod fence;
 pub mod format;
 pub mod image;
 pub mod lineage;
-mod lost_tails;
+pub mod lost_tails;
 pub mod members;
 pub mod once_compacted;
 pub mod owner;

@@ -11,6 +11,7 @@ use uuid::Uuid;
 use super::archive::{ARCHIVES_SINCE, Archive};
 use super::balance::{BALANCE_ENABLE, BALANCE_SINCE, BalanceChange};
 use super::format::{DISK_POLICY_SINCE, FIRST_VERSION, NEWEST_VERSION, REWINDS_SINCE};
+use super::lost_tails::LostTail;
 use super::owner::OwnerChange;
 use super::quota::{QuotaEntity, QuotaKey, QuotaValue};
 use crate::security::acl::Acl;
@@ -314,6 +315,10 @@ pub enum Record {
     TailsDoubted {
         partitions: Vec<TopicIdPartition>,
     },
+    /// Where logs went on after a loss, or losses that a restore had taken from the metadata.
+    LostTailsReported {
+        tails: Vec<(TopicIdPartition, LostTail)>,
+    },
     /// A kind that released nodes do not know. New kinds go before it.
     #[cfg(test)]
     MadeUp,
@@ -339,7 +344,10 @@ impl Record {
             // Stored earlier, the switch would take effect by surprise, when the upgrade is finalised.
             Self::ConfigChanged { key, value: Some(_), .. } if **key == *BALANCE_ENABLE => BALANCE_SINCE,
             Self::BalanceChanged(_) => BALANCE_SINCE,
-            Self::LogsRewound { .. } | Self::LogsDoubted { .. } | Self::TailsDoubted { .. } => REWINDS_SINCE,
+            Self::LogsRewound { .. }
+            | Self::LogsDoubted { .. }
+            | Self::TailsDoubted { .. }
+            | Self::LostTailsReported { .. } => REWINDS_SINCE,
             Self::ClusterCreated { .. }
             | Self::TopicCreated { .. }
             | Self::PartitionsAdded { .. }

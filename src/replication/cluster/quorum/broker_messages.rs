@@ -12,10 +12,11 @@ use crate::cluster::decide::rewinds::Rewind;
 use crate::cluster::decide::tails::Tail;
 use crate::cluster::metadata::balance::BALANCE_SINCE;
 use crate::cluster::metadata::format::{DISK_POLICY_SINCE, FIRST_VERSION, REWINDS_SINCE, VERIFIED_DROPS_SINCE};
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::metadata::record::BrokerState;
 use crate::cluster::metadata::schema_ids::UsedId;
 use crate::cluster::{ApiError, ClusterError};
-use crate::types::{BrokerId, TopicIdPartition};
+use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// What a broker asks of the quorum's leader. Append only: the order is part of the format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -100,6 +101,10 @@ pub enum BrokerRequest {
         ends: Vec<ReplicaEnd>,
         tails: Vec<Tail>,
     },
+    /// Lost tails, or their offsets, that the metadata lack.
+    LostTails(Vec<(TopicIdPartition, LostTail)>),
+    /// Leader epochs of the broker's logs that are above those of the metadata.
+    ForgottenEpochs(Vec<(TopicIdPartition, LeaderEpoch)>),
 }
 
 impl BrokerRequest {
@@ -119,7 +124,7 @@ impl BrokerRequest {
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
-            Self::RegisterRewound { .. } => REWINDS_SINCE,
+            Self::RegisterRewound { .. } | Self::LostTails(_) | Self::ForgottenEpochs(_) => REWINDS_SINCE,
         }
     }
 }
@@ -173,6 +178,8 @@ pub enum BrokerAnswer {
     UsageNoted,
     Shrunk,
     RetentionNoted,
+    LostTailsNoted,
+    EpochsExceeded,
 }
 
 impl From<ApiError> for BrokerAnswer {

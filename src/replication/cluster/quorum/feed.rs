@@ -58,6 +58,7 @@ pub fn weight(record: &Record) -> usize {
         Record::LogsRewound { partitions }
         | Record::LogsDoubted { partitions }
         | Record::TailsDoubted { partitions } => 1 + partitions.len(),
+        Record::LostTailsReported { tails } => 1 + tails.len(),
         _ => 1,
     }
 }

@@ -15,6 +15,7 @@ use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
+use crate::replica::mender::WHOLE_LOG_ONLY;
 use crate::store::StoreError;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -49,6 +50,10 @@ pub struct Damage {
     pub follows_replicas: Vec<BrokerId>,
     /// The mended offsets of a compacted log, until their commit markers are restored. Readers wait before them.
     pub lacks_markers: Option<Range<i64>>,
+    /// Below this offset, a compacted log may have values whose tombstones are lost.
+    pub lacks_tombstones_below: Option<i64>,
+    /// The replicas whose compaction it has taken over since then.
+    pub compacted_like: Vec<BrokerId>,
     /// Whether the index could not say if a repair or a mending has left work to do.
     has_unread_rows: bool,
     was_repaired: bool,
@@ -273,7 +278,8 @@ impl Partition {
     /// Returns false if the mender must go on.
     pub(in crate::replica) fn end_mending(&self) -> bool {
         self.change_damage(|damage| {
-            damage.has_mender = !self.is_gone() && (damage.gap().is_some() || damage.wants_lost);
+            let has_work = damage.gap().is_some() || damage.wants_lost || damage.lacks_tombstones_below.is_some();
+            damage.has_mender = has_work && !self.is_gone();
             !damage.has_mender
         })
     }
@@ -300,7 +306,18 @@ impl Partition {
         self.change_damage(|damage| damage.lacks_markers = offsets);
     }
 
-    /// Goes on with these three after a restart. Blocks.
+    pub(in crate::replica) fn set_lacks_tombstones_below(&self, offset: Option<i64>) {
+        self.change_damage(|damage| {
+            damage.lacks_tombstones_below = offset;
+            damage.compacted_like.clear();
+        });
+    }
+
+    pub(in crate::replica) fn note_compacted_like(&self, replica: BrokerId) {
+        self.change_damage(|damage| damage.compacted_like.push(replica));
+    }
+
+    /// Goes on with all these after a restart. Blocks.
     pub(in crate::replica) fn resume_following(&self) -> Result<(), StoreError> {
         let place = self.log.place();
         let rows = rows::read(&*place.store, place.local_id)?;
@@ -312,6 +329,10 @@ impl Partition {
         }
         if let Some(offset) = rows.number(rows::LACKS_MARKERS) {
             self.set_lacks_markers(Some(offset..self.log.end_offset()));
+        }
+        if let Some(offset) = rows.number(rows::LACKS_TOMBSTONES) {
+            self.set_lacks_tombstones_below(Some(offset));
+            self.pending_changes.mend.add(self.id());
         }
 
         if self.gap().is_some() {
@@ -388,6 +409,11 @@ impl Partition {
         if last_epoch >= 0 {
             return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
         }
+        if max_bytes == WHOLE_LOG_ONLY
+            && self.look_at_damage(|damage| damage.gap().is_some() || !damage.lost.is_empty())
+        {
+            return Ok(Offer { is_partial: true, ..Offer::default() });
+        }
         // Not "out of range": the other replica may not know of the segment yet, and would give the records up.
         let evicted = || Offer { evicted_below: Some(self.log.start_offset()), ..Offer::default() };
         if self.is_evicted(from_offset) {
@@ -408,7 +434,11 @@ impl Partition {
             self.read_failed(error);
         }
         let is_intact = patch.narrow(from_offset.max(start));
-        let is_partial = has_holes || !is_intact || from_offset < self.log.start_offset();
+        let lacks_values = max_bytes != COMPARES && self.may_lack_values()?;
+        if lacks_values {
+            patch.keep_only_complete_batches();
+        }
+        let is_partial = has_holes || lacks_values || !is_intact || from_offset < self.log.start_offset();
         let (batches, aborted) = patch.offer(&self.log)?;
         let aborted = aborted.iter().map(|one| (one.producer_id, one.first_offset)).collect();
         Ok(Offer { batches, aborted, is_partial, ..Offer::default() })

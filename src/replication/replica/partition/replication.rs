@@ -97,7 +97,10 @@ impl Partition {
     /// start, and drop new records.
     fn starts_too_late(&self, fetch: &FollowerFetch) -> bool {
         let is_empty = fetch.last_fetched_epoch < 0 && fetch.log_start_offset == fetch.fetch_offset;
-        is_empty && fetch.fetch_offset > self.log.start_offset() && self.may_start_over(fetch.replica)
+        is_empty
+            && !self.is_tiered()
+            && fetch.fetch_offset > self.log.start_offset()
+            && self.may_start_over(fetch.replica)
     }
 
     /// Whether the follower's log ends at this one's start, in an epoch that this one has forgotten.
@@ -108,11 +111,12 @@ impl Partition {
         }
 
         let first_epoch = self.log.epochs()?.entries().first().map(|first| first.epoch);
-        Ok(first_epoch > Some(fetch.last_fetched_epoch) && self.may_start_over(fetch.replica))
+        let has_forgotten = first_epoch > Some(fetch.last_fetched_epoch) && start_offset == self.start_offset();
+        Ok(has_forgotten && self.may_start_over(fetch.replica))
     }
 
     fn may_start_over(&self, follower: BrokerId) -> bool {
-        !self.is_tiered() && self.progress.followers.lock().as_ref().is_some_and(|known| !known.is_counted_on(follower))
+        self.progress.followers.lock().as_ref().is_some_and(|known| !known.is_counted_on(follower))
     }
 
     /// Waits until the other replicas have deleted all records before `offset`, too, except those whose brokers do not work (KIP-107). Until then, another leader could
@@ -328,6 +332,8 @@ impl Partition {
             // In boxes, so that other answers need no space for them.
             needs_refill = Box::pin(self.plan_refill(cut)).await?;
             Box::pin(truncated::save(self, leader, cut)).await?;
+        } else if self.has_missed_rewind() {
+            needs_refill = Box::pin(self.plan_refill_of_copy()).await?;
         }
 
         let (id, log) = (self.id(), &self.log);

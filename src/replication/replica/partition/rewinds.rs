@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::{Partition, rows};
+use crate::cluster::MetadataImage;
 use crate::log::LogError;
 use crate::store::Replacement;
 use crate::types::LeaderEpoch;
@@ -34,6 +35,19 @@ impl Partition {
 
         let end = self.log.end_offset_for_epoch(leader_epoch - 1)?;
         Ok(Some(end.map_or_else(|| self.log.end_offset(), |(_, offset)| offset)))
+    }
+
+    /// Up to where this log has the records that a consumer has read in this epoch. After a second unclean election, this
+    /// can be the log from before the first one. Only the metadata know where the one in between had left it.
+    pub fn epoch_end_for_consumer(
+        &self,
+        image: &MetadataImage,
+        requested: LeaderEpoch,
+    ) -> Result<Option<(LeaderEpoch, i64)>, LogError> {
+        let Some((epoch, end_offset)) = self.log.end_offset_for_epoch(requested)? else { return Ok(None) };
+        let missed = image.lowest_resumption(&self.id(), epoch.saturating_add(1)..=requested);
+        // Below the start, `auto.offset.reset` could send the consumer to the end.
+        Ok(Some((epoch, missed.map_or(end_offset, |offset| offset.max(self.start_offset()).min(end_offset)))))
     }
 
     /// The leader of this epoch has all records of this log.
@@ -65,11 +79,6 @@ impl Partition {
     /// Before a truncation. Compaction may have removed older values in favour of the records that go, and the leader
     /// still has those values. Returns true if so. Then [`Self::resume_following`] or a restart has the mender copy them.
     pub(super) async fn plan_refill(&self, cut: i64) -> Result<bool, LogError> {
-        #[cfg(any(test, feature = "testing"))]
-        if crate::sim::old_bugs::OldBug::CompactedBeforeRewind.is_back() {
-            return Ok(false);
-        }
-
         let start_offset = self.log.start_offset();
         if !self.may_be_compacted()? || cut <= start_offset || cut >= self.log.end_offset() {
             return Ok(false);
@@ -78,10 +87,39 @@ impl Partition {
         if cut >= self.high_watermark().max(self.log.clean_end()?) && !self.has_missed_rewind() {
             return Ok(false);
         }
+        self.store_refill(cut).await
+    }
+
+    /// The same for a log that has missed a rewind, and needs no truncation. It may be the unfinished copy of a log that
+    /// was compacted in favour of the lost records.
+    pub(super) async fn plan_refill_of_copy(&self) -> Result<bool, LogError> {
+        if !self.may_be_compacted()? || self.log.purged_end()? <= self.log.start_offset() {
+            return Ok(false);
+        }
+        self.store_refill(self.log.end_offset()).await
+    }
+
+    /// Whether the mender still has to copy such values. May block for an index read.
+    pub(in crate::replica) fn is_refilling(&self) -> Result<bool, LogError> {
+        let place = self.log.place();
+        let follows_replicas = !self.damage().follows_replicas.is_empty();
+        Ok(follows_replicas && rows::read(&*place.store, place.local_id)?.number(rows::REFILLS).is_some())
+    }
+
+    /// Whether compaction may have removed values here that still count. Then a gap proves nothing to another replica.
+    pub(super) fn may_lack_values(&self) -> Result<bool, LogError> {
+        Ok((self.has_missed_rewind() && self.may_be_compacted()?) || self.is_refilling()?)
+    }
+
+    async fn store_refill(&self, cut: i64) -> Result<bool, LogError> {
+        #[cfg(any(test, feature = "testing"))]
+        if crate::sim::old_bugs::OldBug::CompactedBeforeRewind.is_back() {
+            return Ok(false);
+        }
 
         let place = self.log.place();
         let state = vec![
-            rows::follows_replica(self.leadership().leader, Some(start_offset)),
+            rows::follows_replica(self.leadership().leader, Some(self.log.start_offset())),
             rows::row(rows::REFILLS, Some(cut)),
         ];
         let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };

@@ -147,7 +147,36 @@ impl Partition {
 mod tests {
     use super::super::tests::{ME, fixture, led_by, open};
     use super::*;
-    use crate::protocol::record_batch::empty_batch;
+    use crate::protocol::batch_builder::BatchBuilder;
+    use crate::protocol::record_batch::{TimestampType, empty_batch, stamp};
+
+    fn batch(values: &[Option<&[u8]>], leader_epoch: i32) -> bytes::Bytes {
+        let mut builder = BatchBuilder::default();
+        for value in values {
+            builder.add(1, Some(b"key"), *value, &[]);
+        }
+        let mut batch = builder.build().unwrap();
+        stamp(&mut batch, 0, leader_epoch, TimestampType::CreateTime, 1).unwrap();
+        batch.freeze()
+    }
+
+    #[tokio::test]
+    async fn only_values_of_the_same_history_are_compacted_like_another_replica() {
+        let (_store, partition) = fixture();
+        partition.set_leadership(&led_by(3, 1, 3, 3));
+        partition.append_replicated(&batch(&[Some(b"old"), None], 1), 1).unwrap().done().await.unwrap();
+        let log = partition.log();
+        let mut patch = log.begin_patch(0..2, 1).await.unwrap();
+
+        for leader_epoch in [0, 1] {
+            assert_eq!(patch.compact_like(log, &batch(&[None; 5], leader_epoch), 0..2), Ok(None));
+        }
+        assert_eq!(patch.compact_like(log, &empty_batch(1, 1, 1), 0..2), Ok(Some(2)));
+
+        let (left, _) = patch.offer(log).unwrap();
+        let left = crate::protocol::record_batch::BatchView::parse(&left[0]).unwrap();
+        assert_eq!(left.header.record_count, 1, "the tombstone stays");
+    }
 
     #[tokio::test]
     async fn a_restarted_copy_stops_a_follower_before_its_gaps_unless_that_one_can_be_elected() {

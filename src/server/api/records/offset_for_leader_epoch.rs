@@ -58,5 +58,5 @@ fn end_offset(
         return Err(ResponseError::FencedLeaderEpoch);
     }
     partition.check_leader(wanted.current_leader_epoch).map_err(|error| error.error())?;
-    partition.log().end_offset_for_epoch(wanted.leader_epoch).map_err(|error| error.error())
+    partition.epoch_end_for_consumer(&image, wanted.leader_epoch).map_err(|error| error.error())
 }

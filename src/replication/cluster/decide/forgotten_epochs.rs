@@ -1,0 +1,49 @@
+//! Metadata from a backup have forgotten leader epochs that logs, buckets and clients still know. If a leader used one of
+//! them again, or a lower one, replicas with different records would pass for equal.
+
+use super::Decision;
+use crate::cluster::metadata::image::MetadataImage;
+use crate::cluster::metadata::lineage::Position;
+use crate::cluster::metadata::record::{PartitionState, Record};
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// More elections than a partition has between a backup and its restore.
+const FORGOTTEN_EPOCHS: LeaderEpoch = 10_000;
+
+/// The beginning of 2026.
+const CLOCK_START_MS: i64 = 1_767_225_600_000;
+/// These limits keep a clock that is far ahead from using up the epochs.
+const MOST_CLOCK_S: i64 = 1 << 30;
+const MOST_STEP_S: i64 = 1_000_000;
+
+fn set_epoch(id: TopicIdPartition, before: &PartitionState, leader_epoch: LeaderEpoch) -> Record {
+    let state = PartitionState { leader_epoch, partition_epoch: before.partition_epoch + 1, ..before.clone() };
+    Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state }
+}
+
+pub(super) fn skip(id: TopicIdPartition, before: &PartitionState, known_epoch: LeaderEpoch) -> Record {
+    set_epoch(id, before, known_epoch.saturating_add(FORGOTTEN_EPOCHS))
+}
+
+/// The first records after a restore. The same backup can be restored again, so the new epochs follow the clock.
+pub fn after_restore(image: &MetadataImage, now_ms: i64) -> Vec<Record> {
+    let seconds_since = |time_ms: i64, most_s: i64| ((now_ms - time_ms) / 1000).clamp(0, most_s) as LeaderEpoch;
+    let by_clock = seconds_since(CLOCK_START_MS, MOST_CLOCK_S);
+    // After an earlier restore, the epochs can be ahead of the clock.
+    let restored_at_ms = Position::of(image).map_or(0, |position| position.restored_at_ms);
+    let least_step = FORGOTTEN_EPOCHS + seconds_since(restored_at_ms, MOST_STEP_S);
+
+    let partitions = image.topics().flat_map(|topic| topic.partitions_by_id());
+    partitions
+        .map(|(id, state)| set_epoch(id, state, state.leader_epoch.saturating_add(least_step).max(by_clock)))
+        .collect()
+}
+
+/// Takes the epochs that a broker has seen, at most one for each partition.
+pub fn exceed(image: &MetadataImage, seen: impl IntoIterator<Item = (TopicIdPartition, LeaderEpoch)>) -> Decision<()> {
+    let skips = seen.into_iter().filter_map(|(id, epoch)| {
+        let state = image.partition(&id).filter(|state| state.leader_epoch < epoch)?;
+        Some(skip(id, state, epoch))
+    });
+    Decision { records: skips.collect(), reply: () }
+}

@@ -1,0 +1,99 @@
+//! Takes over the compaction of another replica (`replica/mender/deleted_values.rs`).
+
+use bytes::Bytes;
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Range;
+
+use super::{Batch, Patch};
+use crate::log::{LogError, PartitionLog};
+use crate::protocol::batch_builder::{emptied, retain};
+use crate::protocol::record_batch::{BatchView, Batches};
+use crate::protocol::records::{Record, RecordReader};
+use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
+
+impl Patch {
+    /// Drops the values at these offsets that another replica lacks. `records` are all that it has from the first offset
+    /// on. Returns the offset after them, or `None` if they are not from this log's history.
+    pub fn compact_like(
+        &mut self,
+        log: &PartitionLog,
+        records: &Bytes,
+        offsets: Range<i64>,
+    ) -> Result<Option<i64>, LogError> {
+        let mut others = BTreeMap::new();
+        let mut end_offset = offsets.start;
+        for view in Batches::new(records) {
+            let view = view?;
+            view.check_crc()?;
+            end_offset = (view.header.last_offset() + 1).min(offsets.end);
+            if view.header.base_offset >= offsets.end {
+                break;
+            }
+
+            let other = Batch::of(&view, records);
+            if log.epoch_at(end_offset - 1)? != Some(view.header.leader_epoch) || self.contradicts(&other) {
+                return Ok(None);
+            }
+            others.insert(view.header.base_offset, other);
+        }
+
+        let is_compared =
+            |own: &&Batch| own.has_data() && (offsets.start..end_offset).contains(&own.header.last_offset());
+        for own in self.batches.values().filter(is_compared).cloned().collect::<Vec<_>>() {
+            let base_offset = own.header.base_offset;
+            let left = own.compacted_like(others.get(&base_offset))?;
+            self.has_dropped |= left.as_ref().is_none_or(|left| left.header.record_count < own.header.record_count);
+            match left {
+                Some(left) => self.batches.insert(base_offset, left),
+                None => self.batches.remove(&base_offset),
+            };
+        }
+        Ok((end_offset > offsets.start).then_some(end_offset))
+    }
+
+    /// Compaction never changes the bounds of a batch.
+    fn contradicts(&self, other: &Batch) -> bool {
+        let bounds = |batch: &Batch| (batch.header.base_offset, batch.header.last_offset());
+        let before = self.batches.range(..=other.header.last_offset()).rev().map(|(_, own)| own);
+        let mut overlapping = before.take_while(|own| own.header.last_offset() >= other.header.base_offset);
+        !other.is_stand_in() && overlapping.any(|own| own.has_data() && bounds(own) != bounds(other))
+    }
+}
+
+impl Batch {
+    fn has_data(&self) -> bool {
+        self.header.record_count > 0 && !self.header.attributes.is_control()
+    }
+
+    fn offsets_of(&self, is_wanted: impl Fn(&Record<'_>) -> bool) -> Result<HashSet<i64>, LogError> {
+        let mut offsets = HashSet::new();
+        if self.has_data() {
+            let view = BatchView::parse(&self.bytes)?;
+            let mut records = RecordReader::new(&view, DECOMPRESSED_BATCH_MAX_BYTES)?;
+            while let Some(record) = records.next().transpose()? {
+                offsets.extend(is_wanted(&record).then_some(record.offset));
+            }
+        }
+        Ok(offsets)
+    }
+
+    /// Tombstones stay, because the other replica may have shown their values before it compacted again.
+    fn compacted_like(&self, other: Option<&Self>) -> Result<Option<Self>, LogError> {
+        if other.is_some_and(|other| other.header.crc == self.header.crc) {
+            return Ok(Some(self.clone()));
+        }
+
+        let of_other = other.map(|other| other.offsets_of(|_| true)).transpose()?.unwrap_or_default();
+        let stays = |record: &Record<'_>| record.value.is_none() || of_other.contains(&record.offset);
+        let left = if !self.offsets_of(stays)?.is_empty() {
+            let view = BatchView::parse(&self.bytes)?;
+            retain(&view, self.header.delete_horizon_ms(), DECOMPRESSED_BATCH_MAX_BYTES, stays)?
+        } else if other.is_some() {
+            // The header may begin an epoch, or have a producer's last sequence.
+            emptied(&self.header)?
+        } else {
+            return Ok(None);
+        };
+        Batch::parse(left.freeze()).map(Some)
+    }
+}

@@ -1,0 +1,111 @@
+//! A crash or a backup can undo a replica's compaction after the others have removed the tombstones. If its own tombstones
+//! are then damaged, nobody can bring them back, and the deleted values would stay. So a log that does not get all of
+//! its uncompacted records back drops what the other replicas have compacted away before them.
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_request::FetchPartition;
+use std::ops::Range;
+use tracing::info;
+
+use super::{Attempt, WHOLE_LOG_ONLY};
+use crate::log::LogError;
+use crate::log::patch::{PATCH_RUNS, Patch};
+use crate::replica::rows;
+#[cfg(any(test, feature = "testing"))]
+use crate::sim::old_bugs::OldBug;
+use crate::types::BrokerId;
+
+impl Attempt<'_> {
+    /// For a patch that has got all it can. Its records before `compacted_end` may have had tombstones among them.
+    pub(super) async fn note_lost_tombstones(&self, patch: &Patch, compacted_end: i64) -> Result<(), LogError> {
+        #[cfg(any(test, feature = "testing"))]
+        if OldBug::DeletedValuesStay.is_back() || OldBug::PurgedCommitMarker.is_back() {
+            return Ok(());
+        }
+
+        let dirty_from = self.partition.log().clean_end()?.max(patch.offsets.start);
+        if compacted_end <= dirty_from || self.others.is_empty() || self.partition.is_tiered() {
+            return Ok(());
+        }
+
+        let end_offset = self.partition.damage().lacks_tombstones_below.max(Some(compacted_end));
+        self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, end_offset)]).await?;
+        self.partition.set_lacks_tombstones_below(end_offset);
+        Ok(())
+    }
+
+    /// Any replica may be the one that has removed the tombstone. Those that cannot answer now are asked again later.
+    pub(super) async fn drop_deleted_values(&mut self) -> Result<(), LogError> {
+        let damage = self.partition.damage();
+        let Some(end_offset) = damage.lacks_tombstones_below else { return Ok(()) };
+        if !damage.awaited.is_empty() || !damage.lost.is_empty() {
+            return Ok(());
+        }
+
+        let end_offset = end_offset.min(self.partition.log().end_offset());
+        let mut is_done = true;
+        for source in self.others.clone().into_iter().filter(|id| !damage.compacted_like.contains(id)) {
+            if self.has_same_history(source) && self.compact_like(source, end_offset).await? {
+                self.partition.note_compacted_like(source);
+            } else {
+                is_done = false;
+            }
+        }
+
+        if is_done {
+            self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, None)]).await?;
+            self.partition.set_lacks_tombstones_below(None);
+            info!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, "the mended log is compacted as far as the other replicas");
+        }
+        Ok(())
+    }
+
+    /// After a rewind, a replica may have removed values in favour of records that the partition has lost.
+    fn has_same_history(&self, source: BrokerId) -> bool {
+        let image = self.replicator.cluster.image();
+        let is_in_sync = |id: BrokerId| self.state.isr.contains(&id);
+        let are_in_sync =
+            is_in_sync(source) && (self.follows_leader || is_in_sync(self.replicator.replicas.broker_id()));
+
+        // Until the upgrade is finalised, no rewind is noted, and a replica may not know of its holes.
+        image.verifies_drops() && (are_in_sync || image.last_lost_tail(&self.partition.id()).is_none())
+    }
+
+    /// Returns false if it has not got to the end.
+    async fn compact_like(&mut self, source: BrokerId, end_offset: i64) -> Result<bool, LogError> {
+        let log = self.partition.log();
+        let mut offset = log.start_offset();
+        while offset < end_offset {
+            let mut patch = log.begin_patch(offset..end_offset, PATCH_RUNS).await?;
+            if let Some(error) = &patch.damage {
+                self.partition.read_failed(error);
+                return Ok(false);
+            }
+
+            let patch_end = patch.offsets.end.min(end_offset);
+            while offset < patch_end {
+                let Some(records) = self.fetch_from_whole_log(source, offset..end_offset).await else {
+                    return Ok(false);
+                };
+                let Some(next) = patch.compact_like(log, &records, offset..patch_end)? else { return Ok(false) };
+                offset = next;
+            }
+            if !patch.apply(log).await? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// `None` if the replica is silent, or may lack records for another reason than compaction.
+    async fn fetch_from_whole_log(&mut self, source: BrokerId, offsets: Range<i64>) -> Option<Bytes> {
+        let wanted = FetchPartition::default()
+            .with_current_leader_epoch(self.state.leader_epoch)
+            .with_fetch_offset(offsets.start)
+            .with_partition_max_bytes(WHOLE_LOG_ONLY);
+        let data = self.connections.fetch(source, wanted).await?;
+
+        // Above its high watermark, a deposed leader has other records.
+        data.records.filter(|_| data.error_code == 0 && data.high_watermark >= offsets.end)
+    }
+}
