@@ -6,7 +6,7 @@
 //! the garbage collector keeps all objects there.
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,7 +16,7 @@ use super::copies::{Copies, Found};
 use super::recovery::epochs_of;
 use crate::bucket::Bucket;
 use crate::bucket::inventory::{Inventory, Object, unless_lost};
-use crate::bucket::segment::{Footer, Segment};
+use crate::bucket::segment::{Block, Footer, Segment};
 use crate::cluster::metadata::archive::Chain;
 use crate::log::epochs::Epochs;
 use crate::protocol::record_batch::{BatchHeader, Batches};
@@ -75,6 +75,7 @@ struct Orphan {
     segment: Segment,
     /// Each by its [`Segment::random`].
     ancestors: Vec<u64>,
+    last_block: Option<Block>,
     has_same_epochs: bool,
     standing: Standing,
 }
@@ -82,6 +83,12 @@ struct Orphan {
 impl Orphan {
     fn follows(&self, others: &BTreeSet<u64>) -> bool {
         self.ancestors.iter().any(|ancestor| others.contains(ancestor))
+    }
+
+    /// As far as that is known without a download. Repeated uploads leave many such pairs.
+    fn agrees_with(&self, other: &Self) -> bool {
+        let end = |orphan: &Self| orphan.last_block.map(|block| (block.end_offset, block.bytes, block.crc));
+        self.standing.min(other.standing) == Standing::Own || (end(self).is_some() && end(self) == end(other))
     }
 
     fn is_candidate(&self) -> bool {
@@ -102,6 +109,13 @@ impl Search<'_> {
     pub async fn run(&self, disks: &mut Copies<'_>) -> Result<Orphans, ArchiveError> {
         let awaited = self.awaited().await?;
         let mut orphans = self.describe(&awaited, &disks.epochs).await?;
+
+        // Most orphans are repeated uploads of what the chain has. They matter only as evidence about the others.
+        let uncovered = self.inventory.uncovered(self.offsets.clone());
+        let is_wanted = |orphan: &Orphan| uncovered.iter().any(|offsets| overlaps(&orphan.segment, offsets));
+        if self.chain.is_some_and(|chain| chain.whole.is_none()) && !orphans.iter().any(is_wanted) {
+            orphans.clear();
+        }
         self.compare_with_own(&mut orphans, disks).await?;
         judge_ancestors(&mut orphans);
 
@@ -176,22 +190,35 @@ impl Search<'_> {
         } else {
             Standing::Unknown
         };
-        Orphan { segment, ancestors, has_same_epochs, standing }
+        Orphan { segment, ancestors, last_block: footer.blocks.last().copied(), has_same_epochs, standing }
     }
 
+    /// Uploads wait meanwhile. The newest come first, because one of our own also proves its ancestors.
     async fn compare_with_own(&self, orphans: &mut [Orphan], disks: &mut Copies<'_>) -> Result<(), ArchiveError> {
-        let mut foreign = BTreeSet::new();
-        for orphan in orphans.iter_mut().filter(|orphan| orphan.standing != Standing::Own) {
-            if orphan.follows(&foreign) {
-                orphan.standing = Standing::Foreign;
-            } else if orphan.is_candidate() {
-                match self.compare_with_copy(&orphan.segment, disks).await? {
-                    Comparison::Same => orphan.standing = Standing::Own,
+        let mut proven = BTreeSet::<u64>::new();
+        for some in orphans.rchunks_mut(OBJECTS_AT_ONCE) {
+            let with_chain = try_join_all(some.iter().map(|orphan| self.compare_with_chain(orphan))).await?;
+            for (orphan, with_chain) in some.iter_mut().zip(with_chain).rev().filter(|(one, _)| one.is_candidate()) {
+                let comparison = match with_chain {
+                    Some(comparison) => comparison,
+                    None if proven.contains(&orphan.segment.random) => Comparison::Same,
+                    None => self.compare_with_disks(&orphan.segment, disks).await?,
+                };
+                match comparison {
+                    Comparison::Same => {
+                        orphan.standing = Standing::Own;
+                        proven.extend(&orphan.ancestors);
+                    }
                     Comparison::Different => orphan.standing = Standing::Foreign,
                     Comparison::Unknown => {}
                 }
             }
-            if orphan.standing == Standing::Foreign {
+        }
+
+        let mut foreign = BTreeSet::new();
+        for orphan in orphans.iter_mut().filter(|orphan| orphan.standing != Standing::Own) {
+            if orphan.standing == Standing::Foreign || orphan.follows(&foreign) {
+                orphan.standing = Standing::Foreign;
                 foreign.insert(orphan.segment.random);
             }
         }
@@ -199,14 +226,20 @@ impl Search<'_> {
     }
 
     /// Histories that have parted do not meet again. So a difference counts anywhere, and agreement only at the end.
-    async fn compare_with_copy(&self, orphan: &Segment, disks: &mut Copies<'_>) -> Result<Comparison, ArchiveError> {
-        if let Some(intact) = self.inventory.intact.iter().rfind(|one| overlaps(one, &orphan.offsets())) {
-            let comparison = self.compare_objects(orphan, intact).await?;
-            if comparison == Comparison::Different || intact.end_offset >= orphan.end_offset {
-                return Ok(comparison);
-            }
+    /// `None` if the chain has no answer.
+    async fn compare_with_chain(&self, orphan: &Orphan) -> Result<Option<Comparison>, ArchiveError> {
+        if orphan.standing == Standing::Own {
+            return Ok(Some(Comparison::Same));
         }
+        let intact = self.inventory.intact.iter().rfind(|one| overlaps(one, &orphan.segment.offsets()));
+        let Some(intact) = intact.filter(|_| orphan.is_candidate()) else { return Ok(None) };
 
+        let comparison = self.compare_objects(&orphan.segment, intact).await?;
+        let counts = comparison == Comparison::Different || intact.end_offset >= orphan.segment.end_offset;
+        Ok(counts.then_some(comparison))
+    }
+
+    async fn compare_with_disks(&self, orphan: &Segment, disks: &mut Copies<'_>) -> Result<Comparison, ArchiveError> {
         let last_offset = orphan.end_offset - 1;
         if let Found::Records(chunk) = disks.read(last_offset..orphan.end_offset).await? {
             let comparison = compare(&chunk.batches, &self.block_at(orphan, last_offset).await?);
@@ -254,6 +287,7 @@ impl Search<'_> {
                 let weaker = [orphan, other].into_iter().filter(|one| one.standing == lowest);
                 let at_stake: BTreeSet<u64> = weaker.map(|one| one.segment.random).collect();
                 if !at_stake.is_subset(losers)
+                    && !orphan.agrees_with(other)
                     && self.compare_objects(&orphan.segment, &other.segment).await? == Comparison::Different
                 {
                     losers.extend(at_stake);
