@@ -538,6 +538,7 @@ impl PartitionLog {
     fn has_epoch_of(&self, header: &BatchHeader) -> Result<bool, LogError> {
         // The log knows no epochs before its start, which may lie within a batch.
         let is_deleted = header.last_offset() < self.start_offset();
-        Ok(!is_deleted && self.epoch_at(header.last_offset())? == Some(header.leader_epoch))
+        // Compaction keeps the first batch of each epoch but 0. So a copy knows no epoch before its first batch.
+        Ok(!is_deleted && self.epoch_at(header.last_offset())?.unwrap_or(0) == header.leader_epoch)
     }
 }

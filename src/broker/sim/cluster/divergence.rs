@@ -414,18 +414,21 @@ fn a_value_also_comes_back_into_an_unfinished_copy_of_the_compacted_log() {
     check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
         super::compacted::set_policy(world, "compact").await;
         let roles @ [_, copy, _] = compact_while_one_is_behind(world).await;
-        world.stop(copy).await;
-        world.machines.lock().get_mut(&copy).expect("a machine").empty(&mut Random::new(2));
+        world.seen.lock().is_unclean = true;
+        let stop_at = async |world: &mut World, end_offset| {
+            world.quorum.isolate(copy);
+            sleep(SETTLED).await;
+            replica(world, copy).log().truncate(end_offset).await.expect("truncated");
+            world.kill(copy).await;
+            world.quorum.heal();
+        };
+
+        // It copies the compacted log, but not its newest record.
+        stop_at(world, 0).await;
         world.start(copy).await;
         sleep(SETTLED).await;
-
-        // As if it had not got to the newest record yet.
-        world.seen.lock().is_unclean = true;
-        let unfinished = replica(world, copy);
-        let truncated = unfinished.log().truncate(unfinished.log().end_offset() - 1);
-        world.settle();
-        now(truncated).expect("truncated");
-        world.kill(copy).await;
+        let end_offset = replica(world, copy).log().end_offset();
+        stop_at(world, end_offset - 1).await;
 
         elect_the_one_behind(world, roles).await;
         check_all_have(world, "key", Some("acknowledged")).await;

@@ -31,7 +31,7 @@ impl Patch {
             }
 
             let other = Batch::of(&view, records);
-            if log.epoch_at(end_offset - 1)? != Some(view.header.leader_epoch) || self.contradicts(&other) {
+            if log.epoch_at(end_offset - 1)?.unwrap_or(0) != view.header.leader_epoch || self.contradicts(&other) {
                 return Ok(None);
             }
             others.insert(view.header.base_offset, other);

@@ -130,6 +130,7 @@ async fn compare_some(
                 return Err(error);
             }
         }
+        followed.refill_before_fetching(replicator).await;
         if Instant::now() >= deadline {
             break;
         }
@@ -141,6 +142,18 @@ impl Followed {
     fn set_check(&mut self, check: Check) {
         self.check = check;
         self.partition.set_compared_in((check == Check::Passed).then_some(self.leader_epoch));
+    }
+
+    /// The first fetch can bring this replica into the ISR.
+    async fn refill_before_fetching(&mut self, replicator: &Replicator) {
+        if self.check == Check::Passed
+            && self.partition.has_missed_rewind()
+            && let Err(error) = self.partition.begin_refill_of_copy().await
+        {
+            debug!(partition = %self.partition.id(), %error, "cannot begin to copy compacted values back; trying again");
+            self.set_check(Check::Due);
+            self.check_pause = replicator.options.fetch_backoff.max(NEXT_SLICE);
+        }
     }
 
     fn is_in_isr(&self, replicator: &Replicator) -> bool {

@@ -333,7 +333,7 @@ impl Partition {
             needs_refill = Box::pin(self.plan_refill(cut)).await?;
             Box::pin(truncated::save(self, leader, cut)).await?;
         } else if self.has_missed_rewind() {
-            needs_refill = Box::pin(self.plan_refill_of_copy()).await?;
+            Box::pin(self.begin_refill_of_copy()).await?;
         }
 
         let (id, log) = (self.id(), &self.log);

@@ -92,11 +92,12 @@ impl Partition {
 
     /// The same for a log that has missed a rewind, and needs no truncation. It may be the unfinished copy of a log that
     /// was compacted in favour of the lost records.
-    pub(super) async fn plan_refill_of_copy(&self) -> Result<bool, LogError> {
-        if !self.may_be_compacted()? || self.log.purged_end()? <= self.log.start_offset() {
-            return Ok(false);
+    pub(in crate::replica) async fn begin_refill_of_copy(&self) -> Result<(), LogError> {
+        let is_copy = self.may_be_compacted()? && self.log.purged_end()? > self.log.start_offset();
+        if is_copy && self.store_refill(self.log.end_offset()).await? {
+            self.resume_following()?;
         }
-        self.store_refill(self.log.end_offset()).await
+        Ok(())
     }
 
     /// Whether the mender still has to copy such values. May block for an index read.
