@@ -298,7 +298,7 @@ impl Producers {
             ProducerError::NewEpochMustStartAtZero { producer_id, .. } => (producer_id, 0),
             _ => return error,
         };
-        match self.refused.last_leader_may_have_refused() {
+        match self.refused.last_leader_may_have_refused(producer_id) {
             true => ProducerError::EarlierRefused { producer_id, earlier },
             false => error,
         }
@@ -320,7 +320,7 @@ impl Producers {
         let Some(entry) = known else {
             let begins_late = batch.base_sequence > 0 && origin == AppendOrigin::Client;
             let refusal = refusal.or_else(|| {
-                (begins_late && self.refused.last_leader_may_have_refused())
+                (begins_late && self.refused.last_leader_may_have_refused(producer_id))
                     .then_some(ProducerError::EarlierRefused { producer_id, earlier: 0 })
             });
             return refusal

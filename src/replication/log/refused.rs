@@ -6,6 +6,7 @@
 //!
 //! A new leader does not know what the last one has refused. So at first, it takes each gap for such a batch.
 
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,6 +16,9 @@ use super::producers::ProducerBatch;
 /// A producer that does not repeat its batch within this time has given it up. Clients repeat it after a second at most.
 const REPEATED_WITHIN: Duration = Duration::from_secs(3);
 
+/// If the last leader is cut off, its producers learn of the new one only when their requests time out.
+const ARRIVES_WITHIN: Duration = Duration::from_secs(65);
+
 /// If there are this many, those that are old go.
 const MOST: usize = 1000;
 
@@ -22,8 +26,15 @@ const MOST: usize = 1000;
 pub struct Refused {
     /// The key is the producer id.
     known: HashMap<i64, Earliest, ahash::RandomState>,
-    /// When this broker took the partition over from another leader.
-    leads_since: Option<Instant>,
+    takeover: Option<Box<Takeover>>,
+}
+
+/// This broker took the partition over from another leader.
+#[derive(Debug)]
+struct Takeover {
+    at: Instant,
+    /// When each producer first came with a gap.
+    first_gaps: Mutex<HashMap<i64, Instant, ahash::RandomState>>,
 }
 
 /// The earliest refused batch of a producer.
@@ -42,12 +53,17 @@ impl Earliest {
 
 impl Refused {
     pub fn begin_to_lead(&mut self) {
-        self.leads_since = Some(Instant::now());
+        self.takeover = Some(Box::new(Takeover { at: Instant::now(), first_gaps: Mutex::default() }));
     }
 
     /// Whether a batch that is missing may have been refused by the last leader, and come again.
-    pub fn last_leader_may_have_refused(&self) -> bool {
-        self.leads_since.is_some_and(|since| since.elapsed() < REPEATED_WITHIN)
+    pub fn last_leader_may_have_refused(&self, producer_id: i64) -> bool {
+        let Some(takeover) = &self.takeover else { return false };
+        let mut first_gaps = takeover.first_gaps.lock();
+        if takeover.at.elapsed() < ARRIVES_WITHIN && first_gaps.len() < MOST {
+            first_gaps.entry(producer_id).or_insert_with(Instant::now);
+        }
+        first_gaps.get(&producer_id).unwrap_or(&takeover.at).elapsed() < REPEATED_WITHIN
     }
 
     pub fn note(&mut self, producer_id: i64, producer_epoch: i16, sequence: i32) {
@@ -90,11 +106,15 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_new_leader_expects_repeated_batches_for_a_while() {
         let mut refused = Refused::default();
-        assert!(!refused.last_leader_may_have_refused());
+        assert!(!refused.last_leader_may_have_refused(7));
         refused.begin_to_lead();
-        assert!(refused.last_leader_may_have_refused());
+        assert!(refused.last_leader_may_have_refused(7));
         tokio::time::advance(REPEATED_WITHIN).await;
-        assert!(!refused.last_leader_may_have_refused());
+        assert!(!refused.last_leader_may_have_refused(7));
+
+        assert!(refused.last_leader_may_have_refused(8), "this one has only now learned of the new leader");
+        tokio::time::advance(ARRIVES_WITHIN).await;
+        assert!(!refused.last_leader_may_have_refused(9));
     }
 
     fn batch(producer_epoch: i16, base_sequence: i32) -> ProducerBatch {
