@@ -8,7 +8,7 @@ use thiserror::Error;
 use uuid::Uuid;
 
 use crate::config::container::APACHE_CLUSTER_ID;
-use crate::config::{kafka_folder, properties};
+use crate::config::{directory_history, kafka_folder, properties};
 use crate::types::BrokerId;
 use crate::types::id::{uuid_from_text, uuid_text};
 
@@ -238,10 +238,31 @@ fn note_siblings(directories: &[PathBuf], ids: &[Uuid]) {
 pub fn note_lost_metadata(directory: &Path) -> Result<(), MetaError> {
     let path = directory.join(METADATA_LOST);
     fs::write(&path, "").map_err(|source| MetaError::Io { path, source })?;
-    match read(directory)? {
-        Some(meta) => write(directory, &MetaProperties { directory_id: Some(random_id()), ..meta }),
-        None => Ok(()),
-    }
+    renew_id(directory).map(drop)
+}
+
+const FORMER_IDS: &str = "former-ids.json";
+
+/// Returns the directory's new id, unless it is not formatted.
+///
+/// # Errors
+/// An error from reading or writing the files.
+pub fn renew_id(directory: &Path) -> Result<Option<Uuid>, MetaError> {
+    let Some(meta) = read(directory)? else { return Ok(None) };
+    directory_history::write(directory, FORMER_IDS, &all_ids(directory))
+        .map_err(|source| MetaError::Io { path: directory.to_owned(), source })?;
+
+    let directory_id = Some(random_id());
+    write(directory, &MetaProperties { directory_id, ..meta })?;
+    Ok(directory_id)
+}
+
+/// The ids that the directory has had, as far as they can be read. The last registration may name an earlier one.
+pub fn all_ids(directory: &Path) -> Vec<Uuid> {
+    let former = fs::read(directory.join(directory_history::FOLDER).join(FORMER_IDS)).unwrap_or_default();
+    let mut ids: Vec<Uuid> = serde_json::from_slice(&former).unwrap_or_default();
+    ids.extend(read(directory).ok().flatten().and_then(|meta| meta.directory_id));
+    ids
 }
 
 /// Advice for a permission error.

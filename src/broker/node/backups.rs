@@ -110,9 +110,10 @@ pub(super) fn check_returned_directories(
 ) -> Result<(), NodeError> {
     let Some(before) = image.broker(config.node_id).filter(|before| !before.log_dirs.is_empty()) else { return Ok(()) };
     let is_explained = |path: &Path| {
-        let id = meta_properties::read(path).ok().flatten().and_then(|meta| meta.directory_id);
+        let was_there = meta_properties::all_ids(path).iter().any(|id| before.log_dirs.contains(id))
+            || super::last_run::names_registration(path, before.incarnation_id);
         let is_restored = directory_history::is_backup(path) == Some(true) || Mark::Restored.is_in(path);
-        is_restored || Mark::LostWrites.is_in(path) || id.is_none_or(|id| before.log_dirs.contains(&id))
+        was_there || is_restored || Mark::LostWrites.is_in(path)
     };
     let online: Vec<_> = stores.iter().filter(|store| store.offline().is_none()).collect();
     if online.iter().any(|store| is_explained(store.path())) {

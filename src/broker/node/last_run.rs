@@ -242,6 +242,11 @@ pub(super) fn forget_registrations(directory: &Path, waits: bool) {
     }
 }
 
+/// Whether this process has registered with the directory. That outlasts a new `meta.properties`.
+pub(super) fn names_registration(directory: &Path, incarnation: Uuid) -> bool {
+    fs::read_to_string(directory.join(LAST_REGISTRATION)).is_ok_and(|text| text.contains(&incarnation.to_string()))
+}
+
 /// Returns whether the file was written.
 fn note(directory: &Path, name: &str, registrations: &[Uuid], waits: bool) -> bool {
     let write = |file: &mut File| {

@@ -30,7 +30,7 @@ use crate::cluster::{
 use crate::config::cluster_note::ClusterNote;
 use crate::config::first_features;
 use crate::config::listener::{HostPort, Listener};
-use crate::config::meta_properties::{self, MetaError, MetaProperties, Metadata};
+use crate::config::meta_properties::{self, MetaError, Metadata};
 use crate::config::{BrokerConfig, DeclaredUser};
 use crate::coordinator::internal_topic;
 use crate::peers::PeerTransport;
@@ -82,7 +82,7 @@ impl Identity {
         let directory_id = directories.iter().zip(&meta.directory_ids).find(|(path, _)| **path == quorum_directory);
         let mut directory_id = directory_id.map_or(Uuid::nil(), |(_, id)| *id);
         if config.is_controller() && !directory_id.is_nil() {
-            directory_id = id_of_log(&quorum_directory, directory_id, &meta.cluster_id, config.node_id)?;
+            directory_id = id_of_log(&quorum_directory, directory_id)?;
         }
         Ok(Self { cluster_id: Arc::from(meta.cluster_id), directory_id, has_lost_metadata, adopted })
     }
@@ -92,15 +92,13 @@ impl Identity {
 const LOG_OWNER: &str = ".quorum";
 
 /// The directory's id. It gets a new one if the quorum's log was deleted: without the log, the voter must not come back under its old identity.
-fn id_of_log(directory: &Path, id: Uuid, cluster_id: &str, node_id: BrokerId) -> Result<Uuid, MetaError> {
+fn id_of_log(directory: &Path, id: Uuid) -> Result<Uuid, MetaError> {
     let is_owner = owner_of_log(directory)? == Some(id);
     if !is_owner || directory.join(QUORUM_FOLDER).exists() {
         return Ok(id);
     }
     warn!(directory = %directory.display(), "the quorum's log was deleted: this controller comes back as a new voter");
-    let meta = MetaProperties::new(cluster_id, node_id);
-    meta_properties::write(directory, &meta)?;
-    Ok(meta.directory_id.unwrap_or(id))
+    Ok(meta_properties::renew_id(directory)?.unwrap_or(id))
 }
 
 fn owner_of_log(directory: &Path) -> Result<Option<Uuid>, MetaError> {
