@@ -8,6 +8,7 @@ import subprocess
 from disks import store
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import OTTLA, Cluster, Node, eventually, tool
+from replication import in_sync
 
 
 def refusal(cluster: Cluster) -> tuple[Node, str]:
@@ -112,6 +113,7 @@ def check_reapplied(cluster: Cluster) -> None:
     cluster.until_ready()
     assert "retention.ms=987654321" in tool("configs", "--describe", "--topic", "raised", node=nodes[0])
     assert "retention.bytes=99999999" not in tool("configs", "--describe", "--topic", "raised", node=nodes[0]), "no limit is lowered"
+    eventually("the logs are compared", lambda: in_sync(nodes[0], "raised") == [len(nodes)])
     assert read(nodes[0], "raised", "kept") == RECORDS
 
     tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=12345", node=nodes[0])
