@@ -427,7 +427,10 @@ impl Node {
         if !knows_last_run {
             rewinds::follow_restored_controllers(&config);
         }
-        backups::check_returned_directories(&config, &broker.cluster.image(), broker.replicas.stores())?;
+        // An adopted folder gets a new id too. The adoption compares its history, and has better advice.
+        if adopted.folders.is_empty() {
+            backups::check_returned_directories(&config, &broker.cluster.image(), broker.replicas.stores())?;
+        }
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;
         backups::joined(&config, &broker.cluster.image());
