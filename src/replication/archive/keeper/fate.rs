@@ -138,7 +138,7 @@ pub(super) async fn judge(
     open.sort_by_key(|object| object.name.id);
     let partitions: Vec<&[Object]> = open.chunk_by(|one, next| one.name.id == next.name.id).collect();
     for some in partitions.chunks(PARALLEL_REQUESTS) {
-        for part in join_all(some.iter().map(|objects| by_footers(bucket, image, objects))).await {
+        for part in join_all(some.iter().map(|objects| by_footers(bucket, image, objects, committed))).await {
             judged.unneeded.extend(part.unneeded);
             judged.needing.extend(part.needing);
             judged.ahead_objects += part.ahead_objects;
@@ -149,7 +149,12 @@ pub(super) async fn judge(
 }
 
 /// For objects of one partition.
-async fn by_footers(bucket: &Bucket, image: &MetadataImage, objects: &[Object]) -> Judged {
+async fn by_footers(
+    bucket: &Bucket,
+    image: &MetadataImage,
+    objects: &[Object],
+    committed: &HashSet<SegmentName>,
+) -> Judged {
     let Some(id) = objects.first().map(|object| object.name.id) else { return Judged::default() };
     let archive = image.archive(&id).cloned().unwrap_or_default();
     let judge_all = async {
@@ -163,6 +168,9 @@ async fn by_footers(bucket: &Bucket, image: &MetadataImage, objects: &[Object]) 
             let place = segments.binary_search_by_key(&object.name.base_offset, |segment| segment.base_offset);
             if place.is_ok_and(|place| segments[place].name(id) == object.name) {
                 judged.needing = vec![id];
+            } else if place == Err(0) && !segments.is_empty() && committed.contains(&object.name) {
+                // This is what retention leaves, so it must cost no request. Other objects may reach above the log start.
+                judged.unneeded.push(Garbage { object, reason: Unneeded::BelowLogStart });
             } else if let Some(reason) = judge_orphan(bucket, &segments, &archive, object).await? {
                 judged.unneeded.push(Garbage { object, reason });
             } else if object.name.number >= archive.number || object.name.base_offset >= archive.end_offset() {
@@ -190,13 +198,8 @@ async fn judge_orphan(
         return Ok(Some(Unneeded::Superseded));
     }
     let SegmentName { id, base_offset, .. } = object.name;
-    // This is what retention leaves, so it must cost no request.
-    if segments.first().is_some_and(|first| base_offset < first.base_offset && !first.is_hole()) {
-        return Ok(Some(Unneeded::BelowLogStart));
-    }
-
     let (described, footer) = unless_lost(bucket.describe(object).await)?.unzip();
-    let end_offset = described.map_or(base_offset.saturating_add(1), |segment| segment.end_offset);
+    let end_offset = described.map_or_else(|| end_by_size(segments, archive, object), |segment| segment.end_offset);
     if end_offset <= archive.start_offset {
         return Ok(Some(Unneeded::BelowLogStart));
     }
@@ -230,6 +233,22 @@ async fn judge_orphan(
         unseen.retain(|batch| !content.batches.contains(batch));
     }
     Ok(Some(if unseen.is_empty() { Unneeded::Superseded } else { Unneeded::Foreign }))
+}
+
+/// How far the records of an object without a readable footer may reach.
+fn end_by_size(segments: &[Segment], archive: &Archive, object: Object) -> i64 {
+    let mut end_offset = object.name.base_offset.saturating_add(1);
+    let mut left_bytes = object.size_bytes;
+    let mut later = segments.iter().filter(|segment| segment.base_offset >= object.name.base_offset);
+    while left_bytes > 0 {
+        let Some(segment) = later.next() else {
+            // The disks have what follows the chain, unless the metadata is older than the object.
+            return if object.name.number >= archive.number { i64::MAX } else { end_offset.max(archive.end_offset()) };
+        };
+        left_bytes = left_bytes.saturating_sub(segment.bytes);
+        end_offset = segment.end_offset;
+    }
+    end_offset
 }
 
 #[derive(Default)]
