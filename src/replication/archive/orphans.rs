@@ -19,6 +19,7 @@ use crate::bucket::inventory::{Inventory, Object, unless_lost};
 use crate::bucket::segment::{Block, Footer, Segment};
 use crate::cluster::metadata::archive::Chain;
 use crate::log::epochs::Epochs;
+use crate::log::patch::is_stand_in_marker;
 use crate::protocol::record_batch::{BatchHeader, Batches};
 use crate::types::TopicIdPartition;
 
@@ -375,9 +376,9 @@ enum Comparison {
 
 /// Compares the batches at the offsets that both have.
 fn compare(one: &Bytes, other: &Bytes) -> Comparison {
-    let others = uncompacted_batches(other);
+    let others = original_batches(other);
     let mut comparison = Comparison::Unknown;
-    for own in uncompacted_batches(one) {
+    for own in original_batches(one) {
         let place = others.partition_point(|other| other.last_offset() < own.base_offset);
         let Some(other) = others.get(place).filter(|other| other.base_offset <= own.last_offset()) else { continue };
         if (own.base_offset, own.crc) != (other.base_offset, other.crc) {
@@ -388,8 +389,27 @@ fn compare(one: &Bytes, other: &Bytes) -> Comparison {
     comparison
 }
 
-/// Compaction changes the checksum of a batch, so two copies of the others may differ within one history.
-fn uncompacted_batches(batches: &Bytes) -> Vec<BatchHeader> {
-    let headers = Batches::new(batches).map_while(Result::ok).map(|batch| batch.header);
+/// Two copies of the others may differ within one history: compaction changes the checksum of a batch, and a repair may
+/// put a stand-in marker at the offset of any lost record.
+fn original_batches(batches: &Bytes) -> Vec<BatchHeader> {
+    let headers =
+        Batches::new(batches).map_while(Result::ok).map(|batch| batch.header).filter(|one| !is_stand_in_marker(one));
     headers.filter(|one| one.record_count > one.last_offset_delta && !one.attributes.has_delete_horizon()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::end_marker::EndMarker;
+    use crate::protocol::record_batch::NO_TIMESTAMP;
+
+    #[test]
+    fn a_stand_in_marker_says_nothing_about_the_history() {
+        let marker = EndMarker { producer_id: 7, producer_epoch: 0, coordinator_epoch: 0, committed: true };
+        let [own, foreign, stand_in] = [5, 6, NO_TIMESTAMP].map(|time_ms| marker.encode(time_ms).unwrap().freeze());
+
+        assert_eq!(compare(&own, &foreign), Comparison::Different);
+        assert_eq!(compare(&own, &stand_in), Comparison::Unknown);
+        assert_eq!(compare(&stand_in, &own), Comparison::Unknown);
+    }
 }

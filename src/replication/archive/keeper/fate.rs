@@ -19,6 +19,7 @@ use crate::bucket::segment::{SEGMENTS, Segment, SegmentName};
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::MetadataImage;
 use crate::cluster::metadata::archive::Archive;
+use crate::log::patch::is_stand_in_marker;
 use crate::protocol::record_batch::Batches;
 use crate::types::TopicIdPartition;
 
@@ -223,11 +224,13 @@ async fn judge_orphan(
         Some(orphan) => read_batches(bucket, id, &orphan).await?.batches,
         None => BTreeSet::new(),
     };
-    unseen.retain(|(last_offset, _)| *last_offset >= archive.start_offset);
+    unseen.retain(|(_, last_offset, _)| *last_offset >= archive.start_offset);
 
     for segment in segments.iter().filter(|one| one.end_offset > base_offset && one.base_offset < end_offset) {
         let content = read_batches(bucket, id, segment).await?;
-        if !content.is_intact {
+        // The orphan may have the only copy of what a stand-in marker has replaced.
+        let has_original = |offset: &i64| unseen.iter().any(|(first, last, _)| (*first..=*last).contains(offset));
+        if !content.is_intact || content.stand_ins.iter().any(has_original) {
             return Ok(None);
         }
         unseen.retain(|batch| !content.batches.contains(batch));
@@ -253,22 +256,29 @@ fn end_by_size(segments: &[Segment], archive: &Archive, object: Object) -> i64 {
 
 #[derive(Default)]
 struct Content {
-    /// The last offset and the checksum of each readable batch that has records.
-    batches: BTreeSet<(i64, u32)>,
+    /// The first and last offset and the checksum of each readable batch that has original records.
+    batches: BTreeSet<(i64, i64, u32)>,
+    /// The offsets of the markers that a repair has written.
+    stand_ins: Vec<i64>,
     is_intact: bool,
 }
 
 async fn read_batches(bucket: &Bucket, id: TopicIdPartition, segment: &Segment) -> Result<Content, BucketError> {
     let Some(footer) = unless_lost(bucket.download_footer(id, segment).await)? else { return Ok(Content::default()) };
 
-    let mut content = Content { batches: BTreeSet::new(), is_intact: true };
+    let mut content = Content { is_intact: true, ..Content::default() };
     for block in &footer.blocks {
         let Some(bytes) = unless_lost(bucket.block(id, segment, block).await)? else {
             content.is_intact = false;
             continue;
         };
-        let batches = Batches::new(&bytes).map_while(Result::ok).filter(|batch| batch.header.record_count > 0);
-        content.batches.extend(batches.map(|batch| (batch.header.last_offset(), batch.header.crc)));
+        for header in Batches::new(&bytes).map_while(Result::ok).map(|batch| batch.header) {
+            if is_stand_in_marker(&header) {
+                content.stand_ins.push(header.base_offset);
+            } else if header.record_count > 0 {
+                content.batches.insert((header.base_offset, header.last_offset(), header.crc));
+            }
+        }
     }
     Ok(content)
 }

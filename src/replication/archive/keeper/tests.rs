@@ -16,7 +16,8 @@ use crate::cluster::metadata::record::Record;
 use crate::cluster::quorum::storage::{MemoryQuorumStore, QuorumStorage};
 use crate::cluster::{Decision, MetadataImage, PartitionState, fixtures};
 use crate::config::{BrokerConfig, Settings};
-use crate::protocol::record_batch::{BatchHeader, empty_batch};
+use crate::protocol::end_marker::EndMarker;
+use crate::protocol::record_batch::{BatchHeader, NO_TIMESTAMP, empty_batch};
 use crate::sim::bucket::{Faults, MemoryBucket};
 use crate::types::TopicIdPartition;
 use crate::types::crc::crc32c;
@@ -538,4 +539,21 @@ async fn a_snapshot_keeps_the_newer_records_of_a_compacted_log_until_a_claim() {
     node.keeper.claim().await.unwrap();
     rest().await;
     assert_eq!(within(&bucket, SEGMENTS), keys(&[node.archive().chain.unwrap().oldest]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stand_in_marker_makes_no_orphan_foreign() {
+    let marker = EndMarker { producer_id: 7, producer_epoch: 0, coordinator_epoch: 0, committed: false };
+    let stand_in = marker.encode(NO_TIMESTAMP).unwrap().freeze();
+    for (of_orphan, of_chain, stays) in [(batch_with(1), stand_in.clone(), true), (stand_in, batch_with(1), false)] {
+        let (bucket, node, _) = with_segments(0).await;
+        let orphan = node.upload_block(of_orphan).await.oldest;
+        let chain = node.upload_block(of_chain).await;
+        node.change(0, ArchiveChange::Commit(Box::new(chain))).await;
+        assert_eq!(node.keeper.check(false, |_| {}).await.unwrap().rest.foreign_objects, 0);
+
+        node.keeper.claim().await.unwrap();
+        rest().await;
+        assert_eq!(within(&bucket, SEGMENTS).contains(&orphan.key(ID)), stays);
+    }
 }
