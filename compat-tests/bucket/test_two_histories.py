@@ -2,6 +2,7 @@
 
 import pathlib
 import shutil
+import time
 
 from kit import COLD, Site, Topic, first_offset, number_of, same
 from nodes import eventually
@@ -29,6 +30,14 @@ def fill(topic: Topic, history: int, offsets: range) -> None:
 
 def record_at(topic: Topic, offset: int) -> int:
     return number_of(next(topic.messages(offset)).value() or b"")
+
+
+def stays_unreadable(site: Site, topic: Topic, *offsets: int) -> None:
+    """A rebuild that changes nothing gives no sign. The leader tries one at least every three seconds."""
+    site.bucket("check", code=None)
+    time.sleep(4)
+    for offset in offsets:
+        topic.until_unreadable(offset)
 
 
 @Schedule(seconds=25)
@@ -85,3 +94,56 @@ def test_a_rebuild_takes_no_objects_of_a_discarded_history(folder: FolderStore) 
             folder.put(key, content)
         for topic, end in ends.items():
             topic.check(range(KEPT, KEPT + end))
+
+
+@Schedule(seconds=20)
+def test_a_person_can_vouch_for_objects_that_a_hole_does_not_know(folder: FolderStore) -> None:
+    # The brokers' default must not let anything in.
+    with Site(folder, {"ottla.outdated.replica.policy": "copy"}) as site:
+        topic = site.create("letters", COLD)
+        fill(topic, KEPT, range(0, 2, 2))
+        site.node.kill()
+        disks = {disk: shutil.copytree(disk, site.folder / disk.name) for disk in (site.node.folder / "data", folder.root)}
+
+        site.start_again()
+        fill(topic, DISCARDED, range(2, 12, 2))
+        discarded = {key: folder.get(key) for key in topic.segments(folder)[1:]}
+        site.node.kill()
+        for disk, snapshot in disks.items():
+            roll_back(disk, snapshot)
+
+        site.start_again()
+        fill(topic, KEPT, range(2, 12, 2))
+        topic.until_evicted(12)
+        same(site.node.stop(), 0)
+
+        # The metadata does not name the first of these. The other two become one hole.
+        lost = {key: folder.get(key) for key in topic.segments(folder) if first_offset(key) in (2, 8, 10)}
+        unnamed, merged, newest = lost
+        rewritten = topic.segments(folder)[3]
+        for key in lost:
+            folder.delete(key)
+        for key, content in discarded.items():
+            folder.put(key, content)
+        site.start_again()
+        site.bucket("check", code=None)
+        eventually("the chain is rebuilt", lambda: "rebuilt the partition's archive" in site.node.log)
+        topic.until_unreadable(2)
+        eventually("no orphan names the first lost object", lambda: rewritten not in topic.segments(folder))
+
+        for key in discarded:
+            folder.delete(key)
+        for key in (unnamed, merged):
+            folder.put(key, lost[key])
+        stays_unreadable(site, topic, 2, 8)
+
+        site.alter(topic, "ottla.outdated.replica.policy=copy")
+        eventually("the objects are taken", lambda: site.node.log.count("rebuilt the partition's archive") > 1, 30)
+        same([record_at(topic, offset) for offset in (2, 8)], [KEPT + 2, KEPT + 8])
+
+        # The rest of the hole is still reserved.
+        site.alter(topic, "ottla.outdated.replica.policy=wait")
+        folder.put(*discarded.popitem())
+        stays_unreadable(site, topic, 10)
+        folder.put(newest, lost[newest])
+        topic.check(range(KEPT, KEPT + 12))

@@ -49,13 +49,14 @@ impl Orphans {
     /// A hole forgets what the chain knew of its lost segments. So if it has a refused orphan, it is **reserved** for
     /// one object and its ancestors. Returns that object's [`Segment::random`], which the hole takes as its own.
     pub fn reservation(&self, hole: &Range<i64>) -> Option<u64> {
-        self.refused.iter().find(|orphan| overlaps(orphan, hole))?;
+        let reserved = self.awaited.iter().filter(|segment| segment.is_hole());
+        self.refused.iter().chain(reserved).find(|segment| overlaps(segment, hole))?;
         let awaited = self.awaited.iter().filter(|segment| overlaps(segment, hole));
         Some(awaited.max_by_key(|segment| segment.end_offset).map_or(NO_OBJECT, |segment| segment.random))
     }
 }
 
-/// [`Segment::random`] of a hole that any orphan may fill, and of one that only a disk may fill.
+/// [`Segment::random`] of a hole that any orphan may fill, and of one that is reserved for an unknown object.
 pub(super) const NOT_RESERVED: u64 = 0;
 const NO_OBJECT: u64 = u64::MAX;
 
@@ -103,6 +104,8 @@ pub(super) struct Search<'a> {
     pub chain: Option<Chain>,
     pub inventory: &'a Inventory,
     pub offsets: Range<i64>,
+    /// A person vouches for the objects that are left. Those that disagree with other copies still stay out.
+    pub is_vouched_for: bool,
 }
 
 impl Search<'_> {
@@ -120,11 +123,7 @@ impl Search<'_> {
         self.compare_with_own(&mut orphans, disks).await?;
         judge_ancestors(&mut orphans);
 
-        for orphan in orphans.iter_mut().filter(|orphan| orphan.standing != Standing::Own) {
-            if awaited.iter().any(|one| one.is_hole() && overlaps(one, &orphan.segment.offsets())) {
-                orphan.standing = Standing::Foreign;
-            }
-        }
+        self.guard_reserved_holes(&mut orphans, &awaited);
         let (beaten, tied) = self.compare_with_each_other(&orphans).await?;
 
         let mut found = Orphans { awaited, ..Orphans::default() };
@@ -143,6 +142,19 @@ impl Search<'_> {
         }
         found.usable.sort_by_key(|segment| Reverse(segment.number));
         Ok(found)
+    }
+
+    fn guard_reserved_holes(&self, orphans: &mut [Orphan], awaited: &[Segment]) {
+        if self.is_vouched_for {
+            return;
+        }
+
+        for orphan in orphans {
+            let is_proven = orphan.standing == Standing::Own;
+            if !is_proven && awaited.iter().any(|one| one.is_hole() && overlaps(one, &orphan.segment.offsets())) {
+                orphan.standing = Standing::Foreign;
+            }
+        }
     }
 
     async fn awaited(&self) -> Result<Vec<Segment>, ArchiveError> {

@@ -4,6 +4,7 @@
 //! a hole, at which readers get an error. A later rebuild fills that if a replica or an object returns.
 
 use std::ops::Range;
+use std::sync::Arc;
 use tracing::warn;
 
 use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
@@ -16,6 +17,8 @@ use crate::bucket::inventory::{Inventory, unless_lost};
 use crate::bucket::segment::{Earlier, Footer, Link, Segment};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
 use crate::cluster::metadata::archive::{Archive, Chain};
+use crate::cluster::metadata::record::ConfigResource;
+use crate::config::outdated_replica::{OutdatedReplicaPolicy, POLICY};
 use crate::replica::Partition;
 use crate::types::LeaderEpoch;
 
@@ -78,6 +81,9 @@ impl Rebuild<'_> {
             let partition = self.partition.id().partition;
             let doubted_objects: usize = holes.iter().map(|hole| orphans.doubted_in(hole)).sum();
             warn!(topic = %self.partition.topic(), partition, recovered_segments, holes = holes.len(), doubted_objects, "rebuilt the partition's archive in the bucket");
+            if doubted_objects > 0 {
+                warn!(topic = %self.partition.topic(), partition, ?holes, "the bucket has objects with these offsets, but they may be of a discarded history, or bring deleted keys back. Put the lost objects back. If that is not enough, move the wrong ones away, and set ottla.outdated.replica.policy=copy for the topic until it is readable");
+            }
         }
         Ok(holes)
     }
@@ -103,13 +109,28 @@ impl Rebuild<'_> {
     async fn find_orphans(&mut self, inventory: &Inventory) -> Result<Orphans, ArchiveError> {
         let id = self.partition.id();
         let offsets = self.offsets.clone();
-        let search = Search { bucket: self.bucket, id, chain: self.archive.chain, inventory, offsets };
+        let search = Search {
+            bucket: self.bucket,
+            id,
+            chain: self.archive.chain,
+            inventory,
+            offsets,
+            is_vouched_for: self.is_vouched_for(),
+        };
         let mut orphans = Box::pin(search.run(&mut self.copies)).await?;
 
         for segment in orphans.usable.iter_mut().filter(|segment| segment.max_timestamp_ms < 0) {
             segment.max_timestamp_ms = self.archiver.clock.wall_ms();
         }
         Ok(orphans)
+    }
+
+    /// The brokers' default does not count: whoever has set it has not looked at this topic's objects.
+    fn is_vouched_for(&self) -> bool {
+        let image = self.archiver.cluster.image();
+        let own = image.configs(&ConfigResource::topic(Arc::clone(self.partition.topic())));
+        own.is_some_and(|configs| configs.contains_key(POLICY))
+            && OutdatedReplicaPolicy::of(&self.partition.config()) == OutdatedReplicaPolicy::Copy
     }
 
     /// Covers the offsets of a lost segment.
