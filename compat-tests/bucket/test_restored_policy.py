@@ -1,9 +1,12 @@
 """The controllers are restored to a time when a topic was compacted. Its records have left the disk since."""
 
-from kit import Site, ottla, same
+from kit import LATEST, MIB, Site, first_offset, ottla, same
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
+from test_compacted import COMPACTED, compact_once, delete, values_of
+from test_long_orphans import until_swept
+from test_two_histories import stays_unreadable
 
 TIERED = "cleanup.policy=delete,local.retention.ms=1"
 
@@ -44,3 +47,51 @@ def test_a_leader_finds_what_it_has_evicted_since_its_topic_was_compacted(folder
             topic.write(range(end, 30), topic.producer(), keys=100)
             topic.until_archived(30)
             topic.check(range(30))
+
+
+@Schedule(seconds=30)
+def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        controller, broker = site.nodes.values()
+        topics = put_back, copied = [site.create(name, COMPACTED | {"segment.bytes": MIB}, replicas="2") for name in ("put-back", "copied")]
+        for topic in topics:
+            topic.write(range(250), keys=1000)
+            topic.until_archived(250)
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        whole_chains = {key: folder.get(key) for topic in topics for key in topic.segments(folder)}
+
+        for topic in topics:
+            delete(topic, b"0")
+            eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
+            site.alter(topic, TIERED)
+            topic.until_evicted(topic.offset(LATEST))
+        eventually("the old uploads are deleted", lambda: not whole_chains.keys() & folder.sizes().keys())
+
+        same(broker.stop(), 0)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        lost = {key: folder.get(key) for topic in topics for key in topic.segments(folder) if first_offset(key) == 0}
+        for key in lost:
+            folder.delete(key)
+        for key, content in whole_chains.items():
+            folder.put(key, content)
+        site.restart(controller)
+        for topic in topics:
+            site.alter(topic, TIERED)
+        site.bucket("claim", "--yes")
+        # The garbage collector comes before the leader.
+        until_swept(folder, copied)
+        site.restart(broker)
+        eventually("the chains are rebuilt", lambda: broker.log.count("rebuilt the partition's archive") >= len(topics), 60)
+
+        for topic in topics:
+            stays_unreadable(site, topic, 0)
+            same(topic.read(150)[:100], list(range(150, 250)))
+
+        for key, content in lost.items():
+            if key.startswith(put_back.folder):
+                folder.put(key, content)
+        same(put_back.read()[:249], list(range(1, 250)))
+        site.alter(copied, "ottla.outdated.replica.policy=copy")
+        same(copied.read()[:250], list(range(250)))

@@ -36,7 +36,7 @@ pub(super) struct Orphans {
     refused: Vec<Segment>,
     /// Those that disagree with each other. A person can end that by moving the wrong ones away.
     tied: Vec<Segment>,
-    /// The old chain's lost segments and reserved holes.
+    /// The old chain's lost segments and reserved holes. With outdated objects, also what the later ones follow.
     awaited: Vec<Segment>,
 }
 
@@ -77,6 +77,9 @@ struct Orphan {
     segment: Segment,
     /// Each by its [`Segment::random`].
     ancestors: Vec<u64>,
+    previous: Option<Segment>,
+    /// Of itself and the segments that its footer names.
+    lowest_number: u64,
     last_block: Option<Block>,
     has_same_epochs: bool,
     standing: Standing,
@@ -106,6 +109,9 @@ pub(super) struct Search<'a> {
     pub offsets: Range<i64>,
     /// A person vouches for the objects that are left. Those that disagree with other copies still stay out.
     pub is_vouched_for: bool,
+    pub was_compacted: bool,
+    /// The offset after the last tombstone that the leader's log has removed.
+    pub purged_end: i64,
 }
 
 impl Search<'_> {
@@ -141,7 +147,32 @@ impl Search<'_> {
             }
         }
         found.usable.sort_by_key(|segment| Reverse(segment.number));
+
+        if self.chain.is_some_and(|chain| chain.whole.is_some()) {
+            found.usable.extend(&self.inventory.intact);
+        }
+        if self.chain.map_or(self.was_compacted, |chain| chain.whole.is_some()) && !self.is_vouched_for {
+            self.refuse_outdated(&orphans, &mut found);
+        }
         Ok(found)
+    }
+
+    /// A compacted log is uploaded anew before it evicts. The objects of earlier chains are **outdated**: they may have
+    /// values whose tombstones that upload lacks.
+    fn refuse_outdated(&self, orphans: &[Orphan], found: &mut Orphans) {
+        let Some(&latest) = found.usable.iter().max_by_key(|one| (one.number, one.end_offset)) else { return };
+        let latest_chain = with_ancestors(orphans, &[latest]);
+        let members = orphans.iter().filter(|orphan| latest_chain.contains(&orphan.segment.random));
+        let first_number = members.clone().map(|orphan| orphan.lowest_number).fold(latest.number, u64::min);
+
+        let is_old_chain = self.chain.is_some_and(|chain| first_number <= chain.newest.segment.number);
+        if !is_old_chain {
+            found.refused.extend(found.usable.extract_if(.., |segment| segment.number < first_number));
+            found.awaited.extend(members.filter_map(|orphan| orphan.previous).filter(|one| !one.is_hole()));
+        } else if self.purged_end > latest.end_offset {
+            // All of the later upload is lost. But a replica may have its records, or a part of it may return.
+            found.refused.append(&mut found.usable);
+        }
     }
 
     fn guard_reserved_holes(&self, orphans: &mut [Orphan], awaited: &[Segment]) {
@@ -149,8 +180,11 @@ impl Search<'_> {
             return;
         }
 
+        let named = with_ancestors(orphans, awaited);
         for orphan in orphans {
-            let is_proven = orphan.standing == Standing::Own;
+            // An outdated object has this history's records too, so a comparison does not keep it out.
+            let may_be_outdated = self.was_compacted && !named.contains(&orphan.segment.random);
+            let is_proven = orphan.standing == Standing::Own && !may_be_outdated;
             if !is_proven && awaited.iter().any(|one| one.is_hole() && overlaps(one, &orphan.segment.offsets())) {
                 orphan.standing = Standing::Foreign;
             }
@@ -185,7 +219,9 @@ impl Search<'_> {
     fn judge_footer(&self, segment: Segment, footer: &Footer, awaited: &[Segment], epochs: &Epochs) -> Orphan {
         let in_pages = footer.earlier.pages.iter().map(|page| &page.last.segment);
         let earlier = in_pages.chain(&footer.earlier.segments).rev();
-        let bytes_to_end = earlier.clone().next().map_or(0, Segment::bytes_to_end) + segment.bytes;
+        let previous = earlier.clone().next().copied();
+        let lowest_number = earlier.clone().map(|one| one.number).fold(segment.number, u64::min);
+        let bytes_to_end = previous.as_ref().map_or(0, Segment::bytes_to_end) + segment.bytes;
         let ancestors = earlier.filter(|one| !one.is_hole()).take(NEAREST_ANCESTORS).map(|one| one.random).collect();
 
         let has_same_epochs = epochs.first_difference(&epochs_of(footer), segment.offsets()).is_none();
@@ -203,7 +239,8 @@ impl Search<'_> {
         } else {
             Standing::Unknown
         };
-        Orphan { segment, ancestors, last_block: footer.blocks.last().copied(), has_same_epochs, standing }
+        let last_block = footer.blocks.last().copied();
+        Orphan { segment, ancestors, previous, lowest_number, last_block, has_same_epochs, standing }
     }
 
     /// Uploads wait meanwhile. The newest come first, because one of our own also proves its ancestors.
@@ -336,6 +373,17 @@ impl Search<'_> {
         };
         Ok(unless_lost(download.await)?.unwrap_or_default())
     }
+}
+
+/// Each by its [`Segment::random`].
+fn with_ancestors(orphans: &[Orphan], segments: &[Segment]) -> BTreeSet<u64> {
+    let mut all: BTreeSet<u64> = segments.iter().map(|segment| segment.random).collect();
+    for orphan in orphans.iter().rev() {
+        if all.contains(&orphan.segment.random) {
+            all.extend(&orphan.ancestors);
+        }
+    }
+    all
 }
 
 /// Passes each standing on to the ancestors.

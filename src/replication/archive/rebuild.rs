@@ -52,14 +52,13 @@ impl Entry {
 impl Rebuild<'_> {
     /// Returns the offsets of which it has found no copy.
     pub async fn run(mut self, inventory: &Inventory) -> Result<Vec<Range<i64>>, ArchiveError> {
-        let mut orphans = self.find_orphans(inventory).await?;
+        let orphans = self.find_orphans(inventory).await?;
         let lost = inventory.lost.iter().map(|segment| Entry { segment: *segment, is_lost: true });
         let mut named: Vec<Entry> = inventory.intact.iter().copied().map(Entry::intact).chain(lost).collect();
         named.sort_by_key(|entry| entry.segment.base_offset);
         if self.replaces_whole_chain() {
             // The log was uploaded anew before it evicted. That upload may lack the tombstones of this chain's records.
             named.clear();
-            orphans.usable.extend(&inventory.intact);
         }
         let kept_segments = named.iter().filter(|entry| !entry.is_lost).count();
 
@@ -109,6 +108,8 @@ impl Rebuild<'_> {
     async fn find_orphans(&mut self, inventory: &Inventory) -> Result<Orphans, ArchiveError> {
         let id = self.partition.id();
         let offsets = self.offsets.clone();
+        let config = self.partition.config();
+        let purged_end = self.partition.log().purged_end()?;
         let search = Search {
             bucket: self.bucket,
             id,
@@ -116,6 +117,8 @@ impl Rebuild<'_> {
             inventory,
             offsets,
             is_vouched_for: self.is_vouched_for(),
+            was_compacted: config.cleanup_compact || config.was_compacted || purged_end > 0,
+            purged_end,
         };
         let mut orphans = Box::pin(search.run(&mut self.copies)).await?;
 

@@ -139,7 +139,8 @@ pub(super) async fn judge(
     open.sort_by_key(|object| object.name.id);
     let partitions: Vec<&[Object]> = open.chunk_by(|one, next| one.name.id == next.name.id).collect();
     for some in partitions.chunks(PARALLEL_REQUESTS) {
-        for part in join_all(some.iter().map(|objects| by_footers(bucket, image, objects, committed))).await {
+        for part in join_all(some.iter().map(|objects| by_footers(bucket, image, generation, objects, committed))).await
+        {
             judged.unneeded.extend(part.unneeded);
             judged.needing.extend(part.needing);
             judged.ahead_objects += part.ahead_objects;
@@ -153,6 +154,7 @@ pub(super) async fn judge(
 async fn by_footers(
     bucket: &Bucket,
     image: &MetadataImage,
+    generation: u64,
     objects: &[Object],
     committed: &HashSet<SegmentName>,
 ) -> Judged {
@@ -172,7 +174,7 @@ async fn by_footers(
             } else if place == Err(0) && !segments.is_empty() && committed.contains(&object.name) {
                 // This is what retention leaves, so it must cost no request. Other objects may reach above the log start.
                 judged.unneeded.push(Garbage { object, reason: Unneeded::BelowLogStart });
-            } else if let Some(reason) = judge_orphan(bucket, &segments, &archive, object).await? {
+            } else if let Some(reason) = judge_orphan(bucket, &segments, &archive, generation, object).await? {
                 judged.unneeded.push(Garbage { object, reason });
             } else if object.name.number >= archive.number || object.name.base_offset >= archive.end_offset() {
                 judged.ahead_objects += 1;
@@ -192,6 +194,7 @@ async fn judge_orphan(
     bucket: &Bucket,
     segments: &[Segment],
     archive: &Archive,
+    generation: u64,
     object: Object,
 ) -> Result<Option<Unneeded>, BucketError> {
     #[cfg(any(test, feature = "testing"))]
@@ -217,6 +220,10 @@ async fn judge_orphan(
         }
         if object.name.number < chain.first_number {
             return Ok(Some(Unneeded::ChainEnded));
+        }
+        // After a restore, it may be the chain that is outdated. Then a rebuild needs this later upload.
+        if generation != FIRST_GENERATION && object.name.number >= archive.number {
+            return Ok(None);
         }
     }
 
