@@ -7,6 +7,10 @@ set -euo pipefail
 here="$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)"
 venv="${OTTLA_CACHE:-$HOME/.cache/ottla}/python-compat"
 pins="$(sha256sum "$here/requirements.txt" | cut -c1-16)"
+# Several suites may begin at once.
+mkdir -p "$(dirname "$venv")"
+exec 9> "$venv.lock"
+flock 9
 if [ "$(cat "$venv/pins" 2>/dev/null || true)" != "$pins" ]; then
     rm -rf "$venv"
     python3 -m venv "$venv" >&2
