@@ -202,7 +202,10 @@ impl Guard {
             }
             let late = next.elapsed();
             if late > PAUSED {
-                tracing::warn!(late_ms = late.as_millis(), "this process was paused: all brokers get a new session");
+                tracing::warn!(
+                    late_ms = late.as_millis(),
+                    "this process was paused, or its quorum was slow: all brokers get a new session"
+                );
                 self.sessions.begin_anew();
             }
         }
