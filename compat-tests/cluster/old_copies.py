@@ -110,6 +110,15 @@ def test_an_outdated_copy_is_also_noticed_without_the_first_log_directory() -> N
         node.settings["ottla.restore.partial"] = "true"
         cluster.restart(node)
         eventually("it has caught up", lambda: in_sync(other, "records") == [2])
+        reassign(other, "--execute", [2])
+        eventually("it is alone", lambda: in_sync(other, "records") == [1])
+        write(node, "records", "last")
+
+        # The copy in the first directory was the newer one, but lacks these records.
+        del node.settings["ottla.restore.partial"]
+        start_with(node, old, first, third)
+        cluster.until_ready()
+        assert [read(node, "records", name) for name in ("before", "after", "last")] == [RECORDS] * 3
 
 
 def test_the_source_of_a_move_does_not_stand_in_for_its_missing_target() -> None:

@@ -426,10 +426,11 @@ impl Node {
         let knows_last_run = quorum_note::catch_up(&config, &broker.cluster).await?;
         if !knows_last_run {
             rewinds::follow_restored_controllers(&config);
+            broker.replicas.doubt_assignments();
         }
-        // An adopted folder gets a new id too. The adoption compares its history, and has better advice.
-        if adopted.folders.is_empty() {
-            backups::check_returned_directories(&config, &broker.cluster.image(), broker.replicas.stores())?;
+        // A newly adopted folder gets a new id too. The adoption compares its history, and has better advice.
+        if adopted.inheritance.is_none() {
+            backups::check_returned_directories(&config, &broker.cluster.image(), &broker.replicas).await?;
         }
         quorum_note::write(&config, &broker.cluster.image())?;
         adoption::joined(&adopted, &broker).await?;

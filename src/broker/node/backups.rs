@@ -19,6 +19,7 @@ use crate::config::meta_properties::{LAST_RUN, MetaError, OLDER_BACKUP, OWN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, meta_properties};
 use crate::replica::ReplicaManager;
 use crate::replica::manager::ReplicaOptions;
+use crate::replica::manager::newest_copies::Differences;
 use crate::store::moment;
 use crate::store::{Health, RecordStore, StoreAdmin};
 use crate::types::BrokerId;
@@ -103,35 +104,35 @@ pub(super) async fn open_replicas(options: ReplicaOptions) -> Result<ReplicaMana
 }
 
 /// If all directories of the last run are missing, their notes are too. Any replica in the others may be outdated.
-pub(super) fn check_returned_directories(
+pub(super) async fn check_returned_directories(
     config: &BrokerConfig,
     image: &MetadataImage,
-    stores: &[Arc<dyn RecordStore>],
+    replicas: &ReplicaManager,
 ) -> Result<(), NodeError> {
     let Some(before) = image.broker(config.node_id).filter(|before| !before.log_dirs.is_empty()) else { return Ok(()) };
     let is_explained = |path: &Path| {
         let was_there = meta_properties::all_ids(path).iter().any(|id| before.log_dirs.contains(id))
             || super::last_run::names_registration(path, before.incarnation_id);
         let is_restored = directory_history::is_backup(path) == Some(true) || Mark::Restored.is_in(path);
-        was_there || is_restored || Mark::LostWrites.is_in(path)
+        was_there || is_restored
     };
-    let online: Vec<_> = stores.iter().filter(|store| store.offline().is_none()).collect();
+    let online: Vec<_> = replicas.stores().iter().filter(|store| store.offline().is_none()).cloned().collect();
     if online.iter().any(|store| is_explained(store.path())) {
         return Ok(());
     }
 
-    let is_replica = |id| image.partition(&id).is_some_and(|state| state.replicas.contains(&config.node_id));
-    for store in &online {
-        if let Some(row) = store.partitions()?.iter().find(|row| is_replica(row.id)) {
-            let problem = format!(
-                "{} may have an outdated copy of partition {}: this broker last ran with another log directory, which is missing",
-                store.path().display(),
-                row.id
-            );
-            return refuse_outdated(config, &problem, online.iter().map(|store| store.path()));
-        }
+    let is_replica = |id: &_| image.partition(id).is_some_and(|state| state.replicas.contains(&config.node_id));
+    let differences = Differences::without_notes(&online, image.offset(), is_replica)?;
+    let is_overruled = online.iter().any(|store| Mark::LostWrites.is_in(store.path()));
+    if let Some((id, path)) = differences.outdated.first().filter(|_| !is_overruled) {
+        let problem = format!(
+            "{} may have an outdated copy of partition {id}: this broker last ran with another log directory, which is missing",
+            path.display()
+        );
+        refuse_outdated(config, &problem, online.iter().map(|store| store.path()))?;
     }
-    Ok(())
+
+    Ok(replicas.newest_copies().accept(differences).await?)
 }
 
 fn refuse_outdated<'a>(

@@ -75,7 +75,34 @@ pub struct Differences {
     promotions: Vec<(Arc<dyn RecordStore>, Write)>,
 }
 
+type Copies<'a> = BTreeMap<TopicIdPartition, Vec<(&'a Arc<dyn RecordStore>, PartitionRow)>>;
+
+fn copies_in(stores: &[Arc<dyn RecordStore>]) -> Result<Copies<'_>, StoreError> {
+    let mut copies = Copies::new();
+    for store in stores {
+        for row in store.partitions()? {
+            copies.entry(row.id).or_default().push((store, row));
+        }
+    }
+    Ok(copies)
+}
+
 impl Differences {
+    /// For a broker that lacks the notes of its last run. A newer copy of each replica may have been created up to this
+    /// offset of the metadata. Blocks.
+    pub fn without_notes(
+        stores: &[Arc<dyn RecordStore>],
+        metadata_offset: i64,
+        is_replica: impl Fn(&TopicIdPartition) -> bool,
+    ) -> Result<Self, StoreError> {
+        let newest = Version { created_at: Some(metadata_offset), moves: i64::MAX };
+        let mut differences = Self::default();
+        for (_, places) in copies_in(stores)?.into_iter().filter(|(id, _)| is_replica(id)) {
+            differences.compare(&places, Some(newest))?;
+        }
+        Ok(differences)
+    }
+
     fn compare(
         &mut self,
         copies: &[(&Arc<dyn RecordStore>, PartitionRow)],
@@ -129,14 +156,7 @@ impl NewestCopies {
             }));
         }
 
-        let mut copies = BTreeMap::<_, Vec<_>>::new();
-        if stores.len() > 1 || !noted.is_empty() {
-            for store in stores {
-                for row in store.partitions()? {
-                    copies.entry(row.id).or_default().push((store, row));
-                }
-            }
-        }
+        let mut copies = if stores.len() > 1 || !noted.is_empty() { copies_in(stores)? } else { Copies::new() };
         copies.retain(|id, places| places.len() > 1 || noted.contains_key(id));
 
         let mut differences = Differences::default();
@@ -151,11 +171,17 @@ impl NewestCopies {
 
     /// The broker goes on with what it has found.
     pub async fn accept(&self, differences: Differences) -> Result<(), StoreError> {
+        // All are submitted first, so that they share their fsyncs.
+        let mut results = Vec::new();
         for (store, promotion) in differences.promotions {
             let (sender, synced) = oneshot::channel();
             store.submit(promotion, Durability::Synced, Box::new(|result| drop(sender.send(result))))?;
+            results.push(synced);
+        }
+        for synced in results {
             synced.await.unwrap_or(Err(StoreError::Closed))?;
         }
+
         self.store(differences.found).await;
         Ok(())
     }
