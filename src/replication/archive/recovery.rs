@@ -271,7 +271,7 @@ async fn prepare_leader(
             save_unarchived(partition, archive_end..archive_end, &Epochs::default()).await?;
             partition.start_over(leader_epoch, archive_end, History::default(), Reason::LogStart).await?
         }
-        Some(chain) if log_end < archive_end || diverges(partition, chain).await? => {
+        Some(chain) if log_end < archive_end || diverges(archiver, partition, chain).await? => {
             let bucket = archiver.replicas.archiving().bucket()?;
             if chain.whole.is_some() {
                 download(bucket, partition, leader_epoch, chain, archive.start_offset).await?;
@@ -289,7 +289,22 @@ async fn prepare_leader(
 }
 
 /// Whether the log has another record where the chain has its last one.
-async fn diverges(partition: &Partition, chain: &Chain) -> Result<bool, LogError> {
+async fn diverges(archiver: &Archiver, partition: &Partition, chain: &Chain) -> Result<bool, ArchiveError> {
+    if chain.end_epoch.is_some() || !partition.has_missed_history_of(chain)? {
+        return Ok(has_other_end_epoch(partition, chain).await?);
+    }
+
+    // Compaction had removed the chain's last record, so only the footer has its epoch.
+    let bucket = archiver.replicas.archiving().bucket()?;
+    let footer = unless_lost(bucket.footer(partition.id(), &chain.newest.segment).await)?;
+    let end_epoch = footer.and_then(|footer| epochs_of(&footer).epoch_at(chain.end_offset() - 1));
+
+    // An epoch that this log has seen may be the uploader's guess.
+    let latest_epoch = partition.log().latest_epoch()?.map_or(0, |latest| latest.epoch);
+    Ok(end_epoch > Some(latest_epoch) && chain.end_offset() > partition.log().start_offset())
+}
+
+async fn has_other_end_epoch(partition: &Partition, chain: &Chain) -> Result<bool, LogError> {
     let (log, end_offset) = (partition.log(), chain.end_offset());
     if !partition.may_diverge_from(chain) || end_offset <= log.start_offset() {
         return Ok(false);
@@ -316,9 +331,8 @@ async fn diverges(partition: &Partition, chain: &Chain) -> Result<bool, LogError
         return Ok(Some(epoch) < chain.end_epoch);
     }
 
-    // Without proof, the epochs decide only for a log that has missed both a rewind and the leader of the last upload.
-    let latest_epoch = log.latest_epoch()?.map_or(0, |latest| latest.epoch);
-    Ok(latest_epoch < chain.newest.segment.leader_epoch && partition.was_rewound_after(latest_epoch))
+    // Without proof, the epochs decide only for such a log.
+    partition.has_missed_history_of(chain)
 }
 
 /// `None` if no record follows, or if damage comes first.

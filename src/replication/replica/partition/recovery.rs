@@ -37,9 +37,10 @@ impl Partition {
         let before = self.leadership();
         let begins = state.leader == self.broker_id
             && (before.leader, before.leader_epoch) != (state.leader, state.leader_epoch);
+        let may_differ = |chain| self.may_diverge_from(chain) || self.has_missed_history_of(chain) != Ok(false);
         let may_lack = || {
             self.log.end_offset().min(self.log.next_offset()) < known.archive.end_offset()
-                || known.archive.chain.as_ref().is_some_and(|chain| self.may_diverge_from(chain))
+                || known.archive.chain.as_ref().is_some_and(may_differ)
                 || self.lost_markers(&known.archive).is_ok_and(|markers| !markers.is_empty())
         };
         let was_waiting = elected.take().is_some();
@@ -56,6 +57,16 @@ impl Partition {
     /// compacted log does not know where each epoch began.
     pub(crate) fn may_diverge_from(&self, chain: &Chain) -> bool {
         chain.end_epoch.is_some() && self.log.epoch_at(chain.end_offset() - 1) != Ok(chain.end_epoch)
+    }
+
+    /// Whether this log has missed both a rewind and the leader of the chain's last upload.
+    pub(crate) fn has_missed_history_of(&self, chain: &Chain) -> Result<bool, LogError> {
+        if !self.was_rewound_after(0) {
+            return Ok(false);
+        }
+
+        let latest_epoch = self.log.latest_epoch()?.map_or(0, |latest| latest.epoch);
+        Ok(latest_epoch < chain.newest.segment.leader_epoch && self.was_rewound_after(latest_epoch))
     }
 
     /// Every transaction that begins in the archive had a committed marker. Returns those that are open in this log: the
