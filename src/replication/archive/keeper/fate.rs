@@ -18,6 +18,7 @@ use crate::bucket::inventory::{Object, unless_lost};
 use crate::bucket::segment::{SEGMENTS, Segment, SegmentName};
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::MetadataImage;
+use crate::cluster::decide::archives::is_deleted_on_disable;
 use crate::cluster::metadata::archive::Archive;
 use crate::log::patch::is_stand_in_marker;
 use crate::protocol::record_batch::Batches;
@@ -110,7 +111,10 @@ fn by_name(image: &MetadataImage, generation: u64, name: &SegmentName, was_commi
         return if may_be_committed { Fate::Uncommitted } else { Fate::Open };
     }
     let Some(chain) = archive.and_then(|archive| archive.chain.as_ref()) else {
-        return Fate::Unneeded(Unneeded::ChainEnded);
+        // If a restored chain expires before its rebuild, the number passes objects that the backup has never known.
+        let may_be_forgotten =
+            generation != FIRST_GENERATION && !was_committed && !is_deleted_on_disable(image, &name.id);
+        return if may_be_forgotten { Fate::Open } else { Fate::Unneeded(Unneeded::ChainEnded) };
     };
     // A whole log begins new chains all the time. That frees only the objects of its own history.
     if name.number < chain.first_number && (chain.whole.is_none() || was_committed) {

@@ -557,3 +557,18 @@ async fn a_stand_in_marker_makes_no_orphan_foreign() {
         assert_eq!(within(&bucket, SEGMENTS).contains(&orphan.key(ID)), stays);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_a_restored_chain_frees_no_later_object() {
+    let (bucket, node, _) = with_segments(1).await;
+    let backup = node.image();
+    let later = node.upload().await.newest.segment;
+    node.kill().await;
+
+    let node = Node::from_backup(&bucket, &backup, Faults::default()).await;
+    node.register().await;
+    node.keeper.claim().await.unwrap();
+    node.change(later.base_offset, ArchiveChange::Trim(None)).await;
+    sleep(2 * SWEEP_INTERVAL).await;
+    assert_eq!(within(&bucket, SEGMENTS), keys(&[later]));
+}

@@ -147,7 +147,7 @@ fn committed(
 }
 
 /// Whether only those records of the partition will stay that are on the disks of its replicas.
-pub(super) fn is_deleted_on_disable(image: &MetadataImage, id: &TopicIdPartition) -> bool {
+pub(crate) fn is_deleted_on_disable(image: &MetadataImage, id: &TopicIdPartition) -> bool {
     let topic = image.topic_name(&id.topic_id).map(|name| ConfigResource::topic(Arc::clone(name)));
     let Some(configs) = topic.and_then(|topic| image.configs(&topic)) else { return false };
     let has = |key: &str, wanted: &str| configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case(wanted));
