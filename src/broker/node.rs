@@ -564,6 +564,7 @@ impl Node {
         // The compactor must end before the stores close.
         let _ = tokio::task::spawn_blocking(move || drop(compactor)).await;
         broker.replicas.stop_moves().await;
+        upkeep::store_high_watermarks(&broker);
         broker.cluster.say_goodbye().await;
         controllers.stop(LAST_ANSWERS_BOUND).await;
         if close(broker.replicas.stores(), Some(&broker.cluster)).await {

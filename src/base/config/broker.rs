@@ -120,6 +120,7 @@ broker_fields! {
     replica_fetch_min_bytes: i32 = "replica.fetch.min.bytes";
     replica_fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes";
     replica_fetch_wait_max_ms: i32 = "replica.fetch.wait.max.ms";
+    replica_high_watermark_checkpoint_interval_ms: i64 = "replica.high.watermark.checkpoint.interval.ms";
     replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms";
     replica_selector_class: Option<String> = "replica.selector.class";
     replica_socket_timeout_ms: i32 = "replica.socket.timeout.ms";

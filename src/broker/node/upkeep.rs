@@ -24,6 +24,7 @@ use crate::status::few_replicas;
 use crate::status::gauges::{self, Workers};
 use crate::status::lag::{self, Lags};
 use crate::status::losses::Losses;
+use crate::types::blocking::may_block;
 use crate::types::id::uuid_from_text;
 use crate::types::limits::RUN_TARGET_BYTES;
 
@@ -34,6 +35,9 @@ const STRAY_CHECK: Duration = Duration::from_secs(60);
 const SIZE_CHECK: Duration = Duration::from_millis(250);
 const FAST_SIZE_CHECK: Duration = Duration::from_millis(100);
 const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Kafka takes any number as the interval.
+const SHORTEST_CHECKPOINT: Duration = Duration::from_millis(100);
 
 const CONFIRMATION_RETRY: Duration = Duration::from_millis(500);
 /// An election takes less.
@@ -61,6 +65,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(retention(Arc::clone(broker))),
         Box::pin(sizes(Arc::clone(broker))),
         Box::pin(flushes(Arc::clone(broker))),
+        Box::pin(high_watermarks(Arc::clone(broker))),
         Box::pin(share_states(Arc::clone(broker))),
         Box::pin(delegation_tokens(Arc::clone(broker))),
         Box::pin(disk_budget::keep(Arc::clone(broker), losses)),
@@ -302,6 +307,21 @@ async fn flushes(broker: Arc<Broker>) {
                 warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot sync");
             }
         }
+    }
+}
+
+async fn high_watermarks(broker: Arc<Broker>) {
+    let interval = millis(broker.config().replica_high_watermark_checkpoint_interval_ms).max(SHORTEST_CHECKPOINT);
+    let mut ticks = every(interval, interval);
+    loop {
+        ticks.tick().await;
+        store_high_watermarks(&broker);
+    }
+}
+
+pub(super) fn store_high_watermarks(broker: &Broker) {
+    if broker.cluster.image().brokers().count() > 1 {
+        may_block(|| broker.replicas.partitions().iter().for_each(|partition| partition.store_high_watermark()));
     }
 }
 

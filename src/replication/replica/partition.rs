@@ -288,6 +288,8 @@ pub struct Partition {
     rewound_in: AtomicI32,
     /// The last leader epoch in which this process has seen that the leader has all records of this log.
     matched_epoch: AtomicI32,
+    /// The last high watermark that was stored without an append.
+    checkpoint: AtomicI64,
     /// The leader epoch in which this follower needs no comparison with its leader any more, if not negative.
     compared_in: AtomicI32,
     /// The leader from which this process has got the last records, perhaps this broker. -1: none.
@@ -382,6 +384,7 @@ impl Partition {
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),
             matched_epoch: AtomicI32::new(0),
+            checkpoint: AtomicI64::new(0),
             compared_in: AtomicI32::new(-1),
             tail_source: AtomicI32::new(-1),
             gap: Gap::default(),
@@ -435,6 +438,7 @@ impl Partition {
         if current.replicas == 0 && next.replicas > 1 {
             // The other replicas may not have all of this log.
             self.progress.commit(self.stored_high_watermark(), 0);
+            self.checkpoint.store(self.high_watermark(), Ordering::Relaxed);
         }
         let before = std::mem::replace(&mut *current, next);
         let (led, leads) = (before.leader == self.broker_id, next.leader == self.broker_id);
@@ -570,7 +574,17 @@ impl Partition {
         self.progress.committed.wait_for(self.log.next_offset()).done().await
     }
 
-    /// The high watermark from the last append. If the store cannot read it, the start of the log is safe: it rises again.
+    /// An append stores the high watermark from before it. So after a restart, its own records would stay hidden until
+    /// enough replicas are in sync.
+    pub fn store_high_watermark(&self) {
+        let offset = self.high_watermark();
+        let is_due = self.checkpoint.load(Ordering::Relaxed) != offset && self.leadership().replicas > 1;
+        if is_due && self.log.store_rows(vec![rows::row(rows::HIGH_WATERMARK, Some(offset))]).is_ok() {
+            self.checkpoint.store(offset, Ordering::Relaxed);
+        }
+    }
+
+    /// The high watermark from the last append or checkpoint. If the store cannot read it, the start of the log is safe: it rises again.
     fn stored_high_watermark(&self) -> i64 {
         let (start, end) = (self.log.start_offset(), self.log.end_offset());
         let place = self.log.place();

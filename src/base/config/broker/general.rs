@@ -144,8 +144,8 @@ pub(super) const GENERAL: &[ConfigKey] = keys! {
         "The maximum number of bytes that a follower asks for in one fetch, over all partitions.";
     "replica.fetch.wait.max.ms", Int, Is("500"), Any, High, ReadOnly, Works:
         "How long a leader holds a follower's fetch that has too few bytes.";
-    "replica.high.watermark.checkpoint.interval.ms", Long, Is("5000"), Any, High, ReadOnly, Moot:
-        "How often Kafka writes high watermarks to a file. Ottla keeps them in its index.";
+    "replica.high.watermark.checkpoint.interval.ms", Long, Is("5000"), Any, High, ReadOnly, Works:
+        "How often a broker stores the high watermarks that have changed.";
     "replica.lag.time.max.ms", Long, Is("30000"), Any, High, ReadOnly, Works:
         "A follower that has not caught up for this long leaves the in-sync replicas.";
     "replica.selector.class", String, Null, OneOf(&[LEADER_SELECTOR, RACK_SELECTOR]), Medium, ReadOnly, Works:
