@@ -10,6 +10,10 @@ use crate::types::{LeaderEpoch, TopicIdPartition};
 /// More elections than a partition has between a backup and its restore.
 const FORGOTTEN_EPOCHS: LeaderEpoch = 10_000;
 
+/// An epoch follows the clock if it is at most so far ahead. A restore is followed by a few elections within seconds.
+const NEAR_CLOCK: LeaderEpoch = 100;
+const LEAST_STEP_NEAR_CLOCK: LeaderEpoch = 5;
+
 /// The beginning of 2026.
 const CLOCK_START_MS: i64 = 1_767_225_600_000;
 /// These limits keep a clock that is far ahead from using up the epochs.
@@ -29,14 +33,19 @@ pub(super) fn skip(id: TopicIdPartition, before: &PartitionState, known_epoch: L
 pub fn after_restore(image: &MetadataImage, now_ms: i64) -> Vec<Record> {
     let seconds_since = |time_ms: i64, most_s: i64| ((now_ms - time_ms) / 1000).clamp(0, most_s) as LeaderEpoch;
     let by_clock = seconds_since(CLOCK_START_MS, MOST_CLOCK_S);
-    // After an earlier restore, the epochs can be ahead of the clock.
+    // For a clock that is wrong, or was so at an earlier restore.
     let restored_at_ms = Position::of(image).map_or(0, |position| position.restored_at_ms);
     let least_step = FORGOTTEN_EPOCHS + seconds_since(restored_at_ms, MOST_STEP_S);
 
+    // An epoch must not run ahead of the clock without need: the restore of an older backup would then lower it.
+    let next_epoch = |epoch: LeaderEpoch| {
+        let follows_clock = by_clock > FORGOTTEN_EPOCHS && epoch < by_clock + NEAR_CLOCK;
+        let step = if follows_clock { LEAST_STEP_NEAR_CLOCK } else { least_step };
+        epoch.saturating_add(step).max(by_clock)
+    };
+
     let partitions = image.topics().flat_map(|topic| topic.partitions_by_id());
-    partitions
-        .map(|(id, state)| set_epoch(id, state, state.leader_epoch.saturating_add(least_step).max(by_clock)))
-        .collect()
+    partitions.map(|(id, state)| set_epoch(id, state, next_epoch(state.leader_epoch))).collect()
 }
 
 /// Takes the epochs that a broker has seen, at most one for each partition.
