@@ -40,6 +40,12 @@ pub trait StoreStatus: Send + Sync + 'static {
         None
     }
 
+    /// Whether accepted writes do not fit on the disk, while a start would. Deletions wait behind these writes. A restart
+    /// drops them: none of them is acknowledged.
+    fn restart_helps(&self) -> bool {
+        false
+    }
+
     /// How many writes wait for the writer.
     fn queued_writes(&self) -> usize;
 }

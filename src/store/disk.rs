@@ -283,6 +283,10 @@ impl StoreStatus for DiskStore {
         self.shared.awaits_space()
     }
 
+    fn restart_helps(&self) -> bool {
+        self.shared.restart_helps()
+    }
+
     fn health(&self) -> Health {
         self.shared.health()
     }

@@ -77,18 +77,24 @@ pub fn stall_limit(broker: &Broker) -> Duration {
 /// A sentence for each log directory that hangs, and for the metadata log.
 pub fn hung_disks(broker: &Broker) -> Vec<String> {
     let limit = stall_limit(broker);
-    // Writes also wait on a volume without any space, and a restart would not help there.
-    let stores = broker
-        .replicas
-        .stores()
-        .iter()
-        .filter(|store| !store.space().is_ok_and(|space| space.usable_bytes < NO_SPACE_BYTES));
-    let stores = stores
-        .filter_map(|store| store.stall(limit).map(|time| (format!("log directory {}", store.path().display()), time)));
-    let metadata = broker.cluster.stall(limit).map(|time| ("the metadata log".to_owned(), time));
+    let hangs = |what: &str, time| format!("the disk of {what} has not answered for {}", readable(time));
 
-    let sentence = |(what, time)| format!("the disk of {what} has not answered for {}", readable(time));
-    stores.chain(metadata).map(sentence).collect()
+    let stores = broker.replicas.stores().iter().filter_map(|store| {
+        let time = store.stall(limit)?;
+        let what = format!("log directory {}", store.path().display());
+        if store.restart_helps() {
+            let time = readable(time);
+            return Some(format!(
+                "{what} is full, and its writes and deletions have waited for {time}: free some space, or restart the broker. If you have deleted topics meanwhile, stop it after that restart and run `ottla store strays --remove`"
+            ));
+        }
+
+        // Writes also wait on a volume without any space, and a start would fail there.
+        let is_full = store.space().is_ok_and(|space| space.usable_bytes < NO_SPACE_BYTES);
+        (!is_full).then(|| hangs(&what, time))
+    });
+    let metadata = broker.cluster.stall(limit).map(|time| hangs("the metadata log", time));
+    stores.chain(metadata).collect()
 }
 
 impl Status {

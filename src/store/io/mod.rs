@@ -292,6 +292,16 @@ pub fn space_of(path: &Path) -> io::Result<Space> {
     Ok(Space { total_bytes: bytes(told.f_blocks), usable_bytes: bytes(told.f_bavail) })
 }
 
+/// Whether [`space_of`] only reads the kernel's counters. Other file systems may ask a server, which can hang.
+pub(crate) fn has_space_in_memory(path: &Path) -> bool {
+    const EXT4: u32 = 0xEF53;
+    const XFS: u32 = 0x5846_5342;
+    const BTRFS: u32 = 0x9123_683E;
+    const TMPFS: u32 = 0x0102_1994;
+    const OVERLAY: u32 = 0x794C_7630;
+    rustix::fs::statfs(path).is_ok_and(|told| matches!(told.f_type as u32, EXT4 | XFS | BTRFS | TMPFS | OVERLAY))
+}
+
 /// Makes the names in a folder durable.
 pub fn sync_folder(path: &Path) -> io::Result<()> {
     sync_names_of(path, Optional::default())

@@ -18,8 +18,16 @@ const SPARE: &str = ".spare";
 const MIB: u64 = 1024 * 1024;
 /// For RocksDB's small files, a small record file, and the first writes.
 const START_BYTES: u64 = 2 * MIB;
+/// A start usually succeeds with this.
+const LEAST_START_BYTES: u64 = START_BYTES / 2;
+const CHECKS_BYTES: u64 = 64 * 1024;
 /// The file grows only while more than this is free.
 const LEFT_FREE_BYTES: u64 = 4 * MIB;
+
+/// Makes room for the small files that a start writes while it checks whether it may use the directory.
+pub fn prepare_checks(directory: &Path) {
+    release(directory, CHECKS_BYTES);
+}
 
 /// Call this for each log directory, and for that of the metadata, before anything in it is opened.
 pub fn prepare_start(directory: &Path) {
@@ -48,7 +56,20 @@ fn free_bytes(directory: &Path) -> u64 {
 
 /// Whether the file can give so much, and still has enough for a flush and a start.
 pub(crate) fn has_surplus(directory: &Path, bytes: u64) -> bool {
-    fs::metadata(directory.join(SPARE)).is_ok_and(|file| file.len() >= bytes + 2 * START_BYTES)
+    length_bytes(directory) >= bytes + 2 * START_BYTES
+}
+
+/// Whether the file can give all that is missing of `needed_bytes`, and still has enough for a start.
+pub(crate) fn can_lend(directory: &Path, needed_bytes: u64) -> bool {
+    has_free(directory, needed_bytes.saturating_sub(length_bytes(directory).saturating_sub(START_BYTES)))
+}
+
+pub(crate) fn allows_start(directory: &Path) -> bool {
+    has_free(directory, LEAST_START_BYTES.saturating_sub(length_bytes(directory)))
+}
+
+fn length_bytes(directory: &Path) -> u64 {
+    fs::metadata(directory.join(SPARE)).map_or(0, |file| file.len())
 }
 
 /// Frees as much as is missing of `needed_bytes`, if there is so much. Returns how much that was.

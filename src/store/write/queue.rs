@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use super::accepted_offsets::AcceptedOffsets;
 use crate::index::Index;
 use crate::index::table::Table;
-use crate::io::BLOCK_BYTES;
+use crate::io::{BLOCK_BYTES, has_space_in_memory};
 use crate::options::{Reserves, StoreOptions};
 use crate::read::Reader;
 use crate::reclaim::move_jobs::Moves;
@@ -31,6 +31,9 @@ const SMALLEST_FLUSH_BYTES: u64 = 512 * 1024;
 /// So much of a record file is kept for deletions on a full disk.
 const DELETIONS_BYTES: u64 = 64 * 1024;
 const NO_FILE: u64 = u64::MAX;
+
+/// Fewer bytes of records than this are accepted without a look at the free space. The smallest `.spare` can take them.
+const MOST_UNCHECKED_BYTES: u64 = 1024 * 1024;
 
 /// Writes that are accepted together, and whom to tell when they are done.
 pub(crate) struct Item {
@@ -93,6 +96,10 @@ pub(crate) struct Shared {
     trapped_bytes: AtomicU64,
     /// Free space of the file system at the last check.
     usable_bytes: AtomicU64,
+    /// The size of the records since [`Self::check_space_for`] last looked. `None` if a look may block.
+    unchecked_bytes: Option<AtomicU64>,
+    /// See [`crate::StoreStatus::restart_helps`].
+    restart_helps: AtomicBool,
     /// What is left of the record file that the writer writes to; [`NO_FILE`] if there is none.
     room_bytes: AtomicU64,
     /// The whole result of the last check.
@@ -145,6 +152,8 @@ impl Shared {
         };
         Shared {
             path: options.path.clone(),
+            unchecked_bytes: has_space_in_memory(&options.path.join("records")).then(AtomicU64::default),
+            restart_helps: AtomicBool::new(false),
             options,
             reserves,
             index,
@@ -224,6 +233,9 @@ impl Shared {
         if matches!(writes.first(), Some(Write::Append(append)) if !append.may_use_reserve) {
             self.in_demand.store(true, Ordering::Relaxed);
         }
+        let bytes = record_bytes(&writes);
+        self.check_space_for(bytes as u64);
+
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return Err(StoreError::Closed);
@@ -236,10 +248,36 @@ impl Shared {
             health => health,
         };
         parts.accepted_offsets.accept(&writes, health)?;
-        queue.bytes += record_bytes(&writes);
+        queue.bytes += bytes;
         self.timers.writes.begin();
         queue.items.push(Item { writes, durability, done: Waiter::new(done) });
         Ok(())
+    }
+
+    /// Notices that another program has just filled the disk. Until the next regular check, a burst could bring more
+    /// records than there is room for, and deletions would wait behind them.
+    fn check_space_for(&self, bytes: u64) {
+        let Some(unchecked_bytes) = &self.unchecked_bytes else { return };
+        if unchecked_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes < MOST_UNCHECKED_BYTES {
+            return;
+        }
+
+        // The regular check is soon enough while most of the reserve is there.
+        if let Ok(space) = self.reader.disk.space()
+            && space.usable_bytes < self.reserves.floor_bytes / 2
+        {
+            self.note_space(Ok(space));
+        }
+        // Only now, so that no other thread gets past meanwhile.
+        unchecked_bytes.store(0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn restart_helps(&self) -> bool {
+        self.restart_helps.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn note_restart_helps(&self, helps: bool) {
+        self.restart_helps.store(helps, Ordering::Relaxed);
     }
 
     /// Whether these writes may use the reserve, and fit into the record file. Then they need no new space. So groups can

@@ -16,6 +16,8 @@ const SMALLEST_BUDGET_FILE_BYTES: u64 = 1024 * 1024;
 const FILES_OF_A_BUDGET: u64 = 32;
 /// On a full disk.
 const TINY_FILE_BYTES: u64 = 64 * 1024;
+/// What a file system may need for a file, besides its content.
+const FILE_SYSTEM_BYTES: u64 = 64 * 1024;
 /// A record file has about 1/64 of the size of all live records. So the dead records that share a file with live ones, and the space allocated in advance, stay
 /// small compared to the live records.
 const FILES_OF_A_STORE: u64 = 64;
@@ -45,12 +47,9 @@ impl Writer {
         let mut new = Current { file, seed, size_bytes, position };
         if position + needed > size_bytes {
             new.size_bytes = position + needed;
-            let mut is_told = false;
-            while let Err(error) = new.file.set_len(new.size_bytes) {
-                if !self.waits_for_space(&error, &mut is_told)? {
-                    return Err(failed("enlarging", seed.file_id, &error));
-                }
-            }
+            let missing_bytes = || new.size_bytes.saturating_sub(new.file.len().unwrap_or(size_bytes));
+            self.allocate(missing_bytes, |_| new.file.set_len(new.size_bytes))?
+                .map_err(|error| failed("enlarging", seed.file_id, &error))?;
         }
         let filled_in = std::mem::replace(&mut self.file_begun, Instant::now()).elapsed();
         if let Some(full) = self.current.replace(new) {
@@ -71,39 +70,47 @@ impl Writer {
         Ok(())
     }
 
-    /// Returns the next record file. While the disk is full it waits, because accepted writes must not be lost.
     fn next_file(&mut self, needed: u64) -> Result<NewFile, StoreError> {
-        let mut is_told = false;
-        let mut size_bytes = self.affordable_file_bytes(needed);
-        loop {
-            let error = match self.file_manager.take(size_bytes) {
-                Ok(file) => return Ok(file),
-                Err(error) => error,
-            };
-            if !self.waits_for_space(&error, &mut is_told)? {
-                let what = format!("cannot create a record file: {error}");
-                return Err(StoreError::Io { file: self.shared.path.display().to_string(), what });
-            }
+        let mut file = self.file_manager.take(self.affordable_file_bytes(needed));
+        if is_disk_full(&file) {
             // What frees space needs little.
-            size_bytes = (needed + FILE_HEADER_BYTES as u64).max(TINY_FILE_BYTES);
+            let size_bytes = (needed + FILE_HEADER_BYTES as u64).max(TINY_FILE_BYTES);
+            file = self.allocate(|| size_bytes, |writer| writer.file_manager.take(size_bytes))?;
         }
+
+        file.map_err(|error| StoreError::Io {
+            file: self.shared.path.display().to_string(),
+            what: format!("cannot create a record file: {error}"),
+        })
     }
 
-    /// After an error: waits a moment if the disk is full. Otherwise returns false.
-    fn waits_for_space(&mut self, error: &io::Error, is_told: &mut bool) -> Result<bool, StoreError> {
-        if error.kind() != io::ErrorKind::StorageFull || self.shared.is_closed() {
-            return Ok(false);
+    /// Repeats `attempt` while the disk is full, because accepted writes must not be lost. Returns its last result.
+    fn allocate<T>(
+        &mut self,
+        missing_bytes: impl Fn() -> u64,
+        attempt: impl Fn(&Self) -> io::Result<T>,
+    ) -> Result<io::Result<T>, StoreError> {
+        let mut is_told = false;
+        loop {
+            let path = &self.shared.path;
+            let bytes = missing_bytes();
+            let needed_bytes = bytes + FILE_SYSTEM_BYTES;
+            // A deletion may take the last of the spare space. Records leave enough for a start, which is their way out.
+            let may_borrow = bytes <= TINY_FILE_BYTES || spare::can_lend(path, needed_bytes);
+            let result = if may_borrow { spare::lend(path, needed_bytes, || attempt(self)) } else { attempt(self) };
+
+            let must_wait = is_disk_full(&result) && !self.shared.is_closed();
+            self.shared.note_restart_helps(must_wait && !may_borrow && spare::allows_start(path));
+            if !must_wait {
+                return Ok(result);
+            }
+
+            if !std::mem::replace(&mut is_told, true) {
+                tracing::error!(path = %path.display(), needed_bytes, "the disk is full: writes wait until there is space");
+            }
+            self.remove_condemned()?;
+            std::thread::sleep(FULL_DISK_WAIT);
         }
-        if spare::release(&self.shared.path, 2 * TINY_FILE_BYTES) > 0 {
-            return Ok(true);
-        }
-        if !std::mem::replace(is_told, true) {
-            let path = self.shared.path.display();
-            tracing::error!(%path, %error, "the disk is full: writes wait until there is space");
-        }
-        self.remove_condemned()?;
-        std::thread::sleep(FULL_DISK_WAIT);
-        Ok(true)
     }
 
     /// As [`Self::next_file_bytes`], but smaller on a full disk.
@@ -123,4 +130,8 @@ impl Writer {
         let size = size.clamp(smallest.min(largest), largest);
         size.max(needed + FILE_HEADER_BYTES as u64)
     }
+}
+
+fn is_disk_full<T>(result: &io::Result<T>) -> bool {
+    result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
 }
