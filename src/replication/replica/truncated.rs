@@ -4,6 +4,8 @@
 //! The files are `truncated/TOPIC-PARTITION/OFFSET.EPOCH.log` in the log directory, in the format of Kafka's segments.
 //! Only people delete those that end in [`KEPT`].
 
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Write};
 use std::ops::Range;
@@ -32,8 +34,15 @@ const MOST_BYTES: u64 = 1024 * 1024 * 1024;
 const FREE_SPACE_PARTS: u64 = 10;
 /// It leaves one of so many parts of a full disk's reserve. Followers may have used half of it.
 const RESERVE_PARTS: u64 = 3;
+/// A tail of up to this size may use the rest of the reserve too: a replica that does not follow deletes no records.
+const TINY_TAIL_BYTES: u64 = 64 * 1024;
+/// It leaves this much, for a flush of the index.
+const LEAST_FREE_BYTES: u64 = 512 * 1024;
 /// Each attempt to save records may write half of the free space.
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// The tails whose last attempt began on a full disk. It has cost little, so the next one comes as soon as there is space.
+static AWAIT_SPACE: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// Saves the records that following this leader removes. If that fails, replication goes on, unless
 /// they must stay and the disk has no room for them.
@@ -103,9 +112,16 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
     let was_committed = was_committed || may_block(|| log_dir.join(format!("{name}{KEPT}")).exists());
     let must_stay = was_committed && may_be_needed;
     let ending = if must_stay { KEPT } else { ".log" };
-    let Some(path) = may_block(|| free_path(&log_dir, &name, ending)) else {
-        return Err(LogError::Truncating(partition.id()));
-    };
+
+    let tail = log_dir.join(&name);
+    let has_space = log.place().store.health() == Health::Writable;
+    let has_space_again = has_space && AWAIT_SPACE.lock().contains(&tail);
+    let path = may_block(|| match has_space_again {
+        true => free_path_since(&log_dir, &name, ending, SystemTime::now()),
+        false => free_path(&log_dir, &name, ending),
+    });
+    let Some(path) = path else { return Err(LogError::Truncating(partition.id())) };
+    AWAIT_SPACE.lock().remove(&tail);
 
     let written = write(log, offsets.clone(), &path, was_committed).await;
     if must_stay
@@ -125,6 +141,9 @@ async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copi
             error!(%topic, partition = index, ?offsets, %file, %error, "cannot save committed records that the leader lacks, so this replica keeps them and does not follow. Free some space, or give them up with unclean.leader.election.enable=true for the topic");
             // This frees the space, and notes the time of the attempt.
             let _ = may_block(|| File::create(&path));
+            if !has_space {
+                AWAIT_SPACE.lock().insert(tail);
+            }
             return Err(LogError::Truncating(partition.id()));
         }
         Err(error) if may_be_needed && error.kind() != io::ErrorKind::InvalidData => {
@@ -215,6 +234,7 @@ fn free_path_since(log_dir: &Path, name: &str, ending: &str, since: SystemTime) 
 /// `syncs` is false for what every failover leaves: an fsync for each partition would delay the broker's return.
 pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Path, syncs: bool) -> io::Result<()> {
     let (mut file, mut room_bytes) = may_block(|| create(path))?;
+    let mut tail_bytes = 0;
     while !offsets.is_empty() {
         let range = ReadRange {
             from_offset: offsets.start,
@@ -235,12 +255,16 @@ pub(super) async fn write(log: &PartitionLog, mut offsets: Range<i64>, path: &Pa
             break;
         }
 
+        tail_bytes += records.bytes as u64;
         let health = log.place().store.health();
         let may_write = match health {
             Health::Writable => true,
             // Coordinators may use all of the reserve.
             Health::LowSpace { .. } if !is_kept(path) && path.parent().and_then(topic_of).is_some_and(is_internal) => {
                 true
+            }
+            Health::LowSpace { .. } if tail_bytes <= TINY_TAIL_BYTES => {
+                may_block(|| free_bytes(&file))? >= LEAST_FREE_BYTES + records.bytes as u64
             }
             // A failover must work on a full disk, so its short tails may use the reserve.
             Health::LowSpace { needed_bytes, .. } if !is_kept(path) => {
