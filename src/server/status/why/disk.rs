@@ -115,6 +115,8 @@ impl DiskWarning {
             _ => "",
         };
         let more = if self.is_budget { "raise ottla.disk.budget.bytes" } else { "enlarge the disk" };
-        format!("{special}lower the topic's retention.ms or retention.bytes, delete records, or {more}")
+        format!(
+            "{special}lower the topic's retention.ms or retention.bytes, delete records, or {more}. If the topic is only compacted, delete it, or first set cleanup.policy=[compact,delete], which lets old keys expire"
+        )
     }
 }
