@@ -214,6 +214,7 @@ pub(super) async fn open_cluster(
             let store = open_log(&config.metadata_log_dir(), identity.directory_id)?;
             if store.notice_copy()? {
                 info!(path = %config.metadata_log_dir().display(), "this folder is a copy, so it counts as a backup");
+                rewinds::note_copy(config);
             }
             backups::notice_older(config, &store)?;
             Some(Arc::new(store))
@@ -374,14 +375,11 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     broker.replicas.partitions().iter().for_each(|partition| partition.doubt_log_end());
     broker.cluster.set_generation(generation::at_start(&config.log_dirs()));
     let needs_proof = broker.cluster.image().elects_only_with_proof();
-    // Fencing stops some consumers, so a mere kill must not cause it.
-    let fences_after = if is_alone { rewinds::find(&config.log_dirs(), false) } else { None };
-    let fences_after = fences_after.max(rewinds::unfenced(&config.metadata_log_dir()));
-    if let Some(rewind) = fences_after {
-        broker.groups.fence_at_load(&broker.cluster.image(), rewind);
-    }
+    // Fencing stops transactional producers and some consumers, so a mere kill must not cause it.
+    let certain_rewind = rewinds::find(&config.log_dirs(), false);
     let rewind = rewinds::find(&config.log_dirs(), needs_proof);
     let found = last_run::begin_all(&config.log_dirs(), &directories, broker.cluster.incarnation_id(), needs_proof)?;
+    let fences_after = if is_alone { rewinds::begin_fences(broker, certain_rewind, &found) } else { None };
     let mut features = features::supported();
     if config.starts_cordoned() {
         features.insert(CORDONED.into(), (1, 1));

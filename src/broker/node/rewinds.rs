@@ -9,7 +9,8 @@ use tracing::warn;
 use super::{last_run, overrules};
 use crate::api::Broker;
 use crate::cluster::ClusterError;
-use crate::cluster::decide::rewinds::Rewind;
+use crate::cluster::decide::losses::FoundDirectory;
+use crate::cluster::decide::rewinds::{Rewind, of_directories};
 use crate::config::BrokerConfig;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
@@ -81,13 +82,43 @@ pub(super) fn forget(log_dirs: &[PathBuf]) {
 }
 
 /// The rewind after which an earlier start could not store its fences.
-pub(super) fn unfenced(metadata_dir: &Path) -> Option<Rewind> {
+fn unfenced(metadata_dir: &Path) -> Option<Rewind> {
     FENCES.into_iter().filter(|(mark, _)| mark.is_in(metadata_dir)).map(|(_, rewind)| rewind).max()
 }
 
-/// Call it before [`forget`]. If the groups take long, the start goes on, and a mark tells the next one.
+/// The copy of a stopped node looks complete, but its original may have served clients since.
+pub(super) fn note_copy(config: &BrokerConfig) {
+    if config.is_broker() {
+        overrules::put(Mark::FencesAfterRestore, &config.metadata_log_dir(), true);
+    }
+}
+
+/// For the only broker, before it registers. If it went back, its coordinators fence their clients as they load.
+pub(super) fn begin_fences(broker: &Broker, rewind: Option<Rewind>, found: &[FoundDirectory]) -> Option<Rewind> {
+    let config = broker.config();
+    let image = broker.cluster.image();
+
+    // A broker that is no controller learns only from the metadata that it is a copy.
+    let is_older = of_directories(&image, broker.id, found) == Some(Rewind::Whole);
+    if is_older || image.absent_since_restore().any(|id| id == broker.id) {
+        note_copy(&config);
+    }
+
+    let rewind = rewind.max(unfenced(&config.metadata_log_dir()))?;
+    broker.groups.fence_at_load(&image, rewind);
+    broker.transactions.fence_at_load(&image);
+    Some(rewind)
+}
+
+/// Returns false if that takes too long.
+async fn wait_until_fenced(broker: &Broker) -> bool {
+    let (members, producers) = tokio::join!(broker.groups.wait_until_fenced(), broker.transactions.wait_until_fenced());
+    members && producers
+}
+
+/// Call it before [`forget`]. If the coordinators take long, the start goes on, and a mark tells the next one.
 pub(super) async fn wait_for_fences(broker: &Broker, rewind: Rewind) {
-    let are_stored = broker.groups.wait_until_fenced().await;
+    let are_stored = wait_until_fenced(broker).await;
     for (mark, least) in FENCES {
         overrules::put(mark, &broker.config().metadata_log_dir(), !are_stored && rewind >= least);
     }
@@ -97,7 +128,7 @@ pub(super) async fn wait_for_fences(broker: &Broker, rewind: Rewind) {
 pub(super) async fn finish_fences(broker: Arc<Broker>) {
     let metadata_dir = broker.config().metadata_log_dir();
     if unfenced(&metadata_dir).is_some() {
-        while !broker.groups.wait_until_fenced().await {}
+        while !wait_until_fenced(&broker).await {}
         FENCES.into_iter().for_each(|(mark, _)| overrules::put(mark, &metadata_dir, false));
     }
 }

@@ -9,6 +9,7 @@ mod losses;
 pub mod markers;
 pub mod receipts;
 pub mod records;
+mod rewinds;
 mod sessions;
 pub mod shard;
 pub mod state;
@@ -17,7 +18,8 @@ pub mod traces;
 
 use kafka_protocol::ResponseError;
 use metrics::{Counter, Histogram};
-use std::collections::HashMap;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -53,6 +55,8 @@ pub struct TransactionCoordinator {
     pub metrics: TransactionMetrics,
     /// See [`Surroundings::lost_records`].
     lost_records: Arc<Notify>,
+    /// See [`Surroundings::rewound`].
+    rewound: Arc<Mutex<BTreeSet<i32>>>,
 }
 
 /// Kafka's `AddPartitionsToTxnManager`: what leaders ask the coordinators of transactions.
@@ -141,11 +145,13 @@ impl TransactionCoordinator {
                 expiration_ms: i64::from(config.transactional_id_expiration_ms),
                 endings: AtomicU64::new(0),
                 lost_records: Arc::clone(&lost_records),
+                rewound: Arc::default(),
             });
+            let rewound = Arc::clone(&around.rewound);
             let make =
                 move |partition, leader_epoch| TransactionShard::new(partition, leader_epoch, Arc::clone(&around));
             let runtime = Runtime::new(Arc::clone(&log), clock, Compression::None, make);
-            Self { log, runtime, markers, metrics, lost_records }
+            Self { log, runtime, markers, metrics, lost_records, rewound }
         })
     }
 

@@ -2,10 +2,13 @@
 //!
 //! Reads no clock and does no IO.
 
+mod rewound;
 mod surveyed;
 
 use ahash::HashMap;
 use kafka_protocol::ResponseError;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -46,6 +49,8 @@ pub struct Surroundings {
     pub endings: AtomicU64,
     /// Notified when a shard has loaded a log that has lost records.
     pub lost_records: Arc<Notify>,
+    /// The partitions that went back with the only broker, until all their producers are fenced.
+    pub rewound: Arc<Mutex<BTreeSet<i32>>>,
 }
 
 /// A decided end of a transaction.
@@ -113,6 +118,8 @@ pub struct TransactionShard {
     pub(super) retired: HashMap<i64, Option<Arc<Transaction>>>,
     /// By producer id: from this epoch on records may be lost, but no decision that still had markers to write.
     pub(super) undecided_from: HashMap<i64, i16>,
+    /// The ids whose producers may be ahead of all logs, until their fences are stored.
+    unfenced: BTreeSet<Arc<str>>,
 }
 
 /// Why a request is not answered now.
@@ -147,6 +154,7 @@ impl TransactionShard {
             losses: Losses::default(),
             retired: HashMap::default(),
             undecided_from: HashMap::default(),
+            unfenced: BTreeSet::new(),
         }
     }
 
@@ -465,7 +473,7 @@ impl TransactionShard {
     fn fence_if_doubtful(&mut self, id: &Arc<str>, effects: &mut TransactionEffects) {
         self.catch_up(id, effects);
         if self.losses.below.is_none() || !self.is_doubtful(id) {
-            return;
+            return self.fence_if_rewound(id, effects);
         }
         if self.is_outdated(id) && self.losses.may_hide_decision() {
             return self.retire(id, effects);
@@ -584,6 +592,7 @@ impl Shard for TransactionShard {
         prepared.iter().for_each(|id| self.resume(id, effects.now_ms));
         self.fence_doubtful(effects);
         self.begin_survey();
+        self.begin_fencing(effects);
         effects.set_timer(Due::TimedOut, self.around.sweep_interval);
         effects.set_timer(Due::Expired, self.around.expiry_interval);
     }

@@ -36,6 +36,7 @@ impl World {
             expiration_ms: i64::MAX,
             endings: AtomicU64::new(0),
             lost_records: Arc::default(),
+            rewound: Arc::default(),
         });
         let make = move |partition, epoch| TransactionShard::new(partition, epoch, Arc::clone(&around));
         let as_log: Arc<dyn CoordinatorLog> = Arc::<MemoryLog>::clone(&log);

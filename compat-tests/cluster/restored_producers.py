@@ -1,0 +1,118 @@
+"""Transactional producers that keep running while their only broker goes back in time."""
+
+import shutil
+
+from backups import BACK_UP, RESTORE, RESTORE_SEVERAL, PageNode, TwoDisks
+from confluent_kafka import KafkaException, Producer
+from damage import values
+from hanging_transactions import SETTINGS, begin, lose_power, take_snapshot
+from losses import create, log_dirs
+from nodes import Cluster, Node, eventually
+
+
+def write(producer: Producer, value: str) -> None:
+    producer.produce("records", value)
+    assert producer.flush(60) == 0
+
+
+def assert_fenced(producer: Producer) -> None:
+    try:
+        producer.commit_transaction(60)
+    except KafkaException as error:
+        assert error.args[0].fatal(), error
+    else:
+        raise AssertionError("a transaction that has lost records is reported as committed")
+
+
+def check_restore(kind: type[PageNode], restore: str) -> None:
+    with Cluster(voters=1, kind=kind, settings=SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        idle = begin(node, "idle", "before")
+        idle.commit_transaction(60)
+        aborts = begin(node, "aborts", "aborted")
+        grows = begin(node, "grows", "a part")
+        begin(node, "restarts", "aborted")
+        node.type(BACK_UP)
+
+        aborts.abort_transaction(60)
+        for producer in (idle, aborts):
+            producer.begin_transaction()
+        for producer in (idle, aborts, grows):
+            write(producer, "lost")
+        with_higher_epoch = begin(node, "restarts", "lost")
+
+        assert node.stop() == 0
+        node.type(restore)
+        node.run()
+        # The fences outlast the process.
+        node.kill()
+        node.run()
+        for producer in (aborts, grows, idle):
+            assert_fenced(producer)
+
+        # It must not get the producer id and epoch of the one that still runs.
+        successor = begin(node, "restarts", "after")
+        for end in (node.kill, node.stop):
+            end()
+            node.run()
+        try:
+            with_higher_epoch.commit_transaction(60)
+        except KafkaException:
+            successor.commit_transaction(60)
+        else:
+            raise AssertionError("a producer has committed the transaction of its successor")
+        eventually("only whole transactions are read", lambda: values(node) == ["before", "after"])
+
+
+def test_a_single_node_fences_producers_after_a_restore() -> None:
+    check_restore(PageNode, RESTORE)
+
+
+def test_a_single_node_fences_producers_after_a_restore_of_two_disks() -> None:
+    check_restore(TwoDisks, RESTORE_SEVERAL)
+
+
+def check_copy(cluster: Cluster, node: Node) -> None:
+    create(node, "records", str(node.node_id))
+    producer = begin(node, "grows", "a part")
+    assert node.stop() == 0
+    shutil.copytree(log_dirs(node)[0], node.folder / "copy")
+    cluster.restart(node)
+    write(producer, "lost")
+
+    assert node.stop() == 0
+    shutil.rmtree(log_dirs(node)[0])
+    (node.folder / "copy").rename(log_dirs(node)[0])
+    cluster.restart(node)
+    assert_fenced(producer)
+
+
+def test_a_single_node_fences_producers_after_the_restore_of_a_plain_copy() -> None:
+    with Cluster(voters=1, settings=SETTINGS) as cluster:
+        check_copy(cluster, cluster.nodes[1])
+
+
+def test_a_single_node_fences_producers_if_its_controller_is_apart() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS, outside=1)
+    controller, broker = cluster.nodes.values()
+    controller.settings |= {"process.roles": "controller", "listeners": controller.settings["listeners"].split(",")[1]}
+    controller.is_ready = lambda: True
+    with cluster:
+        check_copy(cluster, broker)
+
+
+def test_a_single_node_fences_producers_after_a_power_failure() -> None:
+    with Cluster(voters=1, settings={**SETTINGS, "ottla.sync.single.replica": "false"}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        producer = begin(node, "grows", "a part")
+        take_snapshot(node)
+        cluster.until_ready()
+        write(producer, "lost")
+
+        lose_power(node)
+        cluster.until_ready()
+        assert_fenced(producer)
+        begin(node, "another", "after").commit_transaction(60)
+        eventually("only whole transactions are read", lambda: values(node) == ["after"])
