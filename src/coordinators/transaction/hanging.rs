@@ -80,6 +80,8 @@ pub enum Verdict {
     Undecided,
     /// It may have been committed.
     InDoubt,
+    /// It was committed, but the partition may lack a part. All markers may be lost too: then a person can still abort it.
+    MayBePartial,
     /// It was aborted, or its producer was fenced before any decision.
     Aborted,
     /// It was committed, and the partition has lost its marker.
@@ -100,7 +102,7 @@ impl Verdict {
         match self {
             Self::Committed => Some(true),
             Self::Aborted | Self::Undecided => Some(false),
-            Self::Unknown | Self::InDoubt | Self::Pending | Self::Unready => None,
+            Self::Unknown | Self::InDoubt | Self::MayBePartial | Self::Pending | Self::Unready => None,
         }
     }
 }
@@ -114,11 +116,16 @@ fn lost_end(partition: &Partition) -> Option<i64> {
 }
 
 impl Open {
-    fn ask_for_decision(&self) {
+    fn ask_for_decision(&self, verdict: Verdict) {
         let Self { topic, partition, first_offset, producer_id, .. } = self;
+        let doubt = if verdict == Verdict::MayBePartial {
+            "a hanging transaction was committed, but a part of it may be missing"
+        } else {
+            "nobody knows whether a hanging transaction was committed"
+        };
         error!(
             producer_id,
-            "nobody knows whether a hanging transaction was committed, so it stays open and read_committed consumers wait. Look at its other partitions, and run `ottla transactions --bootstrap-server HOST:PORT abort --topic {topic} --partition {partition} --start-offset {first_offset}`, or the same with `commit`"
+            "{doubt}, so it stays open and read_committed consumers wait. Look at its other partitions, and run `ottla transactions --bootstrap-server HOST:PORT abort --topic {topic} --partition {partition} --start-offset {first_offset}`, or the same with `commit`"
         );
     }
 
@@ -163,6 +170,13 @@ impl Open {
         !self.may_lack_marker && from.is_some_and(|epoch| *epoch <= self.producer_epoch)
     }
 
+    /// Holds a commit back if both the partition and the coordinator went back while this producer id was in use.
+    fn unless_partial(&self, verdict: Verdict, shard: &TransactionShard) -> Verdict {
+        let have_both_gone_back =
+            self.may_lack_marker && shard.losses.may_be_rewound() && shard.retired.contains_key(&self.producer_id);
+        if verdict == Verdict::Committed && have_both_gone_back { Verdict::MayBePartial } else { verdict }
+    }
+
     /// No transactional id of the shard has this producer id now.
     fn verdict_without_id(&self, shard: &TransactionShard) -> Verdict {
         if self.was_ongoing_when_retired(shard) || self.is_undecided(shard) {
@@ -200,7 +214,9 @@ impl Question {
             found.map(|(id, known)| (known.producer.id, (Arc::clone(id), Arc::clone(known)))).collect();
 
         let judge = |open: &Open| {
-            let Some((id, known)) = found.get(&open.producer_id) else { return open.verdict_without_id(shard) };
+            let Some((id, known)) = found.get(&open.producer_id) else {
+                return open.unless_partial(open.verdict_without_id(shard), shard);
+            };
 
             if shard.awaits_survey(id, &[(Arc::clone(&open.topic), [open.partition].into())].into()) {
                 return Verdict::Unready;
@@ -220,7 +236,7 @@ impl Question {
             if self.fences && verdict == Verdict::InDoubt {
                 shard.retire(id, effects);
             }
-            verdict
+            open.unless_partial(verdict, shard)
         };
         self.open.iter().map(judge).collect()
     }
@@ -300,7 +316,7 @@ impl TransactionCoordinator {
             }
             let Some(commits) = verdict.commits() else {
                 if reported.insert(open.clone()) {
-                    open.ask_for_decision();
+                    open.ask_for_decision(verdict);
                 }
                 continue;
             };
@@ -420,6 +436,9 @@ impl TransactionCoordinator {
         let written = timeout(MARKER_TIMEOUT, self.markers.write_here(&open.topic, partition, end)).await;
         written.map_err(|_| MarkerError::Coordinator(ResponseError::RequestTimedOut))??;
         warn!(topic = %open.topic, partition, first_offset, producer_id, committed, "ended a hanging transaction, which no coordinator had open");
+        if committed && open.may_lack_marker {
+            warn!(topic = %open.topic, partition, first_offset, producer_id, "a part of this committed transaction may be missing, because the partition has lost its newest records");
+        }
         Ok(())
     }
 }

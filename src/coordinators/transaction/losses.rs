@@ -60,6 +60,11 @@ impl Losses {
         self.settled_below.is_some() && !self.may_hide_decision()
     }
 
+    /// Whether records are lost, and nothing tells which. It is so after the restore of a cluster.
+    pub(super) fn may_be_rewound(&self) -> bool {
+        self.below.is_some() && self.settled_below.is_none()
+    }
+
     /// Whether records are lost, and no coordinator has written to the log since.
     pub(super) fn are_new(&self) -> bool {
         self.below.is_some_and(|below| self.next_offset <= below)

@@ -490,10 +490,14 @@ impl TransactionShard {
         self.known.get(id).and_then(|known| known.loaded_offset).is_some_and(|offset| self.losses.may_follow(offset))
     }
 
-    /// Writes the markers of a loaded decision again, unless they could end a later transaction with the same epoch.
+    /// Writes the markers of a loaded decision again, unless they could end a later transaction with the same epoch,
+    /// or commit a part of one in partitions that went back too. Then each partition asks ([`super::hanging`]).
     fn resume(&mut self, id: &Arc<str>, now_ms: i64) {
-        let is_ambiguous = |known: &&Transaction| known.version < EPOCH_PER_TRANSACTION && self.is_outdated(id);
-        match self.get(id).filter(is_ambiguous).and_then(|known| known.complete(now_ms)) {
+        let is_unsafe = |known: &&Transaction| {
+            let may_commit_part = known.phase == Phase::Prepared(true) && self.losses.may_be_rewound();
+            (known.version < EPOCH_PER_TRANSACTION || may_commit_part) && self.is_outdated(id)
+        };
+        match self.get(id).filter(is_unsafe).and_then(|known| known.complete(now_ms)) {
             Some(complete) => drop(self.put(id, Arc::new(complete))),
             None => self.write_markers(id),
         }
