@@ -164,7 +164,7 @@ async fn upload_anew(
         backlog_end: i64::MAX,
     };
 
-    let is_complete = partition.gap().is_none() && upload.stable_offset >= archive.end_offset();
+    let is_complete = partition.is_mended() && upload.stable_offset >= archive.end_offset();
     if !is_complete || upload.run(Extent::Rewrite).await? == 0 {
         return Err(ArchiveError::Waits("an object is lost, and the log cannot be uploaded again yet".to_owned()));
     }

@@ -113,6 +113,15 @@ impl Epochs {
         above.checked_sub(1).and_then(|i| self.entries.get(i)).map(|e| e.epoch)
     }
 
+    /// Whether a record of this log's history can have this epoch at this offset. The copy of a compacted log knows no
+    /// epoch before its first batch.
+    pub fn allows(&self, offset: i64, epoch: LeaderEpoch) -> bool {
+        match self.epoch_at(offset) {
+            Some(known) => known == epoch,
+            None => (0..=self.entries.first().map_or(0, |first| first.epoch)).contains(&epoch),
+        }
+    }
+
     /// The first of these offsets at which both know the epoch, and have another one.
     pub fn first_difference(&self, other: &Self, offsets: Range<i64>) -> Option<i64> {
         let changes = self.entries.iter().chain(&other.entries).map(|entry| entry.start_offset);

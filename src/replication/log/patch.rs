@@ -41,6 +41,8 @@ pub struct Patch {
     pub damage: Option<LogError>,
     /// Whether added batches replace those of which compaction has left other records, even if these are more.
     pub replaces_compacted: bool,
+    /// Whether added batches come from a replica whose log has matched this one.
+    pub has_matching_source: bool,
     /// Whether it adds only markers, and batches with tombstones.
     pub takes_only_deletions: bool,
     place: Arc<Place>,
@@ -126,6 +128,7 @@ impl PartitionLog {
             has_new_markers: false,
             has_dropped: false,
             replaces_compacted: false,
+            has_matching_source: false,
             takes_only_deletions: false,
             truncations: self.truncations(),
         };
@@ -232,7 +235,7 @@ impl Patch {
         let start_offset = log.start_offset();
         let is_deleted = |header: &BatchHeader| header.last_offset() < start_offset;
         let Remains { intact, unknown, unplaced } = Remains::of(&bytes, run, |header| {
-            is_deleted(header) || epochs.epoch_at(header.last_offset()) == Some(header.leader_epoch)
+            is_deleted(header) || epochs.allows(header.last_offset(), header.leader_epoch)
         });
 
         let live = intact.into_iter().filter(|batch| !is_deleted(&batch.header));
@@ -365,7 +368,7 @@ impl Patch {
                 continue;
             }
             // One leader writes each offset only once. So the same epoch means the same batch.
-            if !log.has_epoch_of(&header)? {
+            if !log.has_epoch_of(&header, self.has_matching_source)? {
                 added.differs = true;
                 continue;
             }
@@ -535,10 +538,17 @@ impl PartitionLog {
     }
 
     /// Whether this log has the same leader epoch at the batch's offsets.
-    fn has_epoch_of(&self, header: &BatchHeader) -> Result<bool, LogError> {
+    fn has_epoch_of(&self, header: &BatchHeader, is_from_matching_log: bool) -> Result<bool, LogError> {
         // The log knows no epochs before its start, which may lie within a batch.
-        let is_deleted = header.last_offset() < self.start_offset();
-        // Compaction keeps the first batch of each epoch but 0. So a copy knows no epoch before its first batch.
-        Ok(!is_deleted && self.epoch_at(header.last_offset())?.unwrap_or(0) == header.leader_epoch)
+        let offset = header.last_offset();
+        if offset < self.start_offset() {
+            return Ok(false);
+        }
+
+        // Compaction keeps the first batch of each epoch, except for epoch 0 and the one at the log start.
+        Ok(match self.epoch_at(offset)? {
+            None if is_from_matching_log => self.epochs()?.allows(offset, header.leader_epoch),
+            known => known.unwrap_or(0) == header.leader_epoch,
+        })
     }
 }

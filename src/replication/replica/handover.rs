@@ -140,7 +140,7 @@ impl Verifier {
             partition.note_log_verified();
             return Ok(());
         }
-        if partition.gap().is_some() {
+        if !partition.is_mended() {
             return Err(Obstacle::Damaged);
         }
 

@@ -111,7 +111,7 @@ async fn mend(replicator: Arc<Replicator>, partition: Arc<Partition>, turns: Arc
     let mut pause = FIRST_PAUSE;
     while !partition.end_mending() {
         let Ok(turn) = turns.acquire().await else { return };
-        let (begun, had_gap) = (Instant::now(), partition.gap().is_some());
+        let (begun, was_mended) = (Instant::now(), partition.is_mended());
         let result = match Attempt::new(&replicator, &partition) {
             Some(attempt) => attempt.run().await,
             None => Ok(()),
@@ -123,8 +123,8 @@ async fn mend(replicator: Arc<Replicator>, partition: Arc<Partition>, turns: Arc
                 warn!(%topic, partition = index, %error, "cannot mend damaged records; trying again");
                 LONG_PAUSE
             }
-            _ if !had_gap => LONG_PAUSE,
-            _ if partition.gap().is_none() => {
+            _ if was_mended => LONG_PAUSE,
+            _ if partition.is_mended() => {
                 info!(%topic, partition = index, "this replica has all records again that any replica has");
                 Duration::ZERO
             }
@@ -426,8 +426,8 @@ impl<'a> Attempt<'a> {
         let mut is_refilled = false;
         let mut answers = Vec::new();
         for source in self.others.clone() {
-            let needs_source = lacks_tombstones || (is_refill && !is_refilled);
-            let is_followed = needs_source && self.partition.damage().follows_replicas.contains(&source);
+            let is_followed = (lacks_tombstones && self.partition.damage().follows_replicas.contains(&source))
+                || (is_refill && source == self.state.leader);
             let lacks_offsets = match is_refill {
                 true => !is_refilled && patch.compacted_end().is_some(),
                 false => patch.first_missing(patch.offsets.start).is_some(),
@@ -452,8 +452,10 @@ impl<'a> Attempt<'a> {
 
             let bytes_before = patch.added_bytes();
             let is_leader = self.follows_leader && source == self.state.leader;
+            patch.has_matching_source = is_leader || (self.leads() && self.state.isr.contains(&source));
             patch.replaces_compacted = is_refill && is_leader;
             let answer = self.copy(source, patch).await?;
+            patch.has_matching_source = false;
             patch.replaces_compacted = false;
             is_refilled |= is_refill && is_leader && answer == Answer::Whole;
 

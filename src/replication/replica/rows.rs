@@ -21,7 +21,7 @@ pub const SECOND_COPY: &[u8] = b"second-copy";
 pub const MOVE_ENDED: &[u8] = b"move-ended";
 /// An epoch after the partition's last rewind whose leader had all records of this log.
 pub const MATCHED_EPOCH: &[u8] = b"matched-epoch";
-/// The high watermark at the last append, of a partition with several replicas.
+/// The high watermark at the last append or checkpoint, of a partition with several replicas.
 pub const HIGH_WATERMARK: &[u8] = b"high-watermark";
 /// The first offset that may be missing within the log, because `ottla store repair` has removed records. The replica copies them from another one.
 pub const GAP: &[u8] = crate::store::check::GAP;
@@ -37,12 +37,16 @@ pub const LOST_DECISIONS: &[u8] = b"lost-decisions";
 pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
 /// The same for old values from another replica. Its broker id follows.
 const FOLLOWS_REPLICA: &[u8] = b"follows-replica";
+/// In the place of that id, for a refill. It needs no certain replica until one has given it values.
+pub const WHOEVER_LEADS: BrokerId = -1;
 /// Set while a compacted log copies back the values that it had removed in favour of truncated records.
 pub const REFILLS: &[u8] = b"refills";
 /// From here on, a compacted log was mended, and may lack commit markers.
 pub const LACKS_MARKERS: &[u8] = b"lacks-markers";
 /// Below this offset, a compacted log may have values whose tombstones it has lost (`mender/deleted_values.rs`).
 pub const LACKS_TOMBSTONES: &[u8] = b"lacks-tombstones";
+/// Set beside it once the log has taken over the compaction of one other replica.
+pub const COMPARED_ONCE: &[u8] = b"compared-once";
 
 /// `None` deletes the row.
 pub fn row(name: &'static [u8], number: Option<i64>) -> StateRow {

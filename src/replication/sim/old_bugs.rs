@@ -28,6 +28,8 @@ pub enum OldBug {
     PurgedCommitMarker,
     /// A mended replica kept values whose tombstones were damaged there, and removed everywhere else.
     DeletedValuesStay,
+    /// A mended replica dropped a value before it had copied the record that replaced it.
+    DroppedBeforeSuccessor,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
     /// A batch that came after the end of its transaction was taken, and opened one that nobody ended (KAFKA-14884).

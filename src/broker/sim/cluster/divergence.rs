@@ -51,6 +51,15 @@ pub(super) async fn write(world: &World, key: &str, value: Option<&str>) {
     begin_write(world, key, value).done().await.expect("acknowledged");
 }
 
+/// Returns before the next message arrives anywhere.
+async fn until(is_reached: impl Fn() -> bool) {
+    let deadline = Instant::now() + 3 * SETTLED;
+    while !is_reached() {
+        assert!(Instant::now() < deadline, "it does not happen");
+        sleep(Duration::from_millis(1)).await;
+    }
+}
+
 fn set_compacted(replica: &Partition) {
     let mut config = (*replica.config()).clone();
     config.cleanup_compact = true;
@@ -333,31 +342,81 @@ fn a_replica_from_a_backup_is_also_copied_anew_if_the_topic_is_not_compacted_any
     });
 }
 
+/// The last broker comes from a backup with the key "gone", and its tombstone is damaged. The others have removed both.
+async fn restore_with_damaged_tombstone(world: &mut World) {
+    let [.., restored] = roles(world);
+    begin_batch(world, &["stays", "gone"], Some("old")).done().await.expect("acknowledged");
+    let tombstone_offset = replica(world, restored).log().end_offset();
+    write(world, "gone", None).await;
+    for number in 0..8 {
+        write(world, &number.to_string(), Some("later")).await;
+    }
+    sleep(SETTLED).await;
+    let backup = world.machines.lock()[&restored].copy_of_running();
+    for id in BROKERS {
+        compact_replica(&replica(world, id)).await;
+    }
+
+    world.stop(restored).await;
+    world.machines.lock().insert(restored, backup);
+    world.heal().await;
+    set_compacted(&replica(world, restored));
+    let stored = world.stored(restored, 0).expect("a replica");
+    stored.disk.spoil(stored.local_id, tombstone_offset, Fault::BadSector);
+}
+
 #[test]
 fn a_deleted_value_goes_from_a_backup_whose_tombstone_is_damaged() {
     check(OldBug::DeletedValuesStay, "replicas differ", async |world| {
-        let [.., restored] = roles(world);
-        begin_batch(world, &["stays", "gone"], Some("old")).done().await.expect("acknowledged");
-        let tombstone_offset = replica(world, restored).log().end_offset();
-        write(world, "gone", None).await;
-        for number in 0..8 {
-            write(world, &number.to_string(), Some("later")).await;
-        }
-        sleep(SETTLED).await;
-        let backup = world.machines.lock()[&restored].copy_of_running();
-        for id in BROKERS {
-            compact_replica(&replica(world, id)).await;
-        }
-
-        world.stop(restored).await;
-        world.machines.lock().insert(restored, backup);
-        world.heal().await;
-        set_compacted(&replica(world, restored));
-        let stored = world.stored(restored, 0).expect("a replica");
-        stored.disk.spoil(stored.local_id, tombstone_offset, Fault::BadSector);
+        restore_with_damaged_tombstone(world).await;
 
         check_all_have(world, "gone", None).await;
         check_all_have(world, "stays", Some("old")).await;
+    });
+}
+
+#[test]
+fn readers_wait_until_a_mended_log_has_dropped_its_deleted_values() {
+    check(OldBug::DeletedValuesStay, "readers get the deleted value", async |world| {
+        let [leader, _, restored] = roles(world);
+        restore_with_damaged_tombstone(world).await;
+
+        // The others fall silent between the patch and the comparison.
+        let mended = replica(world, restored);
+        values(&mended, i64::MAX);
+        until(|| mended.gap().is_none() || mended.damage().lacks_tombstones_below.is_some()).await;
+        world.quorum.isolate(restored);
+        sleep(SETTLED * 3).await;
+        assert_eq!(newest(&mended, "gone").flatten().as_deref(), Some("old"));
+        assert_eq!(mended.checked_end(0..3), 0, "readers get the deleted value");
+
+        // One of them is enough.
+        world.kill(leader).await;
+        world.quorum.heal();
+        sleep(SETTLED * 3).await;
+        assert_eq!(newest(&mended, "gone"), None);
+        assert_eq!(mended.checked_end(0..3), 3);
+        check_all_have(world, "stays", Some("old")).await;
+    });
+}
+
+#[test]
+fn a_mended_log_keeps_a_value_until_it_has_the_one_that_replaced_it() {
+    check(OldBug::DroppedBeforeSuccessor, "the key has no value", async |world| {
+        let [.., restored] = roles(world);
+        restore_with_damaged_tombstone(world).await;
+        world.quorum.isolate(restored);
+        sleep(SETTLED).await;
+        let mended = replica(world, restored);
+        values(&mended, i64::MAX);
+        write(world, "key", Some("newer")).await;
+        compact_leader(world).await;
+
+        world.quorum.heal();
+        until(|| mended.gap().is_none()).await;
+        assert_ne!(newest(&mended, "key"), None, "the key has no value");
+        sleep(SETTLED).await;
+        check_all_have(world, "gone", None).await;
     });
 }
 
@@ -409,29 +468,71 @@ fn the_compaction_of_a_lost_history_does_not_prove_that_damaged_records_are_gone
     });
 }
 
+/// The second broker copies the compacted log anew, but not its newest record.
+async fn leave_unfinished_copy(world: &mut World, [_, copy, _]: [BrokerId; 3]) {
+    world.seen.lock().is_unclean = true;
+    let stop_at = async |world: &mut World, end_offset| {
+        world.quorum.isolate(copy);
+        sleep(SETTLED).await;
+        replica(world, copy).log().truncate(end_offset).await.expect("truncated");
+        world.kill(copy).await;
+        world.quorum.heal();
+    };
+
+    stop_at(world, replica(world, copy).log().start_offset()).await;
+    world.start(copy).await;
+    sleep(SETTLED).await;
+    let end_offset = replica(world, copy).log().end_offset();
+    stop_at(world, end_offset - 1).await;
+}
+
 #[test]
 fn a_value_also_comes_back_into_an_unfinished_copy_of_the_compacted_log() {
     check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
         super::compacted::set_policy(world, "compact").await;
-        let roles @ [_, copy, _] = compact_while_one_is_behind(world).await;
-        world.seen.lock().is_unclean = true;
-        let stop_at = async |world: &mut World, end_offset| {
-            world.quorum.isolate(copy);
-            sleep(SETTLED).await;
-            replica(world, copy).log().truncate(end_offset).await.expect("truncated");
-            world.kill(copy).await;
-            world.quorum.heal();
-        };
-
-        // It copies the compacted log, but not its newest record.
-        stop_at(world, 0).await;
-        world.start(copy).await;
-        sleep(SETTLED).await;
-        let end_offset = replica(world, copy).log().end_offset();
-        stop_at(world, end_offset - 1).await;
-
+        let roles = compact_while_one_is_behind(world).await;
+        leave_unfinished_copy(world, roles).await;
         elect_the_one_behind(world, roles).await;
         check_all_have(world, "key", Some("acknowledged")).await;
+    });
+}
+
+#[test]
+fn a_value_also_comes_back_before_the_first_epoch_that_a_copy_knows() {
+    check(OldBug::CompactedBeforeRewind, "replicas differ", async |world| {
+        super::compacted::set_policy(world, "compact").await;
+        world.stop(roles(world)[0]).await;
+        world.heal().await;
+        write(world, "first of its epoch", Some("deleted")).await;
+        write(world, "key", Some("older")).await;
+        replica(world, roles(world)[0]).log().advance_start_offset(2, Reason::Retention).await.expect("deleted");
+        sleep(SETTLED).await;
+
+        let roles = compact_while_one_is_behind(world).await;
+        leave_unfinished_copy(world, roles).await;
+        elect_the_one_behind(world, roles).await;
+        check_all_have(world, "key", Some("older")).await;
+    });
+}
+
+#[test]
+fn a_refill_goes_on_with_the_next_leader() {
+    check(OldBug::CompactedBeforeRewind, "the value is missing", async |world| {
+        super::compacted::set_policy(world, "compact").await;
+        let roles @ [next_leader, copy, leader] = compact_while_one_is_behind(world).await;
+        leave_unfinished_copy(world, roles).await;
+        elect_the_one_behind(world, roles).await;
+        world.start(next_leader).await;
+        sleep(SETTLED).await;
+
+        world.start(copy).await;
+        until(|| world.hosted().iter().any(|(id, number, _)| (*id, *number) == (copy, 0))).await;
+        let refilled = replica(world, copy);
+        until(|| refilled.gap().is_some() || refilled.leadership().in_sync == 3).await;
+        world.kill(leader).await;
+        sleep(3 * SETTLED).await;
+        assert_eq!(newest(&refilled, "key").flatten().as_deref(), Some("acknowledged"), "the value is missing");
+        assert_eq!(refilled.leadership().in_sync, 2);
     });
 }
 

@@ -20,6 +20,7 @@ impl Patch {
         records: &Bytes,
         offsets: Range<i64>,
     ) -> Result<Option<i64>, LogError> {
+        let epochs = log.epochs()?;
         let mut others = BTreeMap::new();
         let mut end_offset = offsets.start;
         for view in Batches::new(records) {
@@ -31,7 +32,7 @@ impl Patch {
             }
 
             let other = Batch::of(&view, records);
-            if log.epoch_at(end_offset - 1)?.unwrap_or(0) != view.header.leader_epoch || self.contradicts(&other) {
+            if !epochs.allows(end_offset - 1, view.header.leader_epoch) || self.contradicts(&other) {
                 return Ok(None);
             }
             others.insert(view.header.base_offset, other);

@@ -1,11 +1,14 @@
 //! A crash or a backup can undo a replica's compaction after the others have removed the tombstones. If its own tombstones
 //! are then damaged, nobody can bring them back, and the deleted values would stay. So a log that does not get all of
 //! its uncompacted records back drops what the other replicas have compacted away before them.
+//!
+//! Readers wait for the first comparison only: all replicas had dropped a value before any removed its tombstone.
 
 use bytes::Bytes;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::ops::Range;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{Attempt, WHOLE_LOG_ONLY};
 use crate::log::LogError;
@@ -29,7 +32,8 @@ impl Attempt<'_> {
         }
 
         let end_offset = self.partition.damage().lacks_tombstones_below.max(Some(compacted_end));
-        self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, end_offset)]).await?;
+        self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, end_offset), rows::row(rows::COMPARED_ONCE, None)])
+            .await?;
         self.partition.set_lacks_tombstones_below(end_offset);
         Ok(())
     }
@@ -46,18 +50,46 @@ impl Attempt<'_> {
         let mut is_done = true;
         for source in self.others.clone().into_iter().filter(|id| !damage.compacted_like.contains(id)) {
             if self.has_same_history(source) && self.compact_like(source, end_offset).await? {
+                self.store_rows(vec![rows::row(rows::COMPARED_ONCE, Some(1))]).await?;
                 self.partition.note_compacted_like(source);
+                self.partition.stop_awaiting_comparison();
             } else {
                 is_done = false;
             }
         }
 
         if is_done {
-            self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, None)]).await?;
+            self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, None), rows::row(rows::COMPARED_ONCE, None)])
+                .await?;
             self.partition.set_lacks_tombstones_below(None);
             info!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, "the mended log is compacted as far as the other replicas");
+        } else if self.partition.awaits_comparison() {
+            if !self.may_get_comparison(end_offset).await {
+                self.partition.stop_awaiting_comparison();
+            } else if self.leads() && self.partition.note_waiting_readers() {
+                warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, replicas = ?self.others, "this mended log may have deleted keys, so readers wait until another replica answers. Bring one back, or run `ottla cluster unregister` for brokers that are gone for good");
+            }
         }
         Ok(())
+    }
+
+    /// False if all other replicas lack these offsets. They may be waiting to copy them from here.
+    async fn may_get_comparison(&mut self, end_offset: i64) -> bool {
+        if !self.replicator.cluster.image().verifies_drops() {
+            return false;
+        }
+
+        for source in self.others.clone() {
+            let Some(data) = self.fetch(source, end_offset - 1, -1).await else { return true };
+            let is_short = match ResponseError::try_from_code(data.error_code) {
+                None => data.high_watermark < end_offset,
+                Some(error) => error == ResponseError::OffsetOutOfRange,
+            };
+            if !is_short {
+                return true;
+            }
+        }
+        false
     }
 
     /// After a rewind, a replica may have removed values in favour of records that the partition has lost.
@@ -105,7 +137,12 @@ impl Attempt<'_> {
             .with_partition_max_bytes(WHOLE_LOG_ONLY);
         let data = self.connections.fetch(source, wanted).await?;
 
-        // Above its high watermark, a deposed leader has other records.
-        data.records.filter(|_| data.error_code == 0 && data.high_watermark >= offsets.end)
+        // Above its high watermark, a deposed leader has other records. And a value stays here until this log has the
+        // record that replaced it, which an unclean election could still lose.
+        let fits = (offsets.end..=self.partition.log().end_offset()).contains(&data.high_watermark);
+        #[cfg(any(test, feature = "testing"))]
+        let fits = fits || OldBug::DroppedBeforeSuccessor.is_back();
+
+        data.records.filter(|_| data.error_code == 0 && fits)
     }
 }

@@ -27,6 +27,8 @@ pub(super) struct Gap {
     from: AtomicI64,
     /// Whether some of them were not committed. Maybe nobody else has those, and then nobody can get in sync with this leader.
     stops_followers: AtomicBool,
+    /// Below this offset, readers could get a deleted value. It follows from `damage` too.
+    uncompared_below: AtomicI64,
     /// In a box, because few partitions have any.
     damage: Mutex<Option<Box<Damage>>>,
 }
@@ -54,6 +56,10 @@ pub struct Damage {
     pub lacks_tombstones_below: Option<i64>,
     /// The replicas whose compaction it has taken over since then.
     pub compacted_like: Vec<BrokerId>,
+    /// Whether readers wait for the first of these.
+    awaits_comparison: bool,
+    /// Whether the log has said so.
+    has_reported_wait: bool,
     /// Whether the index could not say if a repair or a mending has left work to do.
     has_unread_rows: bool,
     was_repaired: bool,
@@ -100,13 +106,23 @@ impl Offer {
 
 impl Default for Gap {
     fn default() -> Self {
-        Self { from: AtomicI64::new(NONE), stops_followers: AtomicBool::new(false), damage: Mutex::default() }
+        Self {
+            from: AtomicI64::new(NONE),
+            stops_followers: AtomicBool::new(false),
+            uncompared_below: AtomicI64::new(0),
+            damage: Mutex::default(),
+        }
     }
 }
 
 impl Damage {
     fn gap(&self) -> Option<i64> {
         self.awaited.iter().chain(&self.lacks_markers).map(|offsets| offsets.start).chain(self.unchecked_from).min()
+    }
+
+    /// Lost records stop a reader anyway, and the comparison waits for their repair.
+    fn uncompared_below(&self) -> i64 {
+        self.lacks_tombstones_below.filter(|_| self.awaits_comparison && self.lost.is_empty()).unwrap_or(0)
     }
 
     fn check_from(&mut self, offset: i64) {
@@ -131,6 +147,11 @@ impl Partition {
         Some(self.gap.from.load(Ordering::Acquire)).filter(|offset| *offset != NONE)
     }
 
+    /// Whether this log needs no other copy, as far as is known.
+    pub(crate) fn is_mended(&self) -> bool {
+        self.gap().is_none() && !self.awaits_comparison()
+    }
+
     pub fn damage(&self) -> Damage {
         self.look_at_damage(Damage::clone)
     }
@@ -148,6 +169,7 @@ impl Partition {
         let mut damage = self.gap.damage.lock();
         let damage = damage.get_or_insert_default();
         let result = change(damage);
+        self.gap.uncompared_below.store(damage.uncompared_below(), Ordering::Release);
         let gap = damage.gap().unwrap_or(NONE);
         let before = self.gap.from.swap(gap, Ordering::AcqRel);
         if gap < before || (gap == NONE && before != NONE) {
@@ -252,6 +274,9 @@ impl Partition {
     /// How far a reader may go that wants these offsets. Nothing would tell it of the records that a repair has cut
     /// out, so it waits until the other replicas have answered.
     pub fn checked_end(&self, wanted: Range<i64>) -> i64 {
+        if (0..self.gap.uncompared_below.load(Ordering::Acquire)).contains(&wanted.start) {
+            return wanted.start.min(wanted.end);
+        }
         if self.gap().is_none() {
             return wanted.end;
         }
@@ -310,11 +335,27 @@ impl Partition {
         self.change_damage(|damage| {
             damage.lacks_tombstones_below = offset;
             damage.compacted_like.clear();
+            damage.awaits_comparison = offset.is_some();
+            damage.has_reported_wait = false;
         });
     }
 
     pub(in crate::replica) fn note_compacted_like(&self, replica: BrokerId) {
         self.change_damage(|damage| damage.compacted_like.push(replica));
+    }
+
+    /// Whether this log may have deleted values that only another replica can tell from the others.
+    pub(in crate::replica) fn awaits_comparison(&self) -> bool {
+        self.gap.uncompared_below.load(Ordering::Acquire) > self.log.start_offset()
+    }
+
+    /// Returns whether it is news that readers wait for that.
+    pub(in crate::replica) fn note_waiting_readers(&self) -> bool {
+        self.change_damage(|damage| !std::mem::replace(&mut damage.has_reported_wait, true))
+    }
+
+    pub(in crate::replica) fn stop_awaiting_comparison(&self) {
+        self.change_damage(|damage| damage.awaits_comparison = false);
     }
 
     /// Goes on with all these after a restart. Blocks.
@@ -332,6 +373,9 @@ impl Partition {
         }
         if let Some(offset) = rows.number(rows::LACKS_TOMBSTONES) {
             self.set_lacks_tombstones_below(Some(offset));
+            if rows.number(rows::COMPARED_ONCE).is_some() {
+                self.stop_awaiting_comparison();
+            }
             self.pending_changes.mend.add(self.id());
         }
 

@@ -120,7 +120,7 @@ impl Partition {
 
         let place = self.log.place();
         let state = vec![
-            rows::follows_replica(self.leadership().leader, Some(self.log.start_offset())),
+            rows::follows_replica(rows::WHOEVER_LEADS, Some(self.log.start_offset())),
             rows::row(rows::REFILLS, Some(cut)),
         ];
         let change = Replacement { local_id: place.local_id, replaced: Vec::new(), runs: Vec::new(), state };
