@@ -14,6 +14,7 @@ mod controllers_note;
 mod coordinators;
 pub(crate) mod disk_budget;
 mod follow;
+mod forgotten_replicas;
 mod generation;
 mod health_checks;
 mod http;
@@ -284,6 +285,7 @@ impl Node {
         let adopted = adoption::prepare(&config).await?;
         let config = adopted.with_kafkas_defaults(config)?;
         let (directories, unusable) = directories(&config)?;
+        directories.iter().for_each(|directory| crate::store::spare::prepare_checks(directory));
         backups::check_restore(&config, &directories)?;
         let identity = Identity::settle(&config, &directories, adopted)?;
         directories.iter().for_each(|directory| crate::store::spare::prepare_start(directory));
@@ -481,8 +483,9 @@ impl Node {
             tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));
             progress.takes(Step::Registering);
             let register = async {
-                lost_tails::report_forgotten(&broker, !knows_last_run).await?;
-                membership::register(&broker).await
+                lost_tails::report_forgotten(&broker, knows_last_run).await?;
+                let offer = forgotten_replicas::Offer::send(&broker).await?;
+                membership::register(&broker).await.map(|()| offer.conclude(&broker))
             };
             tokio::select! {
                 registered = register => registered?,

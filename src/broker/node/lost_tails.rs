@@ -33,7 +33,10 @@ fn read(path: &Path) -> io::Result<Tails> {
 }
 
 /// Before the broker registers, so that groups hear of these losses before that of the restore itself.
-pub(super) async fn report_forgotten(broker: &Broker, is_restored: bool) -> Result<(), ClusterError> {
+pub(super) async fn report_forgotten(broker: &Broker, knows_last_run: bool) -> Result<(), ClusterError> {
+    let image = broker.cluster.image();
+    let is_restored = !knows_last_run || image.broker(broker.id).is_some_and(|own| image.was_restored_after(own.epoch));
+
     let mut tails = Tails::new();
     for directory in note_directories(broker) {
         let path = directory.join(directory_history::FOLDER).join(FILE);
@@ -49,7 +52,6 @@ pub(super) async fn report_forgotten(broker: &Broker, is_restored: bool) -> Resu
         }
     }
 
-    let image = broker.cluster.image();
     tails.retain(|(id, tail)| image.partition(id).is_some() && !image.knows_lost_tail(id, *tail));
     loop {
         match broker.cluster.report_lost_tails(&tails).await {

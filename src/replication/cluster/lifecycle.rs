@@ -15,7 +15,7 @@ use super::decide::brokers::{self, Newcomer};
 use super::decide::isr::{self, IsrChange};
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
 use super::decide::rewinds::{self, Rewind};
-use super::decide::{forgotten_epochs, producer_ids, schemas, shrinking};
+use super::decide::{forgotten_epochs, forgotten_replicas, producer_ids, schemas, shrinking};
 use super::metadata::lost_tails::LostTail;
 use super::metadata::record::BrokerState;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
@@ -132,6 +132,7 @@ impl Voter {
                 let decided = self.propose(move |image| forgotten_epochs::exceed(image, epochs)).await;
                 decided.map(|_| BrokerAnswer::EpochsExceeded)
             }
+            BrokerRequest::ForgottenReplicas { id, copies } => self.add_forgotten_replicas(id, copies).await,
             BrokerRequest::Usage { id, usage } => {
                 self.observations.lock().note_usage(id, usage);
                 Ok(BrokerAnswer::UsageNoted)
@@ -171,6 +172,21 @@ impl Voter {
         })
     }
 
+    /// The metadata tell of a restore only after their next command.
+    async fn publish_restore(&self) -> Result<(), ClusterError> {
+        self.propose(|_| Decision::unchanged(())).await.map(drop)
+    }
+
+    async fn add_forgotten_replicas(
+        &self,
+        id: BrokerId,
+        copies: Vec<TopicIdPartition>,
+    ) -> Result<BrokerAnswer, ClusterError> {
+        self.publish_restore().await?;
+        self.propose(move |image| forgotten_replicas::add(image, id, &copies)).await?;
+        Ok(BrokerAnswer::ReplicasAdded)
+    }
+
     /// `rewind`: what the broker knows itself.
     async fn register_with(
         &self,
@@ -180,8 +196,7 @@ impl Voter {
     ) -> Result<BrokerAnswer, ClusterError> {
         let witnessed = self.contacts().witness.correct(broker.id, &mut directories).then_some(Rewind::Whole);
         let (id, incarnation) = (broker.id, broker.incarnation_id);
-        // The metadata tell of a restore only after their next command.
-        self.propose(|_| Decision { records: Vec::new(), reply: () }).await?;
+        self.publish_restore().await?;
 
         let compare = move |image: &MetadataImage| {
             // Its own first attempt would make each directory look old.
@@ -523,6 +538,17 @@ impl Cluster {
         for some in epochs.chunks(REPORTED_AT_ONCE) {
             match self.ask_leader(BrokerRequest::ForgottenEpochs(some.to_vec())).await? {
                 BrokerAnswer::EpochsExceeded => {}
+                other => return Err(refusal(other)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes this broker a replica of these partitions, unless they have gone on since the restore.
+    pub async fn report_forgotten_replicas(&self, copies: &[TopicIdPartition]) -> Result<(), ClusterError> {
+        for some in copies.chunks(REPORTED_AT_ONCE) {
+            match self.ask_leader(BrokerRequest::ForgottenReplicas { id: self.node_id, copies: some.to_vec() }).await? {
+                BrokerAnswer::ReplicasAdded => {}
                 other => return Err(refusal(other)),
             }
         }

@@ -167,7 +167,10 @@ pub fn elect_unclean(
     let is_orphan = |topic: &Topic, partition, state: &PartitionState| {
         let target = image.balancer_move(&TopicIdPartition { topic_id: topic.id, partition }).and_then(|one| one.to);
         let is_arriving = |id: &BrokerId| target == Some(*id) && state.adding().contains(id);
-        !state.has_leader() && state.replicas.iter().any(|id| image.is_active(*id) && !is_arriving(id))
+        // Nor must the order in which the nodes start after a restore decide.
+        let is_restoring = image.absent_since_restore().next().is_some()
+            && image.awaits_resumption(&TopicIdPartition { topic_id: topic.id, partition });
+        !state.has_leader() && !is_restoring && state.replicas.iter().any(|id| image.is_active(*id) && !is_arriving(id))
     };
     elect_where(Electorate { image, ends }, topics, Election::Unclean, is_orphan, most)
 }

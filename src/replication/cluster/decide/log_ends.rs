@@ -76,6 +76,11 @@ fn last_leader(state: &PartitionState) -> Option<BrokerId> {
     rare.last_known_elr.first().copied().filter(|_| is_in_doubt)
 }
 
+/// The same, as evidence about the logs. After a restore, the metadata may name any broker with a copy.
+fn known_last_leader(image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
+    last_leader(state).filter(|_| !(image.was_restored_after(-1) && image.awaits_resumption(id)))
+}
+
 /// What the brokers have told the quorum's leader.
 #[derive(Clone, Debug, Default)]
 pub struct LogEnds(HashMap<BrokerId, Told>);
@@ -185,7 +190,12 @@ impl LogEnds {
         let Some(state) = image.partition(id) else { return Vec::new() };
         let has_told =
             |broker| image.is_active(broker) && self.of(image, id, state, broker).is_some_and(|end| !end.is_offline());
-        state.replicas.iter().copied().filter(|broker| image.broker(*broker).is_some() && !has_told(*broker)).collect()
+        let replicas =
+            state.replicas.iter().copied().filter(|broker| image.broker(*broker).is_some() && !has_told(*broker));
+
+        // After a restore, any broker may have one (`forgotten_replicas.rs`).
+        let may_have_one = |broker: &BrokerId| !state.replicas.contains(broker) && image.awaits_resumption(id);
+        replicas.chain(image.absent_since_restore().filter(may_have_one)).collect()
     }
 
     /// What the active replicas have.
@@ -218,7 +228,7 @@ impl LogEnds {
         }
 
         // A replica syncs the removal of an epoch before it can lead. So the last leader has led with this one.
-        let of_last_leader = last_leader(state).and_then(|led| self.of(image, id, state, led)?.last);
+        let of_last_leader = known_last_leader(image, id, state).and_then(|led| self.of(image, id, state, led)?.last);
         let was_kept = of_last_leader.is_some_and(|(epoch, _)| epoch == last_epoch);
 
         let doubt = |other: &ReplicaEnd| {
@@ -233,7 +243,7 @@ impl LogEnds {
     pub fn best(&self, image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
         let led_last = |broker| state.rare.as_ref().is_some_and(|rare| rare.last_known_elr.contains(&broker));
         let told = self.told(image, id, state);
-        let last_leader = last_leader(state).filter(|broker| image.is_active(*broker));
+        let last_leader = known_last_leader(image, id, state).filter(|broker| image.is_active(*broker));
         #[cfg(any(test, feature = "testing"))]
         if last_leader.is_some() && crate::sim::old_bugs::OldBug::LastLeaderLeads.is_back() {
             return last_leader;

@@ -16,6 +16,7 @@ pub mod elections;
 mod elr_tests;
 pub mod features;
 pub mod forgotten_epochs;
+pub mod forgotten_replicas;
 pub mod growth;
 #[cfg(test)]
 mod growth_tests;

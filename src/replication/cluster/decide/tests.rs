@@ -296,6 +296,7 @@ fn an_election_prefers_the_first_replica_and_is_unclean_only_on_request() {
             leader_is_counted: true,
             waits_for_added: true,
             compares_logs: true,
+            doubts_assignment: false,
             verifies_drops: false,
         });
         after.map(|after| (after.leader, after.isr))

@@ -32,6 +32,8 @@ pub struct Conditions<'a> {
     pub waits_for_added: bool,
     /// Whether a last leader that may lack records waits until the logs are compared (`decide/log_ends.rs`). Otherwise it leads as soon as it is back, as in Kafka.
     pub compares_logs: bool,
+    /// Whether an only replica waits too, because another broker may have a copy (`decide/forgotten_replicas.rs`).
+    pub doubts_assignment: bool,
     /// Whether a reassignment that adds no replica waits for [`PartitionChange::may_shrink`].
     pub verifies_drops: bool,
 }
@@ -53,6 +55,7 @@ impl<'a> Conditions<'a> {
             leader_is_counted: true,
             waits_for_added: true,
             compares_logs,
+            doubts_assignment: image.absent_since_restore().next().is_some(),
             verifies_drops,
         }
     }
@@ -158,7 +161,7 @@ impl<'a> PartitionChange<'a> {
             }
         }
         if self.isr.is_empty() && conditions.elr_below.is_none() {
-            if self.doubts_last_member && self.replicas.len() > 1 {
+            if self.doubts_last_member && self.may_have_other_copy(conditions) {
                 self.last_known = before.isr.clone();
             } else {
                 // The last one in sync stays in the list, so that it is known who has all records.
@@ -230,6 +233,10 @@ impl<'a> PartitionChange<'a> {
         eligible.retain(|id| !isr.contains(id) && !unreliable.contains(id) && replicas.contains(id));
     }
 
+    fn may_have_other_copy(&self, conditions: Conditions<'_>) -> bool {
+        self.replicas.len() > 1 || conditions.doubts_assignment
+    }
+
     fn elect(&self, conditions: Conditions<'_>) -> Elected {
         let has_records = |id: BrokerId| match self.isr.is_empty() {
             true => self.eligible.contains(&id),
@@ -245,7 +252,9 @@ impl<'a> PartitionChange<'a> {
         if let Some(leader) = first.or_else(|| self.replicas.iter().copied().find(fits)) {
             return Elected { leader, unclean: false };
         }
-        let waits = conditions.compares_logs && conditions.election != Election::Unclean && self.replicas.len() > 1;
+        let waits = conditions.compares_logs
+            && conditions.election != Election::Unclean
+            && self.may_have_other_copy(conditions);
         let last_known = match &self.last_known[..] {
             _ if waits => None,
             [last] if conditions.elr_below.is_some() && self.isr.is_empty() && self.eligible.is_empty() => Some(*last),

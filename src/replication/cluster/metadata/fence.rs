@@ -75,6 +75,7 @@ fn change_partitions(
             leader_is_counted: is_new,
             waits_for_added: is_new,
             compares_logs: image.compares_logs(),
+            doubts_assignment: image.absent_since_restore().next().is_some(),
             verifies_drops: image.verifies_drops(),
         };
         let changed = concerned.filter_map(|(index, partition)| {

@@ -14,6 +14,7 @@ use super::format::encode;
 use super::image::MetadataImage;
 use super::members::MemberChange;
 use super::record::Record;
+use crate::types::BrokerId;
 use crate::types::crc::{crc32c, crc32c_append};
 
 /// A node that has missed more commands than this is only compared by their leaders. One that has missed more elections
@@ -67,12 +68,15 @@ pub(crate) struct Writers {
     /// The first one of each leader, without its checksum.
     leaders: Vector<Writer>,
     recent: Vector<Writer>,
+    /// Where the last of `leaders` began that went on from a backup.
+    restore_offset: Option<i64>,
 }
 
 impl Writers {
     pub(super) fn push(&mut self, writer: Writer) {
         if self.newest().is_none_or(|last| last.leader() != writer.leader()) {
             self.leaders.push_back(writer.with_checksum(0));
+            self.restore_offset = writer.restored_at_ms.map(|_| writer.first_offset).or(self.restore_offset);
         }
         self.recent.push_back(writer);
 
@@ -81,6 +85,8 @@ impl Writers {
                 list.pop_front();
             }
         }
+        // An image from a snapshot would not know it either.
+        self.restore_offset.take_if(|offset| self.leaders.front().is_some_and(|oldest| oldest.first_offset > *offset));
     }
 
     /// The last `count` signatures, then as many leaders that began before them. The newest first.
@@ -107,8 +113,12 @@ impl Writers {
 impl MetadataImage {
     /// Whether a person has restored the metadata from a backup that had this offset. False below format version 7.
     pub fn was_restored_after(&self, offset: i64) -> bool {
-        let leaders = self.member_notes().writers.leaders.iter().rev();
-        leaders.take_while(|writer| writer.first_offset > offset).any(|writer| writer.restored_at_ms.is_some())
+        self.member_notes().writers.restore_offset > Some(offset)
+    }
+
+    /// The brokers whose registration is still the one from the backup.
+    pub fn absent_since_restore(&self) -> impl Iterator<Item = BrokerId> {
+        self.brokers().filter(|broker| self.was_restored_after(broker.epoch)).map(|broker| broker.id)
     }
 }
 

@@ -60,6 +60,12 @@ impl MetadataImage {
         within.filter_map(|tail| tail.resumed_at).min()
     }
 
+    /// Whether the partition is rewound, and no leader has gone on with it yet.
+    pub fn awaits_resumption(&self, id: &TopicIdPartition) -> bool {
+        let Some(rewound_in) = self.rewound_in(id) else { return false };
+        self.lowest_resumption(id, rewound_in..=LeaderEpoch::MAX).is_none()
+    }
+
     pub fn has_lost_tails(&self) -> bool {
         !self.lost_tails.is_empty()
     }

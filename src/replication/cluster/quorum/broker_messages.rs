@@ -105,6 +105,11 @@ pub enum BrokerRequest {
     LostTails(Vec<(TopicIdPartition, LostTail)>),
     /// Leader epochs of the broker's logs that are above those of the metadata.
     ForgottenEpochs(Vec<(TopicIdPartition, LeaderEpoch)>),
+    /// Partitions of which the broker has records, although restored metadata do not name it.
+    ForgottenReplicas {
+        id: BrokerId,
+        copies: Vec<TopicIdPartition>,
+    },
 }
 
 impl BrokerRequest {
@@ -124,7 +129,10 @@ impl BrokerRequest {
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
             Self::Shrink { .. } => VERIFIED_DROPS_SINCE,
-            Self::RegisterRewound { .. } | Self::LostTails(_) | Self::ForgottenEpochs(_) => REWINDS_SINCE,
+            Self::RegisterRewound { .. }
+            | Self::LostTails(_)
+            | Self::ForgottenEpochs(_)
+            | Self::ForgottenReplicas { .. } => REWINDS_SINCE,
         }
     }
 }
@@ -180,6 +188,7 @@ pub enum BrokerAnswer {
     RetentionNoted,
     LostTailsNoted,
     EpochsExceeded,
+    ReplicasAdded,
 }
 
 impl From<ApiError> for BrokerAnswer {

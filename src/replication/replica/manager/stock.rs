@@ -5,6 +5,7 @@
 
 use parking_lot::Mutex;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use tracing::{error, info};
 
 use super::ReplicaManager;
@@ -12,14 +13,18 @@ use crate::cluster::decide::losses::{Losses, is_counted_on, is_given_up};
 use crate::cluster::{MetadataImage, PartitionState};
 use crate::types::TopicIdPartition;
 
-/// Replicas that are not in any log directory. They are created when the quorum knows. `None`: at once.
+/// Replicas that are not in any log directory. They are created when the quorum knows.
 #[derive(Default)]
-pub(super) struct Missing(Mutex<Option<Vec<TopicIdPartition>>>);
+pub(super) struct Missing {
+    /// `None`: they are created at once.
+    held: Mutex<Option<Vec<TopicIdPartition>>>,
+    may_have_moved: AtomicBool,
+}
 
 impl Missing {
     /// Takes what has to wait, and returns the rest.
     pub(super) fn hold(&self, ids: Vec<TopicIdPartition>) -> Vec<TopicIdPartition> {
-        match self.0.lock().as_mut() {
+        match self.held.lock().as_mut() {
             Some(held) => {
                 held.extend(ids);
                 Vec::new()
@@ -32,7 +37,12 @@ impl Missing {
 impl ReplicaManager {
     /// Has new replicas wait for [`Self::create_missing`]. Call it before the first image.
     pub fn wait_for_registration(&self) {
-        self.missing.0.lock().get_or_insert_default();
+        self.missing.held.lock().get_or_insert_default();
+    }
+
+    /// The metadata are older than the logs. A missing replica may have moved to a broker that they do not know.
+    pub fn doubt_assignments(&self) {
+        self.missing.may_have_moved.store(true, Ordering::Relaxed);
     }
 
     /// Whether there is nothing to copy or to lead, because nobody has the partition and nobody counts on this broker.
@@ -45,9 +55,9 @@ impl ReplicaManager {
     pub fn losses(&self, image: &MetadataImage, lacks_directory: bool, was_repaired: bool) -> Losses {
         let own_id = self.options.broker_id;
         let mut losses = Losses::default();
-        if lacks_directory {
+        if lacks_directory || self.missing.may_have_moved.load(Ordering::Relaxed) {
             let counts = |id: &TopicIdPartition| image.partition(id).is_some_and(|state| is_counted_on(state, own_id));
-            losses.gone = self.missing.0.lock().iter().flatten().copied().filter(counts).collect();
+            losses.gone = self.missing.held.lock().iter().flatten().copied().filter(counts).collect();
         }
         for partition in self.partitions() {
             let id = partition.id();
@@ -61,7 +71,12 @@ impl ReplicaManager {
                 partition.find_gap();
             }
         }
-        if !losses.gone.is_empty() {
+        if !losses.gone.is_empty() && !lacks_directory {
+            error!(
+                partitions = losses.gone.len(),
+                "the restored metadata name replicas that this broker has given up since. Start all brokers, also the newer ones. If partitions then still have no leader, such as those of deleted topics, run `ottla leader-election --election-type unclean --all-topic-partitions`"
+            );
+        } else if !losses.gone.is_empty() {
             let is_sole = |id: &&TopicIdPartition| image.partition(id).is_some_and(|state| state.replicas.len() == 1);
             let (partitions, only_here) = (losses.gone.len(), losses.gone.iter().filter(is_sole).count());
             error!(
@@ -78,7 +93,7 @@ impl ReplicaManager {
 
     /// The quorum knows what is missing: creates the replicas that this broker should have.
     pub fn create_missing(self: &Arc<Self>, metadata_offset: i64) {
-        let missing = self.missing.0.lock().take().unwrap_or_default();
+        let missing = self.missing.held.lock().take().unwrap_or_default();
         if !missing.is_empty() {
             self.create(missing, metadata_offset);
         }

@@ -26,7 +26,7 @@ use crate::client::calls::CallError;
 use crate::cluster::metadata::image::MetadataImage;
 use crate::peers::brokers::Brokers;
 use crate::replica::scrub::{Scrub, Scrubbed};
-use crate::store::{Durability, LocalId, PartitionRow, StoreError, Write};
+use crate::store::{Durability, Health, LocalId, PartitionRow, StoreError, Write};
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// If the metadata comes from an old copy, the other brokers may have added this many records before this one registers.
@@ -337,6 +337,30 @@ impl ReplicaManager {
         state.is_some_and(|state| state.replicas.contains(&self.options.broker_id))
     }
 
+    /// The known partitions of which this broker has records, but no replica. Without those that an earlier start has
+    /// kept for a person. Blocks.
+    pub fn unassigned_copies(&self, image: &MetadataImage) -> Result<Vec<TopicIdPartition>, StoreError> {
+        let mut copies = Vec::new();
+        for (id, found) in self.found.read().iter() {
+            let Some(store) = self.options.stores.get(found.store) else { continue };
+            let is_unassigned = image.partition(id).is_some() && !self.is_given(image, id);
+            if is_unassigned
+                && found.row.log_end_offset > 0
+                && rows::read(&**store, found.row.local_id)?.number(STRAY_KEPT).is_none()
+            {
+                copies.push(*id);
+            }
+        }
+        Ok(copies)
+    }
+
+    /// Whether it fills a disk, although a person has surely deleted its topic.
+    fn wastes_last_space(&self, image: &MetadataImage, found: &Found) -> bool {
+        let health = self.options.stores.get(found.store).map(|store| store.health());
+        let is_deleted = image.verifies_drops() && image.was_deleted(&found.row.id.topic_id);
+        is_deleted && matches!(health, Some(Health::LowSpace { .. }))
+    }
+
     pub fn stray_count(&self) -> usize {
         self.found.read().values().filter(|found| found.stray.is_some()).count()
     }
@@ -345,12 +369,16 @@ impl ReplicaManager {
     pub async fn remove_strays(&self, image: &MetadataImage, now_ms: i64, delay_ms: i64) -> Result<usize, StoreError> {
         self.newest_copies.retry();
 
-        let is_due = |stray: &Stray| stray.is_over && now_ms.saturating_sub(stray.since_ms) >= delay_ms;
+        let is_due = |found: &Found| {
+            let Some(stray) = found.stray else { return false };
+            let has_waited = stray.is_over && now_ms.saturating_sub(stray.since_ms) >= delay_ms;
+            has_waited || (delay_ms < i64::MAX && self.wastes_last_space(image, found))
+        };
         let due: Vec<(TopicIdPartition, Found)> = {
             let found = self.found.read();
             let due = found
                 .iter()
-                .filter(|(id, found)| found.stray.as_ref().is_some_and(is_due) && !self.is_given(image, id))
+                .filter(|(id, found)| is_due(found) && !self.is_given(image, id))
                 .filter(|(id, _)| accounts_for(image, id) && !is_offline(image, id));
             due.map(|(id, found)| (*id, found.clone())).collect()
         };
@@ -446,6 +474,27 @@ mod tests {
         world.miss(&[Record::TopicDeleted { id: deleted }]);
 
         assert_eq!(restart(&mut world, 0).await, (2, 1));
+        assert!(world.stored(0).iter().all(|id| id.topic_id != deleted));
+    }
+
+    #[tokio::test]
+    async fn a_full_disk_ends_the_delay_only_for_deleted_topics() {
+        let mut world = World::new(1);
+        let deleted = Uuid::new_v4();
+        world
+            .follow(&[Record::FeatureLevelChanged { name: FEATURE.into(), level: 7 }, created(deleted, "deleted", 1)])
+            .await;
+        let old_copy = world.image.clone();
+        world.follow(&[created(Uuid::new_v4(), "newer", 1)]).await;
+        world.image = old_copy;
+        world.miss(&[Record::TopicDeleted { id: deleted }]);
+        world.restart().await;
+        assert_eq!(world.replicas.set_strays_aside(&world.image, 0).await, Ok(2));
+
+        for (is_full, removed) in [(false, 0), (true, 1)] {
+            world.stores[0].set_low_space(is_full);
+            assert_eq!(world.replicas.remove_strays(&world.image, 0, DAY_MS).await, Ok(removed));
+        }
         assert!(world.stored(0).iter().all(|id| id.topic_id != deleted));
     }
 

@@ -41,7 +41,7 @@ const BROKER: i32 = 1;
 
 /// A broker's partitions, with the metadata that they follow.
 pub(super) struct World {
-    stores: Vec<Arc<MemoryStore>>,
+    pub(super) stores: Vec<Arc<MemoryStore>>,
     pub(super) replicas: Arc<ReplicaManager>,
     pub(super) image: MetadataImage,
     /// Whether the next start finds one more log directory, which does not open.

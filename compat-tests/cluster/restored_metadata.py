@@ -1,0 +1,132 @@
+"""Restored metadata have forgotten where replicas are, and which leader epochs clients know."""
+
+import contextlib
+import shutil
+
+from confluent_kafka import Consumer, TopicPartition
+from disks import store
+from losses import RECORDS, create, log_dirs, lose_power, read, write
+from nodes import Cluster, Node, eventually, tool
+from old_copies import reassign
+from replication import in_sync
+
+
+def back_up(node: Node, name: str = "backup") -> None:
+    store(node, "backup", str(node.folder / name))
+
+
+def restore(cluster: Cluster, *nodes: Node, name: str = "backup") -> None:
+    """Leaves all nodes stopped."""
+    for node in reversed(cluster.running()):
+        node.stop()
+    for node in nodes:
+        node.empty()
+        shutil.copytree(node.folder / name, log_dirs(node)[0])
+
+
+def described(node: Node) -> str:
+    return str(tool("topics", "--describe", "--topic", "records", node=node))
+
+
+def move_to(node: Node) -> None:
+    reassign(node, "--execute", [node.node_id])
+    eventually("it has moved", lambda: f"Replicas: {node.node_id}\t" in described(node))
+
+
+def check_all_are_back(node: Node, *names: str) -> None:
+    eventually("both copies are in sync", lambda: in_sync(node, "records") == [2], 30)
+    assert [read(node, "records", name) for name in names] == [RECORDS] * len(names)
+
+
+def test_a_partition_is_found_on_a_broker_that_has_joined_since_the_backup() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, source, target = cluster.nodes.values()
+        assert target.stop() == 0
+        tool("cluster", "unregister", "--id", target.node_id, node=controller)
+        create(controller, "records", "2")
+        write(controller, "records", "before")
+        back_up(controller)
+        cluster.restart(target)
+        move_to(target)
+        write(controller, "records", "after")
+        eventually("the source has deleted its copy", lambda: "deleted partitions" in source.log)
+
+        restore(cluster, controller)
+        cluster.restart(controller)
+        cluster.restart(source)
+        assert "Leader: none" in described(controller)
+        cluster.restart(target)
+        check_all_are_back(controller, "before", "after")
+
+
+def test_an_outdated_replica_waits_for_one_that_was_added_since_the_backup() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, outdated, added = cluster.nodes.values()
+        create(controller, "records", "2", "--config", "min.insync.replicas=1", "--config", "unclean.leader.election.enable=true")
+        write(controller, "records", "before")
+        back_up(controller)
+        reassign(controller, "--execute", [3, 2])
+        eventually("both are in sync", lambda: in_sync(controller, "records") == [2])
+        assert outdated.stop() == 0
+        write(controller, "records", "after")
+
+        restore(cluster, controller)
+        cluster.restart(controller)
+        cluster.restart(outdated)
+        eventually("it says why it waits", lambda: "partitions wait for brokers" in controller.log, 30)
+        cluster.restart(added)
+        check_all_are_back(controller, "before", "after")
+
+
+def test_a_partition_is_found_that_has_moved_between_the_backups_of_its_nodes() -> None:
+    with Cluster() as cluster:
+        source, target, last = cluster.nodes.values()
+        create(source, "records", "1")
+        write(source, "records", "before")
+        back_up(source)
+        back_up(target)
+        move_to(target)
+        eventually("the last node knows it", lambda: "Replicas: 2\t" in described(last))
+        back_up(last)
+
+        restore(cluster, source, target, last)
+        for node in cluster.nodes.values():
+            node.start()
+        cluster.until_ready()
+        check_all_are_back(last, "before")
+
+
+def test_a_partition_waits_only_once_for_a_broker_that_is_left_out_of_a_restore() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, holder, _ = cluster.nodes.values()
+        create(controller, "records", "2")
+        back_up(controller)
+
+        restore(cluster, controller)
+        cluster.restart(controller)
+        cluster.restart(holder)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        write(controller, "records", "before")
+        lose_power(holder)
+        cluster.restart(holder)
+        write(controller, "records", "after")
+        assert read(controller, "records", "after") == RECORDS
+
+
+def test_leader_epochs_do_not_run_ahead_of_the_clock_after_two_restores() -> None:
+    """Otherwise the restore of an older backup lowers them, and running clients ignore its metadata."""
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        epochs = []
+        for offset, name in enumerate(("first", "second")):
+            back_up(node, name)
+            restore(cluster, node, name=name)
+            cluster.restart(node)
+            write(node, "records", name, 1)
+            with contextlib.closing(Consumer({"bootstrap.servers": node.bootstrap, "group.id": "readers"})) as consumer:
+                consumer.assign([TopicPartition("records", 0, offset)])
+                [record] = consumer.consume(1, 60)
+                epochs.append(record.leader_epoch() or 0)
+
+        assert epochs[0] < epochs[1] < epochs[0] + 1000
