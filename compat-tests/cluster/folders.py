@@ -341,10 +341,6 @@ def test_folders_of_every_release_open() -> None:
             expected = json.loads((FOLDERS / f"{name}.json").read_text())
             assert expected["cluster"] == CLUSTER_ID
             seen = contents(Clients(list(cluster.nodes.values())))
-            if len(cluster.nodes) == 1 and "this folder is a copy" in cluster.nodes[1].log:
-                # A restored single node fences its transactional producers.
-                for producer in expected.get("transactions", {}).get("producers", []):
-                    producer.update(ProducerEpoch=2**15 - 1, TransactionState="CompleteAbort")
             for part, known in expected.items():
                 assert known == seen.get(part), f"{name}, {part}: {text(known)}\n{text(seen.get(part))}"
 

@@ -88,9 +88,22 @@ def check_copy(cluster: Cluster, node: Node) -> None:
     assert_fenced(producer)
 
 
-def test_a_single_node_fences_producers_after_the_restore_of_a_plain_copy() -> None:
+def test_an_open_transaction_outlasts_a_move_of_the_folder_and_a_power_failure() -> None:
     with Cluster(voters=1, settings=SETTINGS) as cluster:
-        check_copy(cluster, cluster.nodes[1])
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        producer = begin(node, "stays", "before the move")
+        assert node.stop() == 0
+        shutil.copytree(log_dirs(node)[0].rename(node.folder / "original"), log_dirs(node)[0])
+        cluster.restart(node)
+        write(producer, "before the power failure")
+
+        take_snapshot(node)
+        cluster.until_ready()
+        lose_power(node)
+        cluster.until_ready()
+        producer.commit_transaction(60)
+        eventually("it is read", lambda: values(node) == ["before the move", "before the power failure"])
 
 
 def test_a_single_node_fences_producers_if_its_controller_is_apart() -> None:

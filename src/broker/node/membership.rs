@@ -214,7 +214,6 @@ pub(super) async fn open_cluster(
             let store = open_log(&config.metadata_log_dir(), identity.directory_id)?;
             if store.notice_copy()? {
                 info!(path = %config.metadata_log_dir().display(), "this folder is a copy, so it counts as a backup");
-                rewinds::note_copy(config);
             }
             backups::notice_older(config, &store)?;
             Some(Arc::new(store))

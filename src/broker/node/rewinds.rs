@@ -86,27 +86,23 @@ fn unfenced(metadata_dir: &Path) -> Option<Rewind> {
     FENCES.into_iter().filter(|(mark, _)| mark.is_in(metadata_dir)).map(|(_, rewind)| rewind).max()
 }
 
-/// The copy of a stopped node looks complete, but its original may have served clients since.
-pub(super) fn note_copy(config: &BrokerConfig) {
-    if config.is_broker() {
-        overrules::put(Mark::FencesAfterRestore, &config.metadata_log_dir(), true);
-    }
-}
-
 /// For the only broker, before it registers. If it went back, its coordinators fence their clients as they load.
 pub(super) fn begin_fences(broker: &Broker, rewind: Option<Rewind>, found: &[FoundDirectory]) -> Option<Rewind> {
     let config = broker.config();
     let image = broker.cluster.image();
 
     // A broker that is no controller learns only from the metadata that it is a copy.
-    let is_older = of_directories(&image, broker.id, found) == Some(Rewind::Whole);
-    if is_older || image.absent_since_restore().any(|id| id == broker.id) {
-        note_copy(&config);
+    if of_directories(&image, broker.id, found) == Some(Rewind::Whole) {
+        overrules::put(Mark::FencesAfterRestore, &config.metadata_log_dir(), true);
     }
 
     let rewind = rewind.max(unfenced(&config.metadata_log_dir()))?;
     broker.groups.fence_at_load(&image, rewind);
-    broker.transactions.fence_at_load(&image);
+
+    // A needless abort loses records too: Flink counts on a later commit of what it has written.
+    if rewind >= Rewind::Whole || !config.sync_single_replica {
+        broker.transactions.fence_at_load(&image);
+    }
     Some(rewind)
 }
 
