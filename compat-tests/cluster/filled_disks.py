@@ -9,7 +9,7 @@ from pathlib import Path
 from confluent_kafka import KafkaError, Message, Producer
 from disk_policy import create, page, read_all_and_commit, small_disk, value, write
 from former_leaders import lose, lose_records
-from nodes import OTTLA, Node, eventually, run, tool
+from nodes import Node, eventually, tool
 from replication import in_sync
 from runner import Schedule
 
@@ -112,14 +112,12 @@ def test_filled_disk_asks_for_a_restart_if_an_accepted_record_cannot_fit() -> No
 
         tool("topics", "--delete", "--topic", "old", node=node, check=False)
         node.stop()
+        fill(node, 3 * MIB)
         cluster.restart(node)
         assert not why_unhealthy(node)
 
         # The restart has dropped the waiting deletion too.
         eventually("the deleted topic is set aside", lambda: "set aside a partition" in node.log)
-        node.stop()
-        run(OTTLA, "store", "strays", "--remove", "--config", str(node.write_properties()))
-        cluster.restart(node)
         check_deletion_helps(node)
 
 

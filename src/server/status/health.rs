@@ -85,7 +85,7 @@ pub fn hung_disks(broker: &Broker) -> Vec<String> {
         if store.restart_helps() {
             let time = readable(time);
             return Some(format!(
-                "{what} is full, and its writes and deletions have waited for {time}: free some space, or restart the broker. If you have deleted topics meanwhile, stop it after that restart and run `ottla store strays --remove`"
+                "{what} is full, and its writes and deletions have waited for {time}: free some space, or restart the broker"
             ));
         }
 
