@@ -22,7 +22,7 @@ pub struct Entry {
 }
 
 /// The records of a log in their order, without the aborted ones.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Entries(pub Vec<Entry>);
 
 impl Entries {
