@@ -1,6 +1,7 @@
 """Restored metadata have forgotten where replicas are, and which leader epochs clients know."""
 
 import contextlib
+import re
 import shutil
 
 from confluent_kafka import Consumer, TopicPartition
@@ -94,6 +95,45 @@ def test_a_partition_is_found_that_has_moved_between_the_backups_of_its_nodes() 
             node.start()
         cluster.until_ready()
         check_all_are_back(last, "before")
+
+
+def test_a_restored_controller_lets_a_newer_broker_offer_its_copy_first() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        first, newer = cluster.nodes.values()
+        assert newer.stop() == 0
+        tool("cluster", "unregister", "--id", newer.node_id, node=first)
+        create(first, "records", "1")
+        write(first, "records", "before")
+        back_up(first)
+        cluster.restart(newer)
+        move_to(newer)
+        write(first, "records", "after")
+
+        restore(cluster, first)
+        starts = newer.log.count("opened the log directory")
+        newer.start()
+        eventually("it waits for the controller", lambda: newer.log.count("opened the log directory") > starts)
+        first.start()
+        cluster.until_ready()
+        check_all_are_back(first, "before", "after")
+
+
+def test_a_node_that_was_removed_between_the_backups_hands_its_copy_over() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, removed, target = cluster.nodes.values()
+        create(controller, "records", "2")
+        write(controller, "records", "before")
+        back_up(removed)
+        back_up(target)
+        move_to(target)
+        tool("nodes", "remove", removed.node_id, "--wait", node=controller)
+        back_up(controller)
+
+        restore(cluster, controller, removed, target)
+        for node in (controller, removed, target):
+            cluster.restart(node)
+        eventually("the target has the records", lambda: re.search(r"Isr: [\d,]*3", described(controller)), 30)
+        assert read(controller, "records", "before") == RECORDS
 
 
 def test_a_partition_waits_only_once_for_a_broker_that_is_left_out_of_a_restore() -> None:

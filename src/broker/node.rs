@@ -485,6 +485,7 @@ impl Node {
             let register = async {
                 lost_tails::report_forgotten(&broker, knows_last_run).await?;
                 let offer = forgotten_replicas::Offer::send(&broker).await?;
+                forgotten_replicas::let_newer_brokers_go_first(&broker).await;
                 membership::register(&broker).await.map(|()| offer.conclude(&broker))
             };
             tokio::select! {

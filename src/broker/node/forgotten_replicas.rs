@@ -4,13 +4,26 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tracing::{error, warn};
 
-use super::NodeError;
+use super::{NodeError, last_run};
 use crate::api::Broker;
 use crate::cluster::ClusterError;
 use crate::types::TopicIdPartition;
 use crate::types::blocking::may_block;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Enough for a broker that runs already, and waits for its controller.
+const NEWER_BROKERS_COME_WITHIN: Duration = Duration::from_secs(3);
+
+/// No election waits for brokers that have joined since the backup. People can start those before the other brokers, but
+/// not before one that is also the controller.
+pub(super) async fn let_newer_brokers_go_first(broker: &Broker) {
+    let config = broker.config();
+    let can_have_others = config.is_controller() && !config.listeners.controller.is_empty();
+    if can_have_others && last_run::is_copy(&config.metadata_log_dir()) {
+        sleep(NEWER_BROKERS_COME_WITHIN).await;
+    }
+}
 
 pub(super) struct Offer {
     copies: Vec<TopicIdPartition>,

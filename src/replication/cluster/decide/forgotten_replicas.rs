@@ -6,8 +6,10 @@
 
 use super::{Decision, rewinds};
 use crate::cluster::NO_LEADER;
+use crate::cluster::metadata::balance::{BalanceChange, NodeMark};
 use crate::cluster::metadata::image::MetadataImage;
 use crate::cluster::metadata::record::{Record, Replicas};
+use crate::protocol::nodes::Consent;
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// Leaves out the partitions that have gone on since the restore. There the copy would be truncated.
@@ -35,5 +37,11 @@ pub fn add(image: &MetadataImage, holder: BrokerId, copies: &[TopicIdPartition])
         rare.last_known_elr = Replicas::from_slice(&[holder]);
         Some(Record::PartitionChanged { topic_id: id.topic_id, partition: id.partition, state })
     };
-    Decision { records: copies.iter().filter_map(add_one).collect(), reply: () }
+    let mut records: Vec<Record> = copies.iter().filter_map(add_one).collect();
+
+    // A removed node only idles. This one must hand its records over first.
+    if !records.is_empty() && image.node_mark(holder) == Some(NodeMark::Removed) {
+        records.push(BalanceChange::Mark { id: holder, mark: Some(NodeMark::Leaving(Consent::default())) }.into());
+    }
+    Decision { records, reply: () }
 }
