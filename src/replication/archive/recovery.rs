@@ -176,7 +176,7 @@ async fn first_uncovered_copy(
     Ok(None)
 }
 
-/// The stored high watermark is from before the last append. If the log is a beginning of the archive, all of it is
+/// The stored high watermark may be from before the last append. If the log is a beginning of the archive, all of it is
 /// committed, and counts as a copy.
 async fn commit_own_records(
     archiver: &Archiver,
@@ -331,7 +331,7 @@ async fn has_other_end_epoch(partition: &Partition, chain: &Chain) -> Result<boo
         return Ok(Some(epoch) < chain.end_epoch);
     }
 
-    // Without proof, the epochs decide only for such a log.
+    // Without proof, the epochs decide only for a log that has missed a rewind.
     partition.has_missed_history_of(chain)
 }
 

@@ -52,7 +52,7 @@ impl Partition {
         Ok(has_copied || self.log.clean_end()? > start_offset)
     }
 
-    /// After a restart, the high watermark is from before the last append. But only committed records are compacted.
+    /// After a restart, the high watermark may be from before the last append. But only committed records are compacted.
     /// May block for an index read.
     pub fn known_committed_end(&self) -> Result<i64, LogError> {
         let high_watermark = self.high_watermark();
