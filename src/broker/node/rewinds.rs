@@ -92,11 +92,13 @@ pub(super) fn begin_fences(broker: &Broker, rewind: Option<Rewind>, found: &[Fou
     let image = broker.cluster.image();
 
     // A broker that is no controller learns only from the metadata that it is a copy.
-    if of_directories(&image, broker.id, found) == Some(Rewind::Whole) {
+    let by_metadata = of_directories(&image, broker.id, found).filter(|rewind| *rewind == Rewind::Whole);
+    if by_metadata.is_some() {
         overrules::put(Mark::FencesAfterRestore, &config.metadata_log_dir(), true);
     }
 
-    let rewind = rewind.max(unfenced(&config.metadata_log_dir()))?;
+    // A full disk may not take that mark.
+    let rewind = rewind.max(by_metadata).max(unfenced(&config.metadata_log_dir()))?;
     broker.groups.fence_at_load(&image, rewind);
 
     // A needless abort loses records too: Flink counts on a later commit of what it has written.
