@@ -36,7 +36,7 @@ const SIZE_CHECK: Duration = Duration::from_millis(250);
 const FAST_SIZE_CHECK: Duration = Duration::from_millis(100);
 const GROWTH_BYTES: u64 = 16 * 1024 * 1024;
 
-/// Kafka takes any number as the interval.
+/// The key accepts any number, and each checkpoint visits all partitions.
 const SHORTEST_CHECKPOINT: Duration = Duration::from_millis(100);
 
 const CONFIRMATION_RETRY: Duration = Duration::from_millis(500);

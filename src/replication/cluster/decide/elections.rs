@@ -167,7 +167,7 @@ pub fn elect_unclean(
     let is_orphan = |topic: &Topic, partition, state: &PartitionState| {
         let target = image.balancer_move(&TopicIdPartition { topic_id: topic.id, partition }).and_then(|one| one.to);
         let is_arriving = |id: &BrokerId| target == Some(*id) && state.adding().contains(id);
-        // Nor must the order in which the nodes start after a restore decide.
+        // After a restore, the broker that starts first may have only an old copy.
         let is_restoring = image.absent_since_restore().next().is_some()
             && image.awaits_resumption(&TopicIdPartition { topic_id: topic.id, partition });
         !state.has_leader() && !is_restoring && state.replicas.iter().any(|id| image.is_active(*id) && !is_arriving(id))

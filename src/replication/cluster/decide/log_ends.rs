@@ -76,7 +76,7 @@ fn last_leader(state: &PartitionState) -> Option<BrokerId> {
     rare.last_known_elr.first().copied().filter(|_| is_in_doubt)
 }
 
-/// The same, as evidence about the logs. After a restore, the metadata may name any broker with a copy.
+/// As [`last_leader`], but `None` until the first election after a restore: then that broker may never have led.
 fn known_last_leader(image: &MetadataImage, id: &TopicIdPartition, state: &PartitionState) -> Option<BrokerId> {
     last_leader(state).filter(|_| !(image.was_restored_after(-1) && image.awaits_resumption(id)))
 }

@@ -68,7 +68,7 @@ pub(crate) struct Writers {
     /// The first one of each leader, without its checksum.
     leaders: Vector<Writer>,
     recent: Vector<Writer>,
-    /// Where the last of `leaders` began that went on from a backup.
+    /// The first offset after the last restore. Cached from `leaders`, because each election asks for it.
     restore_offset: Option<i64>,
 }
 
@@ -85,7 +85,7 @@ impl Writers {
                 list.pop_front();
             }
         }
-        // An image from a snapshot would not know it either.
+        // It goes with its entry in `leaders`, so that a node that loads a snapshot gets the same value.
         self.restore_offset.take_if(|offset| self.leaders.front().is_some_and(|oldest| oldest.first_offset > *offset));
     }
 
