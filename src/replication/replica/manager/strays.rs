@@ -337,8 +337,8 @@ impl ReplicaManager {
         state.is_some_and(|state| state.replicas.contains(&self.options.broker_id))
     }
 
-    /// The known partitions of which this broker has records, but no replica. Without those that an earlier start has
-    /// kept for a person. Blocks.
+    /// The known partitions of which this broker has records, but no replica. Without copies that have lost to another
+    /// one on this broker. Blocks.
     pub fn unassigned_copies(&self, image: &MetadataImage) -> Result<Vec<TopicIdPartition>, StoreError> {
         let mut copies = Vec::new();
         for (id, found) in self.found.read().iter() {
@@ -346,7 +346,7 @@ impl ReplicaManager {
             let is_unassigned = image.partition(id).is_some() && !self.is_given(image, id);
             if is_unassigned
                 && found.row.log_end_offset > 0
-                && rows::read(&**store, found.row.local_id)?.number(STRAY_KEPT).is_none()
+                && rows::read(&**store, found.row.local_id)?.number(SECOND_COPY).is_none()
             {
                 copies.push(*id);
             }
