@@ -79,6 +79,83 @@ def test_an_outdated_replica_waits_for_one_that_was_added_since_the_backup() -> 
         check_all_are_back(controller, "before", "after")
 
 
+def outdate_second_node(cluster: Cluster, *, is_third_known: bool) -> None:
+    """Node 3 gets a replica after the controller's backup, and records that node 2 lacks. Then restores the controller."""
+    controller, outdated, added = cluster.nodes.values()
+    assert added.stop() == 0
+    if not is_third_known:
+        tool("cluster", "unregister", "--id", added.node_id, node=controller)
+    create(controller, "records", "2", "--config", "min.insync.replicas=1")
+    write(controller, "records", "before")
+    back_up(controller)
+
+    cluster.restart(added)
+    reassign(controller, "--execute", [3, 2])
+    eventually("both are in sync", lambda: in_sync(controller, "records") == [2])
+    assert outdated.stop() == 0
+    write(controller, "records", "after")
+
+    restore(cluster, controller)
+    cluster.restart(controller)
+
+
+def check_refusal(node: Node, sentence: str) -> None:
+    node.start()
+    assert node.process.wait(60) != 0
+    assert sentence in node.log.splitlines()[-1], node.log[-2000:]
+
+
+def test_an_outdated_replica_waits_for_a_broker_that_only_it_remembers() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, outdated, added = cluster.nodes.values()
+        outdate_second_node(cluster, is_third_known=False)
+        cluster.restart(outdated)
+        eventually("it says why it waits", lambda: re.search(r"partitions wait for brokers.*\{3\}", controller.log), 30)
+        assert "Leader: none" in described(controller)
+
+        cluster.restart(added)
+        check_all_are_back(controller, "before", "after")
+
+
+def test_a_second_restore_takes_the_copy_that_came_too_late_for_the_first() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, outdated, added = cluster.nodes.values()
+        outdate_second_node(cluster, is_third_known=False)
+        for name in ("brokers.json", "lost-tails.json"):
+            note = log_dirs(outdated)[0] / "history" / name
+            note.write_text("damaged")
+            check_refusal(outdated, f"cannot read {note}")
+            note.unlink()
+
+        cluster.restart(outdated)
+        eventually("the old copy leads", lambda: "Leader: 2" in described(controller))
+        cluster.restart(added)
+        eventually("the newer copy is kept", lambda: "has gone on without this broker's copy" in added.log)
+
+        restore(cluster, controller)
+        for node in (controller, added, outdated):
+            cluster.restart(node)
+        check_all_are_back(controller, "before", "after")
+
+
+def test_a_partition_waits_for_a_copy_in_a_directory_that_is_not_mounted() -> None:
+    cluster = Cluster(voters=1, outside=2)
+    controller, outdated, added = cluster.nodes.values()
+    first, second = added.folder / "data", added.folder / "second"
+    added.settings |= {"log.dirs": f"{first},{second}", "cordoned.log.dirs": first}
+    with cluster:
+        outdate_second_node(cluster, is_third_known=True)
+        cluster.restart(outdated)
+        away = second.rename(second.with_name("unmounted"))
+        check_refusal(added, "take it out of log.dirs")
+        assert "Leader: none" in described(controller)
+
+        shutil.rmtree(second)
+        away.rename(second)
+        cluster.restart(added)
+        check_all_are_back(controller, "before", "after")
+
+
 def test_a_partition_is_found_that_has_moved_between_the_backups_of_its_nodes() -> None:
     with Cluster() as cluster:
         source, target, last = cluster.nodes.values()
@@ -159,8 +236,9 @@ def test_leader_epochs_do_not_run_ahead_of_the_clock_after_two_restores() -> Non
         node = cluster.nodes[1]
         create(node, "records", "1")
         epochs = []
-        for offset, name in enumerate(("first", "second")):
-            back_up(node, name)
+        for offset, name in ((0, "first"), (1, "second"), (0, "first")):
+            if not (node.folder / name).exists():
+                back_up(node, name)
             restore(cluster, node, name=name)
             cluster.restart(node)
             write(node, "records", name, 1)
@@ -170,3 +248,4 @@ def test_leader_epochs_do_not_run_ahead_of_the_clock_after_two_restores() -> Non
                 epochs.append(record.leader_epoch() or 0)
 
         assert epochs[0] < epochs[1] < epochs[0] + 1000
+        assert epochs[1] < epochs[2], epochs

@@ -14,6 +14,7 @@ mod controllers_note;
 mod coordinators;
 pub(crate) mod disk_budget;
 mod follow;
+mod forgotten_brokers;
 mod forgotten_replicas;
 mod generation;
 mod health_checks;
@@ -23,6 +24,7 @@ pub mod last_run;
 mod logging;
 mod lost_tails;
 mod membership;
+mod metadata_notes;
 mod overrules;
 mod producer_limit;
 mod quorum_note;
@@ -483,9 +485,11 @@ impl Node {
             tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));
             progress.takes(Step::Registering);
             let register = async {
-                lost_tails::report_forgotten(&broker, knows_last_run).await?;
+                metadata_notes::catch_up(&broker).await;
+                forgotten_brokers::report(&broker).await?;
+                lost_tails::report_forgotten(&broker).await?;
                 let offer = forgotten_replicas::Offer::send(&broker).await?;
-                forgotten_replicas::let_newer_brokers_go_first(&broker).await;
+                forgotten_brokers::let_newer_ones_go_first(&broker).await;
                 membership::register(&broker).await.map(|()| offer.conclude(&broker))
             };
             tokio::select! {
@@ -501,6 +505,7 @@ impl Node {
             broker.replicas.set_strays_aside(&broker.cluster.image(), broker.clock.wall_ms()).await?;
             tasks.spawn(quorum_note::keep_position(Arc::clone(&config), Arc::clone(&broker.cluster)));
             tasks.spawn(lost_tails::keep(Arc::clone(&broker)));
+            tasks.spawn(metadata_notes::keep::<forgotten_brokers::KnownBrokers>(Arc::clone(&broker)));
             tasks.spawn(retention_note::keep(Arc::clone(&broker)));
             tasks.spawn(inherited_retention::publish_if_longer(Arc::clone(&broker)));
             progress.takes(Step::MakingDeclaredTopics);

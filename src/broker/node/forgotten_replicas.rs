@@ -1,29 +1,13 @@
 //! After a restore of the metadata, offers this broker's unassigned copies (`cluster/decide/forgotten_replicas.rs`).
 
-use std::time::Duration;
-use tokio::time::sleep;
 use tracing::{error, warn};
 
-use super::{NodeError, last_run};
+use super::{NodeError, metadata_notes};
 use crate::api::Broker;
-use crate::cluster::ClusterError;
+use crate::cluster::decide::forgotten_replicas::takes_copies_of;
+use crate::cluster::{ClusterError, MetadataImage};
 use crate::types::TopicIdPartition;
 use crate::types::blocking::may_block;
-
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// Enough for a broker that runs already, and waits for its controller.
-const NEWER_BROKERS_COME_WITHIN: Duration = Duration::from_secs(3);
-
-/// No election waits for brokers that have joined since the backup. People can start those before the other brokers, but
-/// not before one that is also the controller.
-pub(super) async fn let_newer_brokers_go_first(broker: &Broker) {
-    let config = broker.config();
-    let can_have_others = config.is_controller() && !config.listeners.controller.is_empty();
-    if can_have_others && last_run::is_copy(&config.metadata_log_dir()) {
-        sleep(NEWER_BROKERS_COME_WITHIN).await;
-    }
-}
 
 pub(super) struct Offer {
     copies: Vec<TopicIdPartition>,
@@ -32,18 +16,15 @@ pub(super) struct Offer {
 }
 
 impl Offer {
-    /// Before the broker registers, because elections wait for that. So far, only the quorum's leader may know of a restore.
+    /// Before the broker registers, because elections wait for that.
     pub(super) async fn send(broker: &Broker) -> Result<Self, NodeError> {
         let image = broker.cluster.image();
+        check_directories(broker, &image)?;
+
         let last_epoch = image.broker(broker.id).map_or(-1, |own| own.epoch);
         let copies = may_block(|| broker.replicas.unassigned_copies(&image))?;
-        loop {
-            match broker.cluster.report_forgotten_replicas(&copies).await {
-                Ok(()) | Err(ClusterError::OldLeader { .. }) => return Ok(Self { copies, last_epoch }),
-                Err(error) => warn!(%error, "cannot report unassigned copies to the controller; trying again"),
-            }
-            sleep(RETRY_AFTER).await;
-        }
+        metadata_notes::ask(|| broker.cluster.report_forgotten_replicas(&copies)).await;
+        Ok(Self { copies, last_epoch })
     }
 
     /// After the registration.
@@ -53,6 +34,21 @@ impl Offer {
             log_results(broker, &self.copies);
         }
     }
+}
+
+/// A registration says that the broker has offered all its copies.
+fn check_directories(broker: &Broker, image: &MetadataImage) -> Result<(), ClusterError> {
+    let offline = broker.replicas.stores().iter().find_map(|store| Some((store.path(), store.offline()?)));
+    let Some((path, error)) = offline else { return Ok(()) };
+
+    let is_alone = image.brokers().all(|other| other.id == broker.id);
+    if is_alone || !takes_copies_of(image, broker.id) {
+        return Ok(());
+    }
+    Err(ClusterError::Start(format!(
+        "the controllers were restored, and {} may have the newest copy of partitions that have moved since their backup. Mount or repair it. If it is lost for good, take it out of log.dirs. Its error: {error}",
+        path.display()
+    )))
 }
 
 fn log_results(broker: &Broker, copies: &[TopicIdPartition]) {

@@ -133,6 +133,13 @@ impl Voter {
                 decided.map(|_| BrokerAnswer::EpochsExceeded)
             }
             BrokerRequest::ForgottenReplicas { id, copies } => self.add_forgotten_replicas(id, copies).await,
+            BrokerRequest::ForgottenBrokers(ids) => {
+                let decided = self.propose(move |image| forgotten_replicas::add_brokers(image, &ids)).await;
+                decided.map(|_| BrokerAnswer::BrokersAdded)
+            }
+            BrokerRequest::CommittedOffset => {
+                self.publish_restore().await.map(|()| BrokerAnswer::CommittedOffset(self.image().offset()))
+            }
             BrokerRequest::Usage { id, usage } => {
                 self.observations.lock().note_usage(id, usage);
                 Ok(BrokerAnswer::UsageNoted)
@@ -542,6 +549,22 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// The offset of the leader's metadata. If they were restored, they say so by then.
+    pub async fn committed_offset(&self) -> Result<i64, ClusterError> {
+        match self.ask_leader(BrokerRequest::CommittedOffset).await? {
+            BrokerAnswer::CommittedOffset(offset) => Ok(offset),
+            other => Err(refusal(other)),
+        }
+    }
+
+    /// Makes the first elections after a restore wait for these brokers too.
+    pub async fn report_forgotten_brokers(&self, ids: &[BrokerId]) -> Result<(), ClusterError> {
+        match self.ask_leader(BrokerRequest::ForgottenBrokers(ids.to_vec())).await? {
+            BrokerAnswer::BrokersAdded => Ok(()),
+            other => Err(refusal(other)),
+        }
     }
 
     /// Makes this broker a replica of these partitions, unless they have gone on since the restore.

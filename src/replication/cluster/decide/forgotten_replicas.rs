@@ -2,26 +2,62 @@
 //! or between the backups of two nodes.
 //!
 //! So after a restore, each broker reports its unassigned copies before it registers, and they become replicas. The first
-//! election waits for all brokers, and then compares the logs (`log_ends.rs`).
+//! election waits for all brokers, and then compares the logs (`log_ends.rs`). Brokers also report the brokers that they
+//! have seen join since the backup.
 
-use super::{Decision, rewinds};
+use uuid::Uuid;
+
+use super::{Decision, features, rewinds};
 use crate::cluster::NO_LEADER;
 use crate::cluster::metadata::balance::{BalanceChange, NodeMark};
 use crate::cluster::metadata::image::MetadataImage;
-use crate::cluster::metadata::record::{Record, Replicas};
+use crate::cluster::metadata::record::{BrokerState, PartitionState, Record, Replicas};
 use crate::protocol::nodes::Consent;
 use crate::types::{BrokerId, TopicIdPartition};
 
+/// Whether the metadata were restored, and the broker has not registered since.
+pub fn is_absent(image: &MetadataImage, id: BrokerId) -> bool {
+    image.was_restored_after(image.broker(id).map_or(-1, |broker| broker.epoch))
+}
+
+fn has_gone_on(image: &MetadataImage, state: &PartitionState) -> bool {
+    rewinds::complete(state).any(|id| !is_absent(image, *id))
+}
+
+/// Whether any partition would still take a copy from this broker.
+pub fn takes_copies_of(image: &MetadataImage, id: BrokerId) -> bool {
+    let mut partitions = image.topics().flat_map(|topic| &topic.partitions);
+    is_absent(image, id) && partitions.any(|state| !has_gone_on(image, state))
+}
+
+/// Registers unknown brokers as fenced ones from before the restore. So people see them, and can unregister them.
+pub fn add_brokers(image: &MetadataImage, ids: &[BrokerId]) -> Decision<()> {
+    let is_unknown = |id: BrokerId| image.broker(id).is_none() && image.node_mark(id) != Some(NodeMark::Removed);
+    let placeholder = |id| BrokerState {
+        id,
+        epoch: 0,
+        incarnation_id: Uuid::nil(),
+        endpoints: Vec::new(),
+        rack: None,
+        features: features::supported(),
+        fenced: true,
+        in_controlled_shutdown: false,
+        log_dirs: Vec::new(),
+    };
+
+    let awaited = ids.iter().copied().filter(|id| is_unknown(*id) && takes_copies_of(image, *id));
+    Decision { records: awaited.map(placeholder).map(Record::BrokerRegistered).collect(), reply: () }
+}
+
 /// Leaves out the partitions that have gone on since the restore. There the copy would be truncated.
 pub fn add(image: &MetadataImage, holder: BrokerId, copies: &[TopicIdPartition]) -> Decision<()> {
-    let is_absent = |id: &BrokerId| image.was_restored_after(image.broker(*id).map_or(-1, |broker| broker.epoch));
-    if !is_absent(&holder) {
+    if !is_absent(image, holder) {
         return Decision::unchanged(());
     }
 
     let add_one = |id: &TopicIdPartition| {
         let mut state = image.partition(id)?.clone();
-        if state.replicas.contains(&holder) || !rewinds::complete(&state).all(is_absent) {
+        if state.replicas.contains(&holder) || has_gone_on(image, &state) {
             return None;
         }
 

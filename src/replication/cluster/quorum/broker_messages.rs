@@ -110,6 +110,9 @@ pub enum BrokerRequest {
         id: BrokerId,
         copies: Vec<TopicIdPartition>,
     },
+    /// Brokers that have joined after the backup of restored metadata.
+    ForgottenBrokers(Vec<BrokerId>),
+    CommittedOffset,
 }
 
 impl BrokerRequest {
@@ -132,7 +135,9 @@ impl BrokerRequest {
             Self::RegisterRewound { .. }
             | Self::LostTails(_)
             | Self::ForgottenEpochs(_)
-            | Self::ForgottenReplicas { .. } => REWINDS_SINCE,
+            | Self::ForgottenReplicas { .. }
+            | Self::ForgottenBrokers(_)
+            | Self::CommittedOffset => REWINDS_SINCE,
         }
     }
 }
@@ -189,6 +194,8 @@ pub enum BrokerAnswer {
     LostTailsNoted,
     EpochsExceeded,
     ReplicasAdded,
+    BrokersAdded,
+    CommittedOffset(i64),
 }
 
 impl From<ApiError> for BrokerAnswer {
