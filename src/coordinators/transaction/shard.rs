@@ -318,6 +318,10 @@ impl TransactionShard {
     /// [`Delay`].
     pub fn verify(&mut self, id: &str, producer: Producer) -> Result<Arc<Transaction>, Delay> {
         self.check_surveyed(id, &Partitions::new())?;
+        if self.unfenced.contains(id) {
+            return Err(self.delayed(id, Refusal::Completing));
+        }
+
         let known = self.describe(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         known.verify(producer).map_err(|refusal| self.delayed(id, refusal))?;
         Ok(known)

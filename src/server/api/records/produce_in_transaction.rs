@@ -111,12 +111,9 @@ fn begun(broker: &Broker, api_version: i16, request: &ProduceRequest) -> (Vec<Gu
             let Ok(guard) = partition.log().transaction_guard(producer.id, producer.epoch, header.base_sequence) else {
                 continue;
             };
-            // Newer clients have another epoch in their next transaction.
-            let may_have_ended = || {
-                api_version < ADDING_VERSION
-                    && broker.transactions.markers.can_logs_diverge()
-                    && is_inherited(&partition, producer.id)
-            };
+            // Newer clients have another epoch in their next transaction. Even a single log directory can have a decision
+            // without its marker, which would then end these records too.
+            let may_have_ended = || api_version < ADDING_VERSION && is_inherited(&partition, producer.id);
             if guard.is_some() || may_have_ended() {
                 partitions.entry(Arc::clone(&name)).or_default().insert(wanted.index);
                 guards.push(Guarded { partition, producer, guard });
