@@ -1,13 +1,16 @@
 """Transactional producers that keep running while their only broker goes back in time."""
 
+import pathlib
 import shutil
 
 from backups import BACK_UP, RESTORE, RESTORE_SEVERAL, PageNode, TwoDisks
-from confluent_kafka import KafkaException, Producer
+from confluent_kafka import KafkaError, KafkaException, Producer
 from damage import values
+from folders import TRANSACTIONAL, Clients
 from hanging_transactions import SETTINGS, begin, lose_power, take_snapshot
 from losses import create, log_dirs
-from nodes import Cluster, Node, eventually
+from nodes import Cluster, Node, eventually, tool
+from wire import records
 
 
 def write(producer: Producer, value: str) -> None:
@@ -73,7 +76,68 @@ def test_a_single_node_fences_producers_after_a_restore_of_two_disks() -> None:
     check_restore(TwoDisks, RESTORE_SEVERAL)
 
 
-def check_copy(cluster: Cluster, node: Node) -> None:
+def block_mark(directory: pathlib.Path) -> None:
+    """As a full disk, for these files only."""
+    for cause in ("restore", "power-failure"):
+        (directory / "history" / f"fences-after-{cause}.tmp").mkdir(parents=True)
+
+
+def block_fences(node: Node, are_blocked: bool) -> None:
+    limit = f"max.message.bytes={70 if are_blocked else 1_000_000}"
+    tool("configs", "--alter", "--topic", "__transaction_state", "--add-config", limit, node=node)
+
+
+def restore_with_late_fences(node: PageNode) -> None:
+    """Leaves the node stopped. Its backup has a transaction open that was aborted since."""
+    create(node, "records", "1")
+    producer = begin(node, "aborts", "aborted")
+    block_fences(node, True)
+    node.type(BACK_UP)
+    block_fences(node, False)
+    producer.abort_transaction(60)
+
+    assert node.stop() == 0
+    node.type(RESTORE)
+
+
+def test_late_fences_let_no_record_into_a_restored_transaction() -> None:
+    with Cluster(voters=1, kind=PageNode, settings=SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        restore_with_late_fences(node)
+        node.run()
+
+        # A client that has added the partition before the restore asks no coordinator. It has the first producer id.
+        batch = records.batch((b"of the next one",), producer_id=0, producer_epoch=0, base_sequence=1, attributes=TRANSACTIONAL)
+        data = [{"Name": "records", "PartitionData": [{"Index": 0, "Records": batch}]}]
+        answer = Clients([node]).ask("Produce", 9, {"TransactionalId": "aborts", "Acks": -1, "TimeoutMs": 10000, "TopicData": data})
+        assert answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == KafkaError.NOT_ENOUGH_REPLICAS, answer
+
+        block_fences(node, False)
+        begin(node, "aborts", "after").commit_transaction(60)
+        eventually("only committed records are read", lambda: values(node) == ["after"])
+
+
+def test_late_fences_are_stored_although_the_disk_has_taken_no_mark() -> None:
+    with Cluster(voters=1, kind=PageNode, settings=SETTINGS) as cluster:
+        node = cluster.nodes[1]
+        restore_with_late_fences(node)
+        block_mark(node.data)
+        node.run()
+        assert "cannot note how this node has started" in node.new_log
+
+        block_fences(node, False)
+        eventually("it is aborted unasked", lambda: "CompleteAbort" in tool("transactions", "list", node=node), 60)
+
+
+def with_controller_apart(settings: dict, brokers: int) -> Cluster:
+    cluster = Cluster(voters=1, settings=settings, outside=brokers)
+    controller = cluster.nodes[1]
+    controller.settings |= {"process.roles": "controller", "listeners": controller.settings["listeners"].split(",")[1]}
+    controller.is_ready = lambda: True
+    return cluster
+
+
+def check_copy(cluster: Cluster, node: Node, takes_mark: bool = True) -> None:
     create(node, "records", str(node.node_id))
     producer = begin(node, "grows", "a part")
     assert node.stop() == 0
@@ -84,6 +148,8 @@ def check_copy(cluster: Cluster, node: Node) -> None:
     assert node.stop() == 0
     shutil.rmtree(log_dirs(node)[0])
     (node.folder / "copy").rename(log_dirs(node)[0])
+    if not takes_mark:
+        block_mark(log_dirs(node)[0])
     cluster.restart(node)
     assert_fenced(producer)
 
@@ -107,12 +173,14 @@ def test_an_open_transaction_outlasts_a_move_of_the_folder_and_a_power_failure()
 
 
 def test_a_single_node_fences_producers_if_its_controller_is_apart() -> None:
-    cluster = Cluster(voters=1, settings=SETTINGS, outside=1)
-    controller, broker = cluster.nodes.values()
-    controller.settings |= {"process.roles": "controller", "listeners": controller.settings["listeners"].split(",")[1]}
-    controller.is_ready = lambda: True
-    with cluster:
-        check_copy(cluster, broker)
+    with with_controller_apart(SETTINGS, brokers=1) as cluster:
+        check_copy(cluster, cluster.nodes[2])
+
+
+def test_a_single_node_fences_producers_if_its_disk_takes_no_mark() -> None:
+    with with_controller_apart(SETTINGS, brokers=1) as cluster:
+        check_copy(cluster, cluster.nodes[2], takes_mark=False)
+        assert "cannot note how this node has started" in cluster.nodes[2].log
 
 
 def test_a_single_node_fences_producers_after_a_power_failure() -> None:

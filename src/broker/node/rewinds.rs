@@ -122,11 +122,10 @@ pub(super) async fn wait_for_fences(broker: &Broker, rewind: Rewind) {
     }
 }
 
-/// Removes that mark when the fences are stored.
+/// Repeats the fences until they are stored, also if the disk has not taken that mark. Then removes it.
 pub(super) async fn finish_fences(broker: Arc<Broker>) {
+    while !wait_until_fenced(&broker).await {}
+
     let metadata_dir = broker.config().metadata_log_dir();
-    if unfenced(&metadata_dir).is_some() {
-        while !wait_until_fenced(&broker).await {}
-        FENCES.into_iter().for_each(|(mark, _)| overrules::put(mark, &metadata_dir, false));
-    }
+    FENCES.into_iter().for_each(|(mark, _)| overrules::put(mark, &metadata_dir, false));
 }
