@@ -3,6 +3,7 @@
 use parking_lot::Mutex;
 use std::sync::Arc;
 
+use super::rewinds;
 use crate::api::Broker;
 use crate::cluster::{Delta, MetadataImage};
 use crate::config::BrokerConfig;
@@ -92,11 +93,24 @@ pub fn transactions(
     let (brokers, others) = (connections(), Box::new(connections()));
     let markers =
         Markers { replicas: Arc::clone(&log.replicas), groups, brokers, others, unfinished: Mutex::default() };
-    TransactionCoordinator::new(markers, config, Arc::new(log), Arc::clone(clock), TransactionMetrics::new(metrics))
+    let coordinator = TransactionCoordinator::new(
+        markers,
+        config,
+        Arc::new(log),
+        Arc::clone(clock),
+        TransactionMetrics::new(metrics),
+    );
+
+    if rewinds::is_restore_unfinished(config) {
+        coordinator.note_restore();
+    }
+    coordinator
 }
 
 /// Starts and stops coordinating groups and transactions when the leadership of their partitions changes.
 pub fn follow(broker: &Broker, image: &MetadataImage, delta: &Delta) {
+    rewinds::follow_restore(broker, image);
+
     let (groups, share_groups, transactions) = (&broker.groups, &broker.share_groups, &broker.transactions);
     follow_topic(
         broker,

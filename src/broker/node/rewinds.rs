@@ -8,9 +8,9 @@ use tracing::warn;
 
 use super::{last_run, overrules};
 use crate::api::Broker;
-use crate::cluster::ClusterError;
 use crate::cluster::decide::losses::FoundDirectory;
 use crate::cluster::decide::rewinds::{Rewind, of_directories};
+use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::BrokerConfig;
 use crate::config::directory_history::{self, Mark};
 use crate::config::meta_properties::LOST_END;
@@ -20,6 +20,24 @@ use crate::types::blocking::may_block;
 const FENCES: [(Mark, Rewind); 2] =
     [(Mark::FencesAfterPowerFailure, Rewind::Unsynced), (Mark::FencesAfterRestore, Rewind::Whole)];
 
+fn is_unused_backup(path: &Path) -> bool {
+    directory_history::is_backup(path) == Some(true) || last_run::is_copy_of_running(path)
+}
+
+/// Whether the directories are from a backup, and no start has got as far as to store the fences.
+pub(super) fn is_restore_unfinished(config: &BrokerConfig) -> bool {
+    let is_restored =
+        |path: &PathBuf| is_unused_backup(path) || Mark::Restored.is_in(path) || Mark::LostWrites.is_in(path);
+    config.log_dirs().iter().any(is_restored) || Mark::FencesAfterRestore.is_in(&config.metadata_log_dir())
+}
+
+/// For a cluster whose upgrade is not finalised. The registration waits for this, so the mark is there before [`forget`].
+pub(super) fn follow_restore(broker: &Broker, image: &MetadataImage) {
+    if broker.transactions.follow_restore(image) {
+        may_block(|| overrules::put(Mark::FencesAfterRestore, &broker.config().metadata_log_dir(), true));
+    }
+}
+
 /// Call it before [`last_run::begin_all`], which removes the signs. With `needs_proof`, a kill counts as a power
 /// failure unless the disk proves that it has not gone back.
 pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
@@ -28,7 +46,7 @@ pub(super) fn find(log_dirs: &[PathBuf], needs_proof: bool) -> Option<Rewind> {
             return Some(if log_dirs.len() > 1 { Rewind::Partial } else { Rewind::Whole });
         }
 
-        let is_restored = directory_history::is_backup(path) == Some(true) || last_run::is_copy_of_running(path);
+        let is_restored = is_unused_backup(path);
         if is_restored {
             overrules::put(Mark::Restored, path, true);
         }

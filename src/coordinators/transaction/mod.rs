@@ -9,6 +9,7 @@ mod losses;
 pub mod markers;
 pub mod receipts;
 pub mod records;
+mod restored;
 mod rewinds;
 mod sessions;
 pub mod shard;
@@ -28,6 +29,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::markers::{Answers, Markers, Written, longer};
+use self::restored::Restored;
 use self::shard::{Delay, Ending, Surroundings, TransactionShard};
 use self::state::{End, Partitions, Producer, Transaction};
 use crate::config::BrokerConfig;
@@ -57,6 +59,7 @@ pub struct TransactionCoordinator {
     lost_records: Arc<Notify>,
     /// See [`Surroundings::rewound`].
     rewound: Arc<Mutex<BTreeSet<i32>>>,
+    restored: Mutex<Restored>,
 }
 
 /// Kafka's `AddPartitionsToTxnManager`: what leaders ask the coordinators of transactions.
@@ -123,6 +126,7 @@ impl TransactionCoordinator {
         let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(1).max(1));
         Arc::new_cyclic(|coordinator: &Weak<Self>| {
             let asked = Weak::clone(coordinator);
+            let of_restore = Weak::clone(coordinator);
             let surveyor = Weak::clone(coordinator);
             let coordinator = Weak::clone(coordinator);
             let lost_records = Arc::new(Notify::new());
@@ -146,12 +150,13 @@ impl TransactionCoordinator {
                 endings: AtomicU64::new(0),
                 lost_records: Arc::clone(&lost_records),
                 rewound: Arc::default(),
+                restored_to: Box::new(move |index| of_restore.upgrade()?.restored_to(index)),
             });
             let rewound = Arc::clone(&around.rewound);
             let make =
                 move |partition, leader_epoch| TransactionShard::new(partition, leader_epoch, Arc::clone(&around));
             let runtime = Runtime::new(Arc::clone(&log), clock, Compression::None, make);
-            Self { log, runtime, markers, metrics, lost_records, rewound }
+            Self { log, runtime, markers, metrics, lost_records, rewound, restored: Mutex::default() }
         })
     }
 

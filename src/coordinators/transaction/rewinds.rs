@@ -19,14 +19,15 @@ impl TransactionCoordinator {
         *self.rewound.lock() = (0..partition_count).collect();
     }
 
-    /// Waits until [`Self::fence_at_load`] has its effect in the log. Returns false if that takes too long.
+    /// Waits until the fences after a restore are in the log. Returns false if that takes too long.
     pub async fn wait_until_fenced(&self) -> bool {
         let all_stored = async {
             let mut pause = Duration::ZERO;
-            while !self.rewound.lock().is_empty() {
+            while !self.rewound.lock().is_empty() || !self.restored.lock().pending.is_empty() {
                 sleep(pause).await;
                 pause = longer(pause);
 
+                self.fence_restored().await;
                 let partitions = self.rewound.lock().clone();
                 for index in partitions {
                     if self.is_gone(index) || self.fence_shard(index).await == Ok(true) {

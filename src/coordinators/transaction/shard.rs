@@ -51,6 +51,8 @@ pub struct Surroundings {
     pub lost_records: Arc<Notify>,
     /// The partitions that went back with the only broker, until all their producers are fenced.
     pub rewound: Arc<Mutex<BTreeSet<i32>>>,
+    /// The offset to which a restore has rewound this partition, if the metadata cannot tell ([`super::restored`]).
+    pub restored_to: Box<dyn Fn(i32) -> Option<i64> + Send + Sync>,
 }
 
 /// A decided end of a transaction.
@@ -508,16 +510,17 @@ impl TransactionShard {
     }
 
     /// A producer whose newest record may be lost must not commit: its transaction may have partitions that this
-    /// coordinator does not know.
-    fn fence_doubtful(&mut self, effects: &mut TransactionEffects) {
+    /// coordinator does not know. Returns whether all these fences are stored.
+    pub(super) fn fence_doubtful(&mut self, effects: &mut TransactionEffects) -> bool {
         if self.losses.below.is_none() {
-            return;
+            return true;
         }
         let mut ids: Vec<Arc<str>> = self.known.keys().filter(|id| self.is_doubtful(id)).cloned().collect();
         ids.sort();
 
         ids.iter().for_each(|id| self.fence_if_doubtful(id, effects));
         self.around.lost_records.notify_one();
+        ids.is_empty()
     }
 
     fn is_doubtful(&self, id: &str) -> bool {
@@ -590,6 +593,11 @@ impl Shard for TransactionShard {
     }
 
     fn loaded(&mut self, effects: &mut Effects<Self>) {
+        if let Some(offset) = (self.around.restored_to)(self.partition) {
+            self.lost_records(offset);
+            self.losses.settled_below = None;
+        }
+
         let prepared = self.some(|transaction| matches!(transaction.phase, Phase::Prepared(_)));
         tracing::debug!(
             partition = self.partition,

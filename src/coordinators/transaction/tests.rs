@@ -37,6 +37,7 @@ impl World {
             endings: AtomicU64::new(0),
             lost_records: Arc::default(),
             rewound: Arc::default(),
+            restored_to: Box::new(|_| None),
         });
         let make = move |partition, epoch| TransactionShard::new(partition, epoch, Arc::clone(&around));
         let as_log: Arc<dyn CoordinatorLog> = Arc::<MemoryLog>::clone(&log);
