@@ -1,8 +1,8 @@
-"""An object outside the chain begins below the log start, and has records above it."""
+"""The log start has moved, and an object outside the chain has the last copy of records above it."""
 
 import shutil
 
-from kit import COLD, Site, Topic, same
+from kit import COLD, Site, Topic, ottla, same
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
@@ -50,3 +50,33 @@ def test_an_orphan_stays_while_it_has_the_last_copy_of_records_above_the_log_sta
         for topic in topics:
             site.delete_records(topic, 8)
         eventually("the orphans are deleted", lambda: not orphans.keys() & folder.sizes().keys())
+
+
+@Schedule(seconds=12)
+def test_an_object_can_be_put_back_if_the_restored_chain_had_ended_before_the_rebuild(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        controller, broker = site.nodes.values()
+        topic = site.create("letters", COLD, replicas="2")
+        fill(topic, KEPT, range(0, 2, 2))
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        fill(topic, KEPT, range(2, 8, 2))
+        topic.until_evicted(8)
+        lost = topic.segments(folder)[1]
+        content = folder.get(lost)
+
+        same(broker.stop(), 0)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        # Without ownership markers, the rebuild waits for the claim.
+        for key in [lost, *folder.sizes("bases/")]:
+            folder.delete(key)
+        site.start_again()
+        site.delete_records(topic, 2)
+        site.bucket("claim", "--yes")
+        eventually("the chain is rebuilt", lambda: "rebuilt the partition's archive" in broker.log)
+
+        folder.put(lost, content)
+        until_swept(folder, topic)
+        assert lost in folder.sizes(), "the garbage collector has deleted the last copy"
+        topic.check(range(KEPT + 2, KEPT + 8), 2)

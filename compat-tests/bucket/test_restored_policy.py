@@ -6,7 +6,7 @@ from runner import Schedule
 from stores import FolderStore
 from test_compacted import COMPACTED, compact_once, delete, values_of
 from test_long_orphans import until_swept
-from test_two_histories import stays_unreadable
+from test_two_histories import fill, record_at, stays_unreadable
 
 TIERED = "cleanup.policy=delete,local.retention.ms=1"
 
@@ -95,3 +95,54 @@ def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: F
         same(put_back.read()[:249], list(range(1, 250)))
         site.alter(copied, "ottla.outdated.replica.policy=copy")
         same(copied.read()[:250], list(range(250)))
+
+
+@Schedule(seconds=20)
+def test_an_old_upload_does_not_replace_a_segment_that_is_lost_after_the_rebuild(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        controller, broker = site.nodes.values()
+        topics = named, unnamed = [site.create(name, COMPACTED, replicas="2") for name in ("named", "unnamed")]
+        for topic in topics:
+            topic.write(range(10), keys=1000)
+            topic.until_archived(10)
+        ottla("store", "backup", site.folder / "backup", "--config", controller.write_properties())
+        whole_chains = {key: folder.get(key) for topic in topics for key in topic.segments(folder)}
+
+        for topic in topics:
+            delete(topic, b"0")
+            eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
+            site.alter(topic, TIERED)
+            topic.until_evicted(topic.offset(LATEST))
+
+        same(broker.stop(), 0)
+        controller.kill()
+        controller.empty()
+        (site.folder / "backup").rename(controller.folder / "data")
+        site.restart(controller)
+        for topic in topics:
+            site.alter(topic, TIERED)
+        site.restart(broker)
+        site.bucket("claim", "--yes")
+        eventually("the chains are rebuilt", lambda: broker.log.count("rebuilt the partition's archive") >= len(topics), 60)
+        end = unnamed.offset(LATEST)
+        fill(unnamed, 0, range(end, end + 3))
+        unnamed.until_evicted(end + 3)
+        same(broker.stop(), 0)
+        controller.kill()
+
+        # Without the two newest footers, nothing names the segments before them.
+        lost = {key: folder.get(key) for key in named.segments(folder)}
+        lost |= {key: folder.get(key) for key in unnamed.segments(folder) if first_offset(key) != end}
+        for key in lost:
+            folder.delete(key)
+        for key, content in whole_chains.items():
+            folder.put(key, content)
+        site.start_again()
+        for topic in topics:
+            stays_unreadable(site, topic, 0)
+        same(record_at(unnamed, end), end)
+
+        for key, content in lost.items():
+            folder.put(key, content)
+        for topic in topics:
+            same(topic.read()[:9], list(range(1, 10)))

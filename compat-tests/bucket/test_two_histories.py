@@ -1,8 +1,8 @@
 """The bucket has objects of a discarded history, with the same offsets and leader epochs. No consumer may get them."""
 
 import pathlib
+import re
 import shutil
-import time
 
 from kit import COLD, Site, Topic, first_offset, number_of, same
 from nodes import eventually
@@ -33,9 +33,16 @@ def record_at(topic: Topic, offset: int) -> int:
 
 
 def stays_unreadable(site: Site, topic: Topic, *offsets: int) -> None:
-    """A rebuild that changes nothing gives no sign. The leader tries one at least every three seconds."""
+    """Waits for two rebuilds, because the first may have begun earlier."""
+    leader_id = topic.described()["Partitions"][0]["LeaderId"]
+    site.tool("configs", "--alter", "--entity-type", "broker-loggers", "--entity-name", leader_id, "--add-config", "ottla.archive=DEBUG")
+
+    def rebuilds() -> int:
+        return len(re.findall(rf"(rebuilt the partition's archive|a rebuild has found nothing new).* topic={topic.name} ", site.nodes[leader_id].log))
+
+    before = rebuilds()
     site.bucket("check", code=None)
-    time.sleep(4)
+    eventually(f"two rebuilds have tried to fill the holes of {topic.name}", lambda: rebuilds() >= before + 2)
     for offset in offsets:
         topic.until_unreadable(offset)
 

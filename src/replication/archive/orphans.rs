@@ -117,7 +117,8 @@ pub(super) struct Search<'a> {
 impl Search<'_> {
     /// `disks` must have no objects.
     pub async fn run(&self, disks: &mut Copies<'_>) -> Result<Orphans, ArchiveError> {
-        let awaited = self.awaited().await?;
+        let holes = self.holes().await?;
+        let awaited = self.awaited(&holes);
         let mut orphans = self.describe(&awaited, &disks.epochs).await?;
 
         // Most orphans are repeated uploads of what the chain has. They matter only as evidence about the others.
@@ -153,6 +154,8 @@ impl Search<'_> {
         }
         if self.chain.map_or(self.was_compacted, |chain| chain.whole.is_some()) && !self.is_vouched_for {
             self.refuse_outdated(&orphans, &mut found);
+        } else if self.was_compacted && !self.is_vouched_for {
+            self.refuse_other_uploads(&orphans, &holes, &mut found);
         }
         Ok(found)
     }
@@ -175,6 +178,32 @@ impl Search<'_> {
         }
     }
 
+    /// Outdated objects outlive the rebuild that has kept them out, and their numbers do not give them away any more. So
+    /// an orphan replaces a segment of a tiered chain only if it has the same contents, or footers link it to that chain.
+    fn refuse_other_uploads(&self, orphans: &[Orphan], holes: &[Segment], found: &mut Orphans) {
+        let Some(chain) = self.chain else { return };
+        let mut named = [&self.inventory.intact[..], &found.awaited, &[chain.oldest]].concat();
+        let mut linked = with_ancestors(orphans, &named);
+        for orphan in orphans.iter().filter(|orphan| orphan.is_candidate()) {
+            if linked.contains(&orphan.segment.random) || orphan.follows(&linked) {
+                linked.insert(orphan.segment.random);
+                linked.extend(&orphan.ancestors);
+                named.extend(orphan.previous);
+            }
+        }
+
+        let may_be_outdated = |orphan: &mut Segment| {
+            // A hole that has outdated objects is reserved, and has its own guard.
+            let replaces_segment =
+                orphan.base_offset < chain.end_offset() && !holes.iter().any(|hole| overlaps(hole, &orphan.offsets()));
+            replaces_segment
+                && !linked.contains(&orphan.random)
+                && !named.iter().any(|one| has_same_contents(one, orphan))
+        };
+        found.refused.extend(found.usable.extract_if(.., may_be_outdated));
+        found.awaited.extend(named.into_iter().filter(|one| !one.is_hole()));
+    }
+
     fn guard_reserved_holes(&self, orphans: &mut [Orphan], awaited: &[Segment]) {
         if self.is_vouched_for {
             return;
@@ -191,12 +220,17 @@ impl Search<'_> {
         }
     }
 
-    async fn awaited(&self) -> Result<Vec<Segment>, ArchiveError> {
+    async fn holes(&self) -> Result<Vec<Segment>, ArchiveError> {
         let Some(chain) = self.chain.filter(|chain| chain.whole.is_none()) else { return Ok(Vec::new()) };
-        let mut awaited = self.bucket.reachable_segments(self.id, &chain.newest, self.offsets.start).await?;
-        awaited.retain(|segment| segment.is_hole() && segment.random != NOT_RESERVED);
-        awaited.extend(&self.inventory.lost);
-        Ok(awaited)
+        let segments = self.bucket.reachable_segments(self.id, &chain.newest, self.offsets.start).await?;
+        Ok(segments.into_iter().filter(Segment::is_hole).collect())
+    }
+
+    fn awaited(&self, holes: &[Segment]) -> Vec<Segment> {
+        if self.chain.is_none_or(|chain| chain.whole.is_some()) {
+            return Vec::new();
+        }
+        holes.iter().filter(|hole| hole.random != NOT_RESERVED).chain(&self.inventory.lost).copied().collect()
     }
 
     /// Sorted by offset, so ancestors come first.
@@ -408,6 +442,11 @@ fn judge_ancestors(orphans: &mut [Orphan]) {
             *best = orphan.standing.max(*best);
         }
     }
+}
+
+/// As far as that is known without the objects.
+pub(super) fn has_same_contents(one: &Segment, other: &Segment) -> bool {
+    (one.offsets(), one.bytes, one.max_timestamp_ms) == (other.offsets(), other.bytes, other.max_timestamp_ms)
 }
 
 /// Whether an orphan may give records for a lost segment with other contents. A restored cluster may use the epochs of

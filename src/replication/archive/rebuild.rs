@@ -5,11 +5,11 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use tracing::warn;
+use tracing::{debug, warn};
 
 use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
 use super::copies::{Copies, Found};
-use super::orphans::{NOT_RESERVED, Orphans, Search, may_stand_in};
+use super::orphans::{NOT_RESERVED, Orphans, Search, has_same_contents, may_stand_in};
 use super::tails::SEGMENT_BYTES;
 use super::{ArchiveError, Archiver};
 use crate::bucket::Bucket;
@@ -83,6 +83,8 @@ impl Rebuild<'_> {
             if doubted_objects > 0 {
                 warn!(topic = %self.partition.topic(), partition, ?holes, "the bucket has objects with these offsets, but they may be of a discarded history, or bring deleted keys back. Put the lost objects back. If that is not enough, move the wrong ones away, and set ottla.outdated.replica.policy=copy for the topic until it is readable");
             }
+        } else {
+            debug!(topic = %self.partition.topic(), partition = self.partition.id().partition, ?holes, "a rebuild has found nothing new");
         }
         Ok(holes)
     }
@@ -143,8 +145,7 @@ impl Rebuild<'_> {
         lost: Segment,
         orphans: &[Segment],
     ) -> Result<(), ArchiveError> {
-        let content = |segment: &Segment| (segment.offsets(), segment.bytes, segment.max_timestamp_ms);
-        let equal: Vec<Segment> = orphans.iter().filter(|orphan| content(orphan) == content(&lost)).copied().collect();
+        let equal: Vec<Segment> = orphans.iter().filter(|orphan| has_same_contents(orphan, &lost)).copied().collect();
         if let Some(orphan) = self.first_intact(equal).await? {
             entries.push(Entry::intact(orphan));
             return Ok(());
@@ -298,7 +299,9 @@ impl Rebuild<'_> {
             return Ok(());
         };
         let same_end = self.archive.chain.filter(|chain| chain.end_offset() == newest.end_offset);
-        let lowest_number = segments.iter().map(|segment| segment.number).fold(newest.number, u64::min);
+        // The garbage collector deletes all objects below the first number, and the one for a hole may have any number.
+        let numbers = segments.iter().map(|segment| if segment.is_hole() { 0 } else { segment.number });
+        let lowest_number = numbers.fold(newest.number, u64::min);
         let chain = Chain {
             first_number: self.archive.chain.map_or(lowest_number, |chain| chain.first_number),
             oldest,
