@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Iterator
 
 from disk_policy import read_all_and_commit, start, write, write_until_refused
-from nodes import OTTLA, Node, eventually, free_ports, note_crash, tool, until
+from nodes import OTTLA, Node, brokers, eventually, free_ports, note_crash, tool, until
 from runner import Schedule
 
 
@@ -167,6 +167,41 @@ def test_a_closed_cluster_replaces_its_first_machine() -> None:
             assert machine.stop() == 0
         ready(second.start(), third.start(), new.start())
         assert new.first_letter() == "Dearest"
+
+
+@Schedule(seconds=15)
+def test_a_closed_cluster_has_nodes_with_one_role() -> None:
+    with machines(4, "SASL_SSL") as all_four:
+        controller, by_file, by_address, later_controller = all_four
+        secrets = controller.folder / "data" / "secure"
+        token = str(secrets / "token")
+        for machine in all_four:
+            for_clients, for_controllers = machine.settings["listeners"].split(",")
+            is_broker = machine in (by_file, by_address)
+            machine.settings["process.roles"] = "broker" if is_broker else "controller"
+            machine.settings["listeners"] = for_clients if is_broker else for_controllers
+            machine.login = ("--command-config", str(secrets / "client.properties"))
+
+        ready(controller.start("--cluster", "--secure"))
+        assert "cannot begin a cluster" in by_file.start("--secure").refusal()
+        ready(by_file.start("--join", token))
+        for machine in (by_address, later_controller):
+            ready(machine.start("--join", by_file.bootstrap, "--token", token))
+        by_file.tool("topics", "--create", "--topic", "letters", "--replication-factor", 2)
+        by_file.tool("console-producer", "--topic", "letters", given="Dearest\n")
+
+        note = by_file.folder / "data" / ".cluster.json"
+        eventually("the broker notes the controllers for its next start", lambda: json.loads(note.read_text())["controllers"])
+
+        for machine in all_four:
+            machine.kill()
+        ready(*(machine.start("--secure") for machine in all_four))
+        eventually("both brokers have the replica", lambda: by_file.replicas("letters", "Isr") == [{2, 3}])
+        assert by_address.first_letter() == "Dearest"
+
+        for machine in all_four:
+            port = int(machine.settings["listeners"].rsplit(":", 1)[1])
+            assert not brokers.serves(port), "it answers without TLS"
 
 
 @Schedule(seconds=10)

@@ -47,18 +47,19 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// The id of the voter that was at this address, or else the one that the cluster gives. Waits until a controller answers: with a wrong id, this node would get
-    /// none of its replicas back, and the quorum would keep a dead voter.
-    pub fn node_id_at(&self, own: &Address, mut new_id: impl FnMut() -> BrokerId) -> io::Result<BrokerId> {
+    /// none of its replicas back, and the quorum would keep a dead voter. `own` is `None` for a node that is no controller.
+    pub fn node_id_at(&self, own: Option<&Address>, mut new_id: impl FnMut() -> BrokerId) -> io::Result<BrokerId> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let ask = |address: &Address| runtime.block_on(self.ask(address));
         let mut tell_at = Instant::now() + TELL_AFTER;
         let past = Past::New { ticket: uuid::Uuid::new_v4() };
-        let join = Join { cluster_id: None, node_id: None, address: Some(own.to_string()), past };
+        let join = Join { cluster_id: None, node_id: None, address: own.map(Address::to_string), past };
+        let is_own = |address: &Address| own.is_some_and(|own| is_same(address, own));
         loop {
             let mut failures = Vec::new();
             for controller in &self.controllers {
                 match ask(controller) {
-                    Ok(Quorum { voters, has_leader }) => match voters.iter().find(|(_, at)| is_same(at, own)) {
+                    Ok(Quorum { voters, has_leader }) => match voters.iter().find(|(_, at)| is_own(at)) {
                         Some((id, at)) if ask(at).is_err() => return Ok(*id),
                         // A voter that lives at this address is another node.
                         found if found.is_some() || has_leader => {
@@ -80,7 +81,7 @@ impl Cluster {
                 }
             }
             // The token names nobody else. The others find this node.
-            if is_same(&self.first.1, own) {
+            if is_own(&self.first.1) {
                 return Ok(self.first.0);
             }
             if Instant::now() >= tell_at {

@@ -21,6 +21,7 @@ use thiserror::Error;
 use super::lost_disk;
 use crate::client::address::parse_list;
 use crate::config::broker::absolute;
+use crate::config::cluster_note::ClusterNote;
 use crate::config::container::APACHE_CLUSTER_ID;
 use crate::config::kafka_folder::{self, KafkaIdentity};
 use crate::config::listener::SecurityProtocol;
@@ -64,6 +65,10 @@ pub enum SecureError {
         "with --secure, `listeners` must have SASL_SSL for clients and CONTROLLER for nodes, for example SASL_SSL://:9092,CONTROLLER://:9093"
     )]
     Listeners,
+    #[error(
+        "a node with process.roles=broker cannot begin a cluster. Start it with --join and a copy of a controller's secure/token"
+    )]
+    OnlyBroker,
     #[error("{0} is set, but --secure chooses it: remove one of them")]
     Chosen(&'static str),
     #[error(
@@ -143,6 +148,9 @@ pub fn look_for_former_self(settings: &Settings, folder: &Path, token: Option<&s
     given.resolve()?;
     let listeners = listeners(&given)?;
     let Some(token) = token else {
+        if !has_role(&given, "controller") {
+            return Err(SecureError::OnlyBroker);
+        }
         let bound = addresses(&listeners).find(|(name, ..)| name.eq_ignore_ascii_case(CONTROLLERS.0));
         let (_, host, port) = bound.ok_or(SecureError::Listeners)?;
         let hosts = if host.is_empty() { vec!["[::]", "0.0.0.0"] } else { vec![host] };
@@ -157,13 +165,18 @@ pub fn look_for_former_self(settings: &Settings, folder: &Path, token: Option<&s
     };
     let secrets = decode(token).map_err(SecureError::Token)?;
     note(folder.join(meta_properties::JOINED), "")?;
+    if !has_role(&given, "controller") {
+        // The token names only the first controller. The running node adds the others to this note.
+        let written = ClusterNote::default().write(folder);
+        written.map_err(|source| SecureError::Folder { path: folder.to_owned(), source })?;
+    }
     if is_set(&given, "node.id") {
         return Ok(());
     }
-    let own = address(&given, &listeners, CONTROLLERS.0, &host_name())?;
+    let own = address(&given, &listeners, CONTROLLERS.0, &host_name());
     // The start reports an address that makes no sense.
-    let Some(own) = parse_list("listeners", &own).ok().and_then(|mut own| own.pop()) else { return Ok(()) };
-    let id = cluster_of(&secrets, &given).map_err(SecureError::Token)?.node_id_at(&own, new_node_id);
+    let Ok(own) = own.map_or(Ok(Vec::new()), |own| parse_list("listeners", &own)) else { return Ok(()) };
+    let id = cluster_of(&secrets, &given).map_err(SecureError::Token)?.node_id_at(own.last(), new_node_id);
     let id = id.map_err(|source| SecureError::Folder { path: secure.clone(), source })?;
     note(secure.join("node.id"), &format!("{id}\n"))
 }
@@ -188,13 +201,13 @@ fn cluster_of(secrets: &Secrets, given: &Settings) -> Result<lost_disk::Cluster,
     Ok(lost_disk::Cluster { dialer, controllers, first: (first_id, first) })
 }
 
-/// Where others reach a listener. `otherwise` is the host of one that is bound to all addresses.
-fn address(given: &Settings, listeners: &str, listener: &str, otherwise: &str) -> Result<String, SecureError> {
+/// Where others reach a listener, if this node has it. `otherwise` is the host of one that is bound to all addresses.
+fn address(given: &Settings, listeners: &str, listener: &str, otherwise: &str) -> Option<String> {
     let advertised = given.get("advertised.listeners").unwrap_or_default();
     let found =
         addresses(advertised).chain(addresses(listeners)).find(|(name, ..)| name.eq_ignore_ascii_case(listener));
-    let (_, host, port) = found.ok_or(SecureError::Listeners)?;
-    Ok(format!("{}:{port}", if is_wildcard(host) { otherwise } else { host }))
+    let (_, host, port) = found?;
+    Some(format!("{}:{port}", if is_wildcard(host) { otherwise } else { host }))
 }
 
 /// Chooses everything that makes a broker closed. `folder` is from [`data_folder`], and `is_cluster` stands for `--cluster`.
@@ -213,7 +226,8 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
     let advertised = given.get("advertised.listeners").unwrap_or_default();
     let host = host_name();
     let address = |listener: &str, otherwise: &str| address(&given, &listeners, listener, otherwise);
-    let (for_clients, for_controllers) = (address(CLIENTS.0, "localhost")?, address(CONTROLLERS.0, &host)?);
+    let for_clients = address(CLIENTS.0, "localhost").unwrap_or_else(|| "BROKER:PORT".to_owned());
+    let for_controllers = address(CONTROLLERS.0, &host);
     // A broker with records keeps its cluster and its id. If the file cannot be read, the start says so.
     let existing = meta_properties::read(folder).ok().flatten().or_else(|| identity_of_kafka(folder));
     let is_unused = existing.is_none() && !folder.join(meta_properties::OWN).exists();
@@ -243,6 +257,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
         (Some(known), _) => known,
         (None, Some(offered)) => offered.map_err(SecureError::Token)?,
         (None, None) => {
+            let own = for_controllers.as_ref().ok_or(SecureError::OnlyBroker)?;
             if last_run.trim() == meta_properties::OLDER_BACKUP {
                 settings.add_notice(format!(
                     "WARNING: this backup lacks the folder secure, so the broker has new passwords. To keep the old ones, put the old folder in the place of {}, and start it again",
@@ -250,7 +265,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
                 ));
             }
             let cluster_id = existing.as_ref().map(|existing| existing.cluster_id.as_str()).or(given.cluster_id());
-            Secrets { uses_next_port: is_cluster, ..found(&for_controllers, &node_id, cluster_id)? }
+            Secrets { uses_next_port: is_cluster, ..found(own, &node_id, cluster_id)? }
         }
     };
     let is_id_from_cluster = given.origin("node.id") == Some(Origin::Ottla) && existing.is_none();
@@ -265,8 +280,11 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
         secrets.cluster_id = id.to_owned();
     }
     // A container has another name each time that it is made.
-    if !names_other_node && secrets.first_node.as_ref() == Some(&node_id) {
-        secrets.controllers = for_controllers;
+    if !names_other_node
+        && secrets.first_node.as_ref() == Some(&node_id)
+        && let Some(own) = for_controllers
+    {
+        secrets.controllers = own;
     }
     let mut names = names(&listeners, advertised, &host);
     names.extend(shared_names(&given));
@@ -290,7 +308,10 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
         r#"{PLAIN} required username="{NODE}" password="{node_password}" user_{NODE}="{node_password}" user_{ADMIN}="{admin_password}";"#
     );
     let (clients, controllers) = (CLIENTS.0, CONTROLLERS.0);
-    let protocols: Vec<String> = addresses(&listeners).map(|(name, ..)| format!("{name}:SASL_SSL")).collect();
+    // A node with one role still connects to the listener of the other.
+    let listener_names: BTreeSet<&str> =
+        addresses(&listeners).map(|(name, ..)| name).chain([clients, controllers]).collect();
+    let protocols: Vec<String> = listener_names.iter().map(|name| format!("{name}:SASL_SSL")).collect();
     let mut chosen = vec![
         ("node.id".to_owned(), node_id),
         ("listener.security.protocol.map".to_owned(), protocols.join(",")),
@@ -310,7 +331,7 @@ pub fn apply(settings: &mut Settings, folder: &Path, token: Option<&str>, is_clu
         // Its pages show names of topics and clients.
         ("metrics.address".to_owned(), "127.0.0.1:9404".to_owned()),
     ];
-    for (listener, ..) in addresses(&listeners) {
+    for listener in listener_names {
         chosen.push((format!("listener.name.{}.plain.sasl.jaas.config", listener.to_lowercase()), jaas.clone()));
     }
     for (key, value) in chosen {
@@ -357,12 +378,16 @@ pub(super) fn is_wildcard(host: &str) -> bool {
     ["", "0.0.0.0", "[::]"].contains(&host)
 }
 
-/// The two listeners, and those that people add. One of the two that is not set has its usual port.
+pub(super) fn has_role(given: &Settings, role: &str) -> bool {
+    given.get("process.roles").is_none_or(|roles| roles.contains(role))
+}
+
+/// The listener of each role, and those that people add. One that is not set has its usual port.
 fn listeners(given: &Settings) -> Result<String, SecureError> {
     let set = given.get("listeners").filter(|_| is_set(given, "listeners")).unwrap_or_default();
     let mut entries: Vec<String> = set.split(',').filter(|entry| !entry.trim().is_empty()).map(str::to_owned).collect();
-    for (listener, port) in [CLIENTS, CONTROLLERS] {
-        if !addresses(set).any(|(name, ..)| name.eq_ignore_ascii_case(listener)) {
+    for (role, (listener, port)) in [("broker", CLIENTS), ("controller", CONTROLLERS)] {
+        if has_role(given, role) && !addresses(set).any(|(name, ..)| name.eq_ignore_ascii_case(listener)) {
             entries.push(format!("{listener}://:{port}"));
         }
     }
@@ -396,7 +421,10 @@ pub fn add_controller_listener(
     let is_named =
         addresses(listeners).chain(addresses(advertised)).any(|(name, ..)| name.eq_ignore_ascii_case(CONTROLLERS.0));
 
-    if !is_named && let Some(port) = port_after(listeners, CLIENTS.0) {
+    if has_role(&given, "controller")
+        && !is_named
+        && let Some(port) = port_after(listeners, CLIENTS.0)
+    {
         let origin = given.origin("listeners").unwrap_or(Origin::Ottla);
         settings.set("listeners", format!("{listeners},{}://:{port}", CONTROLLERS.0), origin);
     }

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
-use crate::cli::secure::{addresses, host_name, is_wildcard, port_after};
+use crate::cli::secure::{addresses, has_role, host_name, is_wildcard, port_after};
 use crate::client::Address;
 use crate::config::{BrokerConfig, ConfigError, Origin, Settings};
 
@@ -16,8 +16,7 @@ pub(super) fn add_for_controllers(settings: &mut Settings) -> Result<(), ConfigE
     let names = given.get("controller.listener.names").unwrap_or("CONTROLLER");
     let name = names.split(',').next().unwrap_or_default().trim();
     let listeners = given.get("listeners").unwrap_or("PLAINTEXT://:9092");
-    let is_controller = given.get("process.roles").is_none_or(|roles| roles.contains("controller"));
-    if !is_controller || find(listeners, name).is_some() {
+    if !has_role(&given, "controller") || find(listeners, name).is_some() {
         return Ok(());
     }
 
