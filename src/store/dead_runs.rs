@@ -161,22 +161,27 @@ fn save(
     let name = format!("{:020}.{crc:08x}.committed.log", first.base_offset);
     let path = log_dir.join(TRUNCATED).join(folder).join(name);
 
-    if let Err(error) = write(&path, pieces) {
+    // The file of an earlier repair may soon be the last copy, so it stays until the new one is complete.
+    let unfinished = path.with_extension("new");
+    if let Err(error) = write(&unfinished, &path, pieces) {
         // This only frees the space.
-        let _ = fs::remove_file(&path);
+        let _ = fs::remove_file(&unfinished);
         return Err(failed(&path, &error));
     }
     Ok(path)
 }
 
-fn write(path: &Path, pieces: impl Iterator<Item = Option<Bytes>>) -> io::Result<()> {
+fn write(unfinished: &Path, path: &Path, pieces: impl Iterator<Item = Option<Bytes>>) -> io::Result<()> {
     fs::create_dir_all(path.parent().unwrap_or(path))?;
-    let mut file = File::create(path)?;
+    let mut file = File::create(unfinished)?;
     for piece in pieces {
         file.write_all(&piece.ok_or(io::ErrorKind::InvalidData)?)?;
     }
-    // The file, and the three folders that may have a new entry.
-    path.ancestors().take(4).try_for_each(|path| File::open(path)?.sync_all())
+    file.sync_all()?;
+
+    fs::rename(unfinished, path)?;
+    // The three folders that may have a new entry.
+    path.ancestors().skip(1).take(3).try_for_each(|path| File::open(path)?.sync_all())
 }
 
 fn failed(path: &Path, error: &io::Error) -> StoreError {
@@ -243,6 +248,18 @@ mod tests {
             let broken = store.check(|_, _| {}).unwrap();
             assert!(block_on(DeadRuns::find(&store, &broken).unwrap().exact_copy(&store, &broken[0])).is_some());
         }
+    }
+
+    #[test]
+    fn a_failed_repetition_keeps_what_was_saved() {
+        let folder = tempfile::tempdir().unwrap();
+        let (store, _) = without_moved_file(folder.path(), &[0, 2]);
+        let broken = store.check(|_, _| {}).unwrap();
+        let save = |piece| save(folder.path(), &broken[0], 7, std::iter::once(piece));
+
+        let saved = save(Some(Bytes::from_static(b"batches"))).unwrap();
+        assert!(save(None).is_err());
+        assert_eq!(fs::read(saved).unwrap(), b"batches");
     }
 
     #[test]
