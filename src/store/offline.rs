@@ -7,6 +7,7 @@ use super::{
     BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement, Retention, Run,
     RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
 };
+use crate::reclaim::spare;
 use crate::types::piece::Piece;
 
 pub struct OfflineStore {
@@ -17,7 +18,7 @@ pub struct OfflineStore {
 impl OfflineStore {
     /// `reason` says why the folder could not be opened.
     pub fn new(path: &Path, reason: String) -> Self {
-        Self { path: path.to_owned(), reason }
+        Self { path: path.to_owned(), reason: spare::with_advice(reason) }
     }
 
     fn error(&self) -> StoreError {

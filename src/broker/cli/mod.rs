@@ -268,7 +268,7 @@ fn serve_with<E: Display>(
     match serve(Arc::new(config)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("ottla: {error}");
+            eprintln!("ottla: {}", crate::store::spare::with_advice(error.to_string()));
             ExitCode::from(if is_refusal(&error) { REFUSED } else { FAILED })
         }
     }

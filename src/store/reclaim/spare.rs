@@ -5,6 +5,7 @@
 //! a record file for accepted writes, and a move or a flush that frees files. All of this blocks, and none of it has to succeed.
 
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, seek};
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
@@ -21,6 +22,10 @@ const START_BYTES: u64 = 2 * MIB;
 /// A start usually succeeds with this.
 const LEAST_START_BYTES: u64 = START_BYTES / 2;
 const CHECKS_BYTES: u64 = 64 * 1024;
+/// For RocksDB's small files.
+const REOPEN_BYTES: u64 = 384 * 1024;
+/// Each attempt may give its space to the other program.
+const MOST_REOPENS: usize = 4;
 /// The file grows only while more than this is free.
 const LEFT_FREE_BYTES: u64 = 4 * MIB;
 
@@ -44,6 +49,35 @@ pub fn prepare_start(directory: &Path) {
     }
     let _ = File::create_new(directory.join(SPARE));
     refill(directory);
+}
+
+/// Opens the database in `path`. Tries again with more space if another program has taken that of [`prepare_start`].
+pub fn open_with_room<T, E: Display>(path: &Path, open: impl Fn() -> Result<T, E>) -> Result<T, E> {
+    let directory = path.parent().unwrap_or(path);
+    for _ in 0..MOST_REOPENS {
+        match open() {
+            Err(error) if tells_of_full_disk(&error.to_string()) => {
+                release(directory, REOPEN_BYTES + recovery_bytes(path));
+            }
+            opened => return opened,
+        }
+    }
+    open()
+}
+
+/// Adds the way out to the error of a start, if the disk was full.
+pub fn with_advice(error: String) -> String {
+    if !tells_of_full_disk(&error) {
+        return error;
+    }
+    format!(
+        "{error}. The disk was full: stop other programs that fill it, remove their files or enlarge it, and start the broker again. Delete none of Ottla's files"
+    )
+}
+
+/// RocksDB's errors have only a text.
+fn tells_of_full_disk(error: &str) -> bool {
+    error.contains("No space left on device") || error.contains("Disk quota exceeded")
 }
 
 pub fn has_free(directory: &Path, needed_bytes: u64) -> bool {

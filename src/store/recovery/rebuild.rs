@@ -17,6 +17,7 @@ use crate::index::copy;
 use crate::index::{Index, tells_of_shortage};
 use crate::io::{Disk, Through, sync_folder};
 use crate::options::StoreOptions;
+use crate::reclaim::spare;
 
 /// An index of up to this size is read completely before the store opens. Larger ones are read in the background, and damage is repaired at the next start.
 const CHECKED_BYTES: u64 = 32 * 1024 * 1024;
@@ -121,7 +122,7 @@ fn failed(path: &Path, error: &io::Error) -> StoreError {
 
 fn open_checked(options: &StoreOptions, store_id: Uuid) -> Result<Index, StoreError> {
     let path = options.path.join("index");
-    let index = Index::open(&path, options.index_cache_bytes)?;
+    let index = spare::open_with_room(&path, || Index::open(&path, options.index_cache_bytes))?;
     let all_read = index.keep_copy(&options.path, store_id).map_err(|error| failed(&path, &error))?;
     if index.size_bytes()? <= CHECKED_BYTES
         && let Ok(Err(what)) = all_read.recv()

@@ -221,7 +221,7 @@ impl DiskQuorumStore {
     /// When another process uses it, or when its data is damaged. A last write that is incomplete is not damage: nobody was told that it is on disk.
     pub fn open(path: &Path) -> Result<Self, QuorumStoreError> {
         let store = Self {
-            db: RwLock::new(Some(Self::open_db(path)?)),
+            db: RwLock::new(Some(spare::open_with_room(path, || Self::open_db(path))?)),
             synced: Mutex::new(0),
             path: path.to_owned(),
             failed: AtomicBool::new(false),
