@@ -97,6 +97,17 @@ pub fn hung_disks(broker: &Broker) -> Vec<String> {
     stores.chain(metadata).collect()
 }
 
+/// Not all strays go by themselves when the disk is full, and no topic shows their space.
+fn strays_on_full_broker(broker: &Broker) -> Option<String> {
+    let is_full = broker.replicas.stores().iter().any(|store| matches!(store.health(), Health::LowSpace { .. }));
+    let count = if is_full { broker.replicas.stray_count() } else { 0 };
+    (count > 0).then(|| {
+        format!(
+            "partitions that were set aside take space on this broker ({count} in all). Stop it, and list them with `ottla store strays`. If nobody needs their records, `ottla store strays --remove` deletes them"
+        )
+    })
+}
+
 impl Status {
     /// Good as long as a restart would not help.
     pub fn health(&self) -> Condition {
@@ -142,7 +153,7 @@ impl Status {
             true => "a partition could not be created: see /why".to_owned(),
             false => sentence,
         });
-        low_space.chain(uncreated).collect()
+        low_space.chain(strays_on_full_broker(broker)).chain(uncreated).collect()
     }
 
     /// Good when the node can serve clients.

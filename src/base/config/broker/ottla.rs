@@ -95,7 +95,7 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
     "ottla.store.tail.memory.bytes", Long, Is("-1"), AtLeast(-1.0), Medium, ReadOnly, Works:
         "Memory for the newest records of each partition, for consumers that are not behind. -1: a share of the machine's memory.";
     "ottla.stray.delete.delay.ms", Long, Is("345600000"), AtLeast(-1.0), Low, ReadOnly, Works:
-        "How long Ottla keeps partitions whose topic does not exist, before it deletes them; -1: for ever. They can be left over from a crash after a topic was deleted. But they also appear if the metadata log is lost.";
+        "How long Ottla keeps partitions whose topic does not exist, before it deletes them; -1: for ever. They can be left over from a crash after a topic was deleted. But they also appear if the metadata log is lost. On a full disk, those of deleted topics go early, unless this is -1 or an upgrade from 0.2.0 is not finalised.";
     "ottla.sync.single.replica", Boolean, Is("true"), Any, High, ReadOnly, Works:
         "Whether an acks=all write to a partition with one replica is on stable storage before it is acknowledged. If this is off, a power failure can lose the last acknowledged writes. A crash of the process cannot.";
 };
