@@ -12,9 +12,15 @@ pub struct Claim {
     /// What budget and disk had for records at the last call.
     there_bytes: u64,
     is_told: bool,
+    /// Whether other programs have got their quarter before the start.
+    was_taken: bool,
 }
 
 impl Claim {
+    pub fn already_taken() -> Self {
+        Self { was_taken: true, ..Self::default() }
+    }
+
     /// Returns how much space records may take: never more than `budget_bytes`, if somebody has set a budget. `there_bytes` is what budget and disk have for them
     /// now, and `needed_bytes` what they need. `changed_bytes` is how much clients have written or deleted since the last call.
     pub fn limit(&mut self, budget_bytes: Option<u64>, there_bytes: u64, needed_bytes: u64, changed_bytes: u64) -> u64 {
@@ -23,7 +29,8 @@ impl Claim {
             *self = Self::default();
             return budget_bytes;
         }
-        let before = self.bytes.map_or(needed_bytes, |bytes| bytes.saturating_sub(2 * changed_bytes));
+        let first_bytes = if self.was_taken { needed_bytes / 3 * 4 } else { needed_bytes };
+        let before = self.bytes.map_or(first_bytes, |bytes| bytes.saturating_sub(2 * changed_bytes));
         // The newest records were taken while there was still space for them.
         let earlier_there_bytes = std::mem::replace(&mut self.there_bytes, there_bytes);
         let claimed = before.max(needed_bytes.min(there_bytes.max(earlier_there_bytes)));

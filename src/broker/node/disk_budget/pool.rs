@@ -12,6 +12,7 @@ use super::cache::uses_bucket;
 use super::claim::{Claim, Inherited};
 use super::forecast::Forecast;
 use super::pace::{Change, Pace};
+use super::taken_mark;
 use crate::config::BrokerConfig;
 use crate::replica::Partition;
 use crate::replica::space::{DirectorySpace, EVICTION_PERCENT};
@@ -47,6 +48,7 @@ pub struct Pool {
     pub pace: Pace,
     pub forecast: Forecast,
     claim: Claim,
+    has_taken_mark: bool,
     inherited: Inherited,
     /// By how much copied records have brought the pool over its limit. They displace others only as clients write.
     copied_bytes: u64,
@@ -117,9 +119,15 @@ impl Pools {
             }
 
             let path = directory.store.path().to_owned();
-            let device =
-                crate::types::task::spawn_blocking(move || path.metadata().ok().map(|found| found.dev())).await;
-            by_device.entry(device.ok().flatten()).or_default().members.push(Arc::clone(directory));
+            let look = move || (path.metadata().ok().map(|found| found.dev()), taken_mark::exists(&path));
+            let (device, was_taken) = crate::types::task::spawn_blocking(look).await.unwrap_or_default();
+
+            let pool = by_device.entry(device).or_default();
+            if was_taken {
+                pool.claim = Claim::already_taken();
+                pool.has_taken_mark = true;
+            }
+            pool.members.push(Arc::clone(directory));
             budget.members.push(Arc::clone(directory));
         }
         Self { file_systems: by_device.into_values().collect(), budget }
@@ -189,6 +197,15 @@ impl Pool {
     pub fn refuses_records(&self) -> bool {
         let refuses = |store: &dyn RecordStore| is_low(store) && !store.awaits_space();
         self.limited.iter().any(|member| refuses(&*member.store))
+    }
+
+    /// Notes for the next start whether other programs have filled the disk.
+    pub async fn note_taken(&mut self, is_taken: bool) {
+        if std::mem::replace(&mut self.has_taken_mark, is_taken) != is_taken {
+            for member in &self.members {
+                taken_mark::set(member.store.path().to_owned(), is_taken).await;
+            }
+        }
     }
 
     /// Says whether producers should wait when the pool is full, or get an error.
