@@ -1,15 +1,17 @@
 """Another program fills a broker's disk at a bad moment. There is a way out, and nothing acknowledged is lost."""
 
+import contextlib
 import os
 import shutil
+import subprocess
 import time
 import urllib.error
 from pathlib import Path
 
 from confluent_kafka import KafkaError, Message, Producer
-from disk_policy import create, page, read_all_and_commit, small_disk, value, write
+from disk_policy import create, page, read_all_and_commit, small_disk, start, value, write, write_until_refused
 from former_leaders import lose, lose_records
-from nodes import Node, eventually, tool
+from nodes import OTTLA, Node, eventually, free_ports, tool
 from replication import in_sync
 from runner import Schedule
 
@@ -119,6 +121,130 @@ def test_filled_disk_asks_for_a_restart_if_an_accepted_record_cannot_fit() -> No
         # The restart has dropped the waiting deletion too.
         eventually("the deleted topic is set aside", lambda: "set aside a partition" in node.log)
         check_deletion_helps(node)
+
+
+def take_all_space(node: Node) -> Path:
+    filler = node.folder / "data" / "records" / "filler"
+    with filler.open("ab", buffering=0) as file, contextlib.suppress(OSError):
+        while True:
+            file.write(bytes(MIB))
+    return filler
+
+
+def start_and_take_its_space(node: Node, first_file: str) -> Path:
+    """A pipe in the place of a database's first file holds the start, which has freed some space by then."""
+    path = node.folder / "data" / first_file
+    real = path.rename(path.with_name("real"))
+    content = real.read_bytes()
+    os.mkfifo(path)
+    take_all_space(node)
+    node.start()
+
+    def feed() -> bool:
+        try:
+            pipe = os.open(path, os.O_WRONLY | os.O_NONBLOCK)
+        except OSError:
+            return False
+        take_all_space(node)
+        real.rename(path)
+        os.write(pipe, content)
+        os.close(pipe)
+        return True
+
+    eventually("the start opens the database", feed, 60)
+    return node.folder / "data" / "records" / "filler"
+
+
+@Schedule(seconds=10)
+def test_filled_disk_starts_although_its_freed_space_is_taken() -> None:
+    for first_file in "index/CURRENT", "quorum/SYNCED":
+        with small_disk({}) as cluster:
+            node = cluster.nodes[1]
+            write_topics(node)
+            node.kill()
+
+            filler = start_and_take_its_space(node, first_file)
+            cluster.until_ready([node])
+            filler.unlink()
+            read_all_and_commit(node, "orders", 4)
+
+
+@Schedule(seconds=10)
+def test_filled_disk_without_spare_space_names_the_way_out() -> None:
+    with small_disk({}) as cluster:
+        node = cluster.nodes[1]
+        write_topics(node)
+
+        def start_fails() -> bool:
+            node.kill()
+            take_all_space(node)
+            starts = node.log.count("ready took_ms")
+            node.start()
+            deadline = time.monotonic() + 10
+            while node.process.poll() is None and node.log.count("ready took_ms") == starts and time.monotonic() < deadline:
+                take_all_space(node)
+            return node.process.poll() is not None
+
+        eventually("the spare space is used up", start_fails)
+        assert "stop other programs that fill it" in node.log.splitlines()[-1]
+
+        take_all_space(node).unlink()
+        cluster.restart(node)
+        read_all_and_commit(node, "old", 100)
+
+
+@Schedule(seconds=15)
+def test_filled_disk_names_the_command_that_removes_its_strays() -> None:
+    with small_disk({"ottla.stray.delete.delay.ms": "-1"}, outside=1, node_id=2) as cluster:
+        quorum, node = cluster.nodes.values()
+        node.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
+        create(quorum, "old", "2")
+        write(quorum, "old", range(100))
+        node.stop()
+        tool("topics", "--delete", "--topic", "old", node=quorum)
+
+        fill(node, 3 * MIB)
+        cluster.restart(node)
+        eventually("/healthz names the command", lambda: "ottla store strays --remove" in page(node, "/healthz"), 30)
+
+        node.stop()
+        subprocess.run([OTTLA, "store", "strays", "--remove", node.folder / "data"], check=True, capture_output=True)
+        cluster.restart(node)
+        eventually("the disk has room", lambda: '"warnings":[]' in page(node, "/healthz"), 30)
+
+
+@Schedule(seconds=25)
+def test_filled_disk_deletes_no_more_for_another_program_after_a_restart() -> None:
+    with small_disk({"ottla.disk.full.policy": "delete"}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        write(node, "orders", range(160))
+        filler = node.folder / "data" / "records" / "filler"
+
+        def take_space() -> bool:
+            # A large disk is as little below its reserve when it is completely full.
+            with filler.open("ab") as file:
+                file.write(bytes(max(free_bytes(node) - 4 * MIB, 0)))
+            return "other programs have filled the disk" in node.log
+
+        eventually("the other program has got its share", take_space)
+        # Deleted records may still free some space.
+        for _ in range(30):
+            take_space()
+            time.sleep(0.1)
+        before = start(node, "orders")
+
+        node.stop()
+        take_space()
+        cluster.restart(node)
+        assert write_until_refused(node, "orders", 160) == 160
+        # The broker looks at its space every second.
+        time.sleep(2)
+        assert start(node, "orders") == before
+
+        filler.unlink()
+        write(node, "orders", range(300))
+        assert start(node, "orders") != before
 
 
 @Schedule(seconds=15)
