@@ -45,10 +45,14 @@ pub struct Patch {
     pub has_matching_source: bool,
     /// Whether it adds only markers, and batches with tombstones.
     pub takes_only_deletions: bool,
+    /// The same below this offset, except where bytes are damaged. Elsewhere compaction has removed the missing values.
+    pub keeps_gaps_below: i64,
     place: Arc<Place>,
     runs: Vec<RunInfo>,
     /// By base offset. They do not overlap.
     batches: BTreeMap<i64, Batch>,
+    /// The offsets of all damaged bytes.
+    damaged: Vec<Range<i64>>,
     /// The offsets of damaged bytes for which no intact copy has answered yet. In order.
     unknown: Vec<Range<i64>>,
     /// Batches of damaged runs whose records are intact, but whose offsets are in doubt.
@@ -121,6 +125,7 @@ impl PartitionLog {
             place: self.place(),
             runs: Vec::new(),
             batches: BTreeMap::new(),
+            damaged: Vec::new(),
             unknown: Vec::new(),
             unplaced: Vec::new(),
             aborted: Vec::new(),
@@ -130,6 +135,7 @@ impl PartitionLog {
             replaces_compacted: false,
             has_matching_source: false,
             takes_only_deletions: false,
+            keeps_gaps_below: 0,
             truncations: self.truncations(),
         };
         match read_runs(&patch.place, offsets.clone(), PATCH_BYTES).await {
@@ -141,6 +147,7 @@ impl PartitionLog {
         }
         // Nobody needs deleted records.
         patch.confirm(i64::MIN..self.start_offset());
+        patch.damaged.clone_from(&patch.unknown);
         patch.aborted = self.aborted_between(patch.offsets.start, patch.offsets.end)?;
         Ok(patch)
     }
@@ -364,7 +371,7 @@ impl Patch {
                     && header.last_offset() >= self.offsets.end;
                 continue;
             }
-            if self.takes_only_deletions && !header.attributes.is_control() && !has_tombstone(&view)? {
+            if !self.takes_values_of(&header) && !header.attributes.is_control() && !has_tombstone(&view)? {
                 continue;
             }
             // One leader writes each offset only once. So the same epoch means the same batch.
@@ -383,6 +390,12 @@ impl Patch {
             }
         }
         Ok(added)
+    }
+
+    fn takes_values_of(&self, header: &BatchHeader) -> bool {
+        let overlaps = |offsets: &Range<i64>| offsets.start <= header.last_offset() && header.base_offset < offsets.end;
+        let may_be_lost = header.last_offset() >= self.keeps_gaps_below || self.damaged.iter().any(overlaps);
+        may_be_lost && !self.takes_only_deletions
     }
 
     fn is_aborted(&self, header: &BatchHeader) -> bool {

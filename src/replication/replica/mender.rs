@@ -45,6 +45,9 @@ pub const REPORTS_LOST_OBJECT: i32 = 0;
 /// In the same place: only a replica without any known damage may answer.
 pub(super) const WHOLE_LOG_ONLY: i32 = 2;
 
+/// In the same place: it wants no records, but an error unless the replica is clean up to its offset ([`deleted_values`]).
+pub(super) const ASKS_IF_CLEAN: i32 = 3;
+
 /// So many partitions are mended at the same time.
 const AT_ONCE: usize = 4;
 /// The pause between two attempts. It doubles, up to the second value.
@@ -169,6 +172,8 @@ struct Attempt<'a> {
     singly_below: i64,
     /// The replicas that have given the current patch old values.
     to_follow: Vec<BrokerId>,
+    /// Whether one of them was not clean, so that these values may be deleted ones.
+    has_unclean_values: bool,
     /// Whether each replica that has answered lacks tombstones which are gone here.
     is_outdated: BTreeMap<BrokerId, bool>,
 }
@@ -196,6 +201,7 @@ impl<'a> Attempt<'a> {
             is_compacted,
             singly_below,
             to_follow: Vec::new(),
+            has_unclean_values: false,
             is_outdated: BTreeMap::new(),
         })
     }
@@ -277,6 +283,7 @@ impl<'a> Attempt<'a> {
         let most_runs = if live.start < self.singly_below { 1 } else { PATCH_RUNS };
         let mut patch = log.begin_patch(live, most_runs).await?;
         self.to_follow.clear();
+        self.has_unclean_values = false;
         let outcome = self.fill(&mut patch).await?;
         if outcome == Outcome::Done {
             self.note_purged(&patch).await?;
@@ -332,6 +339,9 @@ impl<'a> Attempt<'a> {
             self.partition.set_lacks_markers(Some(offsets));
         }
 
+        if self.has_unclean_values {
+            self.plan_comparison(self.partition.log().purged_end()?).await?;
+        }
         for source in &self.to_follow {
             if !self.partition.damage().follows_replicas.contains(source) {
                 let first = self.partition.gap().unwrap_or(i64::MAX).min(patch.offsets.start);
@@ -418,11 +428,17 @@ impl<'a> Attempt<'a> {
 
     /// `None` if one is silent that has brought old values back: perhaps only it has their tombstones.
     async fn ask_replicas(&mut self, patch: &mut Patch) -> Result<Option<Vec<(BrokerId, Answer)>>, ReplicaError> {
-        let lacks_tombstones = self.is_compacted && patch.offsets.start < self.partition.log().purged_end()?;
+        let purged_end = if self.is_compacted { self.partition.log().purged_end()? } else { 0 };
+        let lacks_tombstones = patch.offsets.start < purged_end;
         #[cfg(any(test, feature = "testing"))]
         let lacks_tombstones = lacks_tombstones && !crate::sim::old_bugs::OldBug::MissedTombstones.is_back();
 
         let is_refill = self.partition.is_refilling()?;
+        let may_lack_values = is_refill || self.partition.damage().has_holes || self.partition.has_missed_rewind();
+        if lacks_tombstones && !may_lack_values {
+            patch.keeps_gaps_below = purged_end;
+        }
+
         let mut is_refilled = false;
         let mut answers = Vec::new();
         for source in self.others.clone() {
@@ -450,6 +466,7 @@ impl<'a> Attempt<'a> {
                 }
             }
 
+            let is_unclean = lacks_tombstones && !is_refill && !self.is_clean(source, purged_end).await;
             let bytes_before = patch.added_bytes();
             let is_leader = self.follows_leader && source == self.state.leader;
             patch.has_matching_source = is_leader || (self.leads() && self.state.isr.contains(&source));
@@ -462,6 +479,7 @@ impl<'a> Attempt<'a> {
             let has_added = lacks_tombstones && patch.added_bytes() > bytes_before;
             if has_added {
                 self.to_follow.push(source);
+                self.has_unclean_values |= is_unclean;
             }
 
             if answer == Answer::Silent && (is_followed || has_added) {

@@ -4,6 +4,7 @@
 //! Whenever a leader can be read to its end, and after healing on each replica, every key has its newest committed value.
 //! `COMPACTED_SEEDS` sets the number of histories, `CLUSTER_FIRST_SEED` the first one, and `CLUSTER_SEED` repeats one.
 
+mod deleted_keys;
 mod table;
 mod unclean;
 

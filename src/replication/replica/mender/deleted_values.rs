@@ -2,7 +2,9 @@
 //! are then damaged, nobody can bring them back, and the deleted values would stay. So a log that does not get all of
 //! its uncompacted records back drops what the other replicas have compacted away before them.
 //!
-//! Readers wait for the first comparison only: all replicas had dropped a value before any removed its tombstone.
+//! A replica is **clean** up to an offset if it is compacted that far, has no known damage, and awaits no such comparison.
+//! All replicas were clean before any removed a tombstone. So readers wait only for the comparison with one that still
+//! is. A log that is mended from a replica that is not clean may get deleted values from it, and compares itself too.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError;
@@ -10,7 +12,7 @@ use kafka_protocol::messages::fetch_request::FetchPartition;
 use std::ops::Range;
 use tracing::{info, warn};
 
-use super::{Attempt, WHOLE_LOG_ONLY};
+use super::{ASKS_IF_CLEAN, Attempt, WHOLE_LOG_ONLY};
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::rows;
@@ -21,17 +23,24 @@ use crate::types::BrokerId;
 impl Attempt<'_> {
     /// For a patch that has got all it can. Its records before `compacted_end` may have had tombstones among them.
     pub(super) async fn note_lost_tombstones(&self, patch: &Patch, compacted_end: i64) -> Result<(), LogError> {
+        let dirty_from = self.partition.log().clean_end()?.max(patch.offsets.start);
+        if compacted_end > dirty_from {
+            self.plan_comparison(compacted_end).await?;
+        }
+        Ok(())
+    }
+
+    /// Notes that the log may have deleted values below this offset.
+    pub(super) async fn plan_comparison(&self, end_offset: i64) -> Result<(), LogError> {
         #[cfg(any(test, feature = "testing"))]
         if OldBug::DeletedValuesStay.is_back() || OldBug::PurgedCommitMarker.is_back() {
             return Ok(());
         }
-
-        let dirty_from = self.partition.log().clean_end()?.max(patch.offsets.start);
-        if compacted_end <= dirty_from || self.others.is_empty() || self.partition.is_tiered() {
+        if self.others.is_empty() || self.partition.is_tiered() {
             return Ok(());
         }
 
-        let end_offset = self.partition.damage().lacks_tombstones_below.max(Some(compacted_end));
+        let end_offset = self.partition.damage().lacks_tombstones_below.max(Some(end_offset));
         self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, end_offset), rows::row(rows::COMPARED_ONCE, None)])
             .await?;
         self.partition.set_lacks_tombstones_below(end_offset);
@@ -47,18 +56,23 @@ impl Attempt<'_> {
         }
 
         let end_offset = end_offset.min(self.partition.log().end_offset());
-        let mut is_done = true;
-        for source in self.others.clone().into_iter().filter(|id| !damage.compacted_like.contains(id)) {
-            if self.has_same_history(source) && self.compact_like(source, end_offset).await? {
-                self.store_rows(vec![rows::row(rows::COMPARED_ONCE, Some(1))]).await?;
+        for source in self.others.clone() {
+            if !self.has_same_history(source) {
+                continue;
+            }
+            // It may have become clean since an earlier comparison.
+            let ends_wait = self.partition.awaits_comparison() && self.is_clean(source, end_offset).await;
+            let is_due = ends_wait || !damage.compacted_like.contains(&source);
+            if is_due && self.compact_like(source, end_offset).await? {
                 self.partition.note_compacted_like(source);
-                self.partition.stop_awaiting_comparison();
-            } else {
-                is_done = false;
+                if ends_wait {
+                    self.store_rows(vec![rows::row(rows::COMPARED_ONCE, Some(1))]).await?;
+                    self.partition.stop_awaiting_comparison();
+                }
             }
         }
 
-        if is_done {
+        if self.uncompared_replicas().is_empty() {
             self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, None), rows::row(rows::COMPARED_ONCE, None)])
                 .await?;
             self.partition.set_lacks_tombstones_below(None);
@@ -67,19 +81,31 @@ impl Attempt<'_> {
             if !self.may_get_comparison(end_offset).await {
                 self.partition.stop_awaiting_comparison();
             } else if self.leads() && self.partition.note_waiting_readers() {
-                warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, replicas = ?self.others, "this mended log may have deleted keys, so readers wait until another replica answers. Bring one back, or run `ottla cluster unregister` for brokers that are gone for good");
+                warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, replicas = ?self.uncompared_replicas(), "this mended log may have deleted keys, so readers wait until another replica answers. Bring one back, or run `ottla cluster unregister` for brokers that are gone for good");
             }
         }
         Ok(())
     }
 
-    /// False if all other replicas lack these offsets. They may be waiting to copy them from here.
+    /// Ask before you read from it: it may drop its deleted values in between.
+    pub(super) async fn is_clean(&mut self, source: BrokerId, end_offset: i64) -> bool {
+        let wanted =
+            FetchPartition::default().with_fetch_offset(end_offset - 1).with_partition_max_bytes(ASKS_IF_CLEAN);
+        self.connections.fetch(source, wanted).await.is_some_and(|data| data.error_code == 0)
+    }
+
+    fn uncompared_replicas(&self) -> Vec<BrokerId> {
+        let compared = self.partition.damage().compacted_like;
+        self.others.iter().copied().filter(|id| !compared.contains(id)).collect()
+    }
+
+    /// False if all uncompared replicas lack these offsets. They may be waiting to copy them from here.
     async fn may_get_comparison(&mut self, end_offset: i64) -> bool {
         if !self.replicator.cluster.image().verifies_drops() {
             return false;
         }
 
-        for source in self.others.clone() {
+        for source in self.uncompared_replicas() {
             let Some(data) = self.fetch(source, end_offset - 1, -1).await else { return true };
             let is_short = match ResponseError::try_from_code(data.error_code) {
                 None => data.high_watermark < end_offset,

@@ -15,7 +15,7 @@ use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
-use crate::replica::mender::WHOLE_LOG_ONLY;
+use crate::replica::mender::{ASKS_IF_CLEAN, WHOLE_LOG_ONLY};
 use crate::store::StoreError;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -56,7 +56,7 @@ pub struct Damage {
     pub lacks_tombstones_below: Option<i64>,
     /// The replicas whose compaction it has taken over since then.
     pub compacted_like: Vec<BrokerId>,
-    /// Whether readers wait for the first of these.
+    /// Whether readers wait for the first clean one among these.
     awaits_comparison: bool,
     /// Whether the log has said so.
     has_reported_wait: bool,
@@ -453,9 +453,14 @@ impl Partition {
         if last_epoch >= 0 {
             return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
         }
-        if max_bytes == WHOLE_LOG_ONLY
-            && self.look_at_damage(|damage| damage.gap().is_some() || !damage.lost.is_empty())
-        {
+        let is_damaged = self.look_at_damage(|damage| damage.gap().is_some() || !damage.lost.is_empty());
+        if max_bytes == ASKS_IF_CLEAN {
+            // It may have copied a compacted part that it has not compacted itself.
+            let is_compacted = from_offset < self.log.clean_end()?.max(self.log.purged_end()?);
+            let is_clean = is_compacted && !is_damaged && !self.awaits_comparison();
+            return Ok(Offer { is_partial: !is_clean, ..Offer::default() });
+        }
+        if max_bytes == WHOLE_LOG_ONLY && is_damaged {
             return Ok(Offer { is_partial: true, ..Offer::default() });
         }
         // Not "out of range": the other replica may not know of the segment yet, and would give the records up.
