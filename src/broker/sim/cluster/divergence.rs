@@ -591,7 +591,7 @@ fn a_leader_that_went_back_also_gives_way_to_a_follower_that_compares_its_log_ag
 #[test]
 fn a_mended_replica_gets_the_tombstones_of_the_values_that_came_back() {
     check(OldBug::MissedTombstones, "replicas differ", async |world| {
-        write(world, "gone", Some("old")).await;
+        begin_batch(world, &["stays", "gone"], Some("old")).done().await.expect("acknowledged");
         // So that the value and its tombstone stay in different runs.
         for number in 0..4 {
             write(world, &number.to_string(), Some(&"x".repeat(RUN_TARGET_BYTES / 2))).await;
@@ -602,9 +602,9 @@ fn a_mended_replica_gets_the_tombstones_of_the_values_that_came_back() {
         let [damaged, ..] = roles(world);
         let partition = replica(world, damaged);
         let disks = world.machines.lock()[&damaged].disks();
-        spoil_run(world, damaged, 0);
+        spoil_run(world, damaged, 1);
         world.quorum.noise(0, 20);
-        partition.offer(0, -1, -1, 1 << 20).await.expect("what is intact");
+        partition.offer(1, -1, -1, 1 << 20).await.expect("what is intact");
         while disks.iter().any(|disk| !disk.broken().is_empty()) || newest(&partition, "gone").is_none() {
             assert!(partition.gap().is_some(), "the mender has ended too early");
             sleep(Duration::from_millis(1)).await;
