@@ -191,6 +191,7 @@ def test_an_unfinalised_restore_of_one_replica_fences_nobody() -> None:
         back_up(node)
         assert node.stop() == 0
         put_back(node)
+        assert isinstance(node, releases.AnyNode)
         node.program = None
         cluster.restart(node)
 
