@@ -50,6 +50,8 @@ pub struct ElectionConfig {
 struct Wait {
     since: Instant,
     is_logged: bool,
+    /// This cause shows only when the last broker has come.
+    is_contest_logged: bool,
 }
 
 pub struct Balancer {
@@ -143,16 +145,24 @@ impl Balancer {
         let (mut waits, mut overdue) = (HashMap::new(), HashSet::new());
         let (mut awaited, mut given_up) = (BTreeSet::new(), BTreeSet::new());
         for partition in ends.undecided(image) {
-            let mut wait = before.get(&partition).copied().unwrap_or(Wait { since: Instant::now(), is_logged: false });
-            if wait.since.elapsed() >= WARN_AFTER && !std::mem::replace(&mut wait.is_logged, true) {
+            let mut wait = before.get(&partition).copied().unwrap_or(Wait {
+                since: Instant::now(),
+                is_logged: false,
+                is_contest_logged: false,
+            });
+            if wait.since.elapsed() >= WARN_AFTER && !wait.is_contest_logged {
                 let silent = ends.silent(image, &partition.id);
                 if silent.is_empty() && ends.may_drop_records(image, &partition.id) {
+                    wait.is_contest_logged = true;
                     tracing::warn!(
-                        partition = %partition.id,
+                        topic = image.topic_name(&partition.id.topic_id).map_or("", |name| &**name),
+                        partition = partition.id.partition,
                         "a partition has no leader, because each replica may lack acknowledged records that another one has. If that lasts, `ottla leader-election --election-type unclean --all-topic-partitions` elects the best one"
                     );
                 }
-                awaited.extend(silent);
+                if !std::mem::replace(&mut wait.is_logged, true) {
+                    awaited.extend(silent);
+                }
             }
             if longest.is_some_and(|longest| wait.since.elapsed() >= longest) {
                 given_up.extend(ends.silent(image, &partition.id));

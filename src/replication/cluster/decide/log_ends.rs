@@ -232,7 +232,9 @@ impl LogEnds {
         let was_kept = of_last_leader.is_some_and(|(epoch, _)| epoch == last_epoch);
 
         let doubt = |other: &ReplicaEnd| {
-            let contested_from = tail.contested_from(other.last?)?;
+            // A discarded tail was committed too, but before this log's records.
+            let other_last = other.last.filter(|last| !image.has_discarded(id, *last, last_epoch))?;
+            let contested_from = tail.contested_from(other_last)?;
             let was_replaced = other.committed > contested_from || other.last == of_last_leader;
             if was_replaced { Some(Doubt::Likely) } else { (!was_kept).then_some(Doubt::Possible) }
         };

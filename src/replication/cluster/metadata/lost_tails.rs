@@ -46,7 +46,7 @@ impl MetadataImage {
         tail.leader_epoch <= 0 || known.is_some_and(|known| known.resumed_at.is_some() || tail.resumed_at.is_none())
     }
 
-    fn lost_tails_of(&self, id: &TopicIdPartition) -> &[LostTail] {
+    pub fn lost_tails_of(&self, id: &TopicIdPartition) -> &[LostTail] {
         self.lost_tails.get(id).map_or(&[], Vec::as_slice)
     }
 
@@ -58,6 +58,21 @@ impl MetadataImage {
     pub fn lowest_resumption(&self, id: &TopicIdPartition, epochs: RangeInclusive<LeaderEpoch>) -> Option<i64> {
         let within = self.lost_tails_of(id).iter().filter(|tail| epochs.contains(&tail.leader_epoch));
         within.filter_map(|tail| tail.resumed_at).min()
+    }
+
+    /// Whether the partition went on without the tail of a log that ends so, at the latest in `by_epoch`, and has not
+    /// returned to that log.
+    pub fn has_discarded(
+        &self,
+        id: &TopicIdPartition,
+        (epoch, end_offset): (LeaderEpoch, i64),
+        by_epoch: LeaderEpoch,
+    ) -> bool {
+        let was_cut =
+            self.lowest_resumption(id, epoch.saturating_add(1)..=by_epoch).is_some_and(|offset| offset < end_offset);
+        let mut later = self.lost_tails_of(id).iter().filter(|tail| tail.leader_epoch > by_epoch);
+        // After a return, the offset can be any of that log's.
+        was_cut && later.all(|tail| tail.resumed_at.is_none_or(|offset| offset > end_offset))
     }
 
     /// Whether the partition is rewound, and no leader has gone on with it yet.
