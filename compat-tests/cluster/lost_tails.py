@@ -242,3 +242,31 @@ def test_a_share_group_skips_nothing_after_a_restore() -> None:
         write(first, TOPIC, "new", 8)
         handled = handle_all(first, b"new-7")
         assert handled == [b"new-%d" % number for number in range(8)], handled
+
+
+def test_a_share_group_skips_nothing_when_its_first_position_is_lost() -> None:
+    with Cluster(voters=1, outside=2, settings=SETTINGS | {"group.share.min.heartbeat.interval.ms": 200, "group.share.heartbeat.interval.ms": 200}) as cluster:
+        first, coordinator, leader = cluster.nodes.values()
+        for topic, node in (("__consumer_offsets", first), ("__share_group_state", coordinator), (TOPIC, leader)):
+            create(first, topic, str(node.node_id), "--config", "min.insync.replicas=1")
+        write(first, TOPIC, "old", 5)
+
+        # Only the partition's leader finds a position.
+        assert leader.stop() == 0
+        worker = Worker(first.bootstrap, [])
+        worker.start()
+        until("the state is stored", lambda: ":0:1" in tool("get-offsets", "--topic", "__share_group_state", node=first))
+        store(coordinator, "backup", str(cluster.folder / "backup"))
+        cluster.restart(leader)
+        until("it has a position", lambda: lags(first) == ["0"])
+        worker.stopping.set()
+        worker.join(30)
+        assert not worker.handled
+
+        write(first, TOPIC, "new", 3)
+        assert coordinator.stop() == 0 and leader.stop() == 0
+        coordinator.empty()
+        shutil.move(cluster.folder / "backup", log_dirs(coordinator)[0])
+        cluster.restart(coordinator)
+        cluster.restart(leader)
+        assert handle_all(first, b"new-2")[-3:] == [b"new-0", b"new-1", b"new-2"]

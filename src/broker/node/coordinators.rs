@@ -67,11 +67,17 @@ pub fn share_groups(
     };
     let brokers = Arc::new(connections());
     let for_losses = Arc::clone(&cluster);
+    let for_own_losses = Arc::clone(&cluster);
     let around = Surroundings {
         partition_count: Box::new(move |topic_id| {
             cluster.image().topic_by_id(&topic_id).map_or(0, |topic| topic.partition_count())
         }),
         last_lost_tail: Box::new(move |id| for_losses.image().last_lost_tail(&id).unwrap_or(0)),
+        own_lost_tails: Box::new(move |partition| {
+            let image = for_own_losses.image();
+            let Some(topic) = image.topic(SHARE_GROUP_STATE_TOPIC) else { return Vec::new() };
+            image.lost_tails_of(&TopicIdPartition { topic_id: topic.id, partition }).to_vec()
+        }),
         updates_per_snapshot: u32::try_from(config.share_coordinator_snapshot_update_records_per_snapshot).unwrap_or(0),
         writes: metrics.counter(&table::SHARE_STATE_WRITES, &[]),
     };

@@ -29,6 +29,7 @@ use uuid::Uuid;
 use self::questions::Question;
 use self::shard::{ShareEffects, ShareShard};
 use self::state::StateBatch;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::coordinator::log::{CoordinatorLog, TopicUnavailable};
 use crate::coordinator::partition_for;
 use crate::coordinator::runtime::Runtime;
@@ -75,6 +76,8 @@ pub struct Surroundings {
     pub partition_count: Box<dyn Fn(Uuid) -> i32 + Send + Sync>,
     /// The first leader epoch after the partition last lost its tail, or 0.
     pub last_lost_tail: Box<dyn Fn(TopicIdPartition) -> LeaderEpoch + Send + Sync>,
+    /// The lost tails of this partition of `__share_group_state`.
+    pub own_lost_tails: Box<dyn Fn(i32) -> Vec<LostTail> + Send + Sync>,
     /// The number of changes between two snapshots (`share.coordinator.snapshot.update.records.per.snapshot`).
     pub updates_per_snapshot: u32,
     /// Counts stored changes.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::state::{NO_STATE_EPOCH, START_AFTER_LOSS, ShareState, UNKNOWN, Update, combined};
 use super::{Progress, SharePartitionId, Surroundings, Write, records};
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
@@ -27,6 +28,8 @@ pub struct ShareShard {
     /// While loading: the offset after the last record. The log is not compacted, so a gap is a loss.
     next_offset: Option<i64>,
     has_lost_records: bool,
+    /// These losses leave no gap, because new records have taken their offsets.
+    lost_tails: Vec<LostTail>,
 }
 
 /// The state before a change, to revert it.
@@ -36,7 +39,16 @@ pub type ShareEffects = Effects<ShareShard>;
 
 impl ShareShard {
     pub fn new(partition: i32, around: Arc<Surroundings>) -> Self {
-        Self { partition, around, kept: HashMap::new(), records: 0, next_offset: None, has_lost_records: false }
+        let lost_tails = (around.own_lost_tails)(partition);
+        Self {
+            partition,
+            around,
+            kept: HashMap::new(),
+            records: 0,
+            next_offset: None,
+            has_lost_records: false,
+            lost_tails,
+        }
     }
 
     fn check_partition(&self, id: &SharePartitionId) -> Result<(), ResponseError> {
@@ -227,15 +239,21 @@ impl ShareShard {
         kept.updates += 1;
     }
 
-    fn check_for_gap(&mut self, offset: i64) {
+    fn check_for_loss(&mut self, offset: i64) {
         if self.next_offset.is_some_and(|expected| expected < offset) {
             self.replay_loss();
+        } else if self.lost_tails.iter().any(|tail| tail.resumed_at == Some(offset)) {
+            self.replace_first_positions();
         }
     }
 
-    /// The lost record may have had the first position of any state that has none yet. Later records overrule this.
     fn replay_loss(&mut self) {
         self.has_lost_records = true;
+        self.replace_first_positions();
+    }
+
+    /// A lost record may have had the first position of any state that has none yet. Later records overrule this.
+    fn replace_first_positions(&mut self) {
         for kept in self.kept.values_mut().filter(|kept| kept.state.start_offset == NOT_BEGUN) {
             kept.state.start_offset = START_AFTER_LOSS;
         }
@@ -266,7 +284,7 @@ impl Shard for ShareShard {
 
     fn replay(&mut self, replayed: Replayed<'_>) {
         let Replayed::Record { key, value, offset, .. } = replayed else { return };
-        self.check_for_gap(offset);
+        self.check_for_loss(offset);
         self.next_offset = Some(offset + 1);
         self.records += 1;
 
@@ -285,7 +303,10 @@ impl Shard for ShareShard {
     }
 
     fn reached_end(&mut self, end_offset: i64) {
-        self.check_for_gap(end_offset);
+        self.check_for_loss(end_offset);
+        if self.lost_tails.iter().any(|tail| tail.resumed_at.is_none()) {
+            self.replace_first_positions();
+        }
     }
 
     fn loaded(&mut self, effects: &mut Effects<Self>) {

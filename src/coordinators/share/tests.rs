@@ -119,6 +119,7 @@ fn states_with(
     let around = Surroundings {
         partition_count,
         last_lost_tail: Box::new(|_| 0),
+        own_lost_tails: Box::new(|_| Vec::new()),
         updates_per_snapshot,
         writes: Counter::noop(),
     };
