@@ -17,6 +17,7 @@ mod listeners;
 mod lost_tail;
 mod recovery;
 mod replication;
+pub mod retries;
 mod rewinds;
 mod space;
 #[cfg(test)]

@@ -85,9 +85,10 @@ pub struct Broker {
     pub conversion_memory: Budget,
     /// For decompressed batches, until the store has the result.
     pub open_memory: Budget,
-    /// For runs that are searched for a timestamp. Separate from `read_memory`, which slow consumers may hold for a
+    /// For runs that are searched for a timestamp or a retried batch. Separate from `read_memory`, which slow consumers may hold for a
     /// long time.
     pub search_memory: Budget,
+    pub retries: records::retries::Retries,
     /// Controls the log levels of the process.
     pub loggers: Arc<dyn Loggers>,
     pub client_software: Arc<SoftwareCounts>,
@@ -184,6 +185,7 @@ impl Broker {
             conversion_memory: Budget::new(read_bytes / 2),
             open_memory: Budget::new(DECOMPRESSED_BATCH_MAX_BYTES),
             search_memory: Budget::new(SEARCH_MEMORY_BYTES),
+            retries: records::retries::Retries::default(),
             loggers,
             client_software: Arc::default(),
             old_clients: OldClients::default(),

@@ -7,4 +7,5 @@ pub mod list_offsets;
 pub mod offset_for_leader_epoch;
 pub mod produce;
 pub mod produce_in_transaction;
+pub mod retries;
 mod schema_validation;

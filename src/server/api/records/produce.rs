@@ -32,6 +32,7 @@ use crate::protocol::produce_response::{self, PartitionReply, ProduceReply, Topi
 use crate::protocol::record_batch::{BatchHeader, BatchView, TimestampType};
 use crate::registry::RegistryError;
 use crate::replica::Partition;
+use crate::replica::partition::retries::FirstCopy;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::produced::{self, info};
 use crate::replica::space::TailCause;
@@ -363,9 +364,15 @@ async fn append_valid(
     })?;
     let (info, size) = (BatchInfo { guard, ..info(&valid) }, header.size_bytes());
     wait_for_space(broker, partition, target.space_by).await?;
+    if let Some(base_offset) = broker.retries.refused_before(partition, &header) {
+        Box::pin(check_first_copy(broker, partition, &header, base_offset)).await?;
+    }
     let (appended, wait) = partition
         .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
         .map_err(|error| replica_failure(&error, partition))?;
+    if appended.duplicate_timestamp_ms.is_some() {
+        Box::pin(check_first_copy(broker, partition, &header, appended.base_offset)).await?;
+    }
     let record_count = u64::try_from(valid.header.record_count).unwrap_or(0);
     partition.metrics().produced(record_count, size as u64);
     context.connection.activity.wrote(partition.topic(), record_count, size as u64);
@@ -375,6 +382,24 @@ async fn append_valid(
         (TimestampType::CreateTime, None) => -1,
     };
     Ok(Stage::Appended { appended, log_append_time_ms, partition: Arc::clone(partition), wait })
+}
+
+async fn check_first_copy(
+    broker: &Broker,
+    partition: &Partition,
+    header: &BatchHeader,
+    base_offset: i64,
+) -> Result<(), Failure> {
+    let (error, cause) = match broker.retries.check(partition, header, base_offset, &broker.search_memory).await {
+        FirstCopy::Stored => return Ok(()),
+        FirstCopy::Unreadable => (ResponseError::KafkaStorageError, "cannot be read"),
+        // Kafka's error for a producer whose records are gone (KIP-360).
+        FirstCopy::Lost => (ResponseError::UnknownProducerId, "a repair has removed it"),
+    };
+
+    let detail = format!("a batch that this producer has sent again was stored at offset {base_offset}, but {cause}");
+    let log_start_offset = partition.start_offset();
+    Err(Failure { message: Some(detail.clone()), detail, log_start_offset, ..Failure::of(error) })
 }
 
 /// While old records make room for new ones, a fast producer waits. An error would make it send the batch again.

@@ -1,0 +1,71 @@
+//! Whether the log still has a batch that a producer sends again. The producer's state outlasts damage and a repair, and
+//! alone it would acknowledge records that are gone.
+
+use super::Partition;
+use crate::log::LogError;
+use crate::log::read::ReadRange;
+use crate::protocol::record_batch::Batches;
+use crate::types::budget::Budget;
+use crate::types::limits::RUN_TARGET_BYTES;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FirstCopy {
+    /// Also if retention or compaction may have removed it since.
+    Stored,
+    /// Another replica or a repair may bring it back.
+    Unreadable,
+    Lost,
+}
+
+impl Partition {
+    /// For the leader. Reads one run.
+    pub async fn first_copy(&self, base_offset: i64, memory: &Budget) -> FirstCopy {
+        let is_queued = base_offset >= self.log.end_offset();
+        if is_queued {
+            return FirstCopy::Stored;
+        }
+
+        // Before the read, because the mender may finish meanwhile.
+        let may_be_mended = self.gap().is_some_and(|gap| gap <= base_offset);
+        match self.has_batch(base_offset, memory).await {
+            Ok(true) | Err(LogError::OffsetOutOfRange { .. }) => FirstCopy::Stored,
+            Ok(false) if may_be_mended => FirstCopy::Unreadable,
+            // A second copy would replace newer values.
+            Ok(false) if self.may_have_compacted() => FirstCopy::Stored,
+            Ok(false) => FirstCopy::Lost,
+            Err(error) => {
+                self.read_failed(&error);
+                FirstCopy::Unreadable
+            }
+        }
+    }
+
+    fn may_have_compacted(&self) -> bool {
+        let config = self.config();
+        config.cleanup_compact || config.was_compacted || self.has_compacted_part().unwrap_or(true)
+    }
+
+    async fn has_batch(&self, base_offset: i64, memory: &Budget) -> Result<bool, LogError> {
+        let end_offset = self.log.end_offset();
+        let range = ReadRange {
+            from_offset: base_offset,
+            end_offset,
+            max_bytes: 1,
+            at_least_one: true,
+            most_bytes: usize::MAX,
+        };
+        let records = match self.log.try_read(&range) {
+            Some(cached) => cached?,
+            None => {
+                let _memory = memory.reserve(RUN_TARGET_BYTES).await;
+                self.log.read(&range).await?
+            }
+        };
+
+        let first = records.pieces.first().and_then(|piece| Batches::new(piece).next()).transpose()?;
+        Ok(first.is_some_and(|batch| {
+            let header = batch.header;
+            header.base_offset == base_offset && header.record_count > 0 && !header.attributes.is_control()
+        }))
+    }
+}
