@@ -6,6 +6,7 @@ import shutil
 
 from confluent_kafka import Consumer, TopicPartition
 from disks import store
+from joining import machines, ready
 from losses import RECORDS, create, log_dirs, lose_power, read, write
 from nodes import Cluster, Node, eventually, tool
 from old_copies import reassign
@@ -111,10 +112,112 @@ def test_an_outdated_replica_waits_for_a_broker_that_only_it_remembers() -> None
         outdate_second_node(cluster, is_third_known=False)
         cluster.restart(outdated)
         eventually("it says why it waits", lambda: re.search(r"partitions wait for brokers.*\{3\}", controller.log), 30)
+        for command in (("cluster", "unregister", "--id", 3), ("nodes", "remove", 3)):
+            assert "has not started since the restore" in tool(*command, node=controller, check=False)
         assert "Leader: none" in described(controller)
 
         cluster.restart(added)
         check_all_are_back(controller, "before", "after")
+
+
+def test_a_broker_remembers_newer_brokers_and_settings_in_each_log_directory() -> None:
+    cluster = Cluster(voters=1, outside=2)
+    controller, outdated, added = cluster.nodes.values()
+    first, second = outdated.folder / "data", outdated.folder / "second"
+    outdated.settings["log.dirs"] = f"{first},{second}"
+    with cluster:
+        outdate_second_node(cluster, is_third_known=False)
+        outdated.settings["log.dirs"] = f"{second},{first}"
+        tool("configs", "--alter", "--topic", "records", "--add-config", "retention.ms=1", node=controller)
+        check_refusal(outdated, "To let the restored settings delete records")
+        tool("configs", "--alter", "--topic", "records", "--delete-config", "retention.ms", node=controller)
+
+        cluster.restart(outdated)
+        assert "have joined since the backup" in outdated.log
+        cluster.restart(added)
+        check_all_are_back(controller, "before", "after")
+
+
+def test_a_discarded_copy_loses_to_records_that_were_written_since() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, chosen, late = cluster.nodes.values()
+        outdate_second_node(cluster, is_third_known=False)
+        cluster.restart(chosen)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        cluster.restart(late)
+        write(controller, "records", "live")
+
+        restore(cluster, controller)
+        for node in (controller, chosen, late):
+            cluster.restart(node)
+        check_all_are_back(controller, "before", "live")
+        assert any(b"after-0" in path.read_bytes() for path in late.folder.glob("data/truncated/*/*"))
+
+
+def test_a_discarded_copy_that_a_person_has_elected_again_is_not_replaced_unasked() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, chosen, other = cluster.nodes.values()
+
+        def elect(node: Node, min_in_sync: int) -> None:
+            tool("configs", "--alter", "--topic", "records", "--add-config", f"min.insync.replicas={min_in_sync}", node=controller)
+            cluster.restart(node)
+            tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+
+        def has_located(node: Node, losses: int) -> bool:
+            note = log_dirs(node)[0] / "history" / "lost-tails.json"
+            return note.exists() and len(re.findall(r'"resumed_at":\d', note.read_text())) == losses
+
+        create(controller, "records", "2:3", "--config", "min.insync.replicas=1")
+        write(controller, "records", "before")
+        assert other.stop() == 0
+        write(controller, "records", "after")
+        assert chosen.stop() == 0
+
+        elect(other, min_in_sync=2)
+        tool("console-producer", "--topic", "records", "--producer-property", "acks=1", node=controller, given="uncommitted\n")
+        eventually("the first loss is known", lambda: has_located(other, 1))
+        assert other.stop() == 0
+        elect(chosen, min_in_sync=1)
+        eventually("the second loss is known", lambda: has_located(chosen, 2))
+
+        lose_power(chosen)
+        cluster.restart(other)
+        cluster.restart(chosen)
+        eventually("it waits for a person", lambda: "each replica may lack" in controller.log, 30)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        check_all_are_back(controller, "before", "after")
+
+
+def test_restored_voters_wait_for_a_newer_observer_and_do_not_give_its_id_away() -> None:
+    with machines(5) as (*voters, observer, empty):
+        first = voters[0]
+        ready(first.start("--cluster"))
+        for machine in voters[1:]:
+            ready(machine.start("--join", first.bootstrap))
+        eventually("three vote", lambda: all(machine.voters() == [1, 2, 3] for machine in voters))
+        create(first, "records", "1")
+        write(first, "records", "before")
+        for machine in voters:
+            back_up(machine)
+        ready(observer.start("--join", first.bootstrap))
+        move_to(observer)
+        write(first, "records", "after")
+
+        for machine in (*voters, observer):
+            machine.kill()
+        observer.start()
+        for machine in voters:
+            machine.empty()
+            shutil.copytree(machine.folder / "backup", log_dirs(machine)[0])
+            machine.start()
+        ready(*voters)
+        assert "only quorum/ if it had no vote" in observer.refusal()
+        ready(empty.start("--join", first.bootstrap))
+        assert empty.id > 100
+
+        shutil.rmtree(observer.folder / "data" / "quorum")
+        ready(observer.start())
+        check_all_are_back(first, "before", "after")
 
 
 def test_a_second_restore_takes_the_copy_that_came_too_late_for_the_first() -> None:

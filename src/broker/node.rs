@@ -449,13 +449,17 @@ impl Node {
         }
         let follower = Follower::start(Arc::clone(&broker), Arc::clone(channels), image, subscription, limits).await;
         tasks.spawn(follower.run());
+        if config.is_broker() {
+            progress.takes(Step::Registering);
+            metadata_notes::catch_up(&broker).await?;
+        }
         if config.is_controller() {
             tokio::select! {
                 reapplied = retention_note::reapply_if_forgotten(&broker) => reapplied?,
                 why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
             }
-        } else if !knows_last_run {
-            retention_note::check(&broker).map_err(ClusterError::Start)?;
+        } else {
+            retention_note::check(&broker, knows_last_run).map_err(ClusterError::Start)?;
         }
         let witness = adoption::witness(&adopted, &broker).await;
         let (replicas, cluster) = (Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
@@ -483,13 +487,10 @@ impl Node {
         tasks.spawn(membership::seek_vote(Arc::clone(&broker)));
         if config.is_broker() {
             tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));
-            progress.takes(Step::Registering);
             let register = async {
-                metadata_notes::catch_up(&broker).await;
                 forgotten_brokers::report(&broker).await?;
                 lost_tails::report_forgotten(&broker).await?;
                 let offer = forgotten_replicas::Offer::send(&broker).await?;
-                forgotten_brokers::let_newer_ones_go_first(&broker).await;
                 membership::register(&broker).await.map(|()| offer.conclude(&broker))
             };
             tokio::select! {

@@ -46,6 +46,7 @@ impl Note for KnownBrokers {
 
 /// Before the broker registers, because elections wait for that.
 pub(super) async fn report(broker: &Broker) -> Result<(), ClusterError> {
+    let_newer_ones_go_first(broker).await;
     let image = broker.cluster.image();
     if !takes_copies_of(&image, broker.id) {
         return Ok(());
@@ -54,9 +55,11 @@ pub(super) async fn report(broker: &Broker) -> Result<(), ClusterError> {
     // A note from before the backup may name brokers that have left.
     let mut notes = metadata_notes::read::<KnownBrokers>(broker)?;
     notes.retain(|note| !image.was_restored_after(note.metadata_offset));
-    let noted: BTreeSet<BrokerId> = notes.into_iter().flat_map(|note| note.ids).collect();
+    let mut known: BTreeSet<BrokerId> = notes.into_iter().flat_map(|note| note.ids).collect();
+    // These have called, but cannot register with the metadata that they have.
+    known.extend(broker.cluster.forked_nodes());
 
-    let forgotten: Vec<BrokerId> = noted.into_iter().filter(|id| image.broker(*id).is_none()).collect();
+    let forgotten: Vec<BrokerId> = known.into_iter().filter(|id| image.broker(*id).is_none()).collect();
     if !forgotten.is_empty() {
         info!(brokers = ?forgotten, "these brokers have joined since the backup, so partitions wait for them too");
         metadata_notes::ask(|| broker.cluster.report_forgotten_brokers(&forgotten)).await;
@@ -66,7 +69,7 @@ pub(super) async fn report(broker: &Broker) -> Result<(), ClusterError> {
 
 /// If all older brokers are from backups, none remembers the newer ones. People can start those before the other brokers,
 /// but not before one that is also the controller.
-pub(super) async fn let_newer_ones_go_first(broker: &Broker) {
+async fn let_newer_ones_go_first(broker: &Broker) {
     let config = broker.config();
     let can_have_others = config.is_controller() && !config.listeners.controller.is_empty();
     if can_have_others && last_run::is_copy(&config.metadata_log_dir()) {

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::retention_note::note_directories;
 use crate::api::Broker;
-use crate::cluster::decide::forgotten_replicas::is_absent;
+use crate::cluster::decide::forgotten_replicas::is_first_start;
 use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::directory_history;
@@ -51,13 +51,20 @@ where
 }
 
 /// Afterwards, this broker's image has all partitions, and tells of a restore.
-pub(super) async fn catch_up(broker: &Broker) {
+pub(super) async fn catch_up(broker: &Broker) -> Result<(), ClusterError> {
     // The quorum may have stopped sending its log to a removed controller.
     if broker.config().is_controller() && broker.cluster.image().node_mark(broker.id) == Some(NodeMark::Removed) {
-        return;
+        return Ok(());
     }
-    if let Some(offset) = ask(|| broker.cluster.committed_offset()).await {
-        broker.cluster.wait_applied(offset).await;
+
+    let caught_up = async {
+        if let Some(offset) = ask(|| broker.cluster.committed_offset()).await {
+            broker.cluster.wait_published(offset).await;
+        }
+    };
+    tokio::select! {
+        () = caught_up => Ok(()),
+        why = broker.cluster.refused() => Err(ClusterError::Start(why)),
     }
 }
 
@@ -84,7 +91,7 @@ pub(super) fn read<N: Note>(broker: &Broker) -> Result<Vec<N>, ClusterError> {
     }
 
     match problem {
-        Some(problem) if notes.is_empty() && is_absent(&broker.cluster.image(), broker.id) => {
+        Some(problem) if notes.is_empty() && is_first_start(&broker.cluster.image(), broker.id) => {
             Err(ClusterError::Start(format!("{problem}. Without it, {}. To start anyway, delete the file", N::RISK)))
         }
         _ => Ok(notes),

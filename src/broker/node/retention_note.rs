@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -20,6 +21,7 @@ use super::{bootstrap, follow};
 use crate::api::Broker;
 use crate::cluster::ClusterError;
 use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
+use crate::cluster::decide::forgotten_replicas::is_first_start;
 use crate::cluster::metadata::lineage::Position;
 use crate::config::{TopicConfig, directory_history};
 
@@ -89,10 +91,6 @@ impl Policy {
     }
 }
 
-fn path_of(broker: &Broker) -> PathBuf {
-    broker.config().metadata_log_dir().join(directory_history::FOLDER).join(FILE)
-}
-
 fn online_directories(broker: &Broker) -> Vec<PathBuf> {
     let online = broker.replicas.stores().iter().filter(|store| store.offline().is_none());
     online.map(|store| store.path().to_owned()).collect()
@@ -100,10 +98,12 @@ fn online_directories(broker: &Broker) -> Vec<PathBuf> {
 
 /// Where a note outlasts a restore of the metadata.
 pub(super) fn note_directories(broker: &Broker) -> Vec<PathBuf> {
-    match broker.config().is_controller() {
-        true => online_directories(broker),
-        false => vec![broker.config().metadata_log_dir()],
+    let config = broker.config();
+    let mut directories = online_directories(broker);
+    if !config.is_controller() && !directories.contains(&config.metadata_log_dir()) {
+        directories.push(config.metadata_log_dir());
     }
+    directories
 }
 
 fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
@@ -161,7 +161,7 @@ pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterE
         bootstrap::set_topic_configs(broker, &topic, changes).await?.map_err(|reason| {
             ClusterError::Start(format!(
                 "cannot set the later retention of {topic} again: {reason}. {}",
-                overrule(&path)
+                overrule(path.display())
             ))
         })?;
     }
@@ -175,24 +175,45 @@ fn is_from_before_restore(broker: &Broker, note: &Path) -> bool {
 }
 
 fn cannot_read(note: &Path, error: &io::Error) -> String {
-    format!("cannot read the topics' earlier retention: {error}. {}", overrule(note))
+    format!("cannot read the topics' earlier retention: {error}. {}", overrule(note.display()))
 }
 
-fn overrule(note: &Path) -> String {
-    format!("To let the restored settings delete records, remove {}", note.display())
+fn overrule(notes: impl Display) -> String {
+    format!("To let the restored settings delete records, remove {notes}")
 }
 
-/// For a start with restored metadata, before anything is deleted. The error says why it must not go on.
-pub(super) fn check(broker: &Broker) -> Result<(), String> {
-    let path = path_of(broker);
-    let overrule = overrule(&path);
-    let note: Note = match read(&path) {
-        Ok(note) => note,
-        // An older version ran last, or a person has removed it.
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(cannot_read(&path, &error)),
-    };
+/// For each start of a broker that is no controller, before anything is deleted. The error says why it must not go on.
+pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), String> {
+    // Only the first log directory has the broker's position in the metadata, and that one may be new.
+    if knows_last_run && !is_first_start(&broker.cluster.image(), broker.id) {
+        return Ok(());
+    }
 
+    let mut note = Note::new();
+    let mut paths = Vec::new();
+    let mut unreadable = None;
+    for directory in note_directories(broker) {
+        let path = directory.join(directory_history::FOLDER).join(FILE);
+        let topics: Note = match read(&path) {
+            Ok(topics) => topics,
+            // An older version ran last, or a person has removed it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            Err(error) => {
+                unreadable = Some(cannot_read(&path, &error));
+                continue;
+            }
+        };
+        for (id, policy) in topics {
+            note.entry(id).and_modify(|known| *known = known.union(policy)).or_insert(policy);
+        }
+        paths.push(path.display().to_string());
+    }
+
+    if paths.is_empty() {
+        return unreadable.map_or(Ok(()), Err);
+    }
+
+    let overrule = overrule(paths.join(" and "));
     let commands: Vec<_> = shortened(broker, note).iter().map(|(topic, before)| before.command(topic)).collect();
     if commands.is_empty() {
         return Ok(());

@@ -1,12 +1,14 @@
 //! Stops a node whose metadata the quorum has left ([`super::metadata::lineage`]). If it followed the other history, it
 //! would truncate and delete records that only it may have.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
 use super::metadata::lineage::{Lineage, Position};
 use super::quorum::quorum_id::FORK_ADVICE;
 use super::{Cluster, ClusterError, Part};
+use crate::types::BrokerId;
 
 const FIRST_NOTICE: Duration = Duration::from_secs(3);
 const NEXT_NOTICE: Duration = Duration::from_secs(30);
@@ -18,9 +20,14 @@ pub(super) fn left_behind() -> String {
 }
 
 impl Cluster {
+    /// The nodes whose last message had another history.
+    pub fn forked_nodes(&self) -> BTreeSet<BrokerId> {
+        self.pulser.network.quorum.forked_nodes()
+    }
+
     /// Why this node must stop, if so many voters have another history that its own has no majority.
     pub(super) fn outvoted(&self) -> Option<String> {
-        let forked = self.pulser.network.quorum.forked_nodes();
+        let forked = self.forked_nodes();
         if forked.is_empty() {
             return None;
         }

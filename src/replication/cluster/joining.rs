@@ -2,6 +2,7 @@
 
 use uuid::Uuid;
 
+use super::decide::forgotten_replicas;
 use super::metadata::members::MemberChange;
 use super::quorum::members::ALIVE;
 use super::quorum::raft::MemberId;
@@ -9,6 +10,9 @@ use super::quorum::versions;
 use super::{Cluster, ClusterError, Decision, MetadataImage, Part};
 use crate::protocol::join::{Join, JoinAnswer, Past, Welcome};
 use crate::types::BrokerId;
+
+/// More nodes than join between a backup and its restore. An empty node must not take the place of one of those.
+const FORGOTTEN_IDS: BrokerId = 100;
 
 /// A member of the quorum, with or without a vote.
 struct Controller {
@@ -99,7 +103,7 @@ fn id_for(
             Err(JoinAnswer::OldFormat(format!("the cluster gives out no ids before its upgrade is complete. {advice}")))
         }
         (None, None) => highest_id(image, controllers)
-            .checked_add(1)
+            .checked_add(if forgotten_replicas::is_restoring(image) { FORGOTTEN_IDS } else { 1 })
             .ok_or_else(|| JoinAnswer::Wait("the highest id is in use. Set node.id".to_owned())),
     }
 }

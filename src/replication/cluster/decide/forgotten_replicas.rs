@@ -16,7 +16,7 @@ use crate::protocol::nodes::Consent;
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// Whether the metadata were restored, and the broker has not registered since.
-pub fn is_absent(image: &MetadataImage, id: BrokerId) -> bool {
+fn is_absent(image: &MetadataImage, id: BrokerId) -> bool {
     image.was_restored_after(image.broker(id).map_or(-1, |broker| broker.epoch))
 }
 
@@ -24,10 +24,29 @@ fn has_gone_on(image: &MetadataImage, state: &PartitionState) -> bool {
     rewinds::complete(state).any(|id| !is_absent(image, *id))
 }
 
-/// Whether any partition would still take a copy from this broker.
+/// Whether the metadata were restored, and some partition still waits for its first leader.
+pub fn is_restoring(image: &MetadataImage) -> bool {
+    let waits = |(id, state): (TopicIdPartition, &PartitionState)| {
+        let lacks_replica = || state.replicas.iter().any(|broker| is_absent(image, *broker));
+        !has_gone_on(image, state) && (image.awaits_resumption(&id) || lacks_replica())
+    };
+    image.was_restored_after(-1) && image.topics().flat_map(|topic| topic.partitions_by_id()).any(waits)
+}
+
+/// Whether this start of a broker is its first after a restore. An unknown broker may also have been unregistered since.
+pub fn is_first_start(image: &MetadataImage, id: BrokerId) -> bool {
+    is_absent(image, id) && (image.broker(id).is_some() || is_restoring(image))
+}
+
 pub fn takes_copies_of(image: &MetadataImage, id: BrokerId) -> bool {
-    let mut partitions = image.topics().flat_map(|topic| &topic.partitions);
-    is_absent(image, id) && partitions.any(|state| !has_gone_on(image, state))
+    is_absent(image, id) && is_restoring(image)
+}
+
+/// A sentence for a person who is about to give this broker up.
+pub fn awaited(image: &MetadataImage, id: BrokerId) -> Option<String> {
+    (image.broker(id).is_some() && takes_copies_of(image, id)).then(|| {
+        format!("Broker {id} has not started since the restore, and may have the newest copy of any partition")
+    })
 }
 
 /// Registers unknown brokers as fenced ones from before the restore. So people see them, and can unregister them.

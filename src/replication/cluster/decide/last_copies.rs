@@ -20,7 +20,10 @@ pub fn held_by(image: &MetadataImage, id: BrokerId) -> Option<String> {
         0 => String::new(),
         count => format!(" and {count} more"),
     };
-    (!named.is_empty()).then(|| format!("Broker {id} has the only complete replica of these partitions: {named}{rest}"))
+    if named.is_empty() {
+        return super::forgotten_replicas::awaited(image, id);
+    }
+    Some(format!("Broker {id} has the only complete replica of these partitions: {named}{rest}"))
 }
 
 fn depends_on(image: &MetadataImage, state: &PartitionState, id: BrokerId) -> bool {

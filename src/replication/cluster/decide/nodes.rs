@@ -6,7 +6,7 @@ use super::placement::usable_brokers;
 use super::plan::obstacles::{Cause, name_partitions};
 use super::plan::{Facts, plan, summary};
 use super::restarts::{self, QuorumView, unknown_node};
-use super::{Decision, brokers, growth, moves};
+use super::{Decision, brokers, forgotten_replicas, growth, moves};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::balance::{BALANCE_ENABLE, BalanceChange, NodeMark, WantedFactor};
 use crate::cluster::metadata::change::{Election, PartitionChange};
@@ -199,6 +199,9 @@ fn remove(
             return Err(format!(
                 "Node {id} is a voter in controller.quorum.voters. Replace that key with controller.quorum.bootstrap.servers on all nodes first."
             ));
+        }
+        if let Some(awaited) = forgotten_replicas::awaited(image, id).filter(|_| !consent.lose_records) {
+            return Err(format!("{awaited}. Start it, or give its records up with --lose-records."));
         }
         records.push(BalanceChange::Mark { id, mark: Some(NodeMark::Leaving(consent)) }.into());
     }

@@ -31,8 +31,8 @@ const SENT_WRITERS: usize = 8;
 
 pub(crate) const FORK_ADVICE: &str = "This node keeps its folders, which may have the only copy of acknowledged records. \
     Copy them to a safe place. `ottla dump-log --print-data-log --files FILE` prints each file in records/. To go on with \
-    the controllers' history, start this node with empty folders. A broker that is no controller can keep the records \
-    that fit: delete its .quorum.id and start it again. For more, see 'Two histories' in docs/backups.md";
+    the controllers' history, start this node with empty folders. Or keep its replicas: delete only \
+    .quorum.id if it is no controller, or only quorum/ if it had no vote. For more, see 'Two histories' in docs/backups.md";
 
 /// `None` if the image is empty. All quorums that began before format version 7 have the nil id.
 pub fn of(image: &MetadataImage) -> Option<Uuid> {
