@@ -120,3 +120,14 @@ def check_reapplied(cluster: Cluster) -> None:
     assert nodes[0].stop() == 0
     cluster.restart(nodes[0])
     assert "retention.ms=12345" in tool("configs", "--describe", "--topic", "raised", node=nodes[0])
+
+
+def test_a_broker_notes_a_retention_that_is_raised_just_before_its_stop() -> None:
+    with Cluster(voters=1, outside=1) as cluster:
+        controller, holder = cluster.nodes.values()
+        create(controller, "records", "2")
+        for retention_ms in range(900_000_001, 900_000_004):
+            tool("configs", "--alter", "--topic", "records", "--add-config", f"retention.ms={retention_ms}", node=holder)
+            assert holder.stop() == 0
+            assert str(retention_ms) in (log_dirs(holder)[0] / "history" / "retention.json").read_text()
+            cluster.restart(holder)

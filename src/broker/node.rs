@@ -567,6 +567,7 @@ impl Node {
         broker.groups.shutdown();
         broker.share_groups.states.coordinator.shutdown();
         broker.transactions.shutdown();
+        retention_note::wait_until_stored(&broker).await;
         drop(tasks);
         if let Some(keeper) = &broker.keeper {
             keeper.leave().await;

@@ -30,6 +30,8 @@ const FILE: &str = "retention.json";
 const CONTROLLER_FILE: &str = "controller-retention.json";
 const INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// A disk that is full or hangs must not keep the node from stopping.
+const STOP_WAITS_AT_MOST: Duration = Duration::from_secs(1);
 
 /// By topic id.
 type Note = BTreeMap<Uuid, Policy>;
@@ -251,9 +253,38 @@ async fn keep_in(broker: &Broker, directory: &Path) {
     }
 }
 
+/// For a stop, while [`keep`] still runs: it may not have stored the last change yet.
+pub(super) async fn wait_until_stored(broker: &Broker) {
+    let config = broker.config();
+    if !config.is_broker() || Position::of(&broker.cluster.image()).is_none() {
+        return;
+    }
+
+    let all_stored = async {
+        for directory in note_directories(broker) {
+            while stored_note(&directory, config.is_controller()).await.ok() != Some(current_note(broker)) {
+                tokio::time::sleep(INTERVAL / 10).await;
+            }
+        }
+    };
+    let _ = tokio::time::timeout(STOP_WAITS_AT_MOST, all_stored).await;
+}
+
+async fn stored_note(directory: &Path, is_controller: bool) -> io::Result<Note> {
+    let folder = directory.join(directory_history::FOLDER);
+    let read_topics = move || match is_controller {
+        true => read::<ControllerNote>(&folder.join(CONTROLLER_FILE)).map(|note| note.topics),
+        false => read(&folder.join(FILE)),
+    };
+    tokio::task::spawn_blocking(read_topics).await?
+}
+
+fn current_note(broker: &Broker) -> Note {
+    broker.replicas.partitions().iter().map(|one| (one.id().topic_id, Policy::of(&one.config()))).collect()
+}
+
 async fn update(broker: &Broker, directory: PathBuf, noted: &mut Option<Note>) -> io::Result<()> {
-    let partitions = broker.replicas.partitions();
-    let note: Note = partitions.iter().map(|one| (one.id().topic_id, Policy::of(&one.config()))).collect();
+    let note = current_note(broker);
     if noted.as_ref() == Some(&note) {
         return Ok(());
     }
