@@ -120,6 +120,19 @@ def test_an_outdated_replica_waits_for_a_broker_that_only_it_remembers() -> None
         check_all_are_back(controller, "before", "after")
 
 
+def test_a_person_can_give_up_a_broker_that_a_restore_waits_for() -> None:
+    for command in (("cluster", "unregister", "--id", 3, "--force"), ("nodes", "remove", 3, "--lose-records")):
+        with Cluster(voters=1, outside=2) as cluster:
+            controller, outdated, _ = cluster.nodes.values()
+            outdate_second_node(cluster, is_third_known=False)
+            cluster.restart(outdated)
+            assert "have joined since the backup" in outdated.log
+
+            tool(*command, node=controller)
+            eventually("the old copy leads", lambda node=controller: "Leader: 2" in described(node), 30)
+            assert read(controller, "records", "before") == RECORDS
+
+
 def test_a_broker_remembers_newer_brokers_and_settings_in_each_log_directory() -> None:
     cluster = Cluster(voters=1, outside=2)
     controller, outdated, added = cluster.nodes.values()
