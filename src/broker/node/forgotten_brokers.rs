@@ -56,7 +56,7 @@ pub(super) async fn report(broker: &Broker) -> Result<(), ClusterError> {
     let mut notes = metadata_notes::read::<KnownBrokers>(broker)?;
     notes.retain(|note| !image.was_restored_after(note.metadata_offset));
     let mut known: BTreeSet<BrokerId> = notes.into_iter().flat_map(|note| note.ids).collect();
-    // These have called, but cannot register with the metadata that they have.
+    // Nodes with metadata from after the backup reach this one, but cannot register.
     known.extend(broker.cluster.forked_nodes());
 
     let forgotten: Vec<BrokerId> = known.into_iter().filter(|id| image.broker(*id).is_none()).collect();

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::retention_note::note_directories;
 use crate::api::Broker;
-use crate::cluster::decide::forgotten_replicas::is_first_start;
+use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::{ClusterError, MetadataImage};
 use crate::config::directory_history;
@@ -91,7 +91,7 @@ pub(super) fn read<N: Note>(broker: &Broker) -> Result<Vec<N>, ClusterError> {
     }
 
     match problem {
-        Some(problem) if notes.is_empty() && is_first_start(&broker.cluster.image(), broker.id) => {
+        Some(problem) if notes.is_empty() && is_first_start_after_restore(&broker.cluster.image(), broker.id) => {
             Err(ClusterError::Start(format!("{problem}. Without it, {}. To start anyway, delete the file", N::RISK)))
         }
         _ => Ok(notes),

@@ -21,7 +21,7 @@ use super::{bootstrap, follow};
 use crate::api::Broker;
 use crate::cluster::ClusterError;
 use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
-use crate::cluster::decide::forgotten_replicas::is_first_start;
+use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::lineage::Position;
 use crate::config::{TopicConfig, directory_history};
 
@@ -187,7 +187,7 @@ fn overrule(notes: impl Display) -> String {
 /// For each start of a broker that is no controller, before anything is deleted. The error says why it must not go on.
 pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), String> {
     // Only the first log directory has the broker's position in the metadata, and that one may be new.
-    if knows_last_run && !is_first_start(&broker.cluster.image(), broker.id) {
+    if knows_last_run && !is_first_start_after_restore(&broker.cluster.image(), broker.id) {
         return Ok(());
     }
 

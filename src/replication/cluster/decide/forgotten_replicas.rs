@@ -33,8 +33,8 @@ pub fn is_restoring(image: &MetadataImage) -> bool {
     image.was_restored_after(-1) && image.topics().flat_map(|topic| topic.partitions_by_id()).any(waits)
 }
 
-/// Whether this start of a broker is its first after a restore. An unknown broker may also have been unregistered since.
-pub fn is_first_start(image: &MetadataImage, id: BrokerId) -> bool {
+/// An unknown broker counts only during the restore. Later, it may be one that a person has unregistered.
+pub fn is_first_start_after_restore(image: &MetadataImage, id: BrokerId) -> bool {
     is_absent(image, id) && (image.broker(id).is_some() || is_restoring(image))
 }
 

@@ -60,8 +60,8 @@ impl MetadataImage {
         within.filter_map(|tail| tail.resumed_at).min()
     }
 
-    /// Whether the partition went on without the tail of a log that ends so, at the latest in `by_epoch`, and has not
-    /// returned to that log.
+    /// Whether the partition went on without the tail of the log with this last epoch and end offset, in `by_epoch` or
+    /// earlier. False if a later election may have chosen that log again.
     pub fn has_discarded(
         &self,
         id: &TopicIdPartition,
@@ -71,7 +71,7 @@ impl MetadataImage {
         let was_cut =
             self.lowest_resumption(id, epoch.saturating_add(1)..=by_epoch).is_some_and(|offset| offset < end_offset);
         let mut later = self.lost_tails_of(id).iter().filter(|tail| tail.leader_epoch > by_epoch);
-        // After a return, the offset can be any of that log's.
+        // Such an election reports an offset at or below that log's end.
         was_cut && later.all(|tail| tail.resumed_at.is_none_or(|offset| offset > end_offset))
     }
 
