@@ -8,6 +8,7 @@ from folders import TRANSACTIONAL, Clients
 from hanging_transactions import SETTINGS, begin
 from losses import create, log_dirs
 from nodes import Cluster, Node, eventually, tool, until
+from old_copies import reassign
 from wire import records
 
 
@@ -58,14 +59,19 @@ def restore(cluster: Cluster, node: Node) -> None:
     cluster.restart(node)
 
 
+def restore_both(cluster: Cluster) -> None:
+    coordinator, leader = cluster.nodes.values()
+    commit_after_backup(cluster)
+    store(coordinator, "backup", str(coordinator.folder / "backup"))
+    assert coordinator.stop() == 0
+    for node in (coordinator, leader):
+        restore(cluster, node)
+
+
 def test_a_partial_transaction_waits_for_a_person_after_the_restore_of_a_cluster() -> None:
     with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
         coordinator, leader = cluster.nodes.values()
-        commit_after_backup(cluster)
-        store(coordinator, "backup", str(coordinator.folder / "backup"))
-        assert coordinator.stop() == 0
-        for node in (coordinator, leader):
-            restore(cluster, node)
+        restore_both(cluster)
 
         begin(coordinator, "complete", "after").commit_transaction(60)
         until("the log asks", lambda: leader.log.count("but a part of it may be missing") == 2, 60)
@@ -80,3 +86,16 @@ def test_a_partial_transaction_is_logged_if_its_coordinator_has_lost_nothing() -
         commit_after_backup(cluster)
         restore(cluster, leader)
         until("the log warns", lambda: "a part of this committed transaction may be missing" in leader.log, 60)
+
+
+def test_a_partial_transaction_still_waits_when_one_broker_is_left() -> None:
+    with Cluster(voters=1, settings=SETTINGS, outside=1) as cluster:
+        coordinator, leader = cluster.nodes.values()
+        restore_both(cluster)
+        reassign(coordinator, "--execute", [1])
+        eventually("the partition has moved", lambda: "\tReplicas: 1\t" in tool("topics", "--describe", "--topic", "records", node=coordinator))
+        assert leader.stop() == 0
+        tool("cluster", "unregister", "--id", leader.node_id, node=coordinator)
+
+        until("the log asks", lambda: coordinator.log.count("but a part of it may be missing") >= 2, 60)
+        assert "ended a hanging transaction" not in coordinator.log

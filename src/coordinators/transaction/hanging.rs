@@ -376,13 +376,6 @@ impl TransactionCoordinator {
             });
             merge(&mut verdicts, decided.await?);
         }
-
-        // An only broker's logs differ after `ottla.restore.partial`, with which a person has accepted partial transactions.
-        if self.markers.brokers.cluster.image().brokers().count() == 1 {
-            for verdict in verdicts.iter_mut().filter(|verdict| **verdict == Verdict::MayBePartial) {
-                *verdict = Verdict::Committed;
-            }
-        }
         Ok(verdicts)
     }
 

@@ -250,6 +250,11 @@ fn without_marker(raises_epoch: bool) -> (Site, Process) {
     (site, broker)
 }
 
+fn commit_by_hand(broker: &Process, offset: &str) -> std::process::Output {
+    let mut tool = command(&["transactions", "--bootstrap-server", broker.address(), "commit"]);
+    tool.args(["--topic", "orders", "--partition", "0", "--start-offset", offset]).output().unwrap()
+}
+
 #[test]
 fn an_older_clients_lost_marker_is_not_guessed() {
     let (_site, broker) = without_marker(false);
@@ -261,24 +266,22 @@ fn an_older_clients_lost_marker_is_not_guessed() {
         has_sent.then_some(producer)
     });
 
-    let commit = |offset: &str| {
-        let mut tool = command(&["transactions", "--bootstrap-server", broker.address(), "commit"]);
-        tool.args(["--topic", "orders", "--partition", "0", "--start-offset", offset]).output().unwrap()
-    };
-    assert!(!commit("2").status.success(), "its coordinator has it open");
+    assert!(!commit_by_hand(&broker, "2").status.success(), "its coordinator has it open");
     producer.end(&mut client, false);
 
-    let output = commit("1");
+    let output = commit_by_hand(&broker, "1");
     assert!(output.status.success(), "{output:?}");
     assert_eq!(committed(&mut client, "orders"), ["plain", "committed"]);
 }
 
 #[test]
-fn a_commit_holds_in_a_partition_that_has_lost_its_marker() {
+fn a_person_can_complete_a_commit_in_a_partition_that_has_lost_its_marker() {
     let (_site, broker) = without_marker(true);
     let mut client = broker.client();
     let mut producer = Producer::start(&mut client, true);
     assert_eq!(producer.send(&mut client, "orders", "aborted"), 0);
     producer.end(&mut client, false);
+
+    crate::eventually("the commit", || commit_by_hand(&broker, "1").status.success().then_some(()));
     assert_eq!(committed(&mut client, "orders"), ["plain", "committed"]);
 }
