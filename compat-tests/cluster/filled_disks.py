@@ -236,10 +236,10 @@ def test_filled_disk_deletes_no_more_for_another_program_after_a_restart() -> No
 
         node.stop()
         take_space()
+        warnings = node.log.count("Ottla deletes no more records")
         cluster.restart(node)
         assert write_until_refused(node, "orders", 160) == 160
-        # The broker looks at its space every second.
-        time.sleep(2)
+        eventually("the broker has looked at its space", lambda: node.log.count("Ottla deletes no more records") > warnings, 30)
         assert start(node, "orders") == before
 
         filler.unlink()

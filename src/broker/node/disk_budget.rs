@@ -86,7 +86,7 @@ pub async fn watch(broker: Arc<Host>, survey: Survey, losses: Arc<Losses>) {
         let measured = pools.measure(u64::try_from(broker.config().disk_budget_bytes).ok());
         let targets = pools.targets(&broker.config());
         for (pool, level) in pools.all_mut().zip(measured) {
-            pool.note_taken(level.as_ref().is_some_and(|level| level.is_taken)).await;
+            pool.note_taken().await;
             let Some(level) = level else { continue };
             let obstacle = budget.make_room(pool, &level, &targets, &mut round).await;
             round.warnings.extend(forecast::look(&broker, pool, &level, obstacle));

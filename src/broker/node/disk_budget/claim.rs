@@ -12,13 +12,13 @@ pub struct Claim {
     /// What budget and disk had for records at the last call.
     there_bytes: u64,
     is_told: bool,
-    /// Whether other programs have got their quarter before the start.
-    was_taken: bool,
+    /// The last [`Self::unmet_bytes`] before the start.
+    noted_bytes: u64,
 }
 
 impl Claim {
-    pub fn already_taken() -> Self {
-        Self { was_taken: true, ..Self::default() }
+    pub fn after_restart(noted_bytes: u64) -> Self {
+        Self { noted_bytes, ..Self::default() }
     }
 
     /// Returns how much space records may take: never more than `budget_bytes`, if somebody has set a budget. `there_bytes` is what budget and disk have for them
@@ -29,7 +29,7 @@ impl Claim {
             *self = Self::default();
             return budget_bytes;
         }
-        let first_bytes = if self.was_taken { needed_bytes / 3 * 4 } else { needed_bytes };
+        let first_bytes = self.noted_bytes.min(needed_bytes / 3 * 4).max(needed_bytes);
         let before = self.bytes.map_or(first_bytes, |bytes| bytes.saturating_sub(2 * changed_bytes));
         // The newest records were taken while there was still space for them.
         let earlier_there_bytes = std::mem::replace(&mut self.there_bytes, there_bytes);
@@ -45,6 +45,11 @@ impl Claim {
         }
         self.is_told = is_taken;
         if is_taken { claimed.min(budget_bytes) } else { there_bytes }
+    }
+
+    /// The claim, if other programs have got a part of it. Less than a hundredth is not worth a note.
+    pub fn unmet_bytes(&self) -> Option<u64> {
+        self.bytes.filter(|claimed| self.there_bytes < claimed - claimed / 100)
     }
 
     /// Gives up the claim for deleted records, but keeps the quarter that other programs may have got.
@@ -110,6 +115,19 @@ mod tests {
     fn other_programs_take_a_quarter_at_most_while_nobody_writes() {
         assert_eq!(left(700, 0, [1000, 10, 0, 0].into_iter()), 700);
         assert_eq!(left(800, 0, (0..=1000).rev()), 600);
+    }
+
+    #[test]
+    fn restarts_give_other_programs_no_new_quarter() {
+        let mut claim = Claim::default();
+        let mut needed = 12_000;
+        for there in (0..=12_000).rev().step_by(120) {
+            needed = needed.min(claim.limit(None, there, needed, 0));
+            if there % 1200 == 0 {
+                claim = Claim::after_restart(claim.unmet_bytes().unwrap_or(0));
+            }
+        }
+        assert_eq!(needed, 9000);
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub struct Pool {
     pub pace: Pace,
     pub forecast: Forecast,
     claim: Claim,
-    has_taken_mark: bool,
+    noted_claim_bytes: Option<u64>,
     inherited: Inherited,
     /// By how much copied records have brought the pool over its limit. They displace others only as clients write.
     copied_bytes: u64,
@@ -119,14 +119,12 @@ impl Pools {
             }
 
             let path = directory.store.path().to_owned();
-            let look = move || (path.metadata().ok().map(|found| found.dev()), taken_mark::exists(&path));
-            let (device, was_taken) = crate::types::task::spawn_blocking(look).await.unwrap_or_default();
+            let look = move || (path.metadata().ok().map(|found| found.dev()), taken_mark::read(&path));
+            let (device, noted_bytes) = crate::types::task::spawn_blocking(look).await.unwrap_or_default();
 
             let pool = by_device.entry(device).or_default();
-            if was_taken {
-                pool.claim = Claim::already_taken();
-                pool.has_taken_mark = true;
-            }
+            pool.noted_claim_bytes = pool.noted_claim_bytes.max(noted_bytes);
+            pool.claim = Claim::after_restart(pool.noted_claim_bytes.unwrap_or(0));
             pool.members.push(Arc::clone(directory));
             budget.members.push(Arc::clone(directory));
         }
@@ -199,12 +197,20 @@ impl Pool {
         self.limited.iter().any(|member| refuses(&*member.store))
     }
 
-    /// Notes for the next start whether other programs have filled the disk.
-    pub async fn note_taken(&mut self, is_taken: bool) {
-        if std::mem::replace(&mut self.has_taken_mark, is_taken) != is_taken {
-            for member in &self.members {
-                taken_mark::set(member.store.path().to_owned(), is_taken).await;
-            }
+    /// Notes for the next start whether other programs have taken space from records.
+    pub async fn note_taken(&mut self) {
+        let claim_bytes = self.claim.unmet_bytes();
+        let is_noted = match (self.noted_claim_bytes, claim_bytes) {
+            (Some(noted), Some(now)) => noted.abs_diff(now) <= now / 100,
+            (noted, now) => noted == now,
+        };
+        if is_noted {
+            return;
+        }
+
+        self.noted_claim_bytes = claim_bytes;
+        for member in &self.members {
+            taken_mark::set(member.store.path().to_owned(), claim_bytes).await;
         }
     }
 

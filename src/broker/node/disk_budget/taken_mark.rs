@@ -1,7 +1,7 @@
-//! An empty file that tells the next start that other programs have got their share of the disk. Without it, each start
+//! A file that tells the next start how many bytes records had before other programs took some. Without it, each start
 //! would delete another quarter of the records for them.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,23 +13,26 @@ use crate::types::task::spawn_blocking;
 
 /// With the dot, no version takes it for somebody else's file.
 const FILE: &str = ".space-taken";
-/// Some file systems need space even for an empty file.
+/// What the spare space lends for it on a full disk.
 const ROOM_BYTES: u64 = 64 * 1024;
 /// A stalled disk must not stop the checks of the others.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Blocks.
-pub fn exists(log_dir: &Path) -> bool {
-    log_dir.join(FILE).exists()
+/// Blocks. If the number is unreadable, other programs count as having got their whole quarter.
+pub fn read(log_dir: &Path) -> Option<u64> {
+    match fs::read_to_string(log_dir.join(FILE)) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        text => Some(text.ok().and_then(|text| text.parse().ok()).unwrap_or(u64::MAX)),
+    }
 }
 
-pub async fn set(log_dir: PathBuf, is_taken: bool) {
+pub async fn set(log_dir: PathBuf, claim_bytes: Option<u64>) {
     let change = move || {
         let path = log_dir.join(FILE);
-        let create = || File::create(&path).map(drop);
-        let changed = match is_taken {
-            true => create().or_else(|_| spare::lend(&log_dir, ROOM_BYTES, create)),
-            false => fs::remove_file(&path),
+        let write = |bytes: u64| fs::write(&path, bytes.to_string());
+        let changed = match claim_bytes {
+            Some(bytes) => write(bytes).or_else(|_| spare::lend(&log_dir, ROOM_BYTES, || write(bytes))),
+            None => fs::remove_file(&path),
         };
 
         if let Err(error) = changed
