@@ -459,7 +459,7 @@ impl Node {
                 why = broker.cluster.refused() => return Err(ClusterError::Start(why).into()),
             }
         } else {
-            retention_note::check(&broker, knows_last_run).map_err(ClusterError::Start)?;
+            retention_note::check(&broker, knows_last_run)?;
         }
         let witness = adoption::witness(&adopted, &broker).await;
         let (replicas, cluster) = (Arc::clone(&broker.replicas), Arc::clone(&broker.cluster));
@@ -567,7 +567,13 @@ impl Node {
         broker.groups.shutdown();
         broker.share_groups.states.coordinator.shutdown();
         broker.transactions.shutdown();
-        retention_note::wait_until_stored(&broker).await;
+        if broker.config().is_broker() {
+            tokio::join!(
+                retention_note::wait_until_stored(&broker),
+                metadata_notes::wait_until_stored::<lost_tails::Tails>(&broker),
+                metadata_notes::wait_until_stored::<forgotten_brokers::KnownBrokers>(&broker),
+            );
+        }
         drop(tasks);
         if let Some(keeper) = &broker.keeper {
             keeper.leave().await;

@@ -39,6 +39,10 @@ impl Note for KnownBrokers {
         ids(one).eq(ids(other))
     }
 
+    fn is_current(&self, image: &MetadataImage) -> bool {
+        self.ids == ids(image).collect()
+    }
+
     fn is_empty(&self) -> bool {
         self.ids.len() <= 1
     }

@@ -14,7 +14,7 @@ use crate::cluster::{ClusterError, MetadataImage};
 use crate::types::TopicIdPartition;
 use crate::types::blocking::may_block;
 
-type Tails = Vec<(TopicIdPartition, LostTail)>;
+pub(super) type Tails = Vec<(TopicIdPartition, LostTail)>;
 
 impl Note for Tails {
     const FILE: &str = "lost-tails.json";
@@ -26,6 +26,10 @@ impl Note for Tails {
 
     fn is_same(one: &MetadataImage, other: &MetadataImage) -> bool {
         one.has_same_lost_tails(other)
+    }
+
+    fn is_current(&self, image: &MetadataImage) -> bool {
+        self.iter().copied().eq(image.lost_tails())
     }
 
     fn is_empty(&self) -> bool {

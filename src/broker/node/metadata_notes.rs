@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-use super::retention_note::note_directories;
 use crate::api::Broker;
 use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::balance::NodeMark;
@@ -20,8 +19,10 @@ use crate::types::blocking::may_block;
 
 const PAUSE: Duration = Duration::from_millis(50);
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A disk that is full or hangs must not keep the node from stopping.
+const STOP_WAITS_AT_MOST: Duration = Duration::from_secs(1);
 
-pub(super) trait Note: Serialize + DeserializeOwned + 'static {
+pub(super) trait Note: Serialize + DeserializeOwned + Send + 'static {
     const FILE: &str;
     /// What can happen after a restore without this note.
     const RISK: &str;
@@ -30,6 +31,8 @@ pub(super) trait Note: Serialize + DeserializeOwned + 'static {
 
     /// Runs at each change of the metadata, so it must be cheap.
     fn is_same(one: &MetadataImage, other: &MetadataImage) -> bool;
+
+    fn is_current(&self, image: &MetadataImage) -> bool;
 
     /// Then no file is created.
     fn is_empty(&self) -> bool;
@@ -68,34 +71,86 @@ pub(super) async fn catch_up(broker: &Broker) -> Result<(), ClusterError> {
     }
 }
 
-fn path_in<N: Note>(directory: &Path) -> PathBuf {
-    directory.join(directory_history::FOLDER).join(N::FILE)
+/// Where a note outlasts a restore of the metadata.
+pub(super) fn note_directories(broker: &Broker) -> Vec<PathBuf> {
+    let config = broker.config();
+    let online = broker.replicas.stores().iter().filter(|store| store.offline().is_none());
+    let mut directories: Vec<_> = online.map(|store| store.path().to_owned()).collect();
+    if !config.is_controller() && !directories.contains(&config.metadata_log_dir()) {
+        directories.push(config.metadata_log_dir());
+    }
+    directories
 }
 
-/// The note of each directory that has one. Call it between [`catch_up`] and the registration.
+fn path_in(directory: &Path, file: &str) -> PathBuf {
+    directory.join(directory_history::FOLDER).join(file)
+}
+
+/// `None` if there is no file: an older version ran last, or a person has removed it.
+fn read_file<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    match fs::read(path) {
+        Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The note of each directory that has one, with its path.
 ///
 /// # Errors
-/// The metadata were restored, and only unreadable notes are there.
-pub(super) fn read<N: Note>(broker: &Broker) -> Result<Vec<N>, ClusterError> {
+/// A note that `is_needed` is unreadable. The others do not stand in for it, because their disks may have been full.
+pub(super) fn read_all<T: DeserializeOwned>(
+    broker: &Broker,
+    file: &str,
+    risk: &str,
+    is_needed: impl Fn(&Path) -> bool,
+) -> Result<Vec<(T, PathBuf)>, ClusterError> {
     let mut notes = Vec::new();
-    let mut problem = None;
-    for path in note_directories(broker).iter().map(|directory| path_in::<N>(directory)) {
-        match may_block(|| fs::read(&path)).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
-            Ok(note) => notes.push(note),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => {
-                warn!(%error, file = %path.display(), "cannot read a note of the metadata");
-                problem = Some(format!("cannot read {} ({error})", path.display()));
+    for path in note_directories(broker).iter().map(|directory| path_in(directory, file)) {
+        match may_block(|| read_file(&path)) {
+            Ok(note) => notes.extend(note.map(|note| (note, path))),
+            Err(error) if is_needed(&path) => {
+                let path = path.display();
+                return Err(ClusterError::Start(format!(
+                    "cannot read {path} ({error}). Without it, {risk}. To start anyway, remove {path}"
+                )));
+            }
+            Err(error) => warn!(%error, file = %path.display(), "cannot read a note of the metadata"),
+        }
+    }
+    Ok(notes)
+}
+
+/// Call it between [`catch_up`] and the registration.
+pub(super) fn read<N: Note>(broker: &Broker) -> Result<Vec<N>, ClusterError> {
+    let is_needed = is_first_start_after_restore(&broker.cluster.image(), broker.id);
+    let notes = read_all(broker, N::FILE, N::RISK, |_| is_needed)?;
+    Ok(notes.into_iter().map(|(note, _)| note).collect())
+}
+
+/// For a stop, while [`keep`] still runs: it may not have stored the last change yet.
+pub(super) async fn wait_until_stored<N: Note>(broker: &Broker) {
+    let is_current = |stored: Option<N>| {
+        let image = broker.cluster.image();
+        stored.map_or_else(|| N::of(&image).is_empty(), |note| note.is_current(&image))
+    };
+    wait_for_files(broker, N::FILE, is_current).await;
+}
+
+/// Waits until this file `is_current` in all directories, but not for long.
+pub(super) async fn wait_for_files<T>(broker: &Broker, file: &str, is_current: impl Fn(Option<T>) -> bool)
+where
+    T: DeserializeOwned + Send + 'static,
+{
+    let read = |path: PathBuf| async { tokio::task::spawn_blocking(move || read_file(&path)).await? };
+    let all_stored = async {
+        for directory in note_directories(broker) {
+            while !read(path_in(&directory, file)).await.is_ok_and(&is_current) {
+                sleep(PAUSE / 2).await;
             }
         }
-    }
-
-    match problem {
-        Some(problem) if notes.is_empty() && is_first_start_after_restore(&broker.cluster.image(), broker.id) => {
-            Err(ClusterError::Start(format!("{problem}. Without it, {}. To start anyway, delete the file", N::RISK)))
-        }
-        _ => Ok(notes),
-    }
+    };
+    let _ = timeout(STOP_WAITS_AT_MOST, all_stored).await;
 }
 
 /// Runs for ever, after the registration. A disk that hangs delays no other one.
@@ -117,7 +172,7 @@ async fn keep_in<N: Note>(broker: &Broker, directory: PathBuf) {
             && let Err(error) = write::<N>(directory.clone(), Arc::clone(&image)).await
         {
             if !std::mem::replace(&mut has_warned, true) {
-                warn!(%error, file = %path_in::<N>(&directory).display(), "cannot store a note of the metadata; trying again");
+                warn!(%error, file = %path_in(&directory, N::FILE).display(), "cannot store a note of the metadata; trying again");
             }
             sleep(RETRY_AFTER).await;
             continue;
@@ -131,7 +186,7 @@ async fn keep_in<N: Note>(broker: &Broker, directory: PathBuf) {
 async fn write<N: Note>(directory: PathBuf, image: Arc<MetadataImage>) -> io::Result<()> {
     let write = move || {
         let note = N::of(&image);
-        if note.is_empty() && !path_in::<N>(&directory).try_exists()? {
+        if note.is_empty() && !path_in(&directory, N::FILE).try_exists()? {
             return Ok(());
         }
         directory_history::write(&directory, N::FILE, &note)

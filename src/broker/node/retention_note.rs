@@ -5,7 +5,6 @@
 //! controller sets the longer one again: nobody could do that while it is down.
 
 use futures_util::future::join_all;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
+use super::metadata_notes::{note_directories, read_all, wait_for_files};
 use super::{bootstrap, follow};
 use crate::api::Broker;
 use crate::cluster::ClusterError;
@@ -30,8 +30,7 @@ const FILE: &str = "retention.json";
 const CONTROLLER_FILE: &str = "controller-retention.json";
 const INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// A disk that is full or hangs must not keep the node from stopping.
-const STOP_WAITS_AT_MOST: Duration = Duration::from_secs(1);
+const RISK: &str = "restored settings may delete records that a later retention has kept";
 
 /// By topic id.
 type Note = BTreeMap<Uuid, Policy>;
@@ -93,25 +92,6 @@ impl Policy {
     }
 }
 
-fn online_directories(broker: &Broker) -> Vec<PathBuf> {
-    let online = broker.replicas.stores().iter().filter(|store| store.offline().is_none());
-    online.map(|store| store.path().to_owned()).collect()
-}
-
-/// Where a note outlasts a restore of the metadata.
-pub(super) fn note_directories(broker: &Broker) -> Vec<PathBuf> {
-    let config = broker.config();
-    let mut directories = online_directories(broker);
-    if !config.is_controller() && !directories.contains(&config.metadata_log_dir()) {
-        directories.push(config.metadata_log_dir());
-    }
-    directories
-}
-
-fn read<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
-    Ok(serde_json::from_slice(&fs::read(path)?)?)
-}
-
 /// The topics that now keep less than noted, with their noted settings.
 fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy)> {
     let image = broker.cluster.image();
@@ -122,21 +102,10 @@ fn shortened(broker: &Broker, note: Note) -> Vec<(Arc<str>, Policy)> {
 
 /// For each start of a controller, before anything is deleted.
 pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterError> {
-    let mut notes = Vec::new();
-    let mut unreadable = None;
-    for directory in online_directories(broker) {
-        let path = directory.join(directory_history::FOLDER).join(CONTROLLER_FILE);
-        match read::<ControllerNote>(&path) {
-            Ok(note) => notes.push((note, path)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) if is_from_before_restore(broker, &path) => unreadable = Some(cannot_read(&path, &error)),
-            Err(error) => tracing::warn!(%error, file = %path.display(), "cannot read the topics' earlier retention"),
-        }
-    }
-
+    let notes = read_all::<ControllerNote>(broker, CONTROLLER_FILE, RISK, |path| is_from_before_restore(broker, path))?;
     let newest = notes.into_iter().max_by_key(|(note, _)| (note.position.restored_at_ms, note.position.offset));
     let Some((note, path)) = newest else {
-        return unreadable.map_or(Ok(()), |why| Err(ClusterError::Start(why)));
+        return Ok(());
     };
     // After a power failure, this node's image may only be behind.
     while !note.position.is_within(&broker.cluster.image()) && !broker.cluster.has_caught_up() {
@@ -176,16 +145,12 @@ fn is_from_before_restore(broker: &Broker, note: &Path) -> bool {
     Position::of(&broker.cluster.image()).is_some_and(|now| now.restored_at_ms > written_ms)
 }
 
-fn cannot_read(note: &Path, error: &io::Error) -> String {
-    format!("cannot read the topics' earlier retention: {error}. {}", overrule(note.display()))
-}
-
 fn overrule(notes: impl Display) -> String {
     format!("To let the restored settings delete records, remove {notes}")
 }
 
 /// For each start of a broker that is no controller, before anything is deleted. The error says why it must not go on.
-pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), String> {
+pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), ClusterError> {
     // Only the first log directory has the broker's position in the metadata, and that one may be new.
     if knows_last_run && !is_first_start_after_restore(&broker.cluster.image(), broker.id) {
         return Ok(());
@@ -193,26 +158,11 @@ pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), String>
 
     let mut note = Note::new();
     let mut paths = Vec::new();
-    let mut unreadable = None;
-    for directory in note_directories(broker) {
-        let path = directory.join(directory_history::FOLDER).join(FILE);
-        let topics: Note = match read(&path) {
-            Ok(topics) => topics,
-            // An older version ran last, or a person has removed it.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-            Err(error) => {
-                unreadable = Some(cannot_read(&path, &error));
-                continue;
-            }
-        };
+    for (topics, path) in read_all::<Note>(broker, FILE, RISK, |_| true)? {
         for (id, policy) in topics {
             note.entry(id).and_modify(|known| *known = known.union(policy)).or_insert(policy);
         }
         paths.push(path.display().to_string());
-    }
-
-    if paths.is_empty() {
-        return unreadable.map_or(Ok(()), Err);
     }
 
     let overrule = overrule(paths.join(" and "));
@@ -220,10 +170,10 @@ pub(super) fn check(broker: &Broker, knows_last_run: bool) -> Result<(), String>
     if commands.is_empty() {
         return Ok(());
     }
-    Err(format!(
+    Err(ClusterError::Start(format!(
         "the controllers were restored from backups, in which some topics keep fewer records than at this broker's last run. To keep them, run this and start the broker again:\n{}\n{overrule}",
         commands.join("\n")
-    ))
+    )))
 }
 
 /// Runs for ever, after [`check`].
@@ -255,28 +205,17 @@ async fn keep_in(broker: &Broker, directory: &Path) {
 
 /// For a stop, while [`keep`] still runs: it may not have stored the last change yet.
 pub(super) async fn wait_until_stored(broker: &Broker) {
-    let config = broker.config();
-    if !config.is_broker() || Position::of(&broker.cluster.image()).is_none() {
+    if Position::of(&broker.cluster.image()).is_none() {
         return;
     }
 
-    let all_stored = async {
-        for directory in note_directories(broker) {
-            while stored_note(&directory, config.is_controller()).await.ok() != Some(current_note(broker)) {
-                tokio::time::sleep(INTERVAL / 10).await;
-            }
-        }
-    };
-    let _ = tokio::time::timeout(STOP_WAITS_AT_MOST, all_stored).await;
-}
-
-async fn stored_note(directory: &Path, is_controller: bool) -> io::Result<Note> {
-    let folder = directory.join(directory_history::FOLDER);
-    let read_topics = move || match is_controller {
-        true => read::<ControllerNote>(&folder.join(CONTROLLER_FILE)).map(|note| note.topics),
-        false => read(&folder.join(FILE)),
-    };
-    tokio::task::spawn_blocking(read_topics).await?
+    let is_current = |stored: Option<Note>| stored == Some(current_note(broker));
+    if broker.config().is_controller() {
+        let has_current_topics = |stored: Option<ControllerNote>| is_current(stored.map(|note| note.topics));
+        wait_for_files(broker, CONTROLLER_FILE, has_current_topics).await;
+    } else {
+        wait_for_files(broker, FILE, is_current).await;
+    }
 }
 
 fn current_note(broker: &Broker) -> Note {
