@@ -32,7 +32,7 @@ def described(node: Node) -> str:
 
 def move_to(node: Node) -> None:
     reassign(node, "--execute", [node.node_id])
-    eventually("it has moved", lambda: f"Replicas: {node.node_id}\t" in described(node))
+    eventually("it has moved", lambda: f"\tReplicas: {node.node_id}\t" in described(node))
 
 
 def check_all_are_back(node: Node, *names: str) -> None:
@@ -145,6 +145,13 @@ def test_a_broker_remembers_newer_brokers_and_settings_in_each_log_directory() -
         check_refusal(outdated, "To let the restored settings delete records")
         tool("configs", "--alter", "--topic", "records", "--delete-config", "retention.ms", node=controller)
 
+        # The readable note may be the older one.
+        for name in ("retention.json", "brokers.json"):
+            note = first / "history" / name
+            note.write_text("damaged")
+            check_refusal(outdated, f"cannot read {note}")
+            note.unlink()
+
         cluster.restart(outdated)
         assert "have joined since the backup" in outdated.log
         cluster.restart(added)
@@ -167,38 +174,61 @@ def test_a_discarded_copy_loses_to_records_that_were_written_since() -> None:
         assert any(b"after-0" in path.read_bytes() for path in late.folder.glob("data/truncated/*/*"))
 
 
+def elect(cluster: Cluster, node: Node, *, located_losses: int, min_in_sync: int = 1) -> None:
+    """Starts the node, and lets it lead without the other replica."""
+    controller = cluster.nodes[1]
+    tool("configs", "--alter", "--topic", "records", "--add-config", f"min.insync.replicas={min_in_sync}", node=controller)
+    cluster.restart(node)
+    tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+    note = log_dirs(node)[0] / "history" / "lost-tails.json"
+    eventually("the loss is known", lambda: note.exists() and len(re.findall(r'"resumed_at":\d', note.read_text())) >= located_losses)
+
+
+def stop_with_second_node_ahead(cluster: Cluster) -> None:
+    controller, ahead, behind = cluster.nodes.values()
+    create(controller, "records", "2:3", "--config", "min.insync.replicas=1")
+    write(controller, "records", "before")
+    assert behind.stop() == 0
+    write(controller, "records", "after")
+    assert ahead.stop() == 0
+
+
 def test_a_discarded_copy_that_a_person_has_elected_again_is_not_replaced_unasked() -> None:
-    with Cluster(voters=1, outside=2) as cluster:
-        controller, chosen, other = cluster.nodes.values()
+    # The record in between is committed, or not.
+    for min_in_sync in (1, 2):
+        with Cluster(voters=1, outside=2) as cluster:
+            controller, chosen, other = cluster.nodes.values()
+            stop_with_second_node_ahead(cluster)
+            elect(cluster, other, located_losses=1, min_in_sync=min_in_sync)
+            tool("console-producer", "--topic", "records", "--producer-property", "acks=1", node=controller, given="between\n")
+            assert other.stop() == 0
+            elect(cluster, chosen, located_losses=2)
 
-        def elect(node: Node, min_in_sync: int) -> None:
-            tool("configs", "--alter", "--topic", "records", "--add-config", f"min.insync.replicas={min_in_sync}", node=controller)
-            cluster.restart(node)
+            lose_power(chosen)
+            cluster.restart(other)
+            cluster.restart(chosen)
+            eventually("it waits for a person", lambda node=controller: "each replica may lack" in node.log, 30)
             tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+            check_all_are_back(controller, "before", "after")
 
-        def has_located(node: Node, losses: int) -> bool:
-            note = log_dirs(node)[0] / "history" / "lost-tails.json"
-            return note.exists() and len(re.findall(r'"resumed_at":\d', note.read_text())) == losses
 
-        create(controller, "records", "2:3", "--config", "min.insync.replicas=1")
-        write(controller, "records", "before")
-        assert other.stop() == 0
-        write(controller, "records", "after")
-        assert chosen.stop() == 0
+def test_a_longer_discarded_copy_still_loses_after_two_restores() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, discarded, chosen = cluster.nodes.values()
+        stop_with_second_node_ahead(cluster)
+        elect(cluster, chosen, located_losses=1)
+        write(controller, "records", "live", 1)
+        back_up(controller)
 
-        elect(other, min_in_sync=2)
-        tool("console-producer", "--topic", "records", "--producer-property", "acks=1", node=controller, given="uncommitted\n")
-        eventually("the first loss is known", lambda: has_located(other, 1))
-        assert other.stop() == 0
-        elect(chosen, min_in_sync=1)
-        eventually("the second loss is known", lambda: has_located(chosen, 2))
+        restore(cluster, controller)
+        cluster.restart(controller)
+        elect(cluster, chosen, located_losses=2)
 
-        lose_power(chosen)
-        cluster.restart(other)
-        cluster.restart(chosen)
-        eventually("it waits for a person", lambda: "each replica may lack" in controller.log, 30)
-        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
-        check_all_are_back(controller, "before", "after")
+        restore(cluster, controller)
+        for node in (controller, discarded, chosen):
+            cluster.restart(node)
+        check_all_are_back(controller, "before")
+        assert read(controller, "records", "live") == 1
 
 
 def test_restored_voters_wait_for_a_newer_observer_and_do_not_give_its_id_away() -> None:

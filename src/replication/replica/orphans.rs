@@ -68,7 +68,7 @@ fn ends(replicas: &ReplicaManager, image: &MetadataImage) -> Vec<(ReplicaEnd, Ta
         let is_synced = partition.as_ref().is_some_and(|partition| partition.config().flush_messages == 1);
         let gap = partition.as_ref().and_then(|partition| partition.gap());
         let committed = partition.as_ref().map_or(0, |partition| partition.high_watermark());
-        let read = partition.map(|partition| last(&partition).and_then(|last| Ok((last, tail(&partition)?))));
+        let read = partition.map(|partition| last(&partition).and_then(|last| Ok((last, tail(&partition, image)?))));
         let (last, tail) = match read.transpose() {
             Ok(read) => read.unwrap_or_default(),
             Err(error) => {
@@ -96,9 +96,18 @@ fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, i64)>, LogE
     Ok(Some((epoch, end_offset)))
 }
 
-fn tail(partition: &super::Partition) -> Result<Tail, LogError> {
+/// The high watermark, unless a later leader has gone on without this log. That one may have committed other records at
+/// any offset, even those of an older epoch.
+fn surely_committed(partition: &super::Partition, image: &MetadataImage) -> Result<i64, LogError> {
+    let last_epoch = last(partition)?.map_or(-1, |(epoch, _)| epoch);
+    let later_epochs = last_epoch.saturating_add(1)..=LeaderEpoch::MAX;
+    let has_gone_on = image.lowest_resumption(&partition.id(), later_epochs).is_some();
+    Ok(if has_gone_on && partition.has_missed_rewind() { 0 } else { partition.high_watermark() })
+}
+
+fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, LogError> {
     let log = partition.log();
-    let committed = partition.high_watermark();
+    let committed = surely_committed(partition, image)?;
     let mut tail =
         Tail { begins_committed: committed > log.start_offset(), start_offset: log.start_offset(), epochs: Vec::new() };
 

@@ -231,14 +231,20 @@ impl LogEnds {
         let of_last_leader = known_last_leader(image, id, state).and_then(|led| self.of(image, id, state, led)?.last);
         let was_kept = of_last_leader.is_some_and(|(epoch, _)| epoch == last_epoch);
 
-        let doubt = |other: &ReplicaEnd| {
+        let doubt = |holder: &BrokerId| {
+            let other = self.of(image, id, state, *holder)?;
+            let other_last = other.last?;
+            let other_start = self.0.get(holder)?.tails.get(id).map_or(other_last.1, |tail| tail.start_offset);
             // A discarded tail was committed too, but before this log's records.
-            let other_last = other.last.filter(|last| !image.has_discarded(id, *last, last_epoch))?;
+            if image.has_discarded(id, other_last, other_start, last_epoch) {
+                return None;
+            }
+
             let contested_from = tail.contested_from(other_last)?;
             let was_replaced = other.committed > contested_from || other.last == of_last_leader;
             if was_replaced { Some(Doubt::Likely) } else { (!was_kept).then_some(Doubt::Possible) }
         };
-        self.told(image, id, state).iter().filter_map(doubt).max()
+        state.replicas.iter().filter(|holder| image.is_active(**holder)).filter_map(doubt).max()
     }
 
     /// The active replica that has most. One with a gap comes behind those that have what it lacks, and one that has nothing is the last choice.

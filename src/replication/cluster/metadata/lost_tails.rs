@@ -66,13 +66,15 @@ impl MetadataImage {
         &self,
         id: &TopicIdPartition,
         (epoch, end_offset): (LeaderEpoch, i64),
+        start_offset: i64,
         by_epoch: LeaderEpoch,
     ) -> bool {
-        let was_cut =
-            self.lowest_resumption(id, epoch.saturating_add(1)..=by_epoch).is_some_and(|offset| offset < end_offset);
+        let resumed_at = self.lowest_resumption(id, epoch.saturating_add(1)..=by_epoch);
+        let Some(cut) = resumed_at.filter(|offset| *offset < end_offset) else { return false };
+
+        // Such an election reports the same cut again, but never an offset below that log's start.
         let mut later = self.lost_tails_of(id).iter().filter(|tail| tail.leader_epoch > by_epoch);
-        // Such an election reports an offset at or below that log's end.
-        was_cut && later.all(|tail| tail.resumed_at.is_none_or(|offset| offset > end_offset))
+        later.all(|tail| tail.resumed_at.is_none_or(|offset| offset > cut.max(start_offset)))
     }
 
     /// Whether the partition is rewound, and no leader has gone on with it yet.
