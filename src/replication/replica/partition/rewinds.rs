@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tracing::warn;
 
-use super::{Partition, rows};
+use super::{Partition, ReplicaError, rows};
 use crate::cluster::MetadataImage;
 use crate::log::LogError;
 use crate::store::Replacement;
@@ -73,7 +73,18 @@ impl Partition {
 
     /// Below the archive's start, this log may have other records than those that were deleted. It must save them first.
     pub(crate) fn must_keep_deleted_offsets(&self) -> bool {
-        self.has_missed_rewind() || (self.was_rewound_after(0) && self.elected_in().is_some())
+        self.has_missed_rewind() || self.awaits_archive_after_rewind()
+    }
+
+    /// Whether this broker is elected, but the archive may still replace its records.
+    fn awaits_archive_after_rewind(&self) -> bool {
+        self.was_rewound_after(0) && self.elected_in().is_some()
+    }
+
+    /// [`Self::check_replica`] for a consumer. The metadata send it to a new leader before that one leads.
+    pub fn check_readable(&self, current_leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+        self.check_replica(current_leader_epoch)?;
+        if self.awaits_archive_after_rewind() { Err(self.not_leader()) } else { Ok(()) }
     }
 
     /// Before a truncation. Compaction may have removed older values in favour of the records that go, and the leader

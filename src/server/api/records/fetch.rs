@@ -72,7 +72,7 @@ impl Params {
     fn check(&self, partition: &Partition, current_leader_epoch: i32) -> Result<(), ReplicaError> {
         match self.leader_only {
             true => partition.check_leader(current_leader_epoch).map(|_| ()),
-            false => partition.check_replica(current_leader_epoch),
+            false => partition.check_readable(current_leader_epoch),
         }
     }
 
