@@ -1,19 +1,31 @@
 """A producer gets no answer, and sends its batch again. Meanwhile, the first copy has been damaged."""
 
 import contextlib
+import re
 import select
 import socket
 import socketserver
+import subprocess
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
-from confluent_kafka import KafkaError, KafkaException, Producer
+from confluent_kafka import KafkaError, Message, Producer
 from disks import damage_last, store
 from load import read_all
 from losses import create
-from nodes import Cluster, Node, eventually, until
+from nodes import JVM_OPTIONS, ROOT, Cluster, Node, brokers, eventually, tool, until
+from outcomes import require
+from replication import until_in_sync
 
 VALUE = b"sent more than once"
+UNANSWERED = [VALUE, b"in flight too", b"last in flight"]
+FAILED = -1
+COMPACTED = ("--config", "cleanup.policy=compact", "--config", "segment.ms=100", "--config", "min.cleanable.dirty.ratio=0")
+
+Send = Callable[[bytes], None]
+# What a producer has reported for each value. It is complete when the producer has closed.
+Offsets = dict[bytes, int]
+Client = Callable[[Node, Offsets], contextlib.AbstractContextManager[Send]]
 
 
 @contextlib.contextmanager
@@ -50,46 +62,145 @@ def values(node: Node) -> list[bytes]:
 
 
 @contextlib.contextmanager
-def unanswered_producer() -> Iterator[tuple[Cluster, Node, Producer]]:
-    """The node has stored two batches, and is stopped."""
-    cluster = Cluster(voters=1)
-    node = cluster.nodes[1]
+def librdkafka(node: Node, offsets: Offsets) -> Iterator[Send]:
+    def note(error: KafkaError | None, message: Message) -> None:
+        offsets[message.value()] = FAILED if error else message.offset()
+
+    producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True, "log_level": 0})
+    yield lambda value: producer.produce("records", value, key=value, on_delivery=note)
+    assert producer.flush(60) == 0
+
+
+@contextlib.contextmanager
+def java(node: Node, offsets: Offsets) -> Iterator[Send]:
+    require("java", "javac", "mvn")
+    jars = brokers.class_path(ROOT / "compat-tests" / "tools" / "pom.xml", "tools-suite")
+    source = ROOT / "compat-tests" / "cluster" / "applications" / "LineProducer.java"
+    command = ["java", *JVM_OPTIONS, "-cp", jars, str(source), node.bootstrap]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
+        try:
+            yield lambda value: print(value.decode(), file=process.stdin, flush=True)
+            output, _ = process.communicate(timeout=60)
+        finally:
+            process.kill()
+    offsets.update({value.encode(): int(offset) for offset, value in re.findall(r"^offset (\S+) (.*)", output, re.MULTILINE)})
+
+
+@contextlib.contextmanager
+def unanswered(client: Client, expected: list[bytes], *options: str, replicas: str = "1") -> Iterator[tuple[Cluster, Node, Send]]:
+    """The leader has stored `UNANSWERED`, and answers again after a restart.
+
+    In the end, the producer must go on. Of these batches, exactly `expected` must be acknowledged and stored.
+    Only a compacted topic may have them twice.
+    """
+    leader, *followers = map(int, replicas.split(":"))
+    cluster = Cluster(voters=1, outside=max([leader, *followers]) - 1, settings={"log.cleaner.backoff.ms": 100})
+    node = cluster.nodes[leader]
     drops_answers = threading.Event()
     drops_answers.set()
+    offsets: Offsets = {}
     with relay(node, drops_answers), cluster:
-        create(node, "records", "1")
-        producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True, "log_level": 0})
-        producer.produce("records", VALUE)
-        until("it is stored", lambda: values(node) == [VALUE])
-        producer.produce("records", b"in flight too")
-        until("both are stored", lambda: len(values(node)) == 2)
-        assert node.stop() == 0
-        drops_answers.clear()
-        yield cluster, node, producer
+        first = cluster.nodes[1]
+        create(first, "records", replicas, *options)
+        with client(first, offsets) as send:
+            for value in (b"first", *UNANSWERED):
+                send(value)
+                until("it is stored", lambda value=value: value in values(first))
+            drops_answers.clear()
+            yield cluster, node, send
+            send(b"next")
+
+        assert b"next" in offsets, offsets
+        failed = [value for value, offset in offsets.items() if offset == FAILED]
+        assert failed == [value for value in UNANSWERED if value not in expected], offsets
+        acknowledged = [(offset, value.decode()) for value, offset in offsets.items() if offset != FAILED]
+        stored = [(record.offset, record.value) for record in read_all(first.bootstrap, "records", 1, "")]
+        if options == COMPACTED:
+            assert set(acknowledged) <= set(stored), (offsets, stored)
+        else:
+            assert stored == acknowledged, (offsets, stored)
+
+
+def repair(node: Node, *lost: bytes) -> None:
+    assert node.stop() == 0
+    for value in lost:
+        damage_last(node, value[:-1])
+    store(node, "repair", "--yes")
 
 
 def test_a_retry_after_a_restart_is_stored_once() -> None:
-    with unanswered_producer() as (cluster, node, producer):
+    with unanswered(librdkafka, UNANSWERED) as (cluster, node, _):
+        assert node.stop() == 0
         cluster.restart(node)
-        producer.produce("records", b"next")
-        assert producer.flush(60) == 0
-        assert values(node) == [VALUE, b"in flight too", b"next"]
 
 
-def test_a_retry_is_not_acknowledged_if_its_first_copy_is_damaged_or_removed() -> None:
-    with unanswered_producer() as (cluster, node, producer):
+def test_a_retry_waits_while_its_first_copy_is_damaged_and_fails_alone_after_the_repair() -> None:
+    with unanswered(librdkafka, UNANSWERED[1:]) as (cluster, node, _):
+        assert node.stop() == 0
         damage_last(node, VALUE[:-1])
         cluster.restart(node)
         eventually("the retry is refused", lambda: "but cannot be read" in node.log, 30)
-        assert producer.flush(1) == 2
-
-        assert node.stop() == 0
-        store(node, "repair", "--yes")
+        repair(node)
         cluster.restart(node)
-        try:
-            producer.flush(60)
-            producer.produce("records", b"next")
-        except KafkaException as error:
-            assert error.args[0].code() in (KafkaError.UNKNOWN_PRODUCER_ID, KafkaError._FATAL), error
-        else:
-            raise AssertionError("the producer was not told")
+
+
+def test_a_retry_fails_for_each_removed_batch() -> None:
+    for client in (librdkafka, java):
+        with unanswered(client, UNANSWERED[2:]) as (cluster, node, _):
+            repair(node, *UNANSWERED[:2])
+            cluster.restart(node)
+
+
+def test_a_retry_of_a_removed_batch_fails_in_a_compacted_topic() -> None:
+    for client in (librdkafka, java):
+        with unanswered(client, UNANSWERED[1:], *COMPACTED) as (cluster, node, _):
+            repair(node, VALUE)
+            cluster.restart(node)
+
+
+def test_a_retry_of_a_batch_that_compaction_has_removed_succeeds() -> None:
+    cluster = Cluster(voters=1, settings={"log.cleaner.backoff.ms": 100})
+    node = cluster.nodes[1]
+    drops_answers = threading.Event()
+    drops_answers.set()
+    offsets: Offsets = {}
+
+    def replace_value() -> bool:
+        tool("console-producer", "--topic", "records", "--property", "parse.key=true", node=node, given=f"{VALUE.decode()}\tnewer\n")
+        return VALUE not in values(node)
+
+    with relay(node, drops_answers), cluster, librdkafka(node, offsets) as send:
+        create(node, "records", "1", *COMPACTED)
+        for value in UNANSWERED:
+            send(value)
+            until("it is stored", lambda value=value: value in values(node))
+        drops_answers.clear()
+        until("it is compacted away", replace_value)
+        assert node.stop() == 0
+        cluster.restart(node)
+    assert [offsets[value] for value in UNANSWERED] == [0, 1, 2], offsets
+
+
+def test_a_retry_succeeds_if_another_replica_has_the_removed_batch() -> None:
+    with unanswered(librdkafka, UNANSWERED, *COMPACTED, replicas="2:3") as (cluster, leader, _):
+        assert cluster.nodes[3].stop() == 0
+        repair(leader, VALUE)
+        cluster.restart(leader)
+        cluster.restart(cluster.nodes[3])
+
+
+def test_a_retry_fails_alone_if_no_replica_has_it_and_its_producer_survives_a_failover() -> None:
+    """The leader is not repaired. It takes the gap over from its follower."""
+    for client, options in ((java, ()), (librdkafka, COMPACTED)):
+        with unanswered(client, UNANSWERED[1:], *options, replicas="2:3") as (cluster, leader, send):
+            follower = cluster.nodes[3]
+            repair(follower, VALUE)
+            assert leader.stop() == 0
+            damage_last(leader, VALUE[:-1])
+            cluster.restart(follower)
+            cluster.restart(leader)
+            send(b"between")
+            until_in_sync(cluster, 2, "records")
+            eventually("the retry fails", lambda nodes=(leader, follower): any("a repair has removed it" in node.log for node in nodes), 60)
+            until("the producer goes on", lambda leader=leader: b"between" in values(leader))
+            assert leader.stop() == 0

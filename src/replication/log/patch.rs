@@ -8,6 +8,7 @@
 //! timestamp, and it gives way to the real batch.
 
 mod compact_like;
+mod lost_batches;
 mod remains;
 
 use bytes::Bytes;
@@ -487,6 +488,7 @@ impl Patch {
         if self.added_bytes > 0 {
             state.push(StateRow { kind: StateKind::Partition, key: MENDED.into(), value: Some(Bytes::new()) });
         }
+        state.extend(self.lost_batches_row(log)?);
         let runs = self.new_runs();
         let replacement = Replacement { local_id: self.place.local_id, replaced: self.runs, runs, state };
         let is_replaced = self.place.store.replace(replacement).await?;

@@ -1,6 +1,8 @@
 //! Whether the log still has a batch that a producer sends again. The producer's state outlasts damage and a repair, and
 //! alone it would acknowledge records that are gone.
 
+use bytes::Bytes;
+
 use super::Partition;
 use crate::log::LogError;
 use crate::log::read::ReadRange;
@@ -8,10 +10,10 @@ use crate::protocol::record_batch::Batches;
 use crate::types::budget::Budget;
 use crate::types::limits::RUN_TARGET_BYTES;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub enum FirstCopy {
-    /// Also if retention or compaction may have removed it since.
-    Stored,
+    /// Without the batch if it is only queued or in the bucket, or if retention or compaction has removed it.
+    Stored(Option<Bytes>),
     /// Another replica or a repair may bring it back.
     Unreadable,
     Lost,
@@ -22,17 +24,20 @@ impl Partition {
     pub async fn first_copy(&self, base_offset: i64, memory: &Budget) -> FirstCopy {
         let is_queued = base_offset >= self.log.end_offset();
         if is_queued {
-            return FirstCopy::Stored;
+            return FirstCopy::Stored(None);
         }
 
         // Before the read, because the mender may finish meanwhile.
         let may_be_mended = self.gap().is_some_and(|gap| gap <= base_offset);
-        match self.has_batch(base_offset, memory).await {
-            Ok(true) | Err(LogError::OffsetOutOfRange { .. }) => FirstCopy::Stored,
-            Ok(false) if may_be_mended => FirstCopy::Unreadable,
-            // A second copy would replace newer values.
-            Ok(false) if self.may_have_compacted() => FirstCopy::Stored,
-            Ok(false) => FirstCopy::Lost,
+        match self.read_batch(base_offset, memory).await {
+            Ok(Some(batch)) => FirstCopy::Stored(Some(batch)),
+            Ok(None) if may_be_mended => FirstCopy::Unreadable,
+            Ok(None) if !self.may_have_compacted() => FirstCopy::Lost,
+            Ok(None) | Err(LogError::OffsetOutOfRange { .. }) => match self.log.lost_batches() {
+                Ok(lost) if lost.contains(&base_offset) => FirstCopy::Lost,
+                Ok(_) => FirstCopy::Stored(None),
+                Err(_) => FirstCopy::Unreadable,
+            },
             Err(error) => {
                 self.read_failed(&error);
                 FirstCopy::Unreadable
@@ -40,12 +45,14 @@ impl Partition {
         }
     }
 
-    fn may_have_compacted(&self) -> bool {
+    /// May block for an index read.
+    pub fn may_have_compacted(&self) -> bool {
         let config = self.config();
         config.cleanup_compact || config.was_compacted || self.has_compacted_part().unwrap_or(true)
     }
 
-    async fn has_batch(&self, base_offset: i64, memory: &Budget) -> Result<bool, LogError> {
+    /// A producer's batch, even if it is only a header. Not what a repair has put in its place.
+    async fn read_batch(&self, base_offset: i64, memory: &Budget) -> Result<Option<Bytes>, LogError> {
         let end_offset = self.log.end_offset();
         let range = ReadRange {
             from_offset: base_offset,
@@ -62,10 +69,11 @@ impl Partition {
             }
         };
 
-        let first = records.pieces.first().and_then(|piece| Batches::new(piece).next()).transpose()?;
-        Ok(first.is_some_and(|batch| {
+        let Some(piece) = records.pieces.first() else { return Ok(None) };
+        let first = Batches::new(piece).next().transpose()?.filter(|batch| {
             let header = batch.header;
-            header.base_offset == base_offset && header.record_count > 0 && !header.attributes.is_control()
-        }))
+            header.base_offset == base_offset && header.has_producer_id() && !header.attributes.is_control()
+        });
+        Ok(first.map(|batch| piece.slice_ref(batch.bytes)))
     }
 }
