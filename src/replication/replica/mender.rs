@@ -146,6 +146,11 @@ fn is_passing(error: &ReplicaError) -> bool {
     )
 }
 
+/// The producer and the first offset of each aborted transaction.
+fn aborted_in(data: &PartitionData) -> Vec<(i64, i64)> {
+    data.aborted_transactions.iter().flatten().map(|one| (one.producer_id.0, one.first_offset)).collect()
+}
+
 /// What another replica has said about the offsets of a patch.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Answer {
@@ -330,15 +335,22 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// First notes from which replicas the tombstones must follow, and that markers may be missing.
-    async fn apply(&self, patch: Patch) -> Result<bool, LogError> {
-        if self.is_compacted && (patch.damage.is_some() || patch.added_bytes() > 0) {
+    /// Call it before a patch of a compacted log is applied.
+    async fn note_missing_markers(&self, patch: &Patch) -> Result<(), LogError> {
+        if patch.damage.is_some() || patch.added_bytes() > 0 {
             let before = self.partition.damage().lacks_markers.unwrap_or(patch.offsets.clone());
             let offsets = before.start.min(patch.offsets.start)..before.end.max(patch.offsets.end);
             self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(offsets.start))]).await?;
             self.partition.set_lacks_markers(Some(offsets));
         }
+        Ok(())
+    }
 
+    /// First notes from which replicas the tombstones must follow, and that markers may be missing.
+    async fn apply(&self, patch: Patch) -> Result<bool, LogError> {
+        if self.is_compacted {
+            self.note_missing_markers(&patch).await?;
+        }
         if self.has_unclean_values {
             self.plan_comparison(self.partition.log().purged_end()?).await?;
         }
@@ -466,7 +478,10 @@ impl<'a> Attempt<'a> {
                 }
             }
 
-            let is_unclean = lacks_tombstones && !is_refill && !self.is_clean(source, purged_end).await;
+            let is_unclean = lacks_tombstones && !self.connections.is_clean(source, purged_end).await;
+            #[cfg(any(test, feature = "testing"))]
+            let is_unclean = is_unclean && !(is_refill && crate::sim::old_bugs::OldBug::UncomparedRefill.is_back());
+
             let bytes_before = patch.added_bytes();
             let is_leader = self.follows_leader && source == self.state.leader;
             patch.has_matching_source = is_leader || (self.leads() && self.state.isr.contains(&source));
@@ -536,8 +551,7 @@ impl<'a> Attempt<'a> {
                 }
                 Some(_) => return Ok(Answer::Silent),
             }
-            let aborted = data.aborted_transactions.iter().flatten().map(|one| (one.producer_id.0, one.first_offset));
-            let added = match patch.add(self.partition.log(), &records, &aborted.collect::<Vec<_>>()) {
+            let added = match patch.add(self.partition.log(), &records, &aborted_in(&data)) {
                 Err(LogError::Batch(_)) => return Ok(Answer::Silent),
                 added => added?,
             };

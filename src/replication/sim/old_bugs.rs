@@ -30,6 +30,10 @@ pub enum OldBug {
     DeletedValuesStay,
     /// A mended replica dropped a value before it had copied the record that replaced it.
     DroppedBeforeSuccessor,
+    /// A mended replica kept a deleted value if the others had both the value and its tombstone.
+    ComparedOnlyValues,
+    /// A refill took a deleted value from a replica whose tombstone was damaged, and kept it.
+    UncomparedRefill,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
     /// A batch that came after the end of its transaction was taken, and opened one that nobody ended (KAFKA-14884).

@@ -52,7 +52,7 @@ pub(super) async fn write(world: &World, key: &str, value: Option<&str>) {
 }
 
 /// Returns before the next message arrives anywhere.
-async fn until(is_reached: impl Fn() -> bool) {
+pub(super) async fn until(is_reached: impl Fn() -> bool) {
     let deadline = Instant::now() + 3 * SETTLED;
     while !is_reached() {
         assert!(Instant::now() < deadline, "it does not happen");
@@ -431,7 +431,7 @@ async fn compact_while_one_is_behind(world: &mut World) -> [BrokerId; 3] {
     roles
 }
 
-async fn elect_the_one_behind(world: &mut World, [old_leader, other, behind]: [BrokerId; 3]) {
+pub(super) async fn elect_the_one_behind(world: &mut World, [old_leader, other, behind]: [BrokerId; 3]) {
     world.stop(other).await;
     world.quorum.up(other).await;
     world.stop(old_leader).await;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 
-use super::{Batch, Patch};
+use super::{Batch, Patch, has_tombstone};
 use crate::log::{LogError, PartitionLog};
 use crate::protocol::batch_builder::{emptied, retain};
 use crate::protocol::record_batch::{BatchView, Batches};
@@ -50,6 +50,42 @@ impl Patch {
             };
         }
         Ok((end_offset > offsets.start).then_some(end_offset))
+    }
+
+    /// After [`Self::compact_like`]: adds the tombstones that only the other replica has, without the values beside them.
+    /// The arguments are those of [`Self::add`].
+    pub fn add_tombstones(
+        &mut self,
+        log: &PartitionLog,
+        records: &Bytes,
+        aborted: &[(i64, i64)],
+    ) -> Result<(), LogError> {
+        let mut wanted = Vec::new();
+        let mut has_new_tombstones = false;
+        for view in Batches::new(records) {
+            let view = view?;
+            view.check_crc()?;
+            let own = self.batches.get(&view.header.base_offset).filter(|own| own.has_data());
+            let own_count = own.map_or(0, |own| own.header.record_count);
+
+            if view.header.attributes.is_control() {
+                // Markers tell which tombstones are aborted.
+                wanted.extend_from_slice(view.bytes);
+            } else if self.offsets.contains(&view.header.last_offset())
+                && view.header.record_count > own_count
+                && has_tombstone(&view)?
+                && let Some(merged) = Batch::of(&view, records).compacted_like(own)?
+                && merged.header.record_count > own_count
+            {
+                wanted.extend_from_slice(&merged.bytes);
+                has_new_tombstones = true;
+            }
+        }
+
+        if has_new_tombstones {
+            self.add(log, &wanted.into(), aborted)?;
+        }
+        Ok(())
     }
 
     /// Compaction never changes the bounds of a batch.

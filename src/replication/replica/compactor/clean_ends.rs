@@ -42,7 +42,7 @@ pub fn answer(replicas: &ReplicaManager, CleanEnd { id }: CleanEnd) -> Result<i6
 
 /// How far a replica is compacted for good. A backfill or the mender may still bring old values back.
 pub fn of(partition: &Partition) -> Result<i64, LogError> {
-    if partition.is_tiered() || partition.gap().is_some() { Ok(0) } else { partition.log().clean_end() }
+    if partition.is_tiered() || !partition.is_mended() { Ok(0) } else { partition.log().clean_end() }
 }
 
 /// The compactor's way to the other replicas.

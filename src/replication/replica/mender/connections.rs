@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::MENDER_ID;
+use super::{ASKS_IF_CLEAN, MENDER_ID};
 use crate::cluster::MetadataImage;
 use crate::replica::leaders::{LeaderConnection, Leaders};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -30,6 +30,14 @@ impl<'a> Connections<'a> {
         let replicas = image.partition(&id).into_iter().flat_map(|state| state.replicas.iter().copied());
         let known = replicas.filter(|replica| !image.is_active(*replica)).map(|replica| (replica, None)).collect();
         Self { leaders, id, own_epoch: image.broker(own_id).map(|own| own.epoch), known }
+    }
+
+    /// Whether a replica is clean up to this offset (`deleted_values.rs`). Ask before you read from it: it may drop its
+    /// deleted values in between.
+    pub async fn is_clean(&mut self, source: BrokerId, end_offset: i64) -> bool {
+        let wanted =
+            FetchPartition::default().with_fetch_offset(end_offset - 1).with_partition_max_bytes(ASKS_IF_CLEAN);
+        self.fetch(source, wanted).await.is_some_and(|data| data.error_code == 0)
     }
 
     /// `None` if the replica does not answer.

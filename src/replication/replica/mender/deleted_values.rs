@@ -1,18 +1,21 @@
 //! A crash or a backup can undo a replica's compaction after the others have removed the tombstones. If its own tombstones
 //! are then damaged, nobody can bring them back, and the deleted values would stay. So a log that does not get all of
-//! its uncompacted records back drops what the other replicas have compacted away before them.
+//! its uncompacted records back compares itself with the other replicas: it drops the values that they have compacted
+//! away, and takes the tombstones that they still have.
 //!
-//! A replica is **clean** up to an offset if it is compacted that far, has no known damage, and awaits no such comparison.
-//! All replicas were clean before any removed a tombstone. So readers wait only for the comparison with one that still
-//! is. A log that is mended from a replica that is not clean may get deleted values from it, and compares itself too.
+//! A replica is **sound** if it has no known damage, and awaits no such comparison. It has the tombstone of each deleted
+//! value in its log. So readers wait only for the comparison with one sound replica.
+//!
+//! A sound replica is **clean** up to an offset if it is compacted that far. A log that is mended or refilled from a
+//! replica that is not clean may get deleted values from it, and compares itself too.
 
-use bytes::Bytes;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::FetchPartition;
+use kafka_protocol::messages::fetch_response::PartitionData;
 use std::ops::Range;
 use tracing::{info, warn};
 
-use super::{ASKS_IF_CLEAN, Attempt, WHOLE_LOG_ONLY};
+use super::{Attempt, WHOLE_LOG_ONLY, aborted_in};
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::rows;
@@ -60,12 +63,13 @@ impl Attempt<'_> {
             if !self.has_same_history(source) {
                 continue;
             }
-            // It may have become clean since an earlier comparison.
-            let ends_wait = self.partition.awaits_comparison() && self.is_clean(source, end_offset).await;
+            // It may have become sound since an earlier comparison.
+            let ends_wait = self.partition.awaits_comparison() && self.is_sound(source).await;
             let is_due = ends_wait || !damage.compacted_like.contains(&source);
             if is_due && self.compact_like(source, end_offset).await? {
                 self.partition.note_compacted_like(source);
-                if ends_wait {
+                // It may have lost a tombstone meanwhile.
+                if ends_wait && self.is_sound(source).await {
                     self.store_rows(vec![rows::row(rows::COMPARED_ONCE, Some(1))]).await?;
                     self.partition.stop_awaiting_comparison();
                 }
@@ -73,6 +77,9 @@ impl Attempt<'_> {
         }
 
         if self.uncompared_replicas().is_empty() {
+            if self.partition.awaits_comparison() {
+                warn!(topic = %self.partition.topic(), partition = self.partition.id().partition, end_offset, "no undamaged replica could confirm this mended log. If a replica was restored from a backup, deleted keys below this offset may be back; delete them again");
+            }
             self.store_rows(vec![rows::row(rows::LACKS_TOMBSTONES, None), rows::row(rows::COMPARED_ONCE, None)])
                 .await?;
             self.partition.set_lacks_tombstones_below(None);
@@ -87,11 +94,9 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Ask before you read from it: it may drop its deleted values in between.
-    pub(super) async fn is_clean(&mut self, source: BrokerId, end_offset: i64) -> bool {
-        let wanted =
-            FetchPartition::default().with_fetch_offset(end_offset - 1).with_partition_max_bytes(ASKS_IF_CLEAN);
-        self.connections.fetch(source, wanted).await.is_some_and(|data| data.error_code == 0)
+    async fn is_sound(&mut self, source: BrokerId) -> bool {
+        // Every log is compacted up to offset 0.
+        self.connections.is_clean(source, 0).await
     }
 
     fn uncompared_replicas(&self) -> Vec<BrokerId> {
@@ -142,12 +147,21 @@ impl Attempt<'_> {
 
             let patch_end = patch.offsets.end.min(end_offset);
             while offset < patch_end {
-                let Some(records) = self.fetch_from_whole_log(source, offset..end_offset).await else {
+                let Some(mut data) = self.fetch_from_whole_log(source, offset..end_offset).await else {
                     return Ok(false);
                 };
+                let records = data.records.take().unwrap_or_default();
                 let Some(next) = patch.compact_like(log, &records, offset..patch_end)? else { return Ok(false) };
                 offset = next;
+
+                #[cfg(any(test, feature = "testing"))]
+                if OldBug::ComparedOnlyValues.is_back() {
+                    continue;
+                }
+                patch.add_tombstones(log, &records, &aborted_in(&data))?;
             }
+
+            self.note_missing_markers(&patch).await?;
             if !patch.apply(log).await? {
                 return Ok(false);
             }
@@ -156,7 +170,7 @@ impl Attempt<'_> {
     }
 
     /// `None` if the replica is silent, or may lack records for another reason than compaction.
-    async fn fetch_from_whole_log(&mut self, source: BrokerId, offsets: Range<i64>) -> Option<Bytes> {
+    async fn fetch_from_whole_log(&mut self, source: BrokerId, offsets: Range<i64>) -> Option<PartitionData> {
         let wanted = FetchPartition::default()
             .with_current_leader_epoch(self.state.leader_epoch)
             .with_fetch_offset(offsets.start)
@@ -169,6 +183,6 @@ impl Attempt<'_> {
         #[cfg(any(test, feature = "testing"))]
         let fits = fits || OldBug::DroppedBeforeSuccessor.is_back();
 
-        data.records.filter(|_| data.error_code == 0 && fits)
+        (data.error_code == 0 && fits).then_some(data)
     }
 }

@@ -56,7 +56,7 @@ pub struct Damage {
     pub lacks_tombstones_below: Option<i64>,
     /// The replicas whose compaction it has taken over since then.
     pub compacted_like: Vec<BrokerId>,
-    /// Whether readers wait for the first clean one among these.
+    /// Whether readers wait for the first sound one among these.
     awaits_comparison: bool,
     /// Whether the log has said so.
     has_reported_wait: bool,
@@ -416,8 +416,8 @@ impl Partition {
         })
     }
 
-    /// The mender may not take the records of an outdated replica. Returns whether that is news.
-    pub(in crate::replica) fn note_declined(&self) -> bool {
+    /// This replica may not take the records of an outdated one. Returns whether that is news.
+    pub(crate) fn note_declined(&self) -> bool {
         self.change_damage(|damage| !std::mem::replace(&mut damage.has_declined, true))
     }
 

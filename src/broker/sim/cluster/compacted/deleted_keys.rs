@@ -1,7 +1,9 @@
 //! A backup brings a deleted value back to a replica, and then its tombstone is damaged. No other replica may take the
 //! value for good, and no reader may get it (`replica/mender/deleted_values.rs`).
 
-use super::super::divergence::{SETTLED, begin_batch, check_all_have, compact_replica, replica, roles, write};
+use super::super::divergence::{
+    SETTLED, begin_batch, check_all_have, compact_replica, elect_the_one_behind, replica, roles, until, write,
+};
 use super::*;
 use crate::types::limits::RUN_TARGET_BYTES;
 
@@ -43,8 +45,13 @@ async fn write_apart(world: &World, keys: &[&str], value: Option<&str>) -> i64 {
     offset
 }
 
-/// The other replicas have removed the key "gone" and its tombstone. Returns an offset in the value's run.
-async fn restore_with_damaged_tombstone(world: &mut World, restored: &[BrokerId]) -> i64 {
+struct DeletedKey {
+    value_offset: i64,
+    tombstone_offset: i64,
+}
+
+/// The other replicas have removed the key "gone" and its tombstone.
+async fn restore(world: &mut World, restored: &[BrokerId]) -> DeletedKey {
     write_apart(world, &["first"], Some("old")).await;
     let value_offset = write_apart(world, &["stays", "gone"], Some("old")).await;
     let tombstone_offset = write_apart(world, &["gone"], None).await;
@@ -59,6 +66,12 @@ async fn restore_with_damaged_tombstone(world: &mut World, restored: &[BrokerId]
         world.machines.lock().insert(id, backup);
         world.heal().await;
     }
+    DeletedKey { value_offset, tombstone_offset }
+}
+
+/// Returns an offset in the value's run.
+async fn restore_with_damaged_tombstone(world: &mut World, restored: &[BrokerId]) -> i64 {
+    let DeletedKey { value_offset, tombstone_offset } = restore(world, restored).await;
     for id in restored {
         spoil(world, *id, tombstone_offset);
     }
@@ -163,5 +176,76 @@ fn a_restart_neither_ends_the_wait_for_a_comparison_nor_begins_it_again() {
         assert!(!has_deleted_key(world, restored), "the deleted value is back");
         assert!(!readers_wait(world, restored), "readers wait again");
         world.quorum.down(absent).await;
+    });
+}
+
+fn check_finds(bug: OldBug, history: impl AsyncFn(&mut World, [BrokerId; 3])) {
+    check(&history);
+    let found = bug.put_back(|| finding(&history));
+    assert!(found.as_ref().is_some_and(|said| said.contains("replicas differ: gone")), "{found:?}");
+}
+
+#[test]
+fn a_value_that_came_through_a_third_replica_gets_its_tombstone() {
+    check_finds(OldBug::ComparedOnlyValues, async |world, [first, second, restored]| {
+        let DeletedKey { value_offset, .. } = restore(world, &[restored]).await;
+        spoil(world, second, value_offset);
+        world.stop(second).await;
+        world.quorum.up(second).await;
+
+        // The only replica with the tombstone fails when it has passed the value on.
+        spoil(world, first, value_offset);
+        find_damage(world, first);
+        until(|| replica(world, first).damage().follows_replicas.contains(&restored)).await;
+        world.quorum.isolate(restored);
+        world.kill(restored).await;
+        world.quorum.down(second).await;
+        world.start(second).await;
+        sleep(SETTLED).await;
+        find_damage(world, second);
+        sleep(3 * SETTLED).await;
+
+        assert!(has_deleted_key(world, second), "the value has not come without its tombstone");
+        assert!(readers_wait(world, second), "readers get the deleted value");
+    });
+}
+
+#[test]
+fn a_refill_keeps_no_value_whose_tombstone_its_source_has_lost() {
+    check_finds(OldBug::UncomparedRefill, async |world, all @ [refilled, restored, behind]| {
+        let DeletedKey { tombstone_offset, .. } = restore(world, &[restored]).await;
+        world.stop(behind).await;
+        world.quorum.up(behind).await;
+        write(world, "lost", Some("in the rewind")).await;
+        elect_the_one_behind(world, all).await;
+        world.start(restored).await;
+        world.quorum.up(refilled).await;
+        sleep(SETTLED).await;
+        world.stop(behind).await;
+        world.start(behind).await;
+        sleep(SETTLED).await;
+        assert_eq!(roles(world)[0], restored);
+
+        spoil(world, restored, tombstone_offset);
+        world.quorum.down(refilled).await;
+        world.start(refilled).await;
+        sleep(3 * SETTLED).await;
+    });
+}
+
+#[test]
+fn live_values_stay_readable_if_no_replica_knows_of_the_deletion_any_more() {
+    check(async |world, [leader, other, restored]| {
+        let value_offset = restore_with_damaged_tombstone(world, &[restored]).await;
+        for id in [leader, other] {
+            spoil(world, id, value_offset);
+            find_damage(world, id);
+        }
+        sleep(3 * SETTLED).await;
+        world.heal().await;
+
+        // Nothing tells it from its neighbour "stays". The log advises to delete it again.
+        check_all_have(world, "gone", Some("old")).await;
+        write(world, "gone", None).await;
     });
 }
