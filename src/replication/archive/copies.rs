@@ -2,12 +2,14 @@
 
 use bytes::Bytes;
 use std::ops::Range;
+use tracing::error;
 
 use super::builder::BLOCK_BYTES;
 use super::peers::{Peers, Reply};
 use super::{ArchiveError, Archiver};
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::Segment;
+use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::epochs::Epochs;
 use crate::log::read::ReadRange;
 use crate::log::transactions::AbortedTransaction;
@@ -23,6 +25,8 @@ pub(super) struct Copies<'a> {
     pub epochs: Epochs,
     /// Objects with records of this partition. They may be damaged.
     pub objects: Vec<Segment>,
+    /// Below this offset, only replicas count that are compacted up to it.
+    purged_end: i64,
 }
 
 /// Adjacent batches.
@@ -77,7 +81,25 @@ enum Source {
 
 impl<'a> Copies<'a> {
     pub fn new(archiver: &'a Archiver, partition: &'a Partition, epochs: Epochs) -> Self {
-        Self { archiver, partition, peers: Peers::new(archiver, partition.id()), epochs, objects: Vec::new() }
+        Self {
+            archiver,
+            partition,
+            peers: Peers::new(archiver, partition.id()),
+            epochs,
+            objects: Vec::new(),
+            purged_end: 0,
+        }
+    }
+
+    /// Call it before you store what you read. A replica from a backup may have values whose tombstones are gone from
+    /// this disk and from the archive. It still counts as a copy elsewhere, so that it keeps its records.
+    pub fn leave_out_outdated_replicas(&mut self) -> Result<(), ArchiveError> {
+        let config = self.partition.config();
+        let was_compacted = config.cleanup_compact || config.was_compacted;
+        if was_compacted && OutdatedReplicaPolicy::of(&config) != OutdatedReplicaPolicy::Copy {
+            self.purged_end = self.partition.log().purged_end()?;
+        }
+        Ok(())
     }
 
     /// The first of these offsets, and some after it.
@@ -89,16 +111,33 @@ impl<'a> Copies<'a> {
 
         let later = self.objects.iter().map(|object| object.base_offset).filter(|base| *base > offsets.start);
         let mut next = later.fold(offsets.end, i64::min);
+        let mut outdated = None;
         for source in sources {
             let found = match source {
                 Source::Disk => self.read_disk(offsets.clone()).await?,
-                Source::Peer(peer) => self.read_peer(peer, offsets.clone()).await?,
+                Source::Peer(peer) => {
+                    let is_outdated =
+                        offsets.start < self.purged_end && !self.peers.is_clean(peer, self.purged_end).await;
+                    match self.read_peer(peer, offsets.clone()).await? {
+                        Found::Records(_) if is_outdated => {
+                            outdated = Some(peer);
+                            Found::NothingBelow(self.purged_end)
+                        }
+                        found => found,
+                    }
+                }
                 Source::Object(segment) => self.read_object(&segment, offsets.clone()).await?,
             };
             match found {
                 Found::Records(_) => return Ok(found),
                 Found::NothingBelow(offset) => next = next.min(offset.max(offsets.start + 1)),
             }
+        }
+
+        if let Some(source) = outdated
+            && self.partition.note_declined()
+        {
+            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset = offsets.start, source, "only an outdated replica has these records, and deleted keys could come back with them. Put the lost object back, take them with ottla.outdated.replica.policy=copy, or give them up with `ottla delete-records`");
         }
         Ok(Found::NothingBelow(next))
     }

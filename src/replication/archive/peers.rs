@@ -92,6 +92,11 @@ impl<'a> Peers<'a> {
         answer.is_some_and(|data| data.error_code == 0 && data.diverging_epoch.epoch < 0)
     }
 
+    /// Whether the peer is undamaged, and compacted up to this offset.
+    pub async fn is_clean(&mut self, peer: BrokerId, end_offset: i64) -> bool {
+        self.connections.is_clean(peer, end_offset).await
+    }
+
     /// Tells all of them that the object with this offset is missing or damaged.
     pub async fn report_lost(&mut self, offset: i64) {
         let report = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(REPORTS_LOST_OBJECT);

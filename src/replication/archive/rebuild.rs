@@ -53,6 +53,8 @@ impl Rebuild<'_> {
     /// Returns the offsets of which it has found no copy.
     pub async fn run(mut self, inventory: &Inventory) -> Result<Vec<Range<i64>>, ArchiveError> {
         let orphans = self.find_orphans(inventory).await?;
+        self.copies.leave_out_outdated_replicas()?;
+
         let lost = inventory.lost.iter().map(|segment| Entry { segment: *segment, is_lost: true });
         let mut named: Vec<Entry> = inventory.intact.iter().copied().map(Entry::intact).chain(lost).collect();
         named.sort_by_key(|entry| entry.segment.base_offset);
@@ -118,7 +120,7 @@ impl Rebuild<'_> {
             chain: self.archive.chain,
             inventory,
             offsets,
-            is_vouched_for: self.is_vouched_for(),
+            is_vouched_for: is_vouched_for(self.archiver, self.partition),
             was_compacted: config.cleanup_compact || config.was_compacted || purged_end > 0,
             purged_end,
         };
@@ -128,14 +130,6 @@ impl Rebuild<'_> {
             segment.max_timestamp_ms = self.archiver.clock.wall_ms();
         }
         Ok(orphans)
-    }
-
-    /// The brokers' default does not count: whoever has set it has not looked at this topic's objects.
-    fn is_vouched_for(&self) -> bool {
-        let image = self.archiver.cluster.image();
-        let own = image.configs(&ConfigResource::topic(Arc::clone(self.partition.topic())));
-        own.is_some_and(|configs| configs.contains_key(POLICY))
-            && OutdatedReplicaPolicy::of(&self.partition.config()) == OutdatedReplicaPolicy::Copy
     }
 
     /// Covers the offsets of a lost segment.
@@ -345,6 +339,14 @@ impl Rebuild<'_> {
         self.bucket.upload(&new, footer, parts).await?;
         Ok(new)
     }
+}
+
+/// The brokers' default does not count: whoever has set it has not looked at this topic's objects.
+pub(super) fn is_vouched_for(archiver: &Archiver, partition: &Partition) -> bool {
+    let image = archiver.cluster.image();
+    let own = image.configs(&ConfigResource::topic(Arc::clone(partition.topic())));
+    own.is_some_and(|configs| configs.contains_key(POLICY))
+        && OutdatedReplicaPolicy::of(&partition.config()) == OutdatedReplicaPolicy::Copy
 }
 
 /// The garbage collector deletes what a chain leaves out, so every build checks this.

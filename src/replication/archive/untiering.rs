@@ -132,6 +132,7 @@ async fn backfill(archiver: &Archiver, partition: &Partition, start_offset: i64)
     room?;
 
     let mut copies = Copies::new(archiver, partition, log.epochs()?);
+    copies.leave_out_outdated_replicas()?;
     let chain = partition.archive().and_then(|archive| archive.tiered().copied());
     if let Some((bucket, chain)) = archiver.replicas.bucket().zip(chain) {
         // Without the bucket, the other replicas may be enough.

@@ -25,26 +25,73 @@ pub(super) async fn copy(
     let Some(chain) = chain.filter(|chain| patch.offsets.start < chain.end_offset()) else { return Ok(None) };
     // Uploads were disabled, or an older version has compacted the log. The archive may have keys whose tombstones are gone.
     let is_outdated = chain.whole.is_some() && partition.log().purged_end()? > chain.end_offset();
-    if is_outdated && !partition.damage().follows_archive {
-        match OutdatedReplicaPolicy::of(&partition.config()) {
-            OutdatedReplicaPolicy::Copy => {}
-            OutdatedReplicaPolicy::Ignore => return Ok(None),
-            OutdatedReplicaPolicy::Wait => {
-                if partition.note_declined() {
-                    error!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?patch.offsets, "the bucket has these records, but deleted keys could come back with them. If no other replica has them, set ottla.outdated.replica.policy for the topic or for all brokers: copy takes them, and ignore lets `ottla store repair` give them up");
-                }
-                return Ok(Some(Answer::Silent));
-            }
-        }
+    if is_outdated && !takes_any_values(partition) {
+        return Ok(decline(partition, patch));
     }
     let Some(bucket) = replicas.bucket() else { return Ok(Some(Answer::Silent)) };
 
-    match copy_blocks(bucket, &chain, partition, patch).await {
+    let mut filled = patch.clone();
+    let copied = copy_blocks(bucket, &chain, partition, &mut filled).await;
+    if filled.added_bytes() > patch.added_bytes() && !takes_any_values(partition) {
+        match has_purged_tombstones(bucket, &chain, partition, patch.offsets.start).await {
+            Ok(true) => {}
+            Ok(false) => return Ok(decline(partition, patch)),
+            Err(LogError::Bucket(_)) => return Ok(Some(Answer::Silent)),
+            Err(error) => return Err(error),
+        }
+    }
+    *patch = filled;
+
+    match copied {
         Err(LogError::Bucket(_)) => Ok(Some(Answer::Silent)),
         // Under a wrong URL, every object is missing.
         Ok(Answer::Partial) if !replicas.archiving().may_evict() => Ok(Some(Answer::Silent)),
         other => other.map(Some),
     }
+}
+
+/// A log that has begun to take values must go on, to get their tombstones.
+fn takes_any_values(partition: &Partition) -> bool {
+    partition.damage().follows_archive || OutdatedReplicaPolicy::of(&partition.config()) == OutdatedReplicaPolicy::Copy
+}
+
+/// The answer of an archive that lacks tombstones.
+fn decline(partition: &Partition, patch: &Patch) -> Option<Answer> {
+    if OutdatedReplicaPolicy::of(&partition.config()) == OutdatedReplicaPolicy::Ignore {
+        return None;
+    }
+
+    if partition.note_declined() {
+        error!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?patch.offsets, "the bucket has these records, but deleted keys could come back with them. If no other replica has them, set ottla.outdated.replica.policy for the topic or for all brokers: copy takes them, and ignore lets `ottla store repair` give them up");
+    }
+    Some(Answer::Silent)
+}
+
+/// Whether the objects are intact that may have the last tombstones for the chain's values from this offset on.
+async fn has_purged_tombstones(
+    bucket: &Bucket,
+    chain: &Chain,
+    partition: &Partition,
+    from_offset: i64,
+) -> Result<bool, LogError> {
+    let Some(whole) = chain.whole else { return Ok(true) };
+    let mut offsets = from_offset.max(whole.clean_end).max(partition.start_offset())..partition.log().purged_end()?;
+    // A known loss comes first. Otherwise each attempt would download the objects before it again.
+    if let Some(suspect) = partition.suspects().into_iter().find(|offset| offsets.contains(offset))
+        && let (_, false) = bucket.verify_at(partition.id(), &chain.newest, suspect).await?
+    {
+        return Ok(false);
+    }
+
+    while !offsets.is_empty() {
+        let (next, is_intact) = bucket.verify_at(partition.id(), &chain.newest, offsets.start).await?;
+        if !is_intact {
+            partition.suspect(offsets.start);
+            return Ok(false);
+        }
+        offsets.start = next;
+    }
+    Ok(true)
 }
 
 async fn copy_blocks(
