@@ -3,8 +3,9 @@
 import contextlib
 import re
 import shutil
+from collections.abc import Iterator
 
-from kit import Site, same
+from kit import Site, Topic, same
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
@@ -103,8 +104,9 @@ def test_the_archive_wins_over_a_log_that_is_compacted_at_its_end(folder: Folder
         topic.check([*range(10), *range(1000, 1015)])
 
 
-@Schedule(seconds=25)
-def test_an_archive_that_is_compacted_at_its_end_wins_too(folder: FolderStore) -> None:
+@contextlib.contextmanager
+def with_archive_compacted_at_its_end(folder: FolderStore) -> Iterator[tuple[Site, Topic]]:
+    """Both replicas are stopped. Node 2 has the LOST records, and the bucket has others."""
     with Site(folder, {"broker.session.timeout.ms": 4000, "broker.heartbeat.interval.ms": 500}, outside=2) as site:
         _, former, other = site.nodes.values()
         eager = {"cleanup.policy": "compact", "segment.ms": 1, "min.cleanable.dirty.ratio": 0, "delete.retention.ms": 1}
@@ -137,6 +139,36 @@ def test_an_archive_that_is_compacted_at_its_end_wins_too(folder: FolderStore) -
 
         former.empty()
         snapshot.rename(former.folder / "data")
-        site.restart(former)
-        elect(site, former)
+        yield site, topic
+
+
+@Schedule(seconds=25)
+def test_an_archive_that_is_compacted_at_its_end_wins_too(folder: FolderStore) -> None:
+    with with_archive_compacted_at_its_end(folder) as (site, topic):
+        site.restart(site.nodes[2])
+        elect(site, site.nodes[2])
         topic.check([*range(10), *range(1000, 1015)])
+
+
+@Schedule(seconds=50)
+def test_a_leader_waits_if_only_a_lost_footer_could_show_another_history(folder: FolderStore) -> None:
+    for is_put_back in (True, False):
+        for key in folder.sizes():
+            folder.delete(key)
+        with with_archive_compacted_at_its_end(folder) as (site, topic):
+            former = site.nodes[2]
+            lost = {key: folder.get(key) for key in folder.sizes("segments/")}
+            for key in lost:
+                folder.delete(key)
+            site.restart(former)
+            elect(site, former)
+            eventually("it waits", lambda: "Put the object back" in former.log, 60)
+            assert topic.fetch_error(10) != 0, "readers get the records of the discarded history"
+
+            if is_put_back:
+                for key, content in lost.items():
+                    folder.put(key, content)
+                topic.check([*range(10), *range(1000, 1015)])
+            else:
+                site.alter(topic, "ottla.outdated.replica.policy=copy")
+                topic.check(range(LOST.stop))

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use super::builder::{BLOCK_BYTES, producers_of};
 use super::copies::Copies;
 use super::peers::Peers;
+use super::rebuild::is_vouched_for;
 use super::{ArchiveError, Archiver, catching_panics, repair, retention};
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::{Footer, Segment};
@@ -294,14 +295,33 @@ async fn diverges(archiver: &Archiver, partition: &Partition, chain: &Chain) -> 
         return Ok(has_other_end_epoch(partition, chain).await?);
     }
 
-    // Compaction had removed the chain's last record, so only the footer has its epoch.
-    let bucket = archiver.replicas.archiving().bucket()?;
-    let footer = unless_lost(bucket.footer(partition.id(), &chain.newest.segment).await)?;
-    let end_epoch = footer.and_then(|footer| epochs_of(&footer).epoch_at(chain.end_offset() - 1));
+    if chain.end_offset() <= partition.log().start_offset() {
+        return Ok(false);
+    }
 
-    // An epoch that this log has seen may be the uploader's guess.
+    // Compaction had removed the chain's last record, so only the footer has its epoch.
+    let id = partition.id();
+    let newest = &chain.newest.segment;
     let latest_epoch = partition.log().latest_epoch()?.map_or(0, |latest| latest.epoch);
-    Ok(end_epoch > Some(latest_epoch) && chain.end_offset() > partition.log().start_offset())
+    if let Some(footer) = unless_lost(archiver.replicas.archiving().bucket()?.footer(id, newest).await)? {
+        // An epoch that this log has seen may be the uploader's guess.
+        return Ok(epochs_of(&footer).epoch_at(chain.end_offset() - 1) > Some(latest_epoch));
+    }
+
+    // A wrong "no" would replace the archive's records, and a wrong "yes" those of this log.
+    let image = archiver.cluster.image();
+    let missed = image
+        .lost_tails_of(&id)
+        .iter()
+        .filter(|tail| (latest_epoch + 1..=newest.leader_epoch).contains(&tail.leader_epoch));
+    let shared_end = missed.map(|tail| tail.resumed_at.unwrap_or(0)).min();
+    if shared_end.is_some_and(|offset| offset >= chain.end_offset()) || is_vouched_for(archiver, partition) {
+        return Ok(false);
+    }
+    Err(ArchiveError::Waits(format!(
+        "the object {} is missing or damaged, and the bucket may have other records than this replica. Put the object back. To go on with this replica's records instead, set ottla.outdated.replica.policy=copy for the topic until it is readable",
+        newest.key(id)
+    )))
 }
 
 async fn has_other_end_epoch(partition: &Partition, chain: &Chain) -> Result<bool, LogError> {
