@@ -5,10 +5,11 @@ import re
 import shutil
 
 from confluent_kafka import Consumer, TopicPartition
+from disk_policy import page
 from disks import store
 from joining import machines, ready
 from losses import RECORDS, create, log_dirs, lose_power, read, write
-from nodes import Cluster, Node, eventually, tool
+from nodes import Cluster, Node, eventually, free_ports, tool
 from old_copies import reassign
 from replication import in_sync
 
@@ -110,14 +111,17 @@ def test_an_outdated_replica_waits_for_a_broker_that_only_it_remembers() -> None
     with Cluster(voters=1, outside=2) as cluster:
         controller, outdated, added = cluster.nodes.values()
         outdate_second_node(cluster, is_third_known=False)
+        outdated.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
         cluster.restart(outdated)
         eventually("it says why it waits", lambda: re.search(r"partitions wait for brokers.*\{3\}", controller.log), 30)
+        assert "may have their newest records: 3" in page(outdated, "/why")
         for command in (("cluster", "unregister", "--id", 3), ("nodes", "remove", 3)):
             assert "has not started since the restore" in tool(*command, node=controller, check=False)
         assert "Leader: none" in described(controller)
 
         cluster.restart(added)
         check_all_are_back(controller, "before", "after")
+        assert "since the restore" not in page(outdated, "/why")
 
 
 def test_a_person_can_give_up_a_broker_that_a_restore_waits_for() -> None:

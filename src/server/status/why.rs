@@ -10,6 +10,7 @@ mod clients;
 pub mod cluster;
 mod disk;
 mod groups;
+mod restore;
 mod transactions;
 
 pub use groups::stuck_in;
@@ -252,6 +253,7 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
     let mut findings: Vec<Finding> =
         limits.iter().flat_map(|limits| limits.blocked()).map(blocked_connections).collect();
     findings.extend(balancing::findings(broker));
+    findings.extend(restore::finding(&broker.cluster.image()));
     for store in broker.replicas.stores() {
         let path = store.path().display();
         match store.health() {
