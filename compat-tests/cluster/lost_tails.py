@@ -270,3 +270,4 @@ def test_a_share_group_skips_nothing_when_its_first_position_is_lost() -> None:
         cluster.restart(coordinator)
         cluster.restart(leader)
         assert handle_all(first, b"new-2")[-3:] == [b"new-0", b"new-1", b"new-2"]
+        assert "first position may be lost" in coordinator.log

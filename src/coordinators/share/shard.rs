@@ -30,6 +30,8 @@ pub struct ShareShard {
     has_lost_records: bool,
     /// These losses leave no gap, because new records have taken their offsets.
     lost_tails: Vec<LostTail>,
+    /// While loading: the states whose first position may be lost.
+    replaced_positions: Vec<SharePartitionId>,
 }
 
 /// The state before a change, to revert it.
@@ -48,6 +50,7 @@ impl ShareShard {
             next_offset: None,
             has_lost_records: false,
             lost_tails,
+            replaced_positions: Vec::new(),
         }
     }
 
@@ -254,7 +257,8 @@ impl ShareShard {
 
     /// A lost record may have had the first position of any state that has none yet. Later records overrule this.
     fn replace_first_positions(&mut self) {
-        for kept in self.kept.values_mut().filter(|kept| kept.state.start_offset == NOT_BEGUN) {
+        for (id, kept) in self.kept.iter_mut().filter(|(_, kept)| kept.state.start_offset == NOT_BEGUN) {
+            self.replaced_positions.push(id.clone());
             kept.state.start_offset = START_AFTER_LOSS;
         }
     }
@@ -310,6 +314,12 @@ impl Shard for ShareShard {
     }
 
     fn loaded(&mut self, effects: &mut Effects<Self>) {
+        for id in std::mem::take(&mut self.replaced_positions) {
+            if self.kept.get(&id).is_some_and(|kept| kept.state.start_offset == START_AFTER_LOSS) {
+                tracing::warn!(%id, "a share group's first position may be lost, so it begins at the start of the partition");
+            }
+        }
+
         if self.has_lost_records {
             tracing::warn!(
                 partition = self.partition,
