@@ -66,9 +66,11 @@ impl Identity {
     /// When the directories belong to another node or cluster, or when a cluster of several nodes has no common cluster id.
     pub fn settle(config: &BrokerConfig, directories: &[PathBuf], adopted: Arc<Adopted>) -> Result<Self, NodeError> {
         let metadata_dir = config.metadata_log_dir();
+        // The only controller in the configuration may be another node.
+        let has_no_peer = is_alone(config) && (others(config).is_empty() || !has_joined(config)?);
         let has_lost_metadata = config.is_controller()
             && adopted.inheritance.is_none()
-            && meta_properties::find_metadata(directories, &metadata_dir, is_alone(config), disk::has_records)?
+            && meta_properties::find_metadata(directories, &metadata_dir, has_no_peer, disk::has_records)?
                 == Metadata::Lost;
         if has_lost_metadata {
             warn!(path = %metadata_dir.display(), "the metadata of this node is lost (quorum/). It gets the metadata from the other nodes. If they have lost it too, put it back from a backup; to begin a new cluster without the records, move the contents of the log directories away");
@@ -132,6 +134,13 @@ fn is_any_marked(directories: &[PathBuf]) -> Result<bool, MetaError> {
 /// Whether the configuration names no other node: this one is the only voter and the only broker.
 pub(super) fn is_alone(config: &BrokerConfig) -> bool {
     config.is_broker() && config.is_controller() && voters(config).len() <= 1
+}
+
+/// Whether a cluster has taken this node in.
+fn has_joined(config: &BrokerConfig) -> Result<bool, NodeError> {
+    let directories = config.log_dirs();
+    Ok(ClusterNote::find(&directories)?.is_some_and(|note| note.has_joined)
+        || directories.iter().any(|directory| directory.join(meta_properties::JOINED).exists()))
 }
 
 fn address(address: &HostPort) -> String {
@@ -258,8 +267,7 @@ pub(super) async fn open_cluster(
             is_id_made_up: config.cluster_id().is_none(),
             remembered_quorum: quorum_note::read(config)?,
             is_self_managed: note.is_some(),
-            joins: note.is_some_and(|note| note.has_joined)
-                || config.log_dirs().iter().any(|directory| directory.join(meta_properties::JOINED).exists()),
+            joins: has_joined(config)?,
             may_have_grown: store.as_deref().map_or(Ok(false), |store| backups::may_have_grown(config, store))?,
         },
         restores_without: backups::not_awaited(config, store.as_deref())?,
