@@ -1,6 +1,7 @@
 """Restored metadata have forgotten where replicas are, and which leader epochs clients know."""
 
 import contextlib
+import json
 import re
 import shutil
 
@@ -188,6 +189,12 @@ def elect(cluster: Cluster, node: Node, *, located_losses: int, min_in_sync: int
     eventually("the loss is known", lambda: note.exists() and len(re.findall(r'"resumed_at":\d', note.read_text())) >= located_losses)
 
 
+def delete_records(node: Node, offset: int) -> None:
+    plan = node.folder / "offsets.json"
+    plan.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "offset": offset}]}))
+    tool("delete-records", "--offset-json-file", plan, node=node)
+
+
 def stop_with_second_node_ahead(cluster: Cluster) -> None:
     controller, ahead, behind = cluster.nodes.values()
     create(controller, "records", "2:3", "--config", "min.insync.replicas=1")
@@ -198,13 +205,15 @@ def stop_with_second_node_ahead(cluster: Cluster) -> None:
 
 
 def test_a_discarded_copy_that_a_person_has_elected_again_is_not_replaced_unasked() -> None:
-    # The record in between is committed, or not.
-    for min_in_sync in (1, 2):
+    for between in ("uncommitted", "committed", "deleted"):
         with Cluster(voters=1, outside=2) as cluster:
             controller, chosen, other = cluster.nodes.values()
             stop_with_second_node_ahead(cluster)
-            elect(cluster, other, located_losses=1, min_in_sync=min_in_sync)
+            elect(cluster, other, located_losses=1, min_in_sync=2 if between == "uncommitted" else 1)
             tool("console-producer", "--topic", "records", "--producer-property", "acks=1", node=controller, given="between\n")
+            if between == "deleted":
+                write(controller, "records", "more")
+                delete_records(controller, 2 * RECORDS)
             assert other.stop() == 0
             elect(cluster, chosen, located_losses=2)
 
@@ -233,6 +242,40 @@ def test_a_longer_discarded_copy_still_loses_after_two_restores() -> None:
             cluster.restart(node)
         check_all_are_back(controller, "before")
         assert read(controller, "records", "live") == 1
+
+
+def test_an_emptied_log_needs_no_person_after_a_second_restore() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, leader, follower = cluster.nodes.values()
+        create(controller, "records", "2:3", "--config", "min.insync.replicas=1")
+        write(controller, "records", "deleted")
+        back_up(controller, "first")
+        restore(cluster, controller, name="first")
+        for node in (controller, leader, follower):
+            cluster.restart(node)
+        check_all_are_back(controller, "deleted")
+
+        assert follower.stop() == 0
+        delete_records(controller, RECORDS)
+        for node in (follower, leader, controller):
+            back_up(node)
+        restore(cluster, controller, leader, follower)
+        for node in (controller, leader, follower):
+            cluster.restart(node)
+        eventually("both copies are in sync", lambda: in_sync(controller, "records") == [2], 30)
+
+
+def test_the_second_of_two_nodes_gets_lost_metadata_from_the_first() -> None:
+    with machines(2) as (voter, observer):
+        ready(voter.start("--cluster"))
+        ready(observer.start("--join", voter.bootstrap))
+        create(voter, "records", "2")
+        write(voter, "records", "kept")
+
+        assert observer.stop() == 0
+        shutil.rmtree(observer.folder / "data" / "quorum")
+        ready(observer.start())
+        assert read(voter, "records", "kept") == RECORDS
 
 
 def test_restored_voters_wait_for_a_newer_observer_and_do_not_give_its_id_away() -> None:

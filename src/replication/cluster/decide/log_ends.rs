@@ -233,11 +233,22 @@ impl LogEnds {
 
         let doubt = |holder: &BrokerId| {
             let other = self.of(image, id, state, *holder)?;
-            let other_last = other.last?;
-            let other_start = self.0.get(holder)?.tails.get(id).map_or(other_last.1, |tail| tail.start_offset);
-            // A discarded tail was committed too, but before this log's records.
-            if image.has_discarded(id, other_last, other_start, last_epoch) {
+            let other_last @ (_, other_end) = other.last?;
+            let is_empty = self.empty_end(image, id, state, *holder).is_some();
+            if is_empty && other_end <= own.committed {
                 return None;
+            }
+
+            if let Some(cut) = image.discarded_from(id, other_last, last_epoch) {
+                // A discarded tail was committed too, but before this log's records.
+                let other_start = self.0.get(holder)?.tails.get(id).map_or(other_end, |tail| tail.start_offset);
+                if !image.may_have_returned_to(id, cut.max(other_start), last_epoch) {
+                    return None;
+                }
+                // Whoever has raised this log's start never saw that tail.
+                if other_end <= tail.start_offset && !was_kept {
+                    return Some(Doubt::Likely);
+                }
             }
 
             let contested_from = tail.contested_from(other_last)?;

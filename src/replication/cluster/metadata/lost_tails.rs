@@ -60,21 +60,20 @@ impl MetadataImage {
         within.filter_map(|tail| tail.resumed_at).min()
     }
 
-    /// Whether the partition went on without the tail of the log with this last epoch and end offset, in `by_epoch` or
-    /// earlier. False if a later election may have chosen that log again.
-    pub fn has_discarded(
+    /// From where the partition went on without the log with this last epoch and end offset, in `by_epoch` or earlier.
+    pub fn discarded_from(
         &self,
         id: &TopicIdPartition,
         (epoch, end_offset): (LeaderEpoch, i64),
-        start_offset: i64,
         by_epoch: LeaderEpoch,
-    ) -> bool {
-        let resumed_at = self.lowest_resumption(id, epoch.saturating_add(1)..=by_epoch);
-        let Some(cut) = resumed_at.filter(|offset| *offset < end_offset) else { return false };
+    ) -> Option<i64> {
+        self.lowest_resumption(id, epoch.saturating_add(1)..=by_epoch).filter(|offset| *offset < end_offset)
+    }
 
-        // Such an election reports the same cut again, but never an offset below that log's start.
-        let mut later = self.lost_tails_of(id).iter().filter(|tail| tail.leader_epoch > by_epoch);
-        later.all(|tail| tail.resumed_at.is_none_or(|offset| offset > cut.max(start_offset)))
+    /// Whether an election after `epoch` may have chosen a discarded log again. Its leader then reports the same cut, or
+    /// its log start if that is higher. `offset` is the higher of the two.
+    pub fn may_have_returned_to(&self, id: &TopicIdPartition, offset: i64, epoch: LeaderEpoch) -> bool {
+        self.lowest_resumption(id, epoch.saturating_add(1)..=LeaderEpoch::MAX).is_some_and(|lowest| lowest <= offset)
     }
 
     /// Whether the partition is rewound, and no leader has gone on with it yet.
