@@ -9,6 +9,7 @@ use super::Random;
 use super::disk::{Faults, SimDisk};
 use super::store_model::{batch, batches_of, request};
 use crate::disk::{DiskStore, StoreOptions};
+use crate::reclaim::space_tests::wait_until;
 use crate::types::TopicIdPartition;
 use crate::*;
 
@@ -40,6 +41,26 @@ impl Busy {
         let store = DiskStore::open_with(change(options), || Ok(Arc::new(for_store))).expect("a new store");
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         Self { _folder: folder, disk, store, random: Random::new(1), runtime }
+    }
+
+    /// Has 8 MiB free, of which 4 MiB are the reserve. Writes do not change that.
+    fn nearly_full() -> Self {
+        let busy = Self::with(|options| StoreOptions {
+            record_file_bytes: 1 << 20,
+            free_space_floor_bytes: Some(4 << 20),
+            ..options
+        });
+        busy.disk.set_usable_bytes(8 << 20);
+        wait_until("the store knows its space", || match busy.store.space() {
+            Ok(space) if space.usable_bytes == 8 << 20 => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        busy
+    }
+
+    fn offer(&mut self, local_id: LocalId, offset: i64, length_bytes: usize) -> Result<(), StoreError> {
+        let write = self.append_of(local_id, offset, length_bytes);
+        self.store.submit(write, Durability::Written, Box::new(|_| {}))
     }
 
     fn begin(&self, write: Write) -> Receiver<Result<(), StoreError>> {
@@ -195,6 +216,43 @@ fn large_writes_wait_for_the_device_together_and_without_their_clients() {
         let found = runs.iter().flat_map(|run| batches_of(local_id, run, 0)).map(|(base_offset, ..)| base_offset);
         assert!(found.eq(0..WRITES));
     }
+}
+
+/// Otherwise the writer would wait for space for ever, and deletions behind it.
+#[test]
+fn queued_records_count_as_used_space() {
+    for space_comes in [false, true] {
+        let mut busy = Busy::nearly_full();
+        let local_id = busy.create();
+        busy.store.expect_space(space_comes);
+
+        let (stops, has_stopped) = std::sync::mpsc::channel();
+        let (hold, held) = std::sync::mpsc::channel::<()>();
+        let stop_writer = Box::new(move |_| {
+            let _ = stops.send(());
+            let _ = held.recv();
+        });
+        busy.store.submit(Write::Barrier, Durability::Written, stop_writer).expect("accepted");
+        has_stopped.recv().expect("the writer stands still");
+
+        let accepted = (0..20).take_while(|offset| busy.offer(local_id, *offset, 500_000).is_ok()).count();
+        assert_eq!(accepted, 11, "the space above the reserve, and one record file");
+        assert_eq!(busy.store.awaits_space(), space_comes);
+
+        drop(hold);
+        busy.write(Write::Barrier);
+        wait_until("written records do not count twice", || {
+            busy.offer(local_id, 11, 500_000).map_err(|error| error.to_string())
+        });
+    }
+}
+
+#[test]
+fn a_write_that_is_larger_than_the_free_space_is_refused() {
+    let mut busy = Busy::nearly_full();
+    let local_id = busy.create();
+    assert!(matches!(busy.offer(local_id, 0, 9 << 20), Err(StoreError::LowSpace { .. })));
+    assert_eq!(busy.offer(local_id, 0, 2 << 20), Ok(()));
 }
 
 /// A client's thread has other clients.

@@ -691,7 +691,7 @@ fn low_space_refuses_records_before_anything_fails() {
         std::thread::sleep(Duration::from_millis(5));
         assert!(taken < 200, "never refused");
     };
-    assert_eq!(refused, StoreError::LowSpace { free_bytes: 999, needed_bytes: 1000 });
+    assert!(matches!(refused, StoreError::LowSpace { free_bytes: ..=999, needed_bytes: 1000 }), "{refused}");
     written.write(Write::SetLogStart { local_id: id, log_start_offset: 1, state: vec![] });
     assert!(!written.read(id, 1).expect("reads go on").is_empty());
     written.life.disk.set_usable_bytes(1_000_000);

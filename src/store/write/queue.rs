@@ -96,6 +96,8 @@ pub(crate) struct Shared {
     trapped_bytes: AtomicU64,
     /// Free space of the file system at the last check.
     usable_bytes: AtomicU64,
+    /// The size of the accepted records that have no place in a record file yet. The file system counts that as free.
+    unplaced_bytes: AtomicU64,
     /// The size of the records since [`Self::check_space_for`] last looked. `None` if a look may block.
     unchecked_bytes: Option<AtomicU64>,
     /// See [`crate::StoreStatus::restart_helps`].
@@ -170,6 +172,7 @@ impl Shared {
             room_bytes: AtomicU64::new(NO_FILE),
             space: Mutex::new(Ok(Space::UNLIMITED)),
             usable_bytes: AtomicU64::new(u64::MAX),
+            unplaced_bytes: AtomicU64::new(0),
             budget_bytes: AtomicU64::new(u64::MAX),
             is_low: AtomicBool::new(false),
             refuses: AtomicBool::new(false),
@@ -247,11 +250,46 @@ impl Shared {
             }
             health => health,
         };
+        if bytes as u64 > self.options.record_file_bytes && *health == Health::Writable {
+            self.check_large_write(bytes as u64)?;
+        }
         parts.accepted_offsets.accept(&writes, health)?;
         queue.bytes += bytes;
+        self.unplaced_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
         self.timers.writes.begin();
         queue.items.push(Item { writes, durability, done: Waiter::new(done) });
+
+        // Clients can be ahead of the writer by more than the whole reserve, so the next check would be too late.
+        if self.unpromised_bytes() < self.reserves.floor_bytes {
+            self.update_health(&mut queue);
+        }
         Ok(())
+    }
+
+    /// A write that is larger than a record file may also be larger than the reserve.
+    fn check_large_write(&self, bytes: u64) -> Result<(), StoreError> {
+        let free_bytes = self.unpromised_bytes();
+        let needed_bytes = bytes + self.options.record_file_bytes;
+        if free_bytes < needed_bytes {
+            return Err(StoreError::LowSpace { free_bytes, needed_bytes });
+        }
+        Ok(())
+    }
+
+    /// What accepted records will take of the free space. The reserve has room for one record file of them, so a short
+    /// queue does not count.
+    fn promised_bytes(&self) -> u64 {
+        self.unplaced_bytes.load(Ordering::Relaxed).saturating_sub(self.options.record_file_bytes)
+    }
+
+    fn unpromised_bytes(&self) -> u64 {
+        self.usable_bytes.load(Ordering::Relaxed).saturating_sub(self.promised_bytes())
+    }
+
+    /// Notes that a record file has room for so many bytes of accepted records.
+    pub(crate) fn note_placed(&self, bytes: u64) {
+        let unplaced_bytes = self.unplaced_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        debug_assert!(bytes <= unplaced_bytes, "only accepted records get a place");
     }
 
     /// Notices that another program has just filled the disk. Until the next regular check, a burst could bring more
@@ -263,8 +301,9 @@ impl Shared {
         }
 
         // The regular check is soon enough while most of the reserve is there.
+        let needed_bytes = self.promised_bytes() + self.reserves.floor_bytes / 2;
         if let Ok(space) = self.reader.disk.space()
-            && space.usable_bytes < self.reserves.floor_bytes / 2
+            && space.usable_bytes < needed_bytes
         {
             self.note_space(Ok(space));
         }
@@ -451,13 +490,13 @@ impl Shared {
 
     /// Who has waited for space may write, even if others were faster: the budget is a little exceeded for a moment, but the disk is not full.
     fn may_exceed_budget(&self) -> bool {
-        self.awaits_space() && self.usable_bytes.load(Ordering::Relaxed) >= self.reserves.floor_bytes
+        self.awaits_space() && self.unpromised_bytes() >= self.reserves.floor_bytes
     }
 
     /// Free space of the disk, or what is left of the budget plus the floor, whichever is less. Callers compare both with the floor.
     fn free_bytes(&self) -> u64 {
         let budget_bytes = self.budget_bytes.load(Ordering::Relaxed).saturating_add(self.reserves.floor_bytes);
-        self.usable_bytes.load(Ordering::Relaxed).min(budget_bytes.saturating_sub(self.used_bytes()))
+        self.unpromised_bytes().min(budget_bytes.saturating_sub(self.used_bytes()))
     }
 
     /// How much a copy that can wait may take, so that space does not become short.
@@ -481,9 +520,13 @@ impl Shared {
         // If the file system does not tell, assume that there is enough.
         let space = space.unwrap_or(Space::UNLIMITED);
         self.usable_bytes.store(space.usable_bytes, Ordering::Relaxed);
+        self.update_health(&mut self.queue.lock())
+    }
+
+    /// Returns whether space is low.
+    fn update_health(&self, queue: &mut Queue) -> bool {
         let (free_bytes, needed_bytes) = (self.free_bytes(), self.reserves.floor_bytes);
         let is_low = free_bytes < needed_bytes;
-        let mut queue = self.queue.lock();
         if matches!(queue.health, Health::ReadOnly { .. }) {
             return false;
         }

@@ -359,6 +359,7 @@ impl Writer {
     fn write_group(&mut self, mut entries: Vec<Entry>) -> Result<(), StoreError> {
         let bytes = group_bytes(&entries);
         self.make_room(bytes)?;
+        self.shared.note_placed(entries.iter().map(Entry::run_bytes).sum::<usize>() as u64);
         let (way, spool_room) = self.choose_way(bytes)?;
         let (now, mode) = (Instant::now(), way.mode());
         let Some(current) = &mut self.current else {
