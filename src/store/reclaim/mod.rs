@@ -5,6 +5,6 @@ pub(super) mod move_jobs;
 pub(super) mod mover;
 pub(super) mod relocation;
 #[cfg(test)]
-pub(super) mod space_tests;
+pub(crate) mod space_tests;
 pub mod spare;
 pub(super) mod victims;
