@@ -9,13 +9,12 @@ import subprocess
 import threading
 from collections.abc import Callable, Iterator
 
-from confluent_kafka import KafkaError, Message, Producer
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from disks import damage_last, store
 from load import read_all
-from losses import create
+from losses import create, write
 from nodes import JVM_OPTIONS, ROOT, Cluster, Node, brokers, eventually, tool, until
 from outcomes import require
-from replication import until_in_sync
 
 VALUE = b"sent more than once"
 UNANSWERED = [VALUE, b"in flight too", b"last in flight"]
@@ -66,9 +65,17 @@ def librdkafka(node: Node, offsets: Offsets) -> Iterator[Send]:
     def note(error: KafkaError | None, message: Message) -> None:
         offsets[message.value()] = FAILED if error else message.offset()
 
+    def send(value: bytes) -> None:
+        offsets[value] = FAILED
+        producer.produce("records", value, key=value, on_delivery=note)
+
     producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True, "log_level": 0})
-    yield lambda value: producer.produce("records", value, key=value, on_delivery=note)
-    assert producer.flush(60) == 0
+    yield send
+    try:
+        assert producer.flush(60) == 0
+    except (KafkaException, SystemError) as error:
+        # After a fatal error, the binding breaks the callbacks of the failed records.
+        assert re.search("FATAL|UNKNOWN_PRODUCER_ID", repr(error.__cause__ or error)), error
 
 
 @contextlib.contextmanager
@@ -87,11 +94,10 @@ def java(node: Node, offsets: Offsets) -> Iterator[Send]:
 
 
 @contextlib.contextmanager
-def unanswered(client: Client, expected: list[bytes], *options: str, replicas: str = "1") -> Iterator[tuple[Cluster, Node, Send]]:
+def unanswered(client: Client, *options: str, succeeds: bool, replicas: str = "1") -> Iterator[tuple[Cluster, Node]]:
     """The leader has stored `UNANSWERED`, and answers again after a restart.
 
-    In the end, the producer must go on. Of these batches, exactly `expected` must be acknowledged and stored.
-    Only a compacted topic may have them twice.
+    In the end, the producer has reported all of them as stored or all as failed. None may be stored twice.
     """
     leader, *followers = map(int, replicas.split(":"))
     cluster = Cluster(voters=1, outside=max([leader, *followers]) - 1, settings={"log.cleaner.backoff.ms": 100})
@@ -107,18 +113,13 @@ def unanswered(client: Client, expected: list[bytes], *options: str, replicas: s
                 send(value)
                 until("it is stored", lambda value=value: value in values(first))
             drops_answers.clear()
-            yield cluster, node, send
-            send(b"next")
+            yield cluster, node
 
-        assert b"next" in offsets, offsets
-        failed = [value for value, offset in offsets.items() if offset == FAILED]
-        assert failed == [value for value in UNANSWERED if value not in expected], offsets
-        acknowledged = [(offset, value.decode()) for value, offset in offsets.items() if offset != FAILED]
-        stored = [(record.offset, record.value) for record in read_all(first.bootstrap, "records", 1, "")]
-        if options == COMPACTED:
-            assert set(acknowledged) <= set(stored), (offsets, stored)
-        else:
-            assert stored == acknowledged, (offsets, stored)
+        failed = {value for value, offset in offsets.items() if offset == FAILED}
+        assert failed == (set() if succeeds else set(UNANSWERED)), offsets
+        stored = [(record.value.encode(), record.offset) for record in read_all(first.bootstrap, "records", 1, "")]
+        assert len(dict(stored)) == len(stored), stored
+        assert all((value, offsets[value]) in stored for value in {b"first", *UNANSWERED} - failed), (offsets, stored)
 
 
 def repair(node: Node, *lost: bytes) -> None:
@@ -129,13 +130,13 @@ def repair(node: Node, *lost: bytes) -> None:
 
 
 def test_a_retry_after_a_restart_is_stored_once() -> None:
-    with unanswered(librdkafka, UNANSWERED) as (cluster, node, _):
+    with unanswered(librdkafka, succeeds=True) as (cluster, node):
         assert node.stop() == 0
         cluster.restart(node)
 
 
-def test_a_retry_waits_while_its_first_copy_is_damaged_and_fails_alone_after_the_repair() -> None:
-    with unanswered(librdkafka, UNANSWERED[1:]) as (cluster, node, _):
+def test_a_retry_waits_while_its_first_copy_is_damaged_and_fails_after_the_repair() -> None:
+    with unanswered(librdkafka, succeeds=False) as (cluster, node):
         assert node.stop() == 0
         damage_last(node, VALUE[:-1])
         cluster.restart(node)
@@ -144,16 +145,18 @@ def test_a_retry_waits_while_its_first_copy_is_damaged_and_fails_alone_after_the
         cluster.restart(node)
 
 
-def test_a_retry_fails_for_each_removed_batch() -> None:
-    for client in (librdkafka, java):
-        with unanswered(client, UNANSWERED[2:]) as (cluster, node, _):
-            repair(node, *UNANSWERED[:2])
+def test_a_retry_of_the_java_producer_is_stored_anew_only_if_no_later_batch_is_there() -> None:
+    for lost in (UNANSWERED[0], UNANSWERED[-1]):
+        with unanswered(java, succeeds=lost == UNANSWERED[-1]) as (cluster, node):
+            # Otherwise the log would only lose its tail.
+            write(node, "records", "of another producer", 1)
+            repair(node, lost)
             cluster.restart(node)
 
 
 def test_a_retry_of_a_removed_batch_fails_in_a_compacted_topic() -> None:
     for client in (librdkafka, java):
-        with unanswered(client, UNANSWERED[1:], *COMPACTED) as (cluster, node, _):
+        with unanswered(client, *COMPACTED, succeeds=False) as (cluster, node):
             repair(node, VALUE)
             cluster.restart(node)
 
@@ -182,25 +185,20 @@ def test_a_retry_of_a_batch_that_compaction_has_removed_succeeds() -> None:
 
 
 def test_a_retry_succeeds_if_another_replica_has_the_removed_batch() -> None:
-    with unanswered(librdkafka, UNANSWERED, *COMPACTED, replicas="2:3") as (cluster, leader, _):
+    with unanswered(librdkafka, *COMPACTED, succeeds=True, replicas="2:3") as (cluster, leader):
         assert cluster.nodes[3].stop() == 0
         repair(leader, VALUE)
         cluster.restart(leader)
         cluster.restart(cluster.nodes[3])
 
 
-def test_a_retry_fails_alone_if_no_replica_has_it_and_its_producer_survives_a_failover() -> None:
+def test_a_retry_fails_if_no_replica_has_it() -> None:
     """The leader is not repaired. It takes the gap over from its follower."""
     for client, options in ((java, ()), (librdkafka, COMPACTED)):
-        with unanswered(client, UNANSWERED[1:], *options, replicas="2:3") as (cluster, leader, send):
+        with unanswered(client, *options, succeeds=False, replicas="2:3") as (cluster, leader):
             follower = cluster.nodes[3]
             repair(follower, VALUE)
             assert leader.stop() == 0
             damage_last(leader, VALUE[:-1])
             cluster.restart(follower)
             cluster.restart(leader)
-            send(b"between")
-            until_in_sync(cluster, 2, "records")
-            eventually("the retry fails", lambda nodes=(leader, follower): any("a repair has removed it" in node.log for node in nodes), 60)
-            until("the producer goes on", lambda leader=leader: b"between" in values(leader))
-            assert leader.stop() == 0

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use super::produce_in_transaction::Confirmed;
-use super::retries::Refusal;
+use super::retries::Condition;
 use super::{fetch, produce_in_transaction, schema_validation};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
@@ -25,7 +25,6 @@ use crate::config::topic::RemoteStorage;
 use crate::log::Appended;
 use crate::log::append::BatchInfo;
 use crate::log::producers::AppendOrigin;
-use crate::protocol::batch_builder;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::batch_validation::{self, BatchRules, ValidBatch};
 use crate::protocol::message_set;
@@ -34,6 +33,7 @@ use crate::protocol::produce_response::{self, PartitionReply, ProduceReply, Topi
 use crate::protocol::record_batch::{BatchHeader, BatchView, TimestampType};
 use crate::registry::RegistryError;
 use crate::replica::Partition;
+use crate::replica::partition::retries::FirstCopy;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::produced::{self, info};
 use crate::replica::space::TailCause;
@@ -348,7 +348,7 @@ async fn append_valid(
     let rules = produced::rules(partition, opens_all, broker.clock.wall_ms());
     let checked = check(&broker.open_memory, &batch, partition, &rules).await;
     let (valid, anew) = checked.map_err(|error| batch_failure(&error, partition.start_offset()))?;
-    let (mut records, memory) = match anew {
+    let (records, memory) = match anew {
         Some((anew, memory)) => (anew, Some(Arc::new(memory))),
         None => (records, context.memory.clone()),
     };
@@ -365,27 +365,17 @@ async fn append_valid(
     })?;
     let (info, size) = (BatchInfo { guard, ..info(&valid) }, header.size_bytes());
     wait_for_space(broker, partition, target.space_by).await?;
-
-    let mut first_copy = None;
-    if broker.retries.knows(partition, &header) {
-        let checked = Box::pin(broker.retries.check_after_refusal(partition, &header, &records, &broker.search_memory));
-        first_copy = checked.await.map_err(|refusal| retry_failure(refusal, partition))?;
-        if first_copy.is_some() {
-            records = batch_builder::emptied(&valid.header).map_err(|error| batch_failure(&error, -1))?;
-        }
+    match broker.retries.condition(partition, &header) {
+        None => {}
+        Some(Condition::Awaits(offset)) => Box::pin(check_first_copy(broker, partition, &header, offset)).await?,
+        Some(Condition::Fenced) => return Err(fenced_after_repair()),
     }
-    let (mut appended, wait) = partition
+    let (appended, wait) = partition
         .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
         .map_err(|error| replica_failure(&error, partition))?;
-    if let Some(stored) = first_copy {
-        appended.base_offset = stored.first_offset();
-        appended.duplicate_timestamp_ms = Some(stored.timestamp_ms);
-    } else if appended.duplicate_timestamp_ms.is_some() {
-        let checked =
-            Box::pin(broker.retries.check_retry(partition, &header, appended.base_offset, &broker.search_memory));
-        checked.await.map_err(|refusal| retry_failure(refusal, partition))?;
+    if appended.duplicate_timestamp_ms.is_some() {
+        Box::pin(check_first_copy(broker, partition, &header, appended.base_offset)).await?;
     }
-
     let record_count = u64::try_from(valid.header.record_count).unwrap_or(0);
     partition.metrics().produced(record_count, size as u64);
     context.connection.activity.wrote(partition.topic(), record_count, size as u64);
@@ -397,8 +387,27 @@ async fn append_valid(
     Ok(Stage::Appended { appended, log_append_time_ms, partition: Arc::clone(partition), wait })
 }
 
-fn retry_failure(Refusal { error, detail }: Refusal, partition: &Partition) -> Failure {
-    Failure { message: Some(detail.clone()), detail, log_start_offset: partition.start_offset(), ..Failure::of(error) }
+fn fenced_after_repair() -> Failure {
+    let detail = "a repair has removed one of this producer's unanswered batches, and the others would be stored twice. Start a new producer".to_owned();
+    Failure { message: Some(detail.clone()), detail, ..Failure::of(ResponseError::ProducerFenced) }
+}
+
+async fn check_first_copy(
+    broker: &Broker,
+    partition: &Partition,
+    header: &BatchHeader,
+    base_offset: i64,
+) -> Result<(), Failure> {
+    let (error, cause) = match broker.retries.check(partition, header, base_offset, &broker.search_memory).await {
+        FirstCopy::Stored => return Ok(()),
+        FirstCopy::Unreadable => (ResponseError::KafkaStorageError, "cannot be read"),
+        // Kafka's error for a producer whose records are gone (KIP-360).
+        FirstCopy::Lost => (ResponseError::UnknownProducerId, "a repair has removed it"),
+    };
+
+    let detail = format!("a batch that this producer has sent again was stored at offset {base_offset}, but {cause}");
+    let log_start_offset = partition.start_offset();
+    Err(Failure { message: Some(detail.clone()), detail, log_start_offset, ..Failure::of(error) })
 }
 
 /// While old records make room for new ones, a fast producer waits. An error would make it send the batch again.
