@@ -27,11 +27,20 @@ def until_declined(leader: Node, topic: Topic, done: str) -> None:
 @Schedule(seconds=15)
 def test_the_bucket_mends_nothing_while_the_object_with_a_tombstone_is_lost(folder: FolderStore) -> None:
     with Site(folder) as site:
-        topic = site.create("table", COMPACTED)
+        topic = site.create("table", COMPACTED | {"ottla.outdated.replica.policy": "ignore", "min.compaction.lag.ms": 600_000})
         topic.write(range(250), keys=1000)
         topic.until_archived(250)
         delete(topic, b"0")
-        eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
+        # Compaction of records that are not uploaded yet would replace all objects.
+        topic.until_archived(251)
+        site.alter(topic, "min.compaction.lag.ms=0")
+
+        def is_purged() -> bool:
+            # A new key begins a pass, and replaces nothing.
+            topic.write([topic.offset(LATEST)], keys=100_000)
+            return not values_of(topic.messages(), b"0")
+
+        eventually("the tombstone is gone", is_purged)
         topic.until_archived(topic.offset(LATEST))
         [key] = (key for key in topic.segments(folder) if first_offset(key) == 250)
         spoil_disk(site.node, 1)
@@ -43,7 +52,7 @@ def test_the_bucket_mends_nothing_while_the_object_with_a_tombstone_is_lost(fold
         folder.put(key, content)
         eventually("it is mended", lambda: "has all records again" in site.node.log)
         table = {message.key(): message.value() for message in topic.messages()}
-        same({int(key) for key, value in table.items() if value}, {*range(1, 250), 999})
+        same({int(key) for key, value in table.items() if value}, {*range(1, 250), *range(251, topic.offset(LATEST))})
 
 
 @Schedule(seconds=20)
@@ -82,3 +91,23 @@ def test_a_restored_replica_replaces_a_lost_object_only_if_a_person_asks(folder:
         same(copied.read()[:250], list(range(250)))
         for topic in topics:
             until_in_sync(topic, {1, 2})
+
+
+@Schedule(seconds=15)
+def test_a_damaged_replica_that_has_compacted_gives_its_intact_records(folder: FolderStore) -> None:
+    with Site(folder, outside=1) as site:
+        damaged = site.nodes[2]
+        topic = site.create("table", COMPACTED | {"segment.bytes": MIB}, replicas="1:2")
+        topic.write(range(250), keys=1000)
+        delete(topic, b"0")
+        eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
+        spoil_disk(damaged, 5)
+        site.alter(topic, TIERED)
+        topic.write([998], keys=1000)
+        topic.until_evicted(topic.offset(LATEST))
+
+        for key in topic.segments(folder):
+            folder.delete(key)
+        site.restart(damaged)
+        eventually("the loss is found", lambda: topic.fetch_error(5) != 0 and "rebuilt the partition's archive" in site.node.log, 30)
+        eventually("the intact records are back", lambda: topic.fetch_error(200) == 0, 30)

@@ -117,7 +117,7 @@ impl<'a> Copies<'a> {
                 Source::Disk => self.read_disk(offsets.clone()).await?,
                 Source::Peer(peer) => {
                     let is_outdated =
-                        offsets.start < self.purged_end && !self.peers.is_clean(peer, self.purged_end).await;
+                        offsets.start < self.purged_end && !self.peers.is_compacted(peer, self.purged_end).await;
                     match self.read_peer(peer, offsets.clone()).await? {
                         Found::Records(_) if is_outdated => {
                             outdated = Some(peer);
@@ -137,7 +137,7 @@ impl<'a> Copies<'a> {
         if let Some(source) = outdated
             && self.partition.note_declined()
         {
-            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset = offsets.start, source, "only an outdated replica has these records, and deleted keys could come back with them. Put the lost object back, take them with ottla.outdated.replica.policy=copy, or give them up with `ottla delete-records`");
+            error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset = offsets.start, source, "only a replica that has compacted less has these records, and deleted keys could come back with them. Put the lost object back, or take them with ottla.outdated.replica.policy=copy. That is safe if no key was ever deleted");
         }
         Ok(Found::NothingBelow(next))
     }

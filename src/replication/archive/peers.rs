@@ -92,9 +92,9 @@ impl<'a> Peers<'a> {
         answer.is_some_and(|data| data.error_code == 0 && data.diverging_epoch.epoch < 0)
     }
 
-    /// Whether the peer is undamaged, and compacted up to this offset.
-    pub async fn is_clean(&mut self, peer: BrokerId, end_offset: i64) -> bool {
-        self.connections.is_clean(peer, end_offset).await
+    /// Whether the peer is compacted up to this offset.
+    pub async fn is_compacted(&mut self, peer: BrokerId, end_offset: i64) -> bool {
+        self.connections.is_compacted(peer, end_offset).await
     }
 
     /// Tells all of them that the object with this offset is missing or damaged.

@@ -48,6 +48,9 @@ pub(super) const WHOLE_LOG_ONLY: i32 = 2;
 /// In the same place: it wants no records, but an error unless the replica is clean up to its offset ([`deleted_values`]).
 pub(super) const ASKS_IF_CLEAN: i32 = 3;
 
+/// As [`ASKS_IF_CLEAN`], but the replica may be damaged.
+pub(super) const ASKS_IF_COMPACTED: i32 = 4;
+
 /// So many partitions are mended at the same time.
 const AT_ONCE: usize = 4;
 /// The pause between two attempts. It doubles, up to the second value.

@@ -35,7 +35,13 @@ pub(super) async fn copy(
     if filled.added_bytes() > patch.added_bytes() && !takes_any_values(partition) {
         match has_purged_tombstones(bucket, &chain, partition, patch.offsets.start).await {
             Ok(true) => {}
-            Ok(false) => return Ok(decline(partition, patch)),
+            // Also with the policy `ignore`: the lost object may have had no tombstone, and may come back.
+            Ok(false) => {
+                if partition.note_declined() {
+                    error!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?patch.offsets, "the bucket has these records, but a later object is lost, so deleted keys could come back with them. Put it back, or take the records with ottla.outdated.replica.policy=copy");
+                }
+                return Ok(Some(Answer::Silent));
+            }
             Err(LogError::Bucket(_)) => return Ok(Some(Answer::Silent)),
             Err(error) => return Err(error),
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tracing::debug;
 
-use super::{ASKS_IF_CLEAN, MENDER_ID};
+use super::{ASKS_IF_CLEAN, ASKS_IF_COMPACTED, MENDER_ID};
 use crate::cluster::MetadataImage;
 use crate::replica::leaders::{LeaderConnection, Leaders};
 use crate::types::{BrokerId, TopicIdPartition};
@@ -35,8 +35,16 @@ impl<'a> Connections<'a> {
     /// Whether a replica is clean up to this offset (`deleted_values.rs`). Ask before you read from it: it may drop its
     /// deleted values in between.
     pub async fn is_clean(&mut self, source: BrokerId, end_offset: i64) -> bool {
-        let wanted =
-            FetchPartition::default().with_fetch_offset(end_offset - 1).with_partition_max_bytes(ASKS_IF_CLEAN);
+        self.confirms(source, ASKS_IF_CLEAN, end_offset).await
+    }
+
+    /// As [`Self::is_clean`], but the replica may be damaged.
+    pub async fn is_compacted(&mut self, source: BrokerId, end_offset: i64) -> bool {
+        self.confirms(source, ASKS_IF_COMPACTED, end_offset).await
+    }
+
+    async fn confirms(&mut self, source: BrokerId, question: i32, end_offset: i64) -> bool {
+        let wanted = FetchPartition::default().with_fetch_offset(end_offset - 1).with_partition_max_bytes(question);
         self.fetch(source, wanted).await.is_some_and(|data| data.error_code == 0)
     }
 

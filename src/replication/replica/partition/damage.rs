@@ -15,7 +15,7 @@ use crate::cluster::decide::losses::is_counted_on;
 use crate::log::LogError;
 use crate::log::patch::{PATCH_RUNS, remove_range};
 use crate::replica::comparison::{COMPARED_OFFSETS, COMPARES};
-use crate::replica::mender::{ASKS_IF_CLEAN, WHOLE_LOG_ONLY};
+use crate::replica::mender::{ASKS_IF_CLEAN, ASKS_IF_COMPACTED, WHOLE_LOG_ONLY};
 use crate::store::StoreError;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -454,10 +454,12 @@ impl Partition {
             return Ok(Offer { diverging: self.log.diverging_epoch(last_epoch, from_offset)?, ..Offer::default() });
         }
         let is_damaged = self.look_at_damage(|damage| damage.gap().is_some() || !damage.lost.is_empty());
-        if max_bytes == ASKS_IF_CLEAN {
+        if [ASKS_IF_CLEAN, ASKS_IF_COMPACTED].contains(&max_bytes) {
             // It may have copied a compacted part that it has not compacted itself.
             let is_compacted = from_offset < self.log.clean_end()?.max(self.log.purged_end()?);
-            let is_clean = is_compacted && !is_damaged && !self.awaits_comparison();
+            let may_have_deleted_values =
+                self.awaits_comparison() || self.look_at_damage(|damage| damage.follows_archive);
+            let is_clean = is_compacted && !may_have_deleted_values && (max_bytes == ASKS_IF_COMPACTED || !is_damaged);
             return Ok(Offer { is_partial: !is_clean, ..Offer::default() });
         }
         if max_bytes == WHOLE_LOG_ONLY && is_damaged {
