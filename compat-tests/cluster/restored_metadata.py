@@ -225,6 +225,31 @@ def test_a_discarded_copy_that_a_person_has_elected_again_is_not_replaced_unaske
             check_all_are_back(controller, "before", "after")
 
 
+def test_a_follower_of_the_chosen_log_is_not_replaced_when_its_leader_loses_the_disk() -> None:
+    with Cluster(voters=1, outside=3) as cluster:
+        controller, chosen, other, follower = cluster.nodes.values()
+        create(controller, "records", "2:3:4", "--config", "min.insync.replicas=1")
+        write(controller, "records", "before")
+        assert other.stop() == 0
+        write(controller, "records", "deleted", 1)
+        write(controller, "records", "after")
+        assert follower.stop() == 0
+        delete_records(controller, RECORDS + 1)
+        assert chosen.stop() == 0
+
+        elect(cluster, other, located_losses=1)
+        write(controller, "records", "between", 1)
+        assert other.stop() == 0
+        elect(cluster, chosen, located_losses=2)
+        assert chosen.stop() == 0
+        chosen.empty()
+
+        for node in (other, follower, chosen):
+            cluster.restart(node)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        assert read(controller, "records", "after") == RECORDS
+
+
 def test_a_longer_discarded_copy_still_loses_after_two_restores() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         controller, discarded, chosen = cluster.nodes.values()

@@ -231,6 +231,9 @@ impl LogEnds {
         let of_last_leader = known_last_leader(image, id, state).and_then(|led| self.of(image, id, state, led)?.last);
         let was_kept = of_last_leader.is_some_and(|(epoch, _)| epoch == last_epoch);
 
+        // A replica that has lost its disk may have led with any log start.
+        let are_starts_known = self.told(image, id, state).iter().all(|end| end.last.is_some());
+
         let doubt = |holder: &BrokerId| {
             let other = self.of(image, id, state, *holder)?;
             let other_last @ (_, other_end) = other.last?;
@@ -241,7 +244,8 @@ impl LogEnds {
 
             if let Some(cut) = image.discarded_from(id, other_last, last_epoch) {
                 // A discarded tail was committed too, but before this log's records.
-                let other_start = self.0.get(holder)?.tails.get(id).map_or(other_end, |tail| tail.start_offset);
+                let other_tail = self.0.get(holder)?.tails.get(id).filter(|_| are_starts_known);
+                let other_start = other_tail.map_or(other_end, |tail| tail.start_offset);
                 if !image.may_have_returned_to(id, cut.max(other_start), last_epoch) {
                     return None;
                 }
