@@ -114,12 +114,15 @@ def unanswered(client: Client, *options: str, succeeds: bool, replicas: str = "1
                 until("it is stored", lambda value=value: value in values(first))
             drops_answers.clear()
             yield cluster, node
+            if succeeds:
+                send(b"next")
 
+        assert (b"next" in offsets) == succeeds, offsets
         failed = {value for value, offset in offsets.items() if offset == FAILED}
         assert failed == (set() if succeeds else set(UNANSWERED)), offsets
         stored = [(record.value.encode(), record.offset) for record in read_all(first.bootstrap, "records", 1, "")]
         assert len(dict(stored)) == len(stored), stored
-        assert all((value, offsets[value]) in stored for value in {b"first", *UNANSWERED} - failed), (offsets, stored)
+        assert all((value, offsets[value]) in stored for value in {b"first", *UNANSWERED, *offsets} - failed), (offsets, stored)
 
 
 def repair(node: Node, *lost: bytes) -> None:

@@ -692,6 +692,10 @@ fn low_space_refuses_records_before_anything_fails() {
         assert!(taken < 200, "never refused");
     };
     assert!(matches!(refused, StoreError::LowSpace { free_bytes: ..=999, needed_bytes: 1000 }), "{refused}");
+    crate::reclaim::space_tests::wait_until("no queued record counts any more", || match written.store().health() {
+        Health::LowSpace { free_bytes: 999, needed_bytes: 1000 } => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
     written.write(Write::SetLogStart { local_id: id, log_start_offset: 1, state: vec![] });
     assert!(!written.read(id, 1).expect("reads go on").is_empty());
     written.life.disk.set_usable_bytes(1_000_000);
