@@ -9,7 +9,7 @@ from stores import FolderStore
 from test_compacted import COMPACTED, compact_once, delete, values_of
 from test_last_copies import spoil_disk
 from test_replicas import until_in_sync
-from test_restored_policy import TIERED
+from test_restored_policy import TIERED, delete_first_key_and_tier, lose_first_objects
 
 
 def until_declined(leader: Node, topic: Topic, done: str) -> None:
@@ -67,17 +67,12 @@ def test_a_restored_replica_replaces_a_lost_object_only_if_a_person_asks(folder:
         site.restart(restored)
         for topic in topics:
             until_in_sync(topic, {1, 2})
-            delete(topic, b"0")
-            eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
-            site.alter(topic, TIERED)
-            topic.until_evicted(topic.offset(LATEST))
+            delete_first_key_and_tier(site, topic)
 
         same(restored.stop(), 0)
         restored.empty()
         backup.rename(restored.folder / "data")
-        lost = {key: folder.get(key) for topic in topics for key in topic.segments(folder) if first_offset(key) == 0}
-        for key in lost:
-            folder.delete(key)
+        lost = lose_first_objects(folder, topics)
         site.restart(restored)
         until_declined(leader, put_back, "rebuilt the partition's archive")
         for topic in topics:

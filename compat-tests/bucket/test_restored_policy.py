@@ -1,6 +1,6 @@
 """The controllers are restored to a time when a topic was compacted. Its records have left the disk since."""
 
-from kit import LATEST, MIB, Site, first_offset, ottla, same
+from kit import LATEST, MIB, Site, Topic, first_offset, ottla, same
 from nodes import eventually
 from runner import Schedule
 from stores import FolderStore
@@ -49,6 +49,20 @@ def test_a_leader_finds_what_it_has_evicted_since_its_topic_was_compacted(folder
             topic.check(range(30))
 
 
+def delete_first_key_and_tier(site: Site, topic: Topic) -> None:
+    delete(topic, b"0")
+    eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
+    site.alter(topic, TIERED)
+    topic.until_evicted(topic.offset(LATEST))
+
+
+def lose_first_objects(folder: FolderStore, topics: list[Topic]) -> dict[str, bytes]:
+    lost = {key: folder.get(key) for topic in topics for key in topic.segments(folder) if first_offset(key) == 0}
+    for key in lost:
+        folder.delete(key)
+    return lost
+
+
 @Schedule(seconds=30)
 def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: FolderStore) -> None:
     with Site(folder, outside=1) as site:
@@ -61,19 +75,14 @@ def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: F
         whole_chains = {key: folder.get(key) for topic in topics for key in topic.segments(folder)}
 
         for topic in topics:
-            delete(topic, b"0")
-            eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
-            site.alter(topic, TIERED)
-            topic.until_evicted(topic.offset(LATEST))
+            delete_first_key_and_tier(site, topic)
         eventually("the old uploads are deleted", lambda: not whole_chains.keys() & folder.sizes().keys())
 
         same(broker.stop(), 0)
         controller.kill()
         controller.empty()
         (site.folder / "backup").rename(controller.folder / "data")
-        lost = {key: folder.get(key) for topic in topics for key in topic.segments(folder) if first_offset(key) == 0}
-        for key in lost:
-            folder.delete(key)
+        lost = lose_first_objects(folder, topics)
         for key, content in whole_chains.items():
             folder.put(key, content)
         site.restart(controller)
@@ -109,10 +118,7 @@ def test_an_old_upload_does_not_replace_a_segment_that_is_lost_after_the_rebuild
         whole_chains = {key: folder.get(key) for topic in topics for key in topic.segments(folder)}
 
         for topic in topics:
-            delete(topic, b"0")
-            eventually("the tombstone is gone", lambda: not values_of(compact_once(topic), b"0"))
-            site.alter(topic, TIERED)
-            topic.until_evicted(topic.offset(LATEST))
+            delete_first_key_and_tier(site, topic)
 
         same(broker.stop(), 0)
         controller.kill()
