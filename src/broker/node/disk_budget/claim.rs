@@ -12,7 +12,7 @@ pub struct Claim {
     /// What budget and disk had for records at the last call.
     there_bytes: u64,
     is_told: bool,
-    /// The last [`Self::unmet_bytes`] before the start.
+    /// The last [`Self::bytes_to_remember`] before the start.
     noted_bytes: u64,
 }
 
@@ -48,7 +48,7 @@ impl Claim {
     }
 
     /// The claim, if other programs have got a part of it. Less than a hundredth is not worth a note.
-    pub fn unmet_bytes(&self) -> Option<u64> {
+    pub fn bytes_to_remember(&self) -> Option<u64> {
         self.bytes.filter(|claimed| self.there_bytes < claimed - claimed / 100)
     }
 
@@ -124,7 +124,7 @@ mod tests {
         for there in (0..=12_000).rev().step_by(120) {
             needed = needed.min(claim.limit(None, there, needed, 0));
             if there % 1200 == 0 {
-                claim = Claim::after_restart(claim.unmet_bytes().unwrap_or(0));
+                claim = Claim::after_restart(claim.bytes_to_remember().unwrap_or(0));
             }
         }
         assert_eq!(needed, 9000);

@@ -199,7 +199,7 @@ impl Pool {
 
     /// Notes for the next start whether other programs have taken space from records.
     pub async fn note_taken(&mut self) {
-        let claim_bytes = self.claim.unmet_bytes();
+        let claim_bytes = self.claim.bytes_to_remember();
         let is_noted = match (self.noted_claim_bytes, claim_bytes) {
             (Some(noted), Some(now)) => noted.abs_diff(now) <= now / 100,
             (noted, now) => noted == now,
