@@ -6,12 +6,14 @@ import shutil
 import subprocess
 import time
 import urllib.error
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from confluent_kafka import KafkaError, Message, Producer
 from disk_policy import create, page, read_all_and_commit, small_disk, start, value, write, write_until_refused
 from former_leaders import lose, lose_records
-from nodes import OTTLA, Node, eventually, free_ports, tool
+from nodes import OTTLA, Cluster, Node, eventually, free_ports, tool
+from outcomes import require, require_root
 from replication import in_sync
 from runner import Schedule
 
@@ -235,12 +237,16 @@ def test_filled_disk_deletes_no_more_for_another_program_after_a_restart() -> No
         before = start(node, "orders")
 
         node.stop()
+        mark = node.folder / "data" / ".space-taken"
+        claim_bytes = int(mark.read_text())
+        assert 30 * MIB < claim_bytes < 64 * MIB
         take_space()
         warnings = node.log.count("Ottla deletes no more records")
         cluster.restart(node)
         assert write_until_refused(node, "orders", 160) == 160
         eventually("the broker has looked at its space", lambda: node.log.count("Ottla deletes no more records") > warnings, 30)
         assert start(node, "orders") == before
+        assert int(mark.read_text()) == claim_bytes
 
         filler.unlink()
         write(node, "orders", range(300))
@@ -277,3 +283,25 @@ def test_filled_disk_saves_a_long_tail_as_soon_as_there_is_space() -> None:
         eventually("the replica follows", lambda: in_sync(quorum, "records") == [2], 30)
         (saved,) = former.folder.glob("data/truncated/records-0/*.committed.log")
         assert all(value(number) in saved.read_bytes() for number in range(1, 5))
+
+
+def test_filled_disk_takes_writes_again_when_its_quota_is_raised() -> None:
+    require("strace")
+    require_root("trace a broker")
+    with ThreadPoolExecutor() as pool, Cluster(1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        write(node, "orders", range(4))
+
+        # Few kernels of test machines have quotas.
+        exceed_quota = ["strace", "-f", "-o", os.devnull, "-e", "trace=fallocate", "-e", "inject=fallocate:error=EDQUOT"]
+        with subprocess.Popen([*exceed_quota, "-p", str(node.process.pid)], stderr=subprocess.PIPE, text=True) as quota:
+            try:
+                assert "attached" in quota.stderr.readline()
+                written = pool.submit(write, node, "orders", range(4, 160))
+                eventually("the writer waits", lambda: "writes wait until there is space" in node.log, 60)
+            finally:
+                quota.terminate()
+
+        written.result()
+        read_all_and_commit(node, "orders", 160)

@@ -52,7 +52,7 @@ optional_tools_of() {
     case "$1" in
         scripts) echo actionlint checkstyle helm ;;
         bench) echo jdk mvn ;;
-        cluster) echo jdk mvn go faketime pg_ctlcluster ip iptables openssl git ;;
+        cluster) echo jdk mvn go faketime strace pg_ctlcluster ip iptables openssl git ;;
         bucket | compose) echo minio ;;
         hot-paths) echo valgrind ;;
     esac

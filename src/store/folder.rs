@@ -105,7 +105,7 @@ pub(super) fn lock(path: &Path) -> Result<File, OpenError> {
     }
     // The process id is only for the error message above. The kernel holds the lock.
     match file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id())) {
-        Err(error) if error.kind() != io::ErrorKind::StorageFull => Err(failed(error)),
+        Err(error) if !crate::io::errors::is_full(&error) => Err(failed(error)),
         _ => Ok(file),
     }
 }

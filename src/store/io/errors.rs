@@ -16,6 +16,11 @@ pub(crate) fn is_loss(error: &io::Error) -> bool {
         || Errno::from_io_error(error).is_some_and(|errno| LOSSES.contains(&errno))
 }
 
+/// A quota counts as a full disk. ZFS and NFS limit volumes in that way.
+pub(crate) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
 /// Whether the error says nothing about the file, and passes by itself.
 pub(crate) fn is_shortage(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::OutOfMemory

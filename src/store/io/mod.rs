@@ -269,7 +269,7 @@ fn direct_flags(path: &Path, optional: Optional) -> io::Result<i32> {
             let block = Buffers::default().take(BLOCK_BYTES);
             match optional.call(|| rustix::io::pwrite(&file, block.as_ref(), 0)) {
                 Ok(written) => written.is_some(),
-                Err(error) => error.kind() == io::ErrorKind::StorageFull,
+                Err(error) => errors::is_full(&error),
             }
         }
         Err(error) if error.raw_os_error() == Some(Errno::INVAL.raw_os_error()) => false,

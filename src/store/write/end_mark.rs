@@ -62,7 +62,7 @@ impl EndMark {
 
         // A store must open on a full disk.
         let file = match create(&path) {
-            Err(error) if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => None,
+            Err(error) if crate::io::errors::is_full(&error) => None,
             file => Some(file?),
         };
         // Others rely on this folder once it exists.

@@ -7,6 +7,7 @@ use super::{Current, Full, MOST_UNSYNCED, Writer, failed};
 use crate::StoreError;
 use crate::format::new_file::NewFile;
 use crate::format::record_file::FILE_HEADER_BYTES;
+use crate::io::errors::is_full;
 use crate::reclaim::spare;
 
 /// The smallest size of a record file, so that small stores do not need a new file all the time.
@@ -133,5 +134,5 @@ impl Writer {
 }
 
 fn is_disk_full<T>(result: &io::Result<T>) -> bool {
-    result.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
+    result.as_ref().is_err_and(is_full)
 }
