@@ -157,6 +157,14 @@ def test_a_retry_of_the_java_producer_is_stored_anew_only_if_no_later_batch_is_t
             cluster.restart(node)
 
 
+def test_the_java_producer_is_fenced_by_the_first_answer_so_that_no_leader_must_remember_it() -> None:
+    with unanswered(java, succeeds=False) as (cluster, node):
+        repair(node, VALUE)
+        cluster.restart(node)
+        eventually("the retry is refused", lambda: "Start a new producer" in node.log, 30)
+        assert "a repair has removed it" not in node.log
+
+
 def test_a_retry_of_a_removed_batch_fails_in_a_compacted_topic() -> None:
     for client in (librdkafka, java):
         with unanswered(client, *COMPACTED, succeeds=False) as (cluster, node):

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use super::produce_in_transaction::Confirmed;
-use super::retries::Condition;
+use super::retries::{Condition, would_store_twice};
 use super::{fetch, produce_in_transaction, schema_validation};
 use crate::api::Broker;
 use crate::api::request::access::{Access, Resource};
@@ -367,14 +367,16 @@ async fn append_valid(
     wait_for_space(broker, partition, target.space_by).await?;
     match broker.retries.condition(partition, &header) {
         None => {}
-        Some(Condition::Awaits(offset)) => Box::pin(check_first_copy(broker, partition, &header, offset)).await?,
+        Some(Condition::Awaits(offset)) => {
+            Box::pin(check_first_copy(broker, context, partition, &header, offset)).await?
+        }
         Some(Condition::Fenced) => return Err(fenced_after_repair()),
     }
     let (appended, wait) = partition
         .queue(records, &[info], AppendOrigin::Client, acks, -1, memory)
         .map_err(|error| replica_failure(&error, partition))?;
     if appended.duplicate_timestamp_ms.is_some() {
-        Box::pin(check_first_copy(broker, partition, &header, appended.base_offset)).await?;
+        Box::pin(check_first_copy(broker, context, partition, &header, appended.base_offset)).await?;
     }
     let record_count = u64::try_from(valid.header.record_count).unwrap_or(0);
     partition.metrics().produced(record_count, size as u64);
@@ -394,13 +396,19 @@ fn fenced_after_repair() -> Failure {
 
 async fn check_first_copy(
     broker: &Broker,
+    context: &RequestContext,
     partition: &Partition,
     header: &BatchHeader,
     base_offset: i64,
 ) -> Result<(), Failure> {
+    let is_java = || context.connection.software().is_some_and(|software| software.is_java());
     let (error, cause) = match broker.retries.check(partition, header, base_offset, &broker.search_memory).await {
         FirstCopy::Stored => return Ok(()),
         FirstCopy::Unreadable => (ResponseError::KafkaStorageError, "cannot be read"),
+        // At once, because the next leader would not know of this refusal.
+        FirstCopy::Lost if is_java() && would_store_twice(partition, header, base_offset) => {
+            return Err(fenced_after_repair());
+        }
         // Kafka's error for a producer whose records are gone (KIP-360).
         FirstCopy::Lost => (ResponseError::UnknownProducerId, "a repair has removed it"),
     };

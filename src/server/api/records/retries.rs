@@ -4,7 +4,7 @@
 //! other batches are refused too, until that batch is back or the producer has a new epoch.
 //!
 //! A lost batch stops librdkafka. The Java producer instead sends all unanswered batches under a new epoch. It is fenced
-//! if the log has some of them, because they would be stored twice.
+//! if the log has some of them, because they would be stored twice. So is any other client that comes with a new epoch then.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -86,16 +86,14 @@ impl Retries {
         let copy =
             timeout(READ_TIMEOUT, partition.first_copy(base_offset, memory)).await.unwrap_or(FirstCopy::Unreadable);
 
-        // A transactional producer aborts, and sends nothing again.
-        let fences_new_epoch = copy == FirstCopy::Lost
-            && !header.attributes.is_transactional()
-            && has_later_batch(partition, header.producer_id, base_offset);
+        let fences_new_epoch = copy == FirstCopy::Lost && would_store_twice(partition, header, base_offset);
 
         let key = (partition.id(), header.producer_id);
         let mut refused = self.refused.lock();
         if copy == FirstCopy::Stored {
             refused.remove(&key);
         } else {
+            refused.retain(|_, one| one.at.elapsed() < REMEMBERED_FOR);
             refused.insert(
                 key,
                 Refused {
@@ -112,9 +110,15 @@ impl Retries {
     }
 }
 
+/// Whether the log has later batches than the lost one at this offset, which the producer may send under a new epoch.
 /// True if the producer's state is unreadable.
-fn has_later_batch(partition: &Partition, producer_id: i64, base_offset: i64) -> bool {
-    let Ok(entry) = partition.log().producer(producer_id) else { return true };
+pub(super) fn would_store_twice(partition: &Partition, header: &BatchHeader, base_offset: i64) -> bool {
+    // A transactional producer aborts, and sends nothing again.
+    if header.attributes.is_transactional() {
+        return false;
+    }
+
+    let Ok(entry) = partition.log().producer(header.producer_id) else { return true };
     entry.iter().flat_map(|entry| &entry.batches).any(|batch| batch.first_offset() > base_offset)
 }
 

@@ -18,6 +18,10 @@ impl ClientSoftware {
     pub fn is_librdkafka(&self) -> bool {
         self.name.contains("rdkafka") || self.version.contains("rdkafka")
     }
+
+    pub fn is_java(&self) -> bool {
+        &*self.name == "apache-kafka-java"
+    }
 }
 
 /// Number of different libraries counted separately. Clients may send any name, so all others count together.
