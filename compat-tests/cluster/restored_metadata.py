@@ -225,29 +225,91 @@ def test_a_discarded_copy_that_a_person_has_elected_again_is_not_replaced_unaske
             check_all_are_back(controller, "before", "after")
 
 
-def test_a_follower_of_the_chosen_log_is_not_replaced_when_its_leader_loses_the_disk() -> None:
-    with Cluster(voters=1, outside=3) as cluster:
-        controller, chosen, other, follower = cluster.nodes.values()
-        create(controller, "records", "2:3:4", "--config", "min.insync.replicas=1")
-        write(controller, "records", "before")
-        assert other.stop() == 0
-        write(controller, "records", "deleted", 1)
-        write(controller, "records", "after")
-        assert follower.stop() == 0
-        delete_records(controller, RECORDS + 1)
-        assert chosen.stop() == 0
+def test_the_last_of_four_elections_counts_after_a_restore() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, other, chosen = cluster.nodes.values()
+        stop_with_second_node_ahead(cluster)
+        back_up(controller)
+        for losses, (node, name) in enumerate([(chosen, "live"), (other, "discarded")], start=1):
+            elect(cluster, node, located_losses=losses)
+            write(controller, "records", name)
+            assert node.stop() == 0
+        elect(cluster, chosen, located_losses=3)
 
-        elect(cluster, other, located_losses=1)
-        write(controller, "records", "between", 1)
-        assert other.stop() == 0
-        elect(cluster, chosen, located_losses=2)
-        assert chosen.stop() == 0
-        chosen.empty()
-
-        for node in (other, follower, chosen):
+        restore(cluster, controller)
+        for node in (controller, other, chosen):
             cluster.restart(node)
         tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        check_all_are_back(controller, "before", "live")
+
+
+def stop_after_return_to_higher_start(cluster: Cluster) -> None:
+    """The second node has led last. The fourth has the same records and a lower log start, but has missed all elections."""
+    controller, chosen, other, follower = cluster.nodes.values()
+    create(controller, "records", "2:3:4", "--config", "min.insync.replicas=1")
+    write(controller, "records", "before")
+    back_up(chosen)
+    assert other.stop() == 0
+    write(controller, "records", "deleted", 1)
+    write(controller, "records", "after")
+    assert follower.stop() == 0
+    delete_records(controller, RECORDS + 1)
+    assert chosen.stop() == 0
+
+    elect(cluster, other, located_losses=1)
+    write(controller, "records", "between", 1)
+    assert other.stop() == 0
+    elect(cluster, chosen, located_losses=2)
+    assert chosen.stop() == 0
+
+
+def test_a_follower_of_the_chosen_log_is_not_replaced_when_its_leader_loses_the_disk() -> None:
+    for does_return in (True, False):
+        with Cluster(voters=1, outside=3) as cluster:
+            controller, chosen, other, follower = cluster.nodes.values()
+            stop_after_return_to_higher_start(cluster)
+            chosen.empty()
+
+            for node in (other, follower, chosen) if does_return else (other, follower):
+                cluster.restart(node)
+            tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+            assert read(controller, "records", "after") == RECORDS
+
+
+def test_a_person_elects_when_the_only_leader_of_the_chosen_log_is_from_a_backup() -> None:
+    with Cluster(voters=1, outside=3) as cluster:
+        controller, chosen, other, follower = cluster.nodes.values()
+        stop_after_return_to_higher_start(cluster)
+        restore(cluster, chosen)
+        for node in (controller, other, follower, chosen):
+            cluster.restart(node)
+        eventually("it waits for a person", lambda: "each replica may lack" in controller.log, 30)
+
+        assert other.stop() == 0
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
         assert read(controller, "records", "after") == RECORDS
+
+
+def test_a_backup_keeps_its_discarded_records_although_the_broker_is_still_in_sync() -> None:
+    with Cluster(voters=1, outside=2, settings={"broker.session.timeout.ms": 9000}) as cluster:
+        controller, restored, chosen = cluster.nodes.values()
+        stop_with_second_node_ahead(cluster)
+        back_up(restored)
+        elect(cluster, chosen, located_losses=1)
+        cluster.restart(restored)
+        check_all_are_back(controller, "before")
+        write(controller, "records", "live", 3 * RECORDS)
+        delete_records(controller, 3 * RECORDS)
+
+        # The controller dies first, so the ISR stays as it is.
+        for node in (controller, chosen, restored):
+            node.kill()
+        restore(cluster, restored)
+        for node in (restored, controller, chosen):
+            node.start()
+        cluster.until_ready([controller, restored, chosen])
+        check_all_are_back(controller, "live")
+        assert any(b"after-0" in path.read_bytes() for path in restored.folder.glob("data/truncated/*/*"))
 
 
 def test_a_longer_discarded_copy_still_loses_after_two_restores() -> None:

@@ -380,6 +380,8 @@ impl ReplicaManager {
             config: Arc::clone(&shared.config),
             archive: image.archive(&id).cloned(),
             rewound_in: image.rewound_in(&id),
+            last_lost_tail: image.last_lost_tail(&id),
+            is_registered: self.may_lead(image),
         };
         let mut creating = self.creating.lock();
         if self.is_without_hope(state) && !self.has(&id) {
@@ -394,8 +396,7 @@ impl ReplicaManager {
         if let Some(known) = known {
             // After the lock, because it may wait for the partition's state to load.
             drop(creating);
-            known.set_rewound_in(wanted.rewound_in);
-            known.set_leadership(&wanted.state);
+            wanted.apply_state(&known);
             self.led_anew.add(id);
             return;
         }
@@ -468,7 +469,7 @@ impl ReplicaManager {
 
     fn begin_to_serve(&self, partition: Arc<Partition>, row: &PartitionRow, wanted: Wanted) -> Arc<Partition> {
         // Metadata from a backup may not know the archive.
-        let archive = wanted.archive.or_else(|| partition.log().has_evicted().then(Arc::default));
+        let archive = wanted.archive.clone().or_else(|| partition.log().has_evicted().then(Arc::default));
         if let Some(archive) = &archive {
             partition.set_archive(archive, &self.archiving);
             // If the bucket is lost or another cluster's, the leader's disk may have the last copy.
@@ -490,8 +491,7 @@ impl ReplicaManager {
         {
             partition.note_unread_rows(&error);
         }
-        partition.set_rewound_in(wanted.rewound_in);
-        partition.set_leadership(&wanted.state);
+        wanted.apply_state(&partition);
         self.partitions.write().insert(row.id, Arc::clone(&partition));
         if partition.gap().is_some() {
             // The mender finds the partition only now.
@@ -658,8 +658,19 @@ struct Wanted {
     metrics: Arc<TopicMetrics>,
     state: PartitionState,
     rewound_in: Option<LeaderEpoch>,
+    last_lost_tail: Option<LeaderEpoch>,
+    is_registered: bool,
     archive: Option<Arc<Archive>>,
     config: Arc<TopicConfig>,
+}
+
+impl Wanted {
+    fn apply_state(&self, partition: &Partition) {
+        partition.set_rewound_in(self.rewound_in);
+        partition.set_last_lost_tail(self.last_lost_tail);
+        partition.set_registered(self.is_registered);
+        partition.set_leadership(&self.state);
+    }
 }
 
 async fn submit_and_wait(store: &Arc<dyn RecordStore>, writes: Vec<Write>) -> Result<(), StoreError> {

@@ -108,8 +108,12 @@ fn surely_committed(partition: &super::Partition, image: &MetadataImage) -> Resu
 fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, LogError> {
     let log = partition.log();
     let committed = surely_committed(partition, image)?;
-    let mut tail =
-        Tail { begins_committed: committed > log.start_offset(), start_offset: log.start_offset(), epochs: Vec::new() };
+    let mut tail = Tail {
+        begins_committed: committed > log.start_offset(),
+        start_offset: log.start_offset(),
+        epochs: Vec::new(),
+        matched_epoch: partition.read_matched_epoch(),
+    };
 
     let mut offset = (committed - 1).max(log.start_offset());
     while offset < log.end_offset()

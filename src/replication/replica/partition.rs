@@ -287,6 +287,10 @@ pub struct Partition {
     is_counted_on: AtomicBool,
     /// Committed records of the leader epochs below this one may be lost.
     rewound_in: AtomicI32,
+    /// The same, but a power failure of all replicas counts too.
+    last_lost_tail: AtomicI32,
+    /// Whether the ISR speaks of this process. If not, this log may be from a backup.
+    is_registered: AtomicBool,
     /// The last leader epoch in which this process has seen that the leader has all records of this log.
     matched_epoch: AtomicI32,
     /// The last high watermark that was stored without an append.
@@ -384,6 +388,8 @@ impl Partition {
             will_be_alone: AtomicBool::new(false),
             is_counted_on: AtomicBool::new(true),
             rewound_in: AtomicI32::new(0),
+            last_lost_tail: AtomicI32::new(0),
+            is_registered: AtomicBool::new(true),
             matched_epoch: AtomicI32::new(0),
             checkpoint: AtomicI64::new(0),
             compared_in: AtomicI32::new(-1),
@@ -461,7 +467,7 @@ impl Partition {
             self.pending_changes.handover.add(self.id());
         }
         self.is_counted_on.store(is_counted_on(state, self.broker_id), Ordering::Release);
-        if state.isr.contains(&self.broker_id) {
+        if state.isr.contains(&self.broker_id) && self.is_registered.load(Ordering::Acquire) {
             self.note_match(state.leader_epoch);
         }
         let (was_alone, is_alone) = (before.replicas == 1, next.replicas == 1);

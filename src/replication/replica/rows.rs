@@ -19,7 +19,7 @@ pub const STRAY_KEPT: &[u8] = b"stray-kept";
 pub const SECOND_COPY: &[u8] = b"second-copy";
 /// Set on the unfinished copy of a move that has ended. No start continues that move.
 pub const MOVE_ENDED: &[u8] = b"move-ended";
-/// An epoch after the partition's last rewind whose leader had all records of this log.
+/// An epoch after the partition's last lost tail whose leader had all records of this log.
 pub const MATCHED_EPOCH: &[u8] = b"matched-epoch";
 /// The high watermark at the last append or checkpoint, of a partition with several replicas.
 pub const HIGH_WATERMARK: &[u8] = b"high-watermark";

@@ -134,8 +134,12 @@ impl LogEnds {
         state: &PartitionState,
         broker: BrokerId,
     ) -> Option<(LeaderEpoch, i64)> {
-        let start_offset = self.0.get(&broker)?.tails.get(id)?.start_offset;
+        let start_offset = self.tail(id, broker)?.start_offset;
         self.as_told(image, id, state, broker)?.last.filter(|(_, end_offset)| *end_offset == start_offset)
+    }
+
+    fn tail(&self, id: &TopicIdPartition, broker: BrokerId) -> Option<&Tail> {
+        self.0.get(&broker)?.tails.get(id)
     }
 
     fn as_told(
@@ -214,7 +218,7 @@ impl LogEnds {
     ) -> Option<Doubt> {
         let own = self.of(image, id, state, broker)?;
         let (last_epoch, end_offset) = own.last?;
-        let tail = self.0.get(&broker)?.tails.get(id)?;
+        let tail = self.tail(id, broker)?;
         let nobody_led_later = last_epoch.saturating_add(1) >= state.leader_epoch;
         if nobody_led_later {
             return None;
@@ -231,9 +235,6 @@ impl LogEnds {
         let of_last_leader = known_last_leader(image, id, state).and_then(|led| self.of(image, id, state, led)?.last);
         let was_kept = of_last_leader.is_some_and(|(epoch, _)| epoch == last_epoch);
 
-        // A replica that has lost its disk may have led with any log start.
-        let are_starts_known = self.told(image, id, state).iter().all(|end| end.last.is_some());
-
         let doubt = |holder: &BrokerId| {
             let other = self.of(image, id, state, *holder)?;
             let other_last @ (_, other_end) = other.last?;
@@ -242,24 +243,51 @@ impl LogEnds {
                 return None;
             }
 
+            // That log has gone on after a loss that this one has missed.
+            let other_tail = self.tail(id, *holder);
+            let missed_loss = image.lost_tail_after(id, tail.matched_epoch.max(last_epoch));
+            let was_chosen = other_tail.zip(missed_loss).is_some_and(|(chosen, loss)| chosen.matched_epoch >= loss);
+
             if let Some(cut) = image.discarded_from(id, other_last, last_epoch) {
                 // A discarded tail was committed too, but before this log's records.
-                let other_tail = self.0.get(holder)?.tails.get(id).filter(|_| are_starts_known);
                 let other_start = other_tail.map_or(other_end, |tail| tail.start_offset);
-                if !image.may_have_returned_to(id, cut.max(other_start), last_epoch) {
-                    return None;
+                let may_have_returned = |start: i64| image.may_have_returned_to(id, cut.max(start), last_epoch);
+                if !was_chosen && !may_have_returned(other_start) {
+                    return self.doubt_without_witness(image, id, state).filter(|_| may_have_returned(other_end));
                 }
                 // Whoever has raised this log's start never saw that tail.
-                if other_end <= tail.start_offset && !was_kept {
+                if other_end <= tail.start_offset && (was_chosen || !was_kept) {
                     return Some(Doubt::Likely);
                 }
             }
 
             let contested_from = tail.contested_from(other_last)?;
-            let was_replaced = other.committed > contested_from || other.last == of_last_leader;
+            let was_replaced = was_chosen || other.committed > contested_from || other.last == of_last_leader;
             if was_replaced { Some(Doubt::Likely) } else { (!was_kept).then_some(Doubt::Possible) }
         };
         state.replicas.iter().filter(|holder| image.is_active(**holder)).filter_map(doubt).max()
+    }
+
+    /// If no replica here has followed the last loss, its leader may have had any log start. That leader is absent, has
+    /// lost its disk, or is here from a backup. In the last case, the log in doubt may well be its own.
+    fn doubt_without_witness(
+        &self,
+        image: &MetadataImage,
+        id: &TopicIdPartition,
+        state: &PartitionState,
+    ) -> Option<Doubt> {
+        let lost_in = image.last_resumed_loss(id)?;
+        let has_log =
+            |broker| image.is_active(broker) && self.of(image, id, state, broker).is_some_and(|end| end.last.is_some());
+        let has_followed = |broker| self.tail(id, broker).is_some_and(|tail| tail.matched_epoch >= lost_in);
+
+        if state.replicas.iter().any(|broker| has_log(*broker) && has_followed(*broker)) {
+            None
+        } else if state.replicas.iter().all(|broker| has_log(*broker)) {
+            Some(Doubt::Possible)
+        } else {
+            Some(Doubt::Likely)
+        }
     }
 
     /// The active replica that has most. One with a gap comes behind those that have what it lacks, and one that has nothing is the last choice.
@@ -643,7 +671,7 @@ mod tests {
         for (broker, epochs) in (1..).zip(logs) {
             let last = epochs.last().copied();
             let end = ReplicaEnd { id: FIRST, leader_epoch: 5, last, is_synced: false, gap: None, committed: 70 };
-            let tail = Tail { begins_committed: true, start_offset: 0, epochs: epochs.to_vec() };
+            let tail = Tail { begins_committed: true, epochs: epochs.to_vec(), ..Tail::default() };
             ends.note_with_tails(broker, image.broker(broker).unwrap().epoch, &[end], vec![tail]);
         }
         ends

@@ -20,6 +20,8 @@ pub struct Tail {
     /// Of the log.
     pub start_offset: i64,
     pub epochs: Vec<(LeaderEpoch, i64)>,
+    /// The leader of this epoch had all records of the log. It shows which lost tails the replica has followed.
+    pub matched_epoch: LeaderEpoch,
 }
 
 impl Tail {

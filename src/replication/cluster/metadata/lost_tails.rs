@@ -60,6 +60,11 @@ impl MetadataImage {
         within.filter_map(|tail| tail.resumed_at).min()
     }
 
+    /// The last loss after which a leader has gone on.
+    pub fn last_resumed_loss(&self, id: &TopicIdPartition) -> Option<LeaderEpoch> {
+        self.lost_tails_of(id).iter().rfind(|tail| tail.resumed_at.is_some()).map(|tail| tail.leader_epoch)
+    }
+
     /// From where the partition went on without the log with this last epoch and end offset, in `by_epoch` or earlier.
     pub fn discarded_from(
         &self,

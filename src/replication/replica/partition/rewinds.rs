@@ -21,6 +21,16 @@ impl Partition {
         self.rewound_in.store(leader_epoch.unwrap_or(0), Ordering::Release);
     }
 
+    /// Takes [`MetadataImage::last_lost_tail`], before the leadership of the same image.
+    pub(in crate::replica) fn set_last_lost_tail(&self, leader_epoch: Option<LeaderEpoch>) {
+        self.last_lost_tail.store(leader_epoch.unwrap_or(0), Ordering::Release);
+    }
+
+    /// Takes whether the image has the registration of this process, before its leadership.
+    pub(in crate::replica) fn set_registered(&self, is_registered: bool) {
+        self.is_registered.store(is_registered, Ordering::Release);
+    }
+
     /// Whether a later leader than that of this epoch has gone on without committed records.
     pub(crate) fn was_rewound_after(&self, leader_epoch: LeaderEpoch) -> bool {
         self.rewound_in.load(Ordering::Acquire) > leader_epoch.max(0)
@@ -53,7 +63,8 @@ impl Partition {
     /// The leader of this epoch has all records of this log.
     pub(super) fn note_match(&self, leader_epoch: LeaderEpoch) {
         let before = self.matched_epoch.swap(leader_epoch, Ordering::Relaxed);
-        if self.was_rewound_after(before) && !self.was_rewound_after(leader_epoch) {
+        let lost_in = self.last_lost_tail.load(Ordering::Acquire);
+        if before < lost_in && lost_in <= leader_epoch {
             // If this fails, the replica only keeps more than it must.
             let _ = self.log.store_rows(vec![rows::row(rows::MATCHED_EPOCH, Some(leader_epoch.into()))]);
         }
@@ -64,11 +75,15 @@ impl Partition {
         self.matched_epoch.load(Ordering::Relaxed)
     }
 
+    /// As [`Self::matched_epoch`], with what earlier processes have stored. May block for an index read.
+    pub(in crate::replica) fn read_matched_epoch(&self) -> LeaderEpoch {
+        let place = self.log.place();
+        rows::matched_epoch(&*place.store, place.local_id).unwrap_or(0).max(self.matched_epoch())
+    }
+
     /// Whether this log may have records that the partition has lost. May block for an index read.
     pub(crate) fn has_missed_rewind(&self) -> bool {
-        let place = self.log.place();
-        self.was_rewound_after(self.matched_epoch())
-            && self.was_rewound_after(rows::matched_epoch(&*place.store, place.local_id).unwrap_or(0))
+        self.was_rewound_after(self.matched_epoch()) && self.was_rewound_after(self.read_matched_epoch())
     }
 
     /// Below the archive's start, this log may have other records than those that were deleted. It must save them first.
