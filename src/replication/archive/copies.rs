@@ -9,6 +9,7 @@ use super::peers::{Peers, Reply};
 use super::{ArchiveError, Archiver};
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::Segment;
+use crate::cluster::metadata::purged_ends;
 use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::epochs::Epochs;
 use crate::log::read::ReadRange;
@@ -92,12 +93,11 @@ impl<'a> Copies<'a> {
     }
 
     /// Call it before you store what you read. A replica from a backup may have values whose tombstones are gone from
-    /// this disk and from the archive. It still counts as a copy elsewhere, so that it keeps its records.
+    /// the archive. That may be this replica. It still counts as a copy elsewhere, so that it keeps its records.
     pub fn leave_out_outdated_replicas(&mut self) -> Result<(), ArchiveError> {
-        let config = self.partition.config();
-        let was_compacted = config.cleanup_compact || config.was_compacted;
-        if was_compacted && OutdatedReplicaPolicy::of(&config) != OutdatedReplicaPolicy::Copy {
-            self.purged_end = self.partition.log().purged_end()?;
+        if OutdatedReplicaPolicy::of(&self.partition.config()) != OutdatedReplicaPolicy::Copy {
+            let of_chain = purged_ends::get(&self.archiver.cluster.image(), self.partition.id());
+            self.purged_end = own_purged_end(self.partition)?.max(of_chain);
         }
         Ok(())
     }
@@ -113,22 +113,17 @@ impl<'a> Copies<'a> {
         let mut next = later.fold(offsets.end, i64::min);
         let mut outdated = None;
         for source in sources {
+            let outdated_id = if offsets.start < self.purged_end { self.id_if_outdated(source).await? } else { None };
             let found = match source {
                 Source::Disk => self.read_disk(offsets.clone()).await?,
-                Source::Peer(peer) => {
-                    let is_outdated =
-                        offsets.start < self.purged_end && !self.peers.is_compacted(peer, self.purged_end).await;
-                    match self.read_peer(peer, offsets.clone()).await? {
-                        Found::Records(_) if is_outdated => {
-                            outdated = Some(peer);
-                            Found::NothingBelow(self.purged_end)
-                        }
-                        found => found,
-                    }
-                }
+                Source::Peer(peer) => self.read_peer(peer, offsets.clone()).await?,
                 Source::Object(segment) => self.read_object(&segment, offsets.clone()).await?,
             };
             match found {
+                Found::Records(_) if outdated_id.is_some() => {
+                    outdated = outdated_id;
+                    next = next.min(self.purged_end);
+                }
                 Found::Records(_) => return Ok(found),
                 Found::NothingBelow(offset) => next = next.min(offset.max(offsets.start + 1)),
             }
@@ -140,6 +135,19 @@ impl<'a> Copies<'a> {
             error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset = offsets.start, source, "only a replica that has compacted less has these records, and deleted keys could come back with them. Put the lost object back, or take them with ottla.outdated.replica.policy=copy. That is safe if no key was ever deleted");
         }
         Ok(Found::NothingBelow(next))
+    }
+
+    /// The source's broker, if that has not compacted up to the purged end.
+    async fn id_if_outdated(&mut self, source: Source) -> Result<Option<BrokerId>, ArchiveError> {
+        let log = self.partition.log();
+        Ok(match source {
+            Source::Disk => {
+                let compacted_end = log.clean_end()?.max(log.purged_end()?);
+                (compacted_end < self.purged_end).then(|| self.archiver.replicas.broker_id())
+            }
+            Source::Peer(peer) => (!self.peers.is_compacted(peer, self.purged_end).await).then_some(peer),
+            Source::Object(_) => None,
+        })
     }
 
     /// The first of these offsets that has a copy, or their end.
@@ -265,6 +273,12 @@ impl<'a> Copies<'a> {
         }
         Ok(found)
     }
+}
+
+/// Below this offset, the replica's log may lack tombstones. In a topic that was never compacted, gaps are from a repair.
+pub(super) fn own_purged_end(partition: &Partition) -> Result<i64, ArchiveError> {
+    let config = partition.config();
+    Ok(if config.cleanup_compact || config.was_compacted { partition.log().purged_end()? } else { 0 })
 }
 
 impl Trust {

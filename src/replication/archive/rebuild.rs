@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tracing::{debug, warn};
 
 use super::builder::{BLOCK_BYTES, Builder, Built, random_name};
-use super::copies::{Copies, Found};
+use super::copies::{Copies, Found, own_purged_end};
 use super::orphans::{NOT_RESERVED, Orphans, Search, has_same_contents, may_stand_in};
 use super::tails::SEGMENT_BYTES;
 use super::{ArchiveError, Archiver};
@@ -306,11 +306,12 @@ impl Rebuild<'_> {
             whole: None,
         };
         let highest_number = segments.iter().map(|segment| segment.number).fold(0, u64::max);
+        let purged_end = own_purged_end(self.partition)?;
         let request = ArchiveRequest {
             id: self.partition.id(),
             leader_epoch: self.leader_epoch,
             start_offset: self.offsets.start,
-            change: ArchiveChange::Rebuild { chain: Box::new(chain), highest_number },
+            change: ArchiveChange::Rebuild { chain: Box::new(chain), highest_number, purged_end },
         };
         Ok(self.archiver.cluster.change_archive(request).await?)
     }

@@ -7,11 +7,12 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::builder::{BLOCK_BYTES, Builder, Built};
+use super::copies::own_purged_end;
 use super::{ArchiveError, Archiver};
 use crate::bucket::segment::{Footer, Segment};
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
-use crate::cluster::metadata::archive::{Archive, Chain, Whole};
+use crate::cluster::metadata::archive::{Archive, Chain, REBUILDS_SINCE, Whole};
 use crate::replica::Partition;
 use crate::types::LeaderEpoch;
 use crate::types::pace::Pace;
@@ -110,10 +111,21 @@ impl Upload<'_> {
             // transaction that the archive shows as ended.
             log.flush().await?;
         }
-        let (start_offset, change) = (self.partition.start_offset(), ArchiveChange::Commit(Box::new(chain)));
+        let start_offset = self.partition.start_offset();
+        let change = self.commit_of(Box::new(chain))?;
         let request = ArchiveRequest { id: log.id(), leader_epoch: self.leader_epoch, start_offset, change };
         self.archiver.cluster.change_archive(request).await?;
         Ok(chain.newest.segment.bytes_to_end() - chain.oldest.bytes_before)
+    }
+
+    fn commit_of(&self, chain: Box<Chain>) -> Result<ArchiveChange, ArchiveError> {
+        if chain.whole.is_none() && self.archiver.cluster.image().format_version() >= REBUILDS_SINCE {
+            let purged_end = own_purged_end(self.partition)?;
+            if purged_end > chain.oldest.base_offset {
+                return Ok(ArchiveChange::CommitCompacted { chain, purged_end });
+            }
+        }
+        Ok(ArchiveChange::Commit(chain))
     }
 
     /// `None` if there is nothing to send, or if compaction has changed the tail: it may have removed the tombstone of a

@@ -1,11 +1,12 @@
 use kafka_protocol::error::ResponseError::{self, *};
 use std::ops::Range;
 
-use super::archives::{ArchiveChange, ArchiveRequest, change};
+use super::archives::{ArchiveChange, ArchiveRequest, change, forget_purged_ends};
 use super::isr_tests::{FIRST, TOPIC, partition, world};
 use crate::bucket::segment::{Link, Segment};
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::archive::Chain;
+use crate::cluster::metadata::purged_ends;
 use crate::cluster::metadata::record::{PartitionState, RarePartitionState, Record};
 use crate::cluster::{Delta, MetadataImage};
 
@@ -65,6 +66,22 @@ fn an_archive_is_in_snapshots_and_ends_with_its_topic() {
     assert!(Delta::between(&before, &image).archives.contains(&FIRST));
     apply(&mut image, &[Record::TopicDeleted { id: TOPIC }], &mut Delta::default()).unwrap();
     assert_eq!(image.archives().count(), 0);
+}
+
+#[test]
+fn the_purged_end_stays_within_its_chain_and_ends_with_it() {
+    let image = &mut world(partition(&[1], &[1]));
+    for (number, offsets, purged_end, expected) in [(0, 0..10, 15, 10), (1, 10..20, 15, 15), (2, 20..30, 0, 15)] {
+        let ArchiveChange::Commit(chain) = commit(0, number, offsets).change else { panic!("no commit") };
+        decide(image, ArchiveRequest { change: ArchiveChange::CommitCompacted { chain, purged_end }, ..trim(0) })
+            .unwrap();
+        assert_eq!(purged_ends::get(image, FIRST), expected);
+    }
+    assert_eq!(purged_ends::get(&MetadataImage::from_bytes(&image.to_bytes().unwrap()).unwrap(), FIRST), 15);
+    assert_eq!(forget_purged_ends(image, TOPIC).count(), 1);
+
+    decide(image, ArchiveRequest { change: ArchiveChange::Clear, ..trim(0) }).unwrap();
+    assert_eq!(purged_ends::get(image, FIRST), 0);
 }
 
 #[test]

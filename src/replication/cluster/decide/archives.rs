@@ -3,12 +3,14 @@
 use kafka_protocol::error::ResponseError;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use uuid::Uuid;
 
 use super::brokers::check_epoch;
 use super::{ApiError, Decision};
 use crate::bucket::segment::Segment;
 use crate::cluster::metadata::archive::{ARCHIVES_SINCE, Archive, Chain, REBUILDS_SINCE};
 use crate::cluster::metadata::image::{Configs, MetadataImage};
+use crate::cluster::metadata::purged_ends;
 use crate::cluster::metadata::record::{ConfigResource, PartitionState, Record, ResourceKind};
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
@@ -33,7 +35,9 @@ pub enum ArchiveChange {
     Clear,
     /// A tiered chain with the same records or more, in the place of one that has lost objects. It may take in segments
     /// that only later metadata knew, so their numbers must not come again.
-    Rebuild { chain: Box<Chain>, highest_number: u64 },
+    Rebuild { chain: Box<Chain>, highest_number: u64, purged_end: i64 },
+    /// As `Commit`, for tiered segments that may lack tombstones below `purged_end` ([`purged_ends`]).
+    CommitCompacted { chain: Box<Chain>, purged_end: i64 },
 }
 
 impl ArchiveChange {
@@ -41,7 +45,14 @@ impl ArchiveChange {
     pub fn since(&self) -> u8 {
         match self {
             Self::Commit(_) | Self::Trim(_) | Self::Clear => ARCHIVES_SINCE,
-            Self::Rebuild { .. } => REBUILDS_SINCE,
+            Self::Rebuild { .. } | Self::CommitCompacted { .. } => REBUILDS_SINCE,
+        }
+    }
+
+    fn purged_end(&self) -> i64 {
+        match self {
+            Self::Commit(_) | Self::Trim(_) | Self::Clear => 0,
+            Self::Rebuild { purged_end, .. } | Self::CommitCompacted { purged_end, .. } => *purged_end,
         }
     }
 }
@@ -57,10 +68,22 @@ pub fn change(
     match check_leader(image, broker_id, broker_epoch, request).and_then(|()| changed(image, &before, request)) {
         Ok(after) if after != before => {
             after.invariants(&before);
-            Decision { records: vec![Record::ArchiveChanged { id, archive: Arc::new(after) }], reply: Ok(()) }
+            // It ends with its chain: without one, an unclean election can give these offsets to other records.
+            let tiered_end = after.tiered().map_or(0, Chain::end_offset);
+            let purged_end = purged_ends::get(image, id).max(request.change.purged_end()).min(tiered_end);
+
+            let mut records = Vec::from_iter(purged_ends::set(image, id, purged_end));
+            records.push(Record::ArchiveChanged { id, archive: Arc::new(after) });
+            Decision { records, reply: Ok(()) }
         }
         other => Decision::unchanged(other.map(drop)),
     }
+}
+
+/// What must be committed together with the deletion of a topic.
+pub(super) fn forget_purged_ends(image: &MetadataImage, topic_id: Uuid) -> impl Iterator<Item = Record> {
+    let count = image.topic_by_id(&topic_id).map_or(0, |topic| topic.partition_count());
+    (0..count).filter_map(move |partition| purged_ends::set(image, TopicIdPartition { topic_id, partition }, 0))
 }
 
 fn check_leader(
@@ -80,7 +103,7 @@ fn check_leader(
 fn changed(image: &MetadataImage, before: &Archive, request: &ArchiveRequest) -> Result<Archive, ApiError> {
     let mut after = Archive { start_offset: before.start_offset.max(request.start_offset), ..before.clone() };
     match &request.change {
-        ArchiveChange::Commit(new) => {
+        ArchiveChange::Commit(new) | ArchiveChange::CommitCompacted { chain: new, .. } => {
             after.chain = Some(committed(image, before, request, new)?);
             after.number += 1;
         }
@@ -101,7 +124,7 @@ fn changed(image: &MetadataImage, before: &Archive, request: &ArchiveRequest) ->
             }
             after.chain = None;
         }
-        ArchiveChange::Rebuild { chain, highest_number } => {
+        ArchiveChange::Rebuild { chain, highest_number, .. } => {
             let newest = chain.newest.segment;
             let is_current = (newest.number, newest.leader_epoch) == (before.number, request.leader_epoch);
             let covers_all = chain.oldest.base_offset <= after.start_offset && newest.end_offset >= before.end_offset();

@@ -16,6 +16,7 @@ pub mod members;
 pub mod once_compacted;
 pub mod owner;
 pub(super) mod publish;
+pub mod purged_ends;
 pub mod quota;
 pub mod record;
 pub mod schema_clock;
