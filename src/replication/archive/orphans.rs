@@ -175,7 +175,19 @@ impl Search<'_> {
         } else if self.purged_end > latest.end_offset {
             // All of the later upload is lost. But a replica may have its records, or a part of it may return.
             found.refused.append(&mut found.usable);
+        } else if let Some(gap_end) = self.last_gap_among_tombstones(&found.usable) {
+            found.refused.extend(found.usable.extract_if(.., |segment| segment.base_offset < gap_end));
         }
+    }
+
+    /// The end of the last offsets that these segments lack, of those where only the old chain had tombstones.
+    fn last_gap_among_tombstones(&self, segments: &[Segment]) -> Option<i64> {
+        let clean_end = self.chain?.whole?.clean_end;
+        let mut offset = self.purged_end;
+        while let Some(before) = segments.iter().find(|segment| segment.offsets().contains(&(offset - 1))) {
+            offset = before.base_offset;
+        }
+        (offset > clean_end.max(self.offsets.start)).then_some(offset)
     }
 
     /// Outdated objects outlive the rebuild that has kept them out, and their numbers do not give them away any more. So
