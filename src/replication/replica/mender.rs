@@ -381,18 +381,12 @@ impl<'a> Attempt<'a> {
         let lacks_records = (is_damaged || has_holes) && patch.first_missing(patch.offsets.start).is_some();
         let is_complete = self.is_compacted && answers.iter().any(|(_, answer)| *answer == Answer::Whole);
         if (lacks_records && !is_complete && !self.is_confirmed(patch)) || self.partition.damage().follows_archive {
-            let bytes_before = patch.added_bytes();
-            let answer = archive::copy(&self.replicator.replicas, self.partition, patch).await?;
-            if self.is_compacted && patch.added_bytes() > bytes_before {
-                if !self.partition.damage().follows_archive {
-                    let first = self.partition.gap().unwrap_or(i64::MAX).min(patch.offsets.start);
-                    self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, Some(first))]).await?;
-                }
-                self.partition.follow_archive_from(patch.offsets.end);
-            }
+            let answer = self.ask_archive(patch).await?;
+            // A batch that has lost its tombstone still has all its offsets.
+            let awaits_tombstones = archive::awaits_tombstones(self.partition) && patch.compacted_end().is_some();
             match answer {
                 Some(Answer::Whole) => return Ok(Outcome::Done),
-                Some(Answer::Silent) if patch.first_missing(patch.offsets.start).is_some() => {
+                Some(Answer::Silent) if awaits_tombstones || patch.first_missing(patch.offsets.start).is_some() => {
                     return Ok(if is_damaged { Outcome::Awaited } else { Outcome::Hole });
                 }
                 _ => {}
@@ -593,7 +587,8 @@ impl<'a> Attempt<'a> {
             }
         }
         if damage.follows_archive && damage.awaited.is_empty() {
-            self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, None)]).await?;
+            self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, None), rows::row(rows::FOLLOWED_CHAIN, None)])
+                .await?;
         }
         if !damage.follows_replicas.is_empty() && damage.awaited.is_empty() {
             let followed = damage.follows_replicas.iter().map(|id| rows::follows_replica(*id, None));

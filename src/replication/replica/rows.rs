@@ -35,7 +35,9 @@ pub const SETTLED_BELOW: &[u8] = b"settled-below";
 pub const LOST_DECISIONS: &[u8] = b"lost-decisions";
 /// From here on, a compacted log has taken old values from its archive, and may not have all their tombstones yet.
 pub const FOLLOWS_ARCHIVE: &[u8] = b"follows-archive";
-/// The same for old values from another replica. Its broker id follows.
+/// Set beside it: the first number of the chain that has these tombstones.
+pub const FOLLOWED_CHAIN: &[u8] = b"followed-chain";
+/// As [`FOLLOWS_ARCHIVE`], for old values from another replica. Its broker id follows.
 const FOLLOWS_REPLICA: &[u8] = b"follows-replica";
 /// In the place of that id, for a refill. It needs no certain replica until one has given it values.
 pub const WHOEVER_LEADS: BrokerId = -1;

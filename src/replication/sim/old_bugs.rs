@@ -60,6 +60,8 @@ pub enum OldBug {
     StartFromOneDisk,
     /// A replica gave damaged records up, although the bucket had them.
     MendedWithoutBucket,
+    /// A log that had taken values from the archive counted on their tombstones, whatever became of the bucket.
+    ArchiveTakenForStable,
     /// The garbage collector deleted objects that the metadata did not name, although no other object had their records.
     OrphansDeleted,
     /// A reassignment removed replicas, although nobody had read the copies that stayed.

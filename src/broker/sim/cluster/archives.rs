@@ -8,6 +8,7 @@
 
 mod audit;
 mod clients;
+mod deleted_keys;
 mod last_copies;
 mod ledger;
 mod losses;

@@ -1,27 +1,63 @@
 //! The bucket as one more source of a patch.
 
+use std::ops::Range;
 use tracing::error;
 
-use super::{Answer, STEP_BYTES};
+use super::{Answer, Attempt, STEP_BYTES};
 use crate::bucket::Bucket;
 use crate::bucket::inventory::unless_lost;
 use crate::cluster::metadata::archive::Chain;
 use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::LogError;
-use crate::log::patch::Patch;
-use crate::replica::{Partition, ReplicaManager};
+use crate::log::patch::{PATCH_RUNS, Patch};
+use crate::replica::{Partition, ReplicaManager, rows};
 
-/// Adds what the archive has to the patch. `None` if it has none of these offsets.
-pub(super) async fn copy(
+impl Attempt<'_> {
+    /// Adds what the archive has to the patch. `None` if it has none of these offsets.
+    pub(super) async fn ask_archive(&self, patch: &mut Patch) -> Result<Option<Answer>, LogError> {
+        let chain = self.partition.archive().and_then(|archive| archive.chain);
+        let chain_number = chain.map(|chain| chain.first_number.cast_signed());
+        if awaits_tombstones(self.partition) {
+            self.note_replaced_chain(chain_number).await?;
+        }
+
+        let bytes_before = patch.added_bytes();
+        let answer = copy(&self.replicator.replicas, self.partition, chain, patch).await?;
+        if self.is_compacted && patch.added_bytes() > bytes_before {
+            if !self.partition.damage().follows_archive {
+                let first = self.partition.gap().unwrap_or(i64::MAX).min(patch.offsets.start);
+                let followed = rows::row(rows::FOLLOWED_CHAIN, chain_number);
+                self.store_rows(vec![rows::row(rows::FOLLOWS_ARCHIVE, Some(first)), followed]).await?;
+            }
+            self.partition.follow_archive_from(patch.offsets.end);
+        }
+        Ok(answer)
+    }
+
+    /// A new chain may lack the tombstones of the old one's values. The replica that has uploaded it lacks these values.
+    async fn note_replaced_chain(&self, chain_number: Option<i64>) -> Result<(), LogError> {
+        let log = self.partition.log();
+        let place = log.place();
+        let followed = rows::read(&*place.store, place.local_id).map(|rows| rows.number(rows::FOLLOWED_CHAIN))?;
+        let purged_end = log.purged_end()?;
+        if followed != chain_number && purged_end > log.start_offset() {
+            self.plan_comparison(purged_end).await?;
+            self.store_rows(vec![rows::row(rows::FOLLOWED_CHAIN, chain_number)]).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn copy(
     replicas: &ReplicaManager,
     partition: &Partition,
+    chain: Option<Chain>,
     patch: &mut Patch,
 ) -> Result<Option<Answer>, LogError> {
     #[cfg(any(test, feature = "testing"))]
     if crate::sim::old_bugs::OldBug::MendedWithoutBucket.is_back() {
         return Ok(None);
     }
-    let chain = partition.archive().and_then(|archive| archive.chain);
     let Some(chain) = chain.filter(|chain| patch.offsets.start < chain.end_offset()) else { return Ok(None) };
     // Uploads were disabled, or an older version has compacted the log. The archive may have keys whose tombstones are gone.
     let is_outdated = chain.whole.is_some() && partition.log().purged_end()? > chain.end_offset();
@@ -31,17 +67,19 @@ pub(super) async fn copy(
     let Some(bucket) = replicas.bucket() else { return Ok(Some(Answer::Silent)) };
 
     let mut filled = patch.clone();
-    let copied = copy_blocks(bucket, &chain, partition, &mut filled).await;
+    let mut lost = Vec::new();
+    let copied = copy_blocks(bucket, &chain, partition, &mut filled, &mut lost).await;
+    if awaits_tombstones(partition) && OutdatedReplicaPolicy::of(&partition.config()) != OutdatedReplicaPolicy::Copy {
+        for offsets in lost {
+            if may_hide_tombstones(&chain, partition, offsets).await? {
+                return Ok(Some(await_lost_object(partition, patch)));
+            }
+        }
+    }
     if filled.added_bytes() > patch.added_bytes() && !takes_any_values(partition) {
         match has_purged_tombstones(bucket, &chain, partition, patch.offsets.start).await {
             Ok(true) => {}
-            // Also with the policy `ignore`: the lost object may have had no tombstone, and may come back.
-            Ok(false) => {
-                if partition.note_declined() {
-                    error!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?patch.offsets, "the bucket has these records, but a later object is lost, so deleted keys could come back with them. Put it back, or take the records with ottla.outdated.replica.policy=copy");
-                }
-                return Ok(Some(Answer::Silent));
-            }
+            Ok(false) => return Ok(Some(await_lost_object(partition, patch))),
             Err(LogError::Bucket(_)) => return Ok(Some(Answer::Silent)),
             Err(error) => return Err(error),
         }
@@ -54,6 +92,15 @@ pub(super) async fn copy(
         Ok(Answer::Partial) if !replicas.archiving().may_evict() => Ok(Some(Answer::Silent)),
         other => other.map(Some),
     }
+}
+
+/// Whether the log has taken values from the archive, and their tombstones may still have to follow.
+pub(super) fn awaits_tombstones(partition: &Partition) -> bool {
+    #[cfg(any(test, feature = "testing"))]
+    if crate::sim::old_bugs::OldBug::ArchiveTakenForStable.is_back() {
+        return false;
+    }
+    partition.damage().follows_archive
 }
 
 /// A log that has begun to take values must go on, to get their tombstones.
@@ -73,6 +120,36 @@ fn decline(partition: &Partition, patch: &Patch) -> Option<Answer> {
     Some(Answer::Silent)
 }
 
+/// Also with the policy `ignore`: the lost object may have had no tombstone, and may come back.
+fn await_lost_object(partition: &Partition, patch: &Patch) -> Answer {
+    if partition.note_declined() {
+        error!(topic = %partition.topic(), partition = partition.id().partition, offsets = ?patch.offsets, "this log is mended from the bucket, but an object at or after these offsets is lost, so deleted keys could come back. Put it back, or go on with ottla.outdated.replica.policy=copy");
+    }
+    Answer::Silent
+}
+
+/// Where the chain may have tombstones that its values need, and that this log has removed.
+fn purged_offsets(chain: &Chain, partition: &Partition, within: Range<i64>) -> Result<Range<i64>, LogError> {
+    let Some(whole) = chain.whole else { return Ok(0..0) };
+    let start = within.start.max(whole.clean_end).max(partition.start_offset());
+    Ok(start..within.end.min(partition.log().purged_end()?))
+}
+
+/// Whether these offsets, which the bucket has lost, may have had such a tombstone. Not if the log has all their records.
+async fn may_hide_tombstones(chain: &Chain, partition: &Partition, lost: Range<i64>) -> Result<bool, LogError> {
+    let mut offsets = purged_offsets(chain, partition, lost)?;
+    while !offsets.is_empty() {
+        let mut own = partition.log().begin_patch(offsets.clone(), PATCH_RUNS).await?;
+        own.offsets = offsets.start..own.offsets.end.min(offsets.end);
+        own.keep_only_complete_batches();
+        if own.offsets.is_empty() || own.first_missing(offsets.start).is_some() {
+            return Ok(true);
+        }
+        offsets.start = own.offsets.end;
+    }
+    Ok(false)
+}
+
 /// Whether the objects are intact that may have the last tombstones for the chain's values from this offset on.
 async fn has_purged_tombstones(
     bucket: &Bucket,
@@ -80,31 +157,37 @@ async fn has_purged_tombstones(
     partition: &Partition,
     from_offset: i64,
 ) -> Result<bool, LogError> {
-    let Some(whole) = chain.whole else { return Ok(true) };
-    let mut offsets = from_offset.max(whole.clean_end).max(partition.start_offset())..partition.log().purged_end()?;
-    // A known loss comes first. Otherwise each attempt would download the objects before it again.
-    if let Some(suspect) = partition.suspects().into_iter().find(|offset| offsets.contains(offset))
-        && let (_, false) = bucket.verify_at(partition.id(), &chain.newest, suspect).await?
-    {
-        return Ok(false);
+    let mut offsets = purged_offsets(chain, partition, from_offset..chain.end_offset())?;
+    // Known losses come first. Otherwise each attempt would download the objects before them again.
+    for suspect in partition.suspects() {
+        if offsets.contains(&suspect)
+            && let (next, false) = bucket.verify_at(partition.id(), &chain.newest, suspect).await?
+            && may_hide_tombstones(chain, partition, suspect..next).await?
+        {
+            return Ok(false);
+        }
     }
 
     while !offsets.is_empty() {
         let (next, is_intact) = bucket.verify_at(partition.id(), &chain.newest, offsets.start).await?;
         if !is_intact {
             partition.suspect(offsets.start);
-            return Ok(false);
+            if may_hide_tombstones(chain, partition, offsets.start..next).await? {
+                return Ok(false);
+            }
         }
         offsets.start = next;
     }
     Ok(true)
 }
 
+/// Adds the offsets that the bucket has lost to `lost`.
 async fn copy_blocks(
     bucket: &Bucket,
     chain: &Chain,
     partition: &Partition,
     patch: &mut Patch,
+    lost: &mut Vec<Range<i64>>,
 ) -> Result<Answer, LogError> {
     let id = partition.id();
     let mut is_whole = true;
@@ -112,6 +195,7 @@ async fn copy_blocks(
     while offset < patch.offsets.end.min(chain.end_offset()) {
         let Some(segment) = unless_lost(bucket.find(id, &chain.newest, offset, |_| true).await)?.flatten() else {
             partition.suspect(offset);
+            lost.push(offset..patch.offsets.end.min(chain.end_offset()));
             return Ok(Answer::Partial);
         };
         let footer = unless_lost(bucket.footer(id, &segment).await)?;
@@ -121,6 +205,7 @@ async fn copy_blocks(
             None => None,
         };
 
+        let next = block.map_or(segment.end_offset, |block| block.end_offset);
         if let (Some(footer), Some(block), Some(batches)) = (&footer, &block, &batches) {
             let touching = footer.aborted.iter().filter(|one| one.last_offset >= block.base_offset);
             let aborted: Vec<_> = touching.map(|one| (one.producer_id, one.first_offset)).collect();
@@ -130,10 +215,11 @@ async fn copy_blocks(
             }
         } else {
             partition.suspect(offset);
+            lost.push(offset..next.min(patch.offsets.end));
             is_whole = false;
         }
 
-        offset = block.map_or(segment.end_offset, |block| block.end_offset);
+        offset = next;
         if patch.damage.is_none() && patch.added_bytes() >= STEP_BYTES {
             patch.offsets.end = patch.offsets.end.min(offset);
         }
