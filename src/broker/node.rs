@@ -78,7 +78,7 @@ use crate::replica::replicator::{Replicator, ReplicatorOptions};
 use crate::status::Status;
 use crate::status::gauges::{self, Workers};
 use crate::status::progress::Step;
-use crate::store::disk::{DiskStore, OpenError, StoreOptions, has_records};
+use crate::store::disk::{DiskBacklog, DiskStore, OpenError, StoreOptions, has_records};
 use crate::store::offline::OfflineStore;
 use crate::store::telemetry::StoreMetrics;
 use crate::store::{RecordStore, StoreError};
@@ -730,8 +730,12 @@ fn open_stores(
     let directories = config.log_dirs();
     // The configured memory is for all log directories together.
     let share = |bytes: u64| usize::try_from(bytes / directories.len().max(1) as u64).unwrap_or(usize::MAX);
-    let open = |path: &PathBuf| {
+    let mut backlogs = HashMap::<_, DiskBacklog>::new();
+    let mut open = |path: &PathBuf| {
         let mut options = StoreOptions::new(path);
+        if let Ok(folder) = rustix::fs::stat(path) {
+            options.disk_backlog = backlogs.entry(folder.st_dev).or_default().clone();
+        }
         options.metrics = metrics.clone();
         options.on_failure = last_run::suspect;
         options.has_kept_writes = crate::store::continuity::is_kill_proven(path);

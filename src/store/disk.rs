@@ -52,6 +52,7 @@ use crate::types::piece::Piece;
 
 pub use super::folder::{OpenError, has_records, was_opened};
 pub use super::options::StoreOptions;
+pub use super::write::backlog::DiskBacklog;
 
 /// [`crate::RecordStore`] in a folder. If it is dropped without [`StoreAdmin::close`], it completes the queued writes, and the next start recovers as after a crash.
 pub struct DiskStore {

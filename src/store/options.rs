@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Space;
 use super::telemetry::StoreMetrics;
+use super::write::backlog::DiskBacklog;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 #[derive(Clone, Debug)]
@@ -27,6 +28,8 @@ pub struct StoreOptions {
     pub free_space_floor_bytes: Option<u64>,
     /// Size of the ballast, a file that is removed when the disk is full, so that there is room to delete something. `None`: depends on the size of the disk.
     pub ballast_bytes: Option<u64>,
+    /// Stores on the same file system must share it.
+    pub disk_backlog: DiskBacklog,
     /// How often the index is flushed; up to twice this time while the store is busy.
     pub flush_interval: Duration,
     /// The index is also flushed after this many bytes of records. This limits how much a start after a crash must read.
@@ -83,6 +86,7 @@ impl StoreOptions {
             record_file_bytes: 256 * 1024 * 1024,
             free_space_floor_bytes: None,
             ballast_bytes: None,
+            disk_backlog: DiskBacklog::default(),
             flush_interval: Duration::from_secs(60),
             flush_bytes: 64 * 1024 * 1024,
             flush_pause: Duration::ZERO,

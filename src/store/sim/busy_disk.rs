@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::Random;
 use super::disk::{Faults, SimDisk};
 use super::store_model::{batch, batches_of, request};
-use crate::disk::{DiskStore, StoreOptions};
+use crate::disk::{DiskBacklog, DiskStore, StoreOptions};
 use crate::reclaim::space_tests::wait_until;
 use crate::types::TopicIdPartition;
 use crate::*;
@@ -44,10 +44,11 @@ impl Busy {
     }
 
     /// Has 8 MiB free, of which 4 MiB are the reserve. Writes do not change that.
-    fn nearly_full() -> Self {
+    fn nearly_full(disk_backlog: DiskBacklog) -> Self {
         let busy = Self::with(|options| StoreOptions {
             record_file_bytes: 1 << 20,
             free_space_floor_bytes: Some(4 << 20),
+            disk_backlog,
             ..options
         });
         busy.disk.set_usable_bytes(8 << 20);
@@ -222,8 +223,9 @@ fn large_writes_wait_for_the_device_together_and_without_their_clients() {
 #[test]
 fn queued_records_count_as_used_space() {
     for space_comes in [false, true] {
-        let mut busy = Busy::nearly_full();
-        let local_id = busy.create();
+        let backlog = DiskBacklog::default();
+        let (mut busy, mut neighbour) = (Busy::nearly_full(backlog.clone()), Busy::nearly_full(backlog));
+        let (local_id, neighbours_id) = (busy.create(), neighbour.create());
         busy.store.expect_space(space_comes);
 
         let (stops, has_stopped) = std::sync::mpsc::channel();
@@ -238,6 +240,8 @@ fn queued_records_count_as_used_space() {
         let accepted = (0..20).take_while(|offset| busy.offer(local_id, *offset, 500_000).is_ok()).count();
         assert_eq!(accepted, 11, "the space above the reserve, and one record file");
         assert_eq!(busy.store.awaits_space(), space_comes);
+        let accepted = (0..5).take_while(|offset| neighbour.offer(neighbours_id, *offset, 500_000).is_ok()).count();
+        assert!(accepted <= 1, "another store on this disk has taken {accepted} writes");
 
         drop(hold);
         busy.write(Write::Barrier);
@@ -249,7 +253,7 @@ fn queued_records_count_as_used_space() {
 
 #[test]
 fn a_write_that_is_larger_than_the_free_space_is_refused() {
-    let mut busy = Busy::nearly_full();
+    let mut busy = Busy::nearly_full(DiskBacklog::default());
     let local_id = busy.create();
     assert!(matches!(busy.offer(local_id, 0, 9 << 20), Err(StoreError::LowSpace { .. })));
     assert_eq!(busy.offer(local_id, 0, 2 << 20), Ok(()));

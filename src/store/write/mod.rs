@@ -1,6 +1,7 @@
 //! The way of a write: the queue, the writer's thread, and how groups reach their file.
 
 pub(crate) mod accepted_offsets;
+pub(super) mod backlog;
 mod burst;
 pub(super) mod end_mark;
 pub(super) mod file_manager;

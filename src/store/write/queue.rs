@@ -11,6 +11,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::accepted_offsets::AcceptedOffsets;
+use super::backlog::Backlog;
 use crate::index::Index;
 use crate::index::table::Table;
 use crate::io::{BLOCK_BYTES, has_space_in_memory};
@@ -96,8 +97,7 @@ pub(crate) struct Shared {
     trapped_bytes: AtomicU64,
     /// Free space of the file system at the last check.
     usable_bytes: AtomicU64,
-    /// The size of the accepted records that have no place in a record file yet. The file system counts that as free.
-    unplaced_bytes: AtomicU64,
+    backlog: Backlog,
     /// The size of the records since [`Self::check_space_for`] last looked. `None` if a look may block.
     unchecked_bytes: Option<AtomicU64>,
     /// See [`crate::StoreStatus::restart_helps`].
@@ -155,6 +155,7 @@ impl Shared {
         Shared {
             path: options.path.clone(),
             unchecked_bytes: has_space_in_memory(&options.path.join("records")).then(AtomicU64::default),
+            backlog: Backlog::new(options.disk_backlog.clone()),
             restart_helps: AtomicBool::new(false),
             options,
             reserves,
@@ -172,7 +173,6 @@ impl Shared {
             room_bytes: AtomicU64::new(NO_FILE),
             space: Mutex::new(Ok(Space::UNLIMITED)),
             usable_bytes: AtomicU64::new(u64::MAX),
-            unplaced_bytes: AtomicU64::new(0),
             budget_bytes: AtomicU64::new(u64::MAX),
             is_low: AtomicBool::new(false),
             refuses: AtomicBool::new(false),
@@ -255,7 +255,7 @@ impl Shared {
         }
         parts.accepted_offsets.accept(&writes, health)?;
         queue.bytes += bytes;
-        self.unplaced_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.backlog.add(bytes as u64);
         self.timers.writes.begin();
         queue.items.push(Item { writes, durability, done: Waiter::new(done) });
 
@@ -279,7 +279,7 @@ impl Shared {
     /// What accepted records will take of the free space. The reserve has room for one record file of them, so a short
     /// queue does not count.
     fn promised_bytes(&self) -> u64 {
-        self.unplaced_bytes.load(Ordering::Relaxed).saturating_sub(self.options.record_file_bytes)
+        self.backlog.disk_bytes().saturating_sub(self.options.record_file_bytes)
     }
 
     fn unpromised_bytes(&self) -> u64 {
@@ -288,8 +288,7 @@ impl Shared {
 
     /// Notes that a record file has room for so many bytes of accepted records.
     pub(crate) fn note_placed(&self, bytes: u64) {
-        let unplaced_bytes = self.unplaced_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        debug_assert!(bytes <= unplaced_bytes, "only accepted records get a place");
+        self.backlog.remove(bytes);
     }
 
     /// Notices that another program has just filled the disk. Until the next regular check, a burst could bring more
@@ -428,6 +427,7 @@ impl Shared {
         let mut queue = self.queue.lock();
         if !matches!(queue.health, Health::ReadOnly { .. }) {
             tracing::error!(path = %self.path.display(), %error, "the store is read-only from now on");
+            self.backlog.clear();
             self.is_low.store(false, Ordering::Relaxed);
             queue.health = Health::ReadOnly { reason: error.to_string() };
         }
