@@ -672,12 +672,20 @@ impl Cluster {
         }
     }
 
+    /// The broker epoch for requests that vouch for a log, or -1. An earlier process may have had more records than this
+    /// one, so its registration does not count.
+    fn own_epoch(&self) -> i64 {
+        let image = self.image();
+        let own = image.broker(self.node_id).filter(|broker| broker.incarnation_id == self.incarnation_id());
+        own.map_or(-1, |broker| broker.epoch)
+    }
+
     /// Asks the quorum's leader to change an archive. Returns when this broker's partitions have followed.
     ///
     /// # Errors
     /// After any of them, the change may still take effect.
     pub async fn change_archive(&self, request: ArchiveRequest) -> Result<(), ClusterError> {
-        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        let epoch = self.own_epoch();
         match self.ask_leader(BrokerRequest::ChangeArchive { id: self.node_id, epoch, request }).await? {
             BrokerAnswer::ArchiveChanged(offset) => timeout_at(Instant::now() + PATIENCE, self.wait_published(offset))
                 .await
@@ -713,7 +721,7 @@ impl Cluster {
     }
 
     async fn ask_for_isr(&self, changes: Vec<IsrChange>) -> Result<Vec<Result<(), ApiError>>, ClusterError> {
-        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        let epoch = self.own_epoch();
         match self.ask_leader(BrokerRequest::ChangeIsr { id: self.node_id, epoch, changes }).await? {
             BrokerAnswer::IsrChanged(refusals) => Ok(refusals.into_iter().map(isr_result).collect()),
             other => Err(refusal(other)),
@@ -725,7 +733,7 @@ impl Cluster {
     /// # Errors
     /// If the partition has another epoch now, and as [`Self::change_isr`].
     pub async fn shrink(&self, partition: TopicIdPartition, partition_epoch: i32) -> Result<(), ClusterError> {
-        let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
+        let epoch = self.own_epoch();
         match self.ask_leader(BrokerRequest::Shrink { id: self.node_id, epoch, partition, partition_epoch }).await? {
             BrokerAnswer::Shrunk => Ok(()),
             other => Err(refusal(other)),

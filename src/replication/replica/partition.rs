@@ -467,7 +467,7 @@ impl Partition {
             self.pending_changes.handover.add(self.id());
         }
         self.is_counted_on.store(is_counted_on(state, self.broker_id), Ordering::Release);
-        if state.isr.contains(&self.broker_id) && self.is_registered.load(Ordering::Acquire) {
+        if state.isr.contains(&self.broker_id) && self.is_registered() {
             self.note_match(state.leader_epoch);
         }
         let (was_alone, is_alone) = (before.replicas == 1, next.replicas == 1);

@@ -54,8 +54,9 @@ async fn try_to_save(partition: &Partition, future: &FutureLog) -> io::Result<()
     let source = partition.log();
     let copy = future.as_log();
     let offsets = copy.start_offset().max(source.start_offset())..copy.end_offset();
-    // After an unclean election, the whole ISR may lack records.
-    let is_replicated = partition.leadership().in_sync > 1 && !partition.was_rewound_after(0);
+    // After an unclean election, the whole ISR may lack records. So may the ISR from before this start.
+    let is_replicated =
+        partition.leadership().in_sync > 1 && partition.is_registered() && !partition.was_rewound_after(0);
     // A store that has failed deletes nothing.
     if offsets.is_empty() || partition.is_gone() || is_replicated || has_failed(&copy) {
         return Ok(());

@@ -31,6 +31,10 @@ impl Partition {
         self.is_registered.store(is_registered, Ordering::Release);
     }
 
+    pub(in crate::replica) fn is_registered(&self) -> bool {
+        self.is_registered.load(Ordering::Acquire)
+    }
+
     /// Whether a later leader than that of this epoch has gone on without committed records.
     pub(crate) fn was_rewound_after(&self, leader_epoch: LeaderEpoch) -> bool {
         self.rewound_in.load(Ordering::Acquire) > leader_epoch.max(0)
