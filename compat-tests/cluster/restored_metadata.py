@@ -290,26 +290,27 @@ def test_a_person_elects_when_the_only_leader_of_the_chosen_log_is_from_a_backup
         assert read(controller, "records", "after") == RECORDS
 
 
-def test_a_backup_keeps_its_discarded_records_although_the_broker_is_still_in_sync() -> None:
-    with Cluster(voters=1, outside=2, settings={"broker.session.timeout.ms": 9000}) as cluster:
-        controller, restored, chosen = cluster.nodes.values()
-        stop_with_second_node_ahead(cluster)
-        back_up(restored)
-        elect(cluster, chosen, located_losses=1)
-        cluster.restart(restored)
-        check_all_are_back(controller, "before")
-        write(controller, "records", "live", 3 * RECORDS)
-        delete_records(controller, 3 * RECORDS)
+def test_a_discarded_copy_does_not_win_because_the_last_leader_is_absent() -> None:
+    with Cluster(voters=1, outside=3) as cluster:
+        controller, discarded, chosen, absent = cluster.nodes.values()
+        create(controller, "records", "2:3:4", "--config", "min.insync.replicas=1")
+        write(controller, "records", "before")
+        assert (chosen.stop(), absent.stop()) == (0, 0)
+        write(controller, "records", "discarded", 2 * RECORDS)
+        assert discarded.stop() == 0
 
-        # The controller dies first, so the ISR stays as it is.
-        for node in (controller, chosen, restored):
-            node.kill()
-        restore(cluster, restored)
-        for node in (restored, controller, chosen):
-            node.start()
-        cluster.until_ready([controller, restored, chosen])
+        elect(cluster, chosen, located_losses=1)
+        write(controller, "records", "live")
+        cluster.restart(absent)
         check_all_are_back(controller, "live")
-        assert any(b"after-0" in path.read_bytes() for path in restored.folder.glob("data/truncated/*/*"))
+        assert (absent.stop(), chosen.stop()) == (0, 0)
+        elect(cluster, absent, located_losses=2)
+        assert absent.stop() == 0
+
+        cluster.restart(discarded)
+        cluster.restart(chosen)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        check_all_are_back(controller, "before", "live")
 
 
 def test_a_longer_discarded_copy_still_loses_after_two_restores() -> None:

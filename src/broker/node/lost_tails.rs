@@ -82,5 +82,5 @@ fn locate(broker: &Broker, image: &MetadataImage, id: &TopicIdPartition, tail: L
     partition.check_leader(image.partition(id)?.leader_epoch).ok()?;
 
     let (_, offset) = partition.epoch_end_for_consumer(image, tail.leader_epoch - 1).ok()??;
-    Some(LostTail { resumed_at: Some(offset), ..tail })
+    Some(LostTail { resumed_at: Some(offset), is_at_log_start: offset <= partition.start_offset(), ..tail })
 }

@@ -251,9 +251,9 @@ impl LogEnds {
             if let Some(cut) = image.discarded_from(id, other_last, last_epoch) {
                 // A discarded tail was committed too, but before this log's records.
                 let other_start = other_tail.map_or(other_end, |tail| tail.start_offset);
-                let may_have_returned = |start: i64| image.may_have_returned_to(id, cut.max(start), last_epoch);
-                if !was_chosen && !may_have_returned(other_start) {
-                    return self.doubt_without_witness(image, id, state).filter(|_| may_have_returned(other_end));
+                if !was_chosen && !image.may_have_returned_to(id, cut.max(other_start), last_epoch) {
+                    let may_have_returned = image.may_have_returned_below(id, other_end, last_epoch);
+                    return self.doubt_without_witness(image, id, state).filter(|_| may_have_returned);
                 }
                 // Whoever has raised this log's start never saw that tail.
                 if other_end <= tail.start_offset && (was_chosen || !was_kept) {

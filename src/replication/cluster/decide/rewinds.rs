@@ -206,7 +206,8 @@ mod tests {
     #[test]
     fn a_reported_loss_is_stored_once_and_lies_before_the_current_epoch() {
         let mut image = after_failure(&[1, 2]);
-        let report = |offset| vec![(FIRST, LostTail { leader_epoch: 50, resumed_at: Some(offset) })];
+        let report =
+            |offset| vec![(FIRST, LostTail { leader_epoch: 50, resumed_at: Some(offset), is_at_log_start: false })];
         let noted = note_lost_tails(&image, report(5));
         take(&mut image, &noted.records);
 

@@ -17,11 +17,14 @@ pub struct LostTail {
     pub leader_epoch: LeaderEpoch,
     /// From this offset on, the log may differ from the one before the loss. `None` until a leader has reported it.
     pub resumed_at: Option<i64>,
+    /// Whether that offset was the leader's log start. Then the logs may have parted below it.
+    #[serde(default)]
+    pub is_at_log_start: bool,
 }
 
 impl LostTail {
     pub(super) fn before(leader_epoch: LeaderEpoch) -> Self {
-        Self { leader_epoch, resumed_at: None }
+        Self { leader_epoch, resumed_at: None, is_at_log_start: false }
     }
 }
 
@@ -79,6 +82,12 @@ impl MetadataImage {
     /// its log start if that is higher. `offset` is the higher of the two.
     pub fn may_have_returned_to(&self, id: &TopicIdPartition, offset: i64, epoch: LeaderEpoch) -> bool {
         self.lowest_resumption(id, epoch.saturating_add(1)..=LeaderEpoch::MAX).is_some_and(|lowest| lowest <= offset)
+    }
+
+    /// The same if nobody knows that log start. The discarded log ends at `end_offset`.
+    pub fn may_have_returned_below(&self, id: &TopicIdPartition, end_offset: i64, epoch: LeaderEpoch) -> bool {
+        let later = self.lost_tails_of(id).iter().filter(|tail| tail.leader_epoch > epoch && tail.is_at_log_start);
+        later.filter_map(|tail| tail.resumed_at).any(|offset| offset <= end_offset)
     }
 
     /// Whether the partition is rewound, and no leader has gone on with it yet.
