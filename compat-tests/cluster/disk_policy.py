@@ -184,3 +184,14 @@ def test_disk_policy_first_deletes_what_share_groups_have_read() -> None:
         write(node, "busy", range(400))
         assert start(node, "busy") > 0
         assert (start(node, "a"), start(node, "b")) == (0, 0)
+
+
+def test_disk_policy_takes_records_soon_after_a_retention_is_lowered() -> None:
+    with small_disk({"log.initial.task.delay.ms": "0"}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        taken = write_until_refused(node, "orders", 0)
+
+        tool("configs", "--alter", "--topic", "orders", "--add-config", "retention.ms=1", node=node)
+        eventually("the records are deleted", lambda: start(node, "orders") == taken, 30)
+        write(node, "orders", range(taken, taken + 60))

@@ -24,12 +24,14 @@ use crate::status::few_replicas;
 use crate::status::gauges::{self, Workers};
 use crate::status::lag::{self, Lags};
 use crate::status::losses::Losses;
+use crate::store::Health;
 use crate::types::blocking::may_block;
 use crate::types::id::uuid_from_text;
 use crate::types::limits::RUN_TARGET_BYTES;
 
 /// The maximum interval between checks of partitions that were set aside.
 const STRAY_CHECK: Duration = Duration::from_secs(60);
+const FULL_DISK_CHECK: Duration = Duration::from_secs(2);
 
 /// How often to compare the size of partitions with their `retention.bytes`, if the log directories have grown by so much. More often while they grow.
 const SIZE_CHECK: Duration = Duration::from_millis(250);
@@ -209,8 +211,9 @@ async fn remove_truncated(broker: &Broker, interval: Duration, delay_ms: i64) {
 async fn retention(broker: Arc<Broker>) {
     let config = broker.config();
     let mut ticks = every(millis(config.log_initial_task_delay_ms), millis(config.log_retention_check_interval_ms));
+    ticks.tick().await;
     loop {
-        ticks.tick().await;
+        let changes = broker.replicas.changes();
         let now_ms = wait_for_time_ms(&broker).await;
         let mut moved = 0;
         for partition in broker.replicas.partitions() {
@@ -218,6 +221,22 @@ async fn retention(broker: Arc<Broker>) {
         }
         if moved > 0 {
             info!(partitions = moved, "deleted expired records");
+        }
+
+        tokio::select! {
+            _ = ticks.tick() => {}
+            () = wait_for_change_on_full_disk(&broker, changes) => {}
+        }
+    }
+}
+
+/// Producers are refused, and somebody may have lowered a retention to make room for them.
+async fn wait_for_change_on_full_disk(broker: &Broker, seen_changes: u64) {
+    let is_full = || broker.replicas.stores().iter().any(|store| matches!(store.health(), Health::LowSpace { .. }));
+    loop {
+        tokio::time::sleep(FULL_DISK_CHECK).await;
+        if broker.replicas.changes() != seen_changes && is_full() {
+            return;
         }
     }
 }
