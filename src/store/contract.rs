@@ -35,6 +35,17 @@ pub trait StoreStatus: Send + Sync + 'static {
         false
     }
 
+    /// How many more bytes of records the store takes before space is low.
+    fn headroom_bytes(&self) -> u64 {
+        u64::MAX
+    }
+
+    /// Whether a replacement that can wait may write so much now. Its old runs free nothing before the store has copied
+    /// their neighbours, and the rest of the reserve is for that.
+    fn has_room_to_replace(&self, _bytes: u64) -> bool {
+        true
+    }
+
     /// For how long the disk has hung, if that is `limit` or more. Somebody must ask at least once a second.
     fn stall(&self, _limit: Duration) -> Option<Duration> {
         None

@@ -280,6 +280,14 @@ impl StoreStatus for DiskStore {
         self.shared.queued_writes()
     }
 
+    fn headroom_bytes(&self) -> u64 {
+        self.shared.headroom_bytes()
+    }
+
+    fn has_room_to_replace(&self, bytes: u64) -> bool {
+        self.shared.has_room_to_replace(bytes)
+    }
+
     fn awaits_space(&self) -> bool {
         self.shared.awaits_space()
     }

@@ -68,7 +68,7 @@ static TABLE: &[ConfigKey] = keys! {
     "message.timestamp.type", String, Is("CreateTime"), OneOf(&["CreateTime", "LogAppendTime"]), Medium, ClusterWide, Works:
         "Which time a record has: the one from the producer (CreateTime), or its arrival at the broker (LogAppendTime).";
     "min.cleanable.dirty.ratio", Double, Is("0.5"), Between(0.0, 1.0), Medium, ClusterWide, Works:
-        "A log is compacted again when this share of it is not compacted yet.";
+        "A log is compacted again when this share of it is not compacted yet. On a full disk, 0.1 is enough, unless this is above 0.5.";
     "min.compaction.lag.ms", Long, Is("0"), AtLeast(0.0), Medium, ClusterWide, Works:
         "A record is not compacted before this time has passed.";
     "min.insync.replicas", Int, Is("1"), AtLeast(1.0), Medium, ClusterWide, Works:

@@ -5,6 +5,7 @@
 
 pub mod clean_ends;
 pub mod confirmed_time;
+mod heads;
 mod status;
 
 use ahash::RandomState;
@@ -32,6 +33,7 @@ use crate::types::time::SharedClock;
 use crate::types::{TopicIdPartition, topic_name};
 use clean_ends::CleanEnds;
 use confirmed_time::{ConfirmedTime, Limit};
+use heads::HeadLimits;
 use status::{Status, Tally};
 
 /// Added to the nice value of the thread. With this, the thread gets a tenth of a processor that one other thread keeps
@@ -72,7 +74,15 @@ impl Compactor {
         let (stop, stopped) = oneshot::channel();
         let status = Status::shown_by(&parts.metrics, &parts.clock);
         let (pace, shown) = (Pace::default(), Arc::clone(&status));
-        let work = Work { parts, status, compacted: Chosen::default(), known: HashMap::default(), pace };
+        let work = Work {
+            parts,
+            status,
+            compacted: Chosen::default(),
+            known: HashMap::default(),
+            heads: HeadLimits::default(),
+            was_last_internal: false,
+            pace,
+        };
         let thread = std::thread::Builder::new().name("compactor".into()).spawn(move || {
             if let Err(error) = lower_priority() {
                 debug!(%error, "cannot lower the priority of the compaction thread");
@@ -121,7 +131,15 @@ struct Due {
     clean_end: i64,
     cleanable_end: i64,
     truncations: usize,
+    /// On a full disk, internal topics and others take turns. Commits never end, and other logs may wait long for room.
+    is_its_turn: bool,
     ratio: f64,
+}
+
+impl Due {
+    fn comes_before(&self, other: &Self) -> bool {
+        (self.is_its_turn, self.ratio) > (other.is_its_turn, other.ratio)
+    }
 }
 
 struct Work {
@@ -130,6 +148,8 @@ struct Work {
     /// The partitions with `cleanup.policy=compact`.
     compacted: Chosen,
     known: HashMap<TopicIdPartition, Known, RandomState>,
+    heads: HeadLimits,
+    was_last_internal: bool,
     pace: Pace,
 }
 
@@ -144,6 +164,11 @@ impl Work {
             self.parts.time.forget();
             while let Some(due) = self.dirtiest(only_internal).await {
                 self.compact(&due).await;
+                self.was_last_internal = topic_name::is_internal(due.partition.topic());
+                // Otherwise steady commits could keep this round going, and no other topic would be looked at.
+                if only_internal && looked_at_all.elapsed() >= backoff {
+                    break;
+                }
             }
             if !only_internal {
                 looked_at_all = Instant::now();
@@ -166,6 +191,7 @@ impl Work {
         let has_others = || compacted.partitions().iter().any(|partition| !topic_name::is_internal(partition.topic()));
         if !only_internal && has_others() {
             self.parts.time.renew(Arc::clone(&replicas), compacted.partitions()).await;
+            self.heads = HeadLimits::measure(&replicas, compacted.partitions());
         }
         for partition in compacted.partitions() {
             let limit = match topic_name::is_internal(partition.topic()) {
@@ -175,7 +201,7 @@ impl Work {
             };
             let Some(limit) = limit else { continue };
             match self.look(partition, limit, &mut tally).await {
-                Ok(Some(due)) if dirtiest.as_ref().is_none_or(|most| due.ratio > most.ratio) => dirtiest = Some(due),
+                Ok(Some(due)) if dirtiest.as_ref().is_none_or(|most| due.comes_before(most)) => dirtiest = Some(due),
                 Ok(_) => {}
                 Err(error) => self.failed(partition, &error.into()),
             }
@@ -196,10 +222,10 @@ impl Work {
         let log = partition.log();
         let place = log.place();
         let health = place.store.health();
+        let is_internal = topic_name::is_internal(partition.topic());
         let mut rules = Rules::of(&partition.config(), matches!(health, Health::LowSpace { .. }));
-        if topic_name::is_internal(partition.topic()) {
-            rules.head_bytes = rules.head_bytes.min(INTERNAL_HEAD_BYTES);
-        }
+        let most_head_bytes = if is_internal { INTERNAL_HEAD_BYTES } else { self.heads.bytes_in(place.store.path()) };
+        rules.head_bytes = rules.head_bytes.min(most_head_bytes);
         let known = match self.known.entry(partition.id()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) => {
@@ -228,7 +254,15 @@ impl Work {
         tally.max_delay_ms = tally.max_delay_ms.max(dirt.delay_ms(now_ms));
         let (clean_end, cleanable_end, truncations) = (dirt.clean_end(), dirt.cleanable_end(), dirt.truncations());
         let is_due = dirt.is_due(size_bytes, now_ms);
-        Ok(is_due.then(|| Due { partition: Arc::clone(partition), clean_end, cleanable_end, truncations, ratio }))
+        let is_its_turn = is_internal != self.was_last_internal && place.store.headroom_bytes() == 0;
+        Ok(is_due.then(|| Due {
+            partition: Arc::clone(partition),
+            clean_end,
+            cleanable_end,
+            truncations,
+            is_its_turn,
+            ratio,
+        }))
     }
 
     async fn compact(&mut self, due: &Due) {

@@ -10,7 +10,7 @@ use ahash::HashSet;
 use smallvec::smallvec;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use uuid::Uuid;
 
 use self::source::{LiveRun, Round, Source};
@@ -39,6 +39,8 @@ const JOINED_SPAN_MS: i64 = 10 * 60 * 1000;
 
 /// The smallest file for moved runs, so that many small jobs do not create many small files.
 const SMALLEST_OUTPUT_BYTES: u64 = 4 * 1024 * 1024;
+/// On a full disk, a move is tried several times a second.
+const WARNING_PAUSE: Duration = Duration::from_secs(60);
 
 /// Changes of the index that are not logged: messages to the writer, mostly from the mover.
 pub(crate) enum Moved {
@@ -61,6 +63,9 @@ pub(crate) trait WriterLink: Send + Sync {
 
     /// Frees spare space for such a flush, if the disk is full. Blocks.
     fn make_room_for(&self, bytes: u64);
+
+    /// Looks at the free space now. Blocks.
+    fn check_space(&self);
 
     /// Whether dead files must be removed soon.
     fn is_short_of_space(&self) -> bool;
@@ -109,6 +114,7 @@ pub(crate) struct Mover {
     unsynced_bytes: u64,
     /// Size of the next file.
     output_bytes: u64,
+    warned_at: Option<Instant>,
 }
 
 impl Mover {
@@ -125,6 +131,7 @@ impl Mover {
             copied_bytes: 0,
             relocations: Vec::new(),
             unsynced_bytes: 0,
+            warned_at: None,
         }
     }
 
@@ -156,7 +163,8 @@ impl Mover {
         self.relocations.clear();
         self.unsynced_bytes = 0;
         self.close_output();
-        if !self.shared.moves.is_stopped() {
+        if !self.shared.moves.is_stopped() && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            self.warned_at = Some(Instant::now());
             tracing::warn!(path = %self.shared.options.path.display(), %error, "cannot move records to free disk space; trying again later");
         }
     }
@@ -310,6 +318,9 @@ impl Mover {
         // Earlier copies go first, so that the answer below is only about this relocation.
         self.write_copied()?;
         self.relocate()?;
+        if self.shared.writer.is_short_of_space() {
+            self.output_bytes = self.output_bytes.min(SMALLEST_OUTPUT_BYTES);
+        }
         for (base_offset, mut row) in self.write_entries(entries)? {
             row.max_timestamp_so_far_ms = so_far_ms;
             relocation.new.push((base_offset, row));
@@ -355,6 +366,7 @@ impl Mover {
                 let file = make_file(&*self.disk, self.store_id, self.next_file_id, size_bytes)
                     .map_err(|error| failed(self.next_file_id, &error))?;
                 self.next_file_id += 1;
+                self.shared.writer.check_space();
                 let position = FILE_HEADER_BYTES as u64;
                 let named = HashSet::default();
                 self.output.insert(Output { file, position, sequence: 1, group_crc: 0, is_known: false, named })

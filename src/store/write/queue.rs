@@ -499,6 +499,15 @@ impl Shared {
         self.unpromised_bytes().min(budget_bytes.saturating_sub(self.used_bytes()))
     }
 
+    pub(crate) fn headroom_bytes(&self) -> u64 {
+        self.free_bytes().saturating_sub(self.reserves.floor_bytes)
+    }
+
+    /// Half of the reserve is more than a record file.
+    pub(crate) fn has_room_to_replace(&self, bytes: u64) -> bool {
+        self.unpromised_bytes() >= bytes + self.reserves.floor_bytes / 2
+    }
+
     /// How much a copy that can wait may take, so that space does not become short.
     pub(crate) fn spare_bytes(&self) -> u64 {
         self.free_bytes().saturating_sub(self.reserves.floor_bytes.saturating_mul(2))
@@ -603,6 +612,10 @@ impl WriterLink for Shared {
         let released_bytes = spare::release(&self.path, bytes + SMALLEST_FLUSH_BYTES + BLOCK_BYTES as u64);
         let usable_bytes = self.usable_bytes.load(Ordering::Relaxed);
         self.usable_bytes.store(usable_bytes.saturating_add(released_bytes), Ordering::Relaxed);
+    }
+
+    fn check_space(&self) {
+        self.note_space(self.reader.disk.space());
     }
 
     fn is_short_of_space(&self) -> bool {

@@ -10,6 +10,11 @@ use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 /// The number of runs that are listed at once.
 const PAGE_RUNS: usize = 1000;
 
+/// With the usual ratio, a log that fills half of the disk would never be dirty enough again.
+const LOW_SPACE_RATIO: f64 = 0.1;
+/// A higher one holds on a full disk too, because people set it to keep old values.
+const USUAL_RATIO: f64 = 0.5;
+
 /// Which runs may be compacted, and when a log is dirty enough.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rules {
@@ -30,12 +35,13 @@ impl Rules {
     /// A disk that is nearly full has no room for heads.
     pub fn of(config: &TopicConfig, is_low_on_space: bool) -> Self {
         let head_bytes = if is_low_on_space { 0 } else { u64::try_from(config.segment_bytes).unwrap_or(0) };
+        let ratio = config.min_cleanable_dirty_ratio;
         Self {
             min_lag_ms: config.min_compaction_lag_ms,
             max_lag_ms: config.max_compaction_lag_ms,
             head_bytes,
             head_ms: config.segment_ms.min(config.max_compaction_lag_ms),
-            min_ratio: config.min_cleanable_dirty_ratio,
+            min_ratio: if is_low_on_space && ratio <= USUAL_RATIO { ratio.min(LOW_SPACE_RATIO) } else { ratio },
         }
     }
 

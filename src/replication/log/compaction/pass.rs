@@ -6,7 +6,9 @@
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 use thiserror::Error;
+use tokio::time::{Instant, sleep};
 
 use super::filter::{Filter, LastWrite, LastWrites, Left};
 use super::key_map::KeyMap;
@@ -27,6 +29,7 @@ use crate::types::limits::RUN_TARGET_BYTES;
 const READ_BYTES: usize = RUN_TARGET_BYTES;
 /// The size of the new runs that the store takes at once.
 const STEP_BYTES: usize = 4 * RUN_TARGET_BYTES;
+const SMALLEST_STEP_BYTES: u64 = 256 * 1024;
 /// The maximum number of runs that the store replaces at once. Appends wait while it does that.
 const STEP_RUNS: usize = 256;
 /// A run up to this size is joined with a neighbour that is written again, even if it loses nothing. Otherwise many
@@ -34,6 +37,11 @@ const STEP_RUNS: usize = 256;
 const SHORT_RUN_BYTES: u64 = 64 * 1024;
 /// How many times in a row the store may change runs between the read and the replacement.
 const MOST_RETRIES: usize = 20;
+/// A step that shrinks its runs by this factor may use the last free space. Committed offsets do that.
+const URGENT_SHRINK_FACTOR: u64 = 16;
+/// How long any other step waits for the store to free space.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
+const ROOM_CHECK: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Order {
@@ -74,6 +82,8 @@ pub enum CompactionError {
     Stopped,
     #[error("the store moved the records {MOST_RETRIES} times during the compaction")]
     Busy,
+    #[error("the disk has no room for the compacted records")]
+    NoRoom,
 }
 
 impl From<StoreError> for CompactionError {
@@ -257,7 +267,9 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         let left = self.left_of(run, sweep.at, filter, &mut sweep.markers).await;
         let left = left.map_err(|error| self.damaged(&run.info, &error))?;
         let stays = !left.is_changed && (sweep.step.is_empty() || run.info.length_bytes > SHORT_RUN_BYTES);
-        if (stays || sweep.step.is_full()) && !self.settle(sweep).await? {
+        // The reserve of a small disk is less than a whole step.
+        let is_full = sweep.step.is_full() || self.outgrows_room(&sweep.step, run);
+        if (stays || is_full) && !self.settle(sweep).await? {
             return Ok(false);
         }
         self.report.bytes_read += run.info.length_bytes;
@@ -318,7 +330,12 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
             return Ok(true);
         }
         let replacement = std::mem::take(&mut sweep.step).finish(self.place.local_id);
-        let bytes = replacement.runs.iter().map(|run| run.batches.len() as u64).sum();
+        let bytes: u64 = replacement.runs.iter().map(|run| run.batches.len() as u64).sum();
+        let replaced_bytes: u64 = replacement.replaced.iter().map(|run| run.length_bytes).sum();
+        if bytes * URGENT_SHRINK_FACTOR > replaced_bytes {
+            self.wait_for_room(bytes).await?;
+        }
+
         if self.place.store.replace(replacement).await? {
             sweep.retries = 0;
             self.report.bytes_written += bytes;
@@ -331,6 +348,23 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         }
         (sweep.at, sweep.markers) = sweep.begun.clone();
         Ok(false)
+    }
+
+    fn outgrows_room(&self, step: &Step, next: &Run) -> bool {
+        let bytes = step.new_bytes as u64;
+        bytes >= SMALLEST_STEP_BYTES && !self.place.store.has_room_to_replace(bytes + next.info.length_bytes)
+    }
+
+    async fn wait_for_room(&self, bytes: u64) -> Result<(), CompactionError> {
+        let deadline = Instant::now() + ROOM_TIMEOUT;
+        while !self.place.store.has_room_to_replace(bytes) {
+            if Instant::now() >= deadline {
+                return Err(CompactionError::NoRoom);
+            }
+            sleep(ROOM_CHECK).await;
+            self.spend(0).await?;
+        }
+        Ok(())
     }
 
     async fn read(&self, from_offset: i64, end_offset: i64) -> Result<Vec<Run>, CompactionError> {

@@ -1,0 +1,47 @@
+"""A compacted topic with default settings takes more records than its disk has room for."""
+
+import random
+
+from confluent_kafka import KafkaError, Message, Producer
+from disk_policy import create, small_disk
+from load import read_all
+from runner import Schedule
+
+VALUE_BYTES = 4000
+
+
+def update_keys(partitions: int, live_mb: int, written_mb: int, backoff_ms: int) -> None:
+    newest: dict[str, str] = {}
+    errors: list[KafkaError] = []
+    keys = random.Random(1)
+
+    def note(error: KafkaError | None, message: Message) -> None:
+        if error:
+            errors.append(error)
+        newest[message.key().decode()] = message.value().decode()
+
+    with small_disk({"log.cleanup.policy": "compact", "log.cleaner.backoff.ms": str(backoff_ms)}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "state", ",".join("1" * partitions))
+        producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True, "message.timeout.ms": 90_000, "log_level": 0})
+        for number in range(written_mb * 1_000_000 // VALUE_BYTES):
+            key = keys.randrange(live_mb * 1_000_000 // VALUE_BYTES)
+            producer.produce("state", f"{key} {number}".ljust(VALUE_BYTES), str(key), on_delivery=note)
+            # So each record file has a little of every partition.
+            if number % (8 * partitions) == 0:
+                producer.flush()
+                assert not errors, errors[0]
+        producer.flush()
+
+        stored = {record.value.split()[0]: record.value for record in read_all(node.bootstrap, "state", partitions, "")}
+        assert stored == newest
+
+
+@Schedule(seconds=20)
+def test_crowded_compaction_frees_a_disk_that_is_full_already() -> None:
+    update_keys(partitions=4, live_mb=30, written_mb=90, backoff_ms=5000)
+
+
+@Schedule(seconds=15)
+def test_crowded_compaction_of_many_partitions_keeps_up() -> None:
+    update_keys(partitions=40, live_mb=25, written_mb=90, backoff_ms=100)
