@@ -297,6 +297,7 @@ def test_filled_disk_takes_writes_again_when_its_quota_is_raised() -> None:
         exceed_quota = ["strace", "-f", "-o", os.devnull, "-e", "trace=fallocate", "-e", "inject=fallocate:error=EDQUOT"]
         with subprocess.Popen([*exceed_quota, "-p", str(node.process.pid)], stderr=subprocess.PIPE, text=True) as quota:
             try:
+                assert quota.stderr
                 assert "attached" in quota.stderr.readline()
                 written = pool.submit(write, node, "orders", range(4, 160))
                 eventually("the writer waits", lambda: "writes wait until there is space" in node.log, 60)
