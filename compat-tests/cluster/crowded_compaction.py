@@ -4,13 +4,15 @@ import random
 
 from confluent_kafka import KafkaError, Message, Producer
 from disk_policy import create, small_disk
+from filled_disks import MIB, fill
 from load import read_all
 from runner import Schedule
 
 VALUE_BYTES = 4000
 
 
-def update_keys(partitions: int, live_mb: int, written_mb: int, backoff_ms: int) -> None:
+def update_keys(partitions: int, live_mb: int, written_mb: int, backoff_ms: int, filled_after: int | None = None) -> None:
+    """After `filled_after` records, another program takes more than half of the disk's reserve."""
     newest: dict[str, str] = {}
     errors: list[KafkaError] = []
     keys = random.Random(1)
@@ -31,6 +33,8 @@ def update_keys(partitions: int, live_mb: int, written_mb: int, backoff_ms: int)
             if number % (8 * partitions) == 0:
                 producer.flush()
                 assert not errors, errors[0]
+            if number == filled_after:
+                fill(node, left_bytes=2 * MIB)
         producer.flush()
 
         stored = {record.value.split()[0]: record.value for record in read_all(node.bootstrap, "state", partitions, "")}
@@ -45,3 +49,8 @@ def test_crowded_compaction_frees_a_disk_that_is_full_already() -> None:
 @Schedule(seconds=15)
 def test_crowded_compaction_of_many_partitions_keeps_up() -> None:
     update_keys(partitions=40, live_mb=25, written_mb=90, backoff_ms=100)
+
+
+@Schedule(seconds=15)
+def test_crowded_compaction_goes_on_when_only_it_can_make_room() -> None:
+    update_keys(partitions=40, live_mb=4, written_mb=35, backoff_ms=100, filled_after=6400)

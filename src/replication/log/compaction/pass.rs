@@ -37,8 +37,10 @@ const STEP_RUNS: usize = 256;
 const SHORT_RUN_BYTES: u64 = 64 * 1024;
 /// How many times in a row the store may change runs between the read and the replacement.
 const MOST_RETRIES: usize = 20;
-/// A step that shrinks its runs by this factor may use the last free space. Committed offsets do that.
+/// A step that shrinks its runs by this factor never waits for room. Committed offsets do that.
 const URGENT_SHRINK_FACTOR: u64 = 16;
+/// A step that halves its runs only gives the store a turn to free space. The store may need more dead runs for that.
+const ROOM_PAUSE: Duration = Duration::from_millis(500);
 /// How long any other step waits for the store to free space.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
 const ROOM_CHECK: Duration = Duration::from_millis(50);
@@ -332,9 +334,7 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         let replacement = std::mem::take(&mut sweep.step).finish(self.place.local_id);
         let bytes: u64 = replacement.runs.iter().map(|run| run.batches.len() as u64).sum();
         let replaced_bytes: u64 = replacement.replaced.iter().map(|run| run.length_bytes).sum();
-        if bytes * URGENT_SHRINK_FACTOR > replaced_bytes {
-            self.wait_for_room(bytes).await?;
-        }
+        self.wait_for_room(bytes, replaced_bytes).await?;
 
         if self.place.store.replace(replacement).await? {
             sweep.retries = 0;
@@ -355,11 +355,16 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
         bytes >= SMALLEST_STEP_BYTES && !self.place.store.has_room_to_replace(bytes + next.info.length_bytes)
     }
 
-    async fn wait_for_room(&self, bytes: u64) -> Result<(), CompactionError> {
-        let deadline = Instant::now() + ROOM_TIMEOUT;
+    async fn wait_for_room(&self, bytes: u64, replaced_bytes: u64) -> Result<(), CompactionError> {
+        if bytes * URGENT_SHRINK_FACTOR <= replaced_bytes {
+            return Ok(());
+        }
+
+        let is_halved = bytes * 2 <= replaced_bytes;
+        let deadline = Instant::now() + if is_halved { ROOM_PAUSE } else { ROOM_TIMEOUT };
         while !self.place.store.has_room_to_replace(bytes) {
             if Instant::now() >= deadline {
-                return Err(CompactionError::NoRoom);
+                return if is_halved { Ok(()) } else { Err(CompactionError::NoRoom) };
             }
             sleep(ROOM_CHECK).await;
             self.spend(0).await?;
