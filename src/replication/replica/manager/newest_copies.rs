@@ -110,9 +110,15 @@ impl Differences {
     ) -> Result<(), StoreError> {
         let mut complete = Vec::new();
         for (store, row) in copies {
-            if let Some(version) = Version::read(&***store, row.local_id)? {
+            let read = || {
+                let Some(version) = Version::read(&***store, row.local_id)? else { return Ok(None) };
                 let rank = rows::rank_of_copy(&***store, row, Standing::Current { moves: version.moves })?;
-                complete.push((rank, version, *store, row));
+                Ok(Some((rank, version, *store, row)))
+            };
+            match read() {
+                // This start deletes the source of a finished move in the background.
+                Err(StoreError::UnknownPartition(_)) => {}
+                copy => complete.extend(copy?),
             }
         }
         complete.sort_by_key(|(rank, ..)| *rank);
