@@ -11,7 +11,7 @@ from stores import FolderStore
 from test_compacted import COMPACTED, compact_once, delete, values_of
 from test_last_copies import spoil_disk
 from test_replicas import until_in_sync
-from test_restored_policy import TIERED, delete_first_key_and_tier, lose_first_objects
+from test_restored_policy import TIERED, check_ways_out, delete_first_key_and_tier, lose_first_objects
 from test_two_histories import stays_unreadable
 from test_unclean_elections import elect
 
@@ -82,15 +82,6 @@ def restore_from_before_deletion(site: Site, restored: Node, topics: list[Topic]
     same(restored.stop(), 0)
     restored.empty()
     backup.rename(restored.folder / "data")
-
-
-def check_ways_out(site: Site, folder: FolderStore, lost: dict[str, bytes], put_back: Topic, copied: Topic) -> None:
-    for key, content in lost.items():
-        if key.startswith(put_back.folder):
-            folder.put(key, content)
-    same(put_back.read()[:249], list(range(1, 250)))
-    site.alter(copied, "ottla.outdated.replica.policy=copy")
-    same(copied.read()[:250], list(range(250)))
 
 
 @Schedule(seconds=20)

@@ -56,6 +56,15 @@ def delete_first_key_and_tier(site: Site, topic: Topic) -> None:
     topic.until_evicted(topic.offset(LATEST))
 
 
+def check_ways_out(site: Site, folder: FolderStore, lost: dict[str, bytes], put_back: Topic, copied: Topic) -> None:
+    for key, content in lost.items():
+        if key.startswith(put_back.folder):
+            folder.put(key, content)
+    same(put_back.read()[:249], list(range(1, 250)))
+    site.alter(copied, "ottla.outdated.replica.policy=copy")
+    same(copied.read()[:250], list(range(250)))
+
+
 def lose_first_objects(folder: FolderStore, topics: list[Topic]) -> dict[str, bytes]:
     lost = {key: folder.get(key) for topic in topics for key in topic.segments(folder) if first_offset(key) == 0}
     for key in lost:
@@ -98,12 +107,7 @@ def test_an_old_upload_brings_a_deleted_key_back_only_if_a_person_asks(folder: F
             stays_unreadable(site, topic, 0)
             same(topic.read(150)[:100], list(range(150, 250)))
 
-        for key, content in lost.items():
-            if key.startswith(put_back.folder):
-                folder.put(key, content)
-        same(put_back.read()[:249], list(range(1, 250)))
-        site.alter(copied, "ottla.outdated.replica.policy=copy")
-        same(copied.read()[:250], list(range(250)))
+        check_ways_out(site, folder, lost, put_back, copied)
 
 
 @Schedule(seconds=20)
