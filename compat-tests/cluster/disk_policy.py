@@ -195,3 +195,29 @@ def test_disk_policy_takes_records_soon_after_a_retention_is_lowered() -> None:
         tool("configs", "--alter", "--topic", "orders", "--add-config", "retention.ms=1", node=node)
         eventually("the records are deleted", lambda: start(node, "orders") == taken, 30)
         write(node, "orders", range(taken, taken + 60))
+
+
+@Schedule(seconds=10)
+def test_disk_policy_keeps_a_full_follower_out_of_the_isr_until_it_has_room() -> None:
+    """Below `min.insync.replicas` the high watermark stands still, so the follower has all committed records."""
+    with small_disk({}, outside=1) as cluster:
+        follower, leader = cluster.nodes[1], cluster.nodes[2]
+        create(leader, "old", "1")
+        create(leader, "orders", "2:1")
+        tool("configs", "--alter", "--topic", "orders", "--add-config", "min.insync.replicas=2", node=leader)
+        write(leader, "old", range(150))
+        with kafka.KafkaProducer(bootstrap_servers=leader.bootstrap, acks=1, enable_idempotence=False) as producer:
+            for number in range(100):
+                producer.send("orders", value(number), partition=0).get(LIMIT_S)
+        until_in_sync(cluster, 1, "orders")
+
+        with kafka.KafkaProducer(bootstrap_servers=leader.bootstrap, acks="all", enable_idempotence=False, retries=0) as producer:
+            for _ in range(500):
+                with contextlib.suppress(kafka.errors.NotEnoughReplicasError):
+                    producer.send("orders", b"refused", partition=0).get(LIMIT_S)
+                    raise AssertionError("the follower has no room for this record")
+        assert follower.log.count("this broker cannot store records") < 10
+
+        tool("topics", "--delete", "--topic", "old", node=leader)
+        until_in_sync(cluster, 2, "orders")
+        read_all_and_commit(leader, "orders", 100)

@@ -39,8 +39,9 @@ struct Follower {
     is_new_copy: bool,
     /// Whether the quorum may elect it without an unclean election.
     is_counted_on: bool,
-    /// It has left the ISR since its last fetch. It may be cut off or damaged, so that fetch does not let it in again.
-    owes_fetch: bool,
+    /// It has left the ISR, and may be cut off, damaged or full. So it needs a fetch that gets further, or to the end of
+    /// the log. Below `min.insync.replicas` the high watermark stands still, and a full one would come and go for ever.
+    owes_progress: bool,
     /// Where its log ends, if it keeps records that this leader may have lost (`partition/lost_tail.rs`).
     longer_end: Option<i64>,
 }
@@ -56,7 +57,7 @@ impl Follower {
             last_fetch: None,
             is_new_copy: false,
             is_counted_on: true,
-            owes_fetch: false,
+            owes_progress: false,
             longer_end: None,
         }
     }
@@ -160,7 +161,7 @@ impl Followers {
         }
         let gone: Replicas = self.isr.iter().copied().filter(|id| !state.isr.contains(id)).collect();
         gone.iter().for_each(|id| self.lost(*id));
-        self.set_owes_fetch(&gone, true);
+        self.set_owes_progress(&gone, true);
         self.isr = state.isr.clone();
         self.note_counted_on(state);
         self.set_min_in_sync(self.min_in_sync);
@@ -195,12 +196,12 @@ impl Followers {
 
     /// These brokers have registered anew. Their last fetch may be the first one of the new process.
     pub fn have_restarted(&mut self, ids: &[BrokerId]) {
-        self.set_owes_fetch(ids, false);
+        self.set_owes_progress(ids, false);
     }
 
-    fn set_owes_fetch(&mut self, ids: &[BrokerId], owes_fetch: bool) {
+    fn set_owes_progress(&mut self, ids: &[BrokerId], owes_progress: bool) {
         for follower in self.followers.iter_mut().filter(|follower| ids.contains(&follower.id)) {
-            follower.owes_fetch = owes_fetch;
+            follower.owes_progress = owes_progress;
         }
     }
 
@@ -263,7 +264,7 @@ impl Followers {
         }
         // A new process may run on a backup.
         follower.is_new_copy &= fetch.broker_epoch == follower.broker_epoch;
-        follower.owes_fetch = false;
+        follower.owes_progress &= fetch.fetch_offset == follower.end_offset && fetch.fetch_offset < end_offset;
         follower.end_offset = fetch.fetch_offset;
         follower.longer_end = None;
         follower.broker_epoch = fetch.broker_epoch;
@@ -387,7 +388,7 @@ impl Followers {
 
     fn is_newcomer(&self, follower: &Follower, high_watermark: i64) -> bool {
         !self.isr.contains(&follower.id)
-            && !follower.owes_fetch
+            && !follower.owes_progress
             && follower.end_offset >= high_watermark
             && follower.end_offset >= self.epoch_start_offset
     }
@@ -522,6 +523,18 @@ mod tests {
         followers.update(ME, &next(&[1], 2));
         followers.fetched(&fetch(2, 11), 11, false);
         assert!(followers.has_newcomer(11));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_that_has_left_returns_only_when_it_copies_again() {
+        let mut followers = Followers::new(ME, &state(&[1, 2]), LAG, 0);
+        followers.fetched(&fetch(2, 10), 20, false);
+        followers.update(ME, &next(&[1], 1));
+
+        followers.fetched(&fetch(2, 10), 20, false);
+        assert!(!followers.has_newcomer(10));
+        followers.fetched(&fetch(2, 11), 20, false);
+        assert!(followers.has_newcomer(10));
     }
 
     #[tokio::test(start_paused = true)]
