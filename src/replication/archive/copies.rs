@@ -139,12 +139,9 @@ impl<'a> Copies<'a> {
 
     /// The source's broker, if that has not compacted up to the purged end.
     async fn id_if_outdated(&mut self, source: Source) -> Result<Option<BrokerId>, ArchiveError> {
-        let log = self.partition.log();
+        let own_id = self.archiver.replicas.broker_id();
         Ok(match source {
-            Source::Disk => {
-                let compacted_end = log.clean_end()?.max(log.purged_end()?);
-                (compacted_end < self.purged_end).then(|| self.archiver.replicas.broker_id())
-            }
+            Source::Disk => (self.partition.compacted_end()? < self.purged_end).then_some(own_id),
             Source::Peer(peer) => (!self.peers.is_compacted(peer, self.purged_end).await).then_some(peer),
             Source::Object(_) => None,
         })
