@@ -114,7 +114,9 @@ pub(crate) struct Mover {
     unsynced_bytes: u64,
     /// Size of the next file.
     output_bytes: u64,
-    warned_at: Option<Instant>,
+    told_of_full_disk_at: Option<Instant>,
+    /// Apart from a full disk, whose warnings would hide it.
+    told_of_failure_at: Option<Instant>,
 }
 
 impl Mover {
@@ -131,7 +133,8 @@ impl Mover {
             copied_bytes: 0,
             relocations: Vec::new(),
             unsynced_bytes: 0,
-            warned_at: None,
+            told_of_full_disk_at: None,
+            told_of_failure_at: None,
         }
     }
 
@@ -163,8 +166,13 @@ impl Mover {
         self.relocations.clear();
         self.unsynced_bytes = 0;
         self.close_output();
-        if !self.shared.moves.is_stopped() && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
-            self.warned_at = Some(Instant::now());
+
+        let warned_at = match spare::tells_of_full_disk(&error.to_string()) {
+            true => &mut self.told_of_full_disk_at,
+            false => &mut self.told_of_failure_at,
+        };
+        if !self.shared.moves.is_stopped() && warned_at.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
+            *warned_at = Some(Instant::now());
             tracing::warn!(path = %self.shared.options.path.display(), %error, "cannot move records to free disk space; trying again later");
         }
     }
@@ -361,7 +369,7 @@ impl Mover {
                 let size_bytes = self.output_bytes.max(needed + FILE_HEADER_BYTES as u64);
                 // An attempt that fails would take the space of a flush for a moment.
                 if !self.shared.writer.has_room_for(size_bytes) {
-                    return Err(failed(self.next_file_id, &std::io::ErrorKind::StorageFull.into()));
+                    return Err(failed(self.next_file_id, &rustix::io::Errno::NOSPC.into()));
                 }
                 let file = make_file(&*self.disk, self.store_id, self.next_file_id, size_bytes)
                     .map_err(|error| failed(self.next_file_id, &error))?;

@@ -76,7 +76,7 @@ pub fn with_advice(error: String) -> String {
 }
 
 /// RocksDB's errors have only a text.
-fn tells_of_full_disk(error: &str) -> bool {
+pub(super) fn tells_of_full_disk(error: &str) -> bool {
     error.contains("No space left on device") || error.contains("Disk quota exceeded")
 }
 
