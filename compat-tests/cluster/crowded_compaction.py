@@ -3,9 +3,10 @@
 import random
 
 from confluent_kafka import KafkaError, Message, Producer
-from disk_policy import create, small_disk
-from filled_disks import MIB, fill
-from load import read_all
+from disk_policy import create, read_all_and_commit, small_disk, value
+from filled_disks import MIB, fill, free_bytes
+from load import flush, read_all
+from nodes import eventually, tool
 from runner import Schedule
 
 VALUE_BYTES = 4000
@@ -54,3 +55,31 @@ def test_crowded_compaction_of_many_partitions_keeps_up() -> None:
 @Schedule(seconds=15)
 def test_crowded_compaction_goes_on_when_only_it_can_make_room() -> None:
     update_keys(partitions=40, live_mb=4, written_mb=35, backoff_ms=100, filled_after=6400)
+
+
+@Schedule(seconds=20)
+def test_crowded_compaction_that_frees_nothing_leaves_room_for_commits() -> None:
+    """The compacted topic has 4 % of each record file, which is too little to copy the file for."""
+    with small_disk({"log.cleaner.backoff.ms": "100"}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "orders", "1")
+        not_yet = ("--config", "cleanup.policy=compact", "--config", "min.compaction.lag.ms=3600000")
+        tool("topics", "--create", "--topic", "state", "--partitions", 1, *not_yet, node=node)
+        producer = Producer({"bootstrap.servers": node.bootstrap, "linger.ms": 0, "log_level": 0})
+        for number in range(190):
+            producer.produce("orders", value(number))
+            for _ in range(3):
+                producer.produce("state", b"x" * 3300, str(number))
+            flush(producer)
+        read_all_and_commit(node, "orders", 190)
+
+        filler = fill(node)
+        eventually("the ballast is gone", lambda: not (filler.parent / "ballast").exists())
+        # A quarter of the reserve is 1.5 MiB.
+        filler.unlink()
+        fill(node, left_bytes=MIB * 7 // 4)
+        tool("configs", "--alter", "--topic", "state", "--delete-config", "min.compaction.lag.ms", node=node)
+
+        eventually("compaction gives up", lambda: "no room for the compacted records" in node.log, 40)
+        assert free_bytes(node) > MIB // 2, "it has taken more than one file"
+        read_all_and_commit(node, "orders", 190)

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use crate::types::piece::Piece;
 use crate::{
-    AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement, Retention, Run,
-    RunInfo, Select, Space, StateKind, StoreError, Write, WrittenEnd,
+    AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, PartitionRow, ReadRequest, Replacement, Reserve,
+    Retention, Run, RunInfo, Select, Space, StateKind, StoreError, Write, WrittenEnd,
 };
 
 /// One log directory, for those who own it. `disk::DiskStore` and `MemoryStore` of the tests pass the same conformance
@@ -40,10 +40,10 @@ pub trait StoreStatus: Send + Sync + 'static {
         u64::MAX
     }
 
-    /// Whether a replacement that can wait may write so much now. Its old runs free nothing before the store has copied
-    /// their neighbours, and the rest of the reserve is for that.
-    fn has_room_to_replace(&self, _bytes: u64) -> bool {
-        true
+    /// What is left of the reserve after a replacement of this size. Its old runs free nothing before the store has
+    /// copied their neighbours, and maybe not even then.
+    fn reserve_after(&self, _bytes: u64) -> Reserve {
+        Reserve::Enough
     }
 
     /// For how long the disk has hung, if that is `limit` or more. Somebody must ask at least once a second.

@@ -46,7 +46,7 @@ use super::write::spool::{Backlog, Spool};
 use super::write::writer::{Start, Writer};
 use super::{
     AdoptedLog, BoxFuture, Done, Durability, Health, LocalId, LogStore, PartitionRow, ReadRequest, Replacement,
-    Retention, Run, RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
+    Reserve, Retention, Run, RunInfo, Select, Space, StateKind, StoreAdmin, StoreError, StoreSpace, StoreStatus, Write,
 };
 use crate::types::piece::Piece;
 
@@ -284,8 +284,8 @@ impl StoreStatus for DiskStore {
         self.shared.headroom_bytes()
     }
 
-    fn has_room_to_replace(&self, bytes: u64) -> bool {
-        self.shared.has_room_to_replace(bytes)
+    fn reserve_after(&self, bytes: u64) -> Reserve {
+        self.shared.reserve_after(bytes)
     }
 
     fn awaits_space(&self) -> bool {

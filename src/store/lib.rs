@@ -354,6 +354,16 @@ pub enum Health {
     },
 }
 
+/// How much is free of the space that producers may not take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reserve {
+    /// There is room to copy a record file, and so to free one.
+    Enough,
+    /// Less than that, but committed offsets are still taken.
+    Scarce,
+    Exhausted,
+}
+
 /// Sizes of the file system that holds the log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {

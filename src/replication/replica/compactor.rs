@@ -26,7 +26,7 @@ use crate::log::LogError;
 use crate::log::compaction::dirt::{Dirt, Rules};
 use crate::log::compaction::pass::{CompactionError, Order, compact};
 use crate::metrics::Registry;
-use crate::store::{Health, StoreError};
+use crate::store::{Health, Reserve, StoreError};
 use crate::types::budget::Budget;
 use crate::types::pace::Pace;
 use crate::types::time::SharedClock;
@@ -123,6 +123,8 @@ struct Known {
     dirt: Dirt,
     /// Damaged partitions are not tried again before the next start.
     is_damaged: bool,
+    /// Whether its last pass ended because the disk had no room.
+    lacked_room: bool,
     rests_until: Instant,
 }
 
@@ -131,15 +133,20 @@ struct Due {
     clean_end: i64,
     cleanable_end: i64,
     truncations: usize,
-    /// On a full disk, internal topics and others take turns. Commits never end, and other logs may wait long for room.
-    is_its_turn: bool,
-    ratio: f64,
+    priority: Priority,
 }
 
-impl Due {
-    fn comes_before(&self, other: &Self) -> bool {
-        (self.is_its_turn, self.ratio) > (other.is_its_turn, other.ratio)
-    }
+/// The highest goes first, and earlier fields count more.
+///
+/// A pass that waits for room holds up all others, and its log stays as dirty as it was. So the ratio alone would let a
+/// few such logs keep the compactor busy for ever.
+#[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
+struct Priority {
+    has_room: bool,
+    /// On a full disk, internal topics and others take turns, because commits never end.
+    is_its_turn: bool,
+    had_room_last_time: bool,
+    ratio: f64,
 }
 
 struct Work {
@@ -201,7 +208,9 @@ impl Work {
             };
             let Some(limit) = limit else { continue };
             match self.look(partition, limit, &mut tally).await {
-                Ok(Some(due)) if dirtiest.as_ref().is_none_or(|most| due.comes_before(most)) => dirtiest = Some(due),
+                Ok(Some(due)) if dirtiest.as_ref().is_none_or(|most| due.priority > most.priority) => {
+                    dirtiest = Some(due)
+                }
                 Ok(_) => {}
                 Err(error) => self.failed(partition, &error.into()),
             }
@@ -231,7 +240,8 @@ impl Work {
             Entry::Vacant(place) => {
                 let clean_end = log.clean_end();
                 let dirt = Dirt::new(clean_end.as_ref().map_or(0, |offset| *offset), rules);
-                let known = place.insert(Known { dirt, is_damaged: false, rests_until: Instant::now() });
+                let known =
+                    place.insert(Known { dirt, is_damaged: false, lacked_room: false, rests_until: Instant::now() });
                 clean_end?;
                 known
             }
@@ -254,15 +264,13 @@ impl Work {
         tally.max_delay_ms = tally.max_delay_ms.max(dirt.delay_ms(now_ms));
         let (clean_end, cleanable_end, truncations) = (dirt.clean_end(), dirt.cleanable_end(), dirt.truncations());
         let is_due = dirt.is_due(size_bytes, now_ms);
-        let is_its_turn = is_internal != self.was_last_internal && place.store.headroom_bytes() == 0;
-        Ok(is_due.then(|| Due {
-            partition: Arc::clone(partition),
-            clean_end,
-            cleanable_end,
-            truncations,
-            is_its_turn,
+        let priority = Priority {
+            has_room: place.store.reserve_after(0) == Reserve::Enough,
+            is_its_turn: is_internal != self.was_last_internal && place.store.headroom_bytes() == 0,
+            had_room_last_time: !known.lacked_room,
             ratio,
-        }))
+        };
+        Ok(is_due.then(|| Due { partition: Arc::clone(partition), clean_end, cleanable_end, truncations, priority }))
     }
 
     async fn compact(&mut self, due: &Due) {
@@ -282,6 +290,7 @@ impl Work {
             delete_retention_ms: partition.config().delete_retention_ms.saturating_add(own_ms - now_ms),
             purgeable_end,
             is_schemas_topic: **partition.topic() == *topic_name::SCHEMAS_TOPIC,
+            is_internal: topic_name::is_internal(partition.topic()),
             key_bytes: usize::try_from(config.compaction_memory_bytes()).unwrap_or(usize::MAX),
             load_factor: config.log_cleaner_io_buffer_load_factor,
             truncations: due.truncations,
@@ -298,6 +307,7 @@ impl Work {
                 debug!(topic = %partition.topic(), partition = partition.id().partition, took_ms = took.as_millis(), ?report, "compacted");
                 if let Some(known) = self.known.get_mut(&partition.id()) {
                     known.dirt = known.dirt.clean_up_to(report.clean_end);
+                    known.lacked_room = false;
                 }
             }
             Err(error) => self.failed(partition, &error),
@@ -307,6 +317,7 @@ impl Work {
     fn failed(&mut self, partition: &Partition, error: &CompactionError) {
         let Some(known) = self.known.get_mut(&partition.id()) else { return };
         known.rests_until = Instant::now() + RETRY_AFTER;
+        known.lacked_room = *error == CompactionError::NoRoom;
         let (topic, index) = (partition.topic(), partition.id().partition);
         match error {
             CompactionError::Stopped => known.rests_until = Instant::now(),

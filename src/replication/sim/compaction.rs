@@ -241,6 +241,7 @@ impl History {
             // Half of the time there are more keys than room.
             purgeable_end: i64::MAX,
             is_schemas_topic: false,
+            is_internal: false,
             key_bytes: KEY_BYTES * if self.random.once_in(2) { 4 } else { 1000 },
             load_factor: 0.9,
             truncations: 0,
@@ -418,6 +419,7 @@ fn a_truncated_part_must_be_compacted_again() {
         delete_retention_ms: 0,
         purgeable_end: i64::MAX,
         is_schemas_topic: false,
+        is_internal: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: 0,
@@ -460,6 +462,7 @@ fn runs_that_were_joined_on_disk_but_not_in_memory_are_compacted() {
         delete_retention_ms: DELETE_RETENTION_MS,
         purgeable_end: i64::MAX,
         is_schemas_topic: false,
+        is_internal: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: 0,

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::accepted_offsets::AcceptedOffsets;
+use super::accepted_offsets::{AcceptedOffsets, RESERVE_PART};
 use super::backlog::Backlog;
 use crate::index::Index;
 use crate::index::table::Table;
@@ -21,7 +21,7 @@ use crate::reclaim::move_jobs::Moves;
 use crate::reclaim::mover::{Moved, WriterLink};
 use crate::reclaim::spare;
 use crate::stall::StallTimers;
-use crate::{Done, Durability, Health, LocalId, Space, StoreError, Write};
+use crate::{Done, Durability, Health, LocalId, Reserve, Space, StoreError, Write};
 
 /// The reason why a store is read-only after the writer has panicked.
 pub(crate) const WRITER_IS_GONE: &str = "the thread that writes has panicked; restart the broker";
@@ -503,9 +503,18 @@ impl Shared {
         self.free_bytes().saturating_sub(self.reserves.floor_bytes)
     }
 
-    /// Half of the reserve is more than a record file.
-    pub(crate) fn has_room_to_replace(&self, bytes: u64) -> bool {
-        self.unpromised_bytes() >= bytes + self.reserves.floor_bytes / 2
+    pub(crate) fn reserve_after(&self, bytes: u64) -> Reserve {
+        let left_bytes = self.unpromised_bytes().saturating_sub(bytes);
+        let floor_bytes = self.reserves.floor_bytes;
+
+        // Half of the reserve is more than a record file.
+        if left_bytes >= floor_bytes / 2 {
+            Reserve::Enough
+        } else if left_bytes >= floor_bytes / RESERVE_PART {
+            Reserve::Scarce
+        } else {
+            Reserve::Exhausted
+        }
     }
 
     /// How much a copy that can wait may take, so that space does not become short.

@@ -153,6 +153,7 @@ impl History {
             delete_retention_ms: 1,
             purgeable_end,
             is_schemas_topic: false,
+            is_internal: false,
             key_bytes: 1 << 16,
             load_factor: 0.9,
             truncations: log.truncations(),

@@ -83,6 +83,7 @@ pub(super) async fn compact_replica(replica: &Partition) {
             delete_retention_ms: 1,
             purgeable_end: replica.purgeable_end(),
             is_schemas_topic: false,
+            is_internal: false,
             key_bytes: 1 << 16,
             load_factor: 0.9,
             truncations: log.truncations(),

@@ -21,7 +21,7 @@ use crate::log::{LogError, PartitionLog};
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, NO_TIMESTAMP};
 use crate::protocol::records::RecordReader;
-use crate::store::{LocalId, NewRun, ReadRequest, Replacement, Run, RunInfo, StateRow, StoreError};
+use crate::store::{LocalId, NewRun, ReadRequest, Replacement, Reserve, Run, RunInfo, StateRow, StoreError};
 use crate::types::budget::Budget;
 use crate::types::limits::RUN_TARGET_BYTES;
 
@@ -37,11 +37,11 @@ const STEP_RUNS: usize = 256;
 const SHORT_RUN_BYTES: u64 = 64 * 1024;
 /// How many times in a row the store may change runs between the read and the replacement.
 const MOST_RETRIES: usize = 20;
-/// A step that shrinks its runs by this factor never waits for room. Committed offsets do that.
+/// A step that shrinks its runs by this factor does not pause on a full disk. Committed offsets do that.
 const URGENT_SHRINK_FACTOR: u64 = 16;
 /// A step that halves its runs only gives the store a turn to free space. The store may need more dead runs for that.
 const ROOM_PAUSE: Duration = Duration::from_millis(500);
-/// How long any other step waits for the store to free space.
+/// How long a step that may not write waits for the store to free space.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(10);
 const ROOM_CHECK: Duration = Duration::from_millis(50);
 
@@ -56,6 +56,8 @@ pub struct Order {
     /// Tombstones and markers from this offset on stay even after that time, because another copy may lack them.
     pub purgeable_end: i64,
     pub is_schemas_topic: bool,
+    /// Whether its appends may use the store's reserve. Then only compaction gives that space back.
+    pub is_internal: bool,
     /// The memory for keys (`log.cleaner.dedupe.buffer.size`), and how much of it may be filled.
     pub key_bytes: usize,
     pub load_factor: f64,
@@ -352,24 +354,25 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
 
     fn outgrows_room(&self, step: &Step, next: &Run) -> bool {
         let bytes = step.new_bytes as u64;
-        bytes >= SMALLEST_STEP_BYTES && !self.place.store.has_room_to_replace(bytes + next.info.length_bytes)
+        bytes >= SMALLEST_STEP_BYTES
+            && self.place.store.reserve_after(bytes + next.info.length_bytes) != Reserve::Enough
     }
 
     async fn wait_for_room(&self, bytes: u64, replaced_bytes: u64) -> Result<(), CompactionError> {
-        if bytes * URGENT_SHRINK_FACTOR <= replaced_bytes {
-            return Ok(());
-        }
-
-        let is_halved = bytes * 2 <= replaced_bytes;
-        let deadline = Instant::now() + if is_halved { ROOM_PAUSE } else { ROOM_TIMEOUT };
-        while !self.place.store.has_room_to_replace(bytes) {
-            if Instant::now() >= deadline {
-                return if is_halved { Ok(()) } else { Err(CompactionError::NoRoom) };
+        let begun = Instant::now();
+        loop {
+            let reserve = self.place.store.reserve_after(bytes);
+            let pause = pause_before(bytes, replaced_bytes, reserve, self.order.is_internal);
+            if pause.is_some_and(|pause| begun.elapsed() >= pause) {
+                return Ok(());
             }
+            if begun.elapsed() >= ROOM_TIMEOUT {
+                return Err(CompactionError::NoRoom);
+            }
+
             sleep(ROOM_CHECK).await;
             self.spend(0).await?;
         }
-        Ok(())
     }
 
     async fn read(&self, from_offset: i64, end_offset: i64) -> Result<Vec<Run>, CompactionError> {
@@ -401,6 +404,20 @@ impl<G: AsyncFn(u64) -> bool> Pass<'_, G> {
     fn damaged(&self, run: &RunInfo, error: &BatchError) -> CompactionError {
         let (id, offset, what) = (self.log.id(), run.base_offset, error.to_string());
         LogError::DamagedRecords { id, offset, what }.into()
+    }
+}
+
+/// How long a step pauses before it writes `bytes`. `None` if it may not write them now.
+///
+/// The replaced runs may be too small a part of their files ever to be freed. So other topics leave the last of the
+/// reserve to committed offsets.
+fn pause_before(bytes: u64, replaced_bytes: u64, reserve: Reserve, is_internal: bool) -> Option<Duration> {
+    match reserve {
+        _ if bytes == 0 => Some(Duration::ZERO),
+        Reserve::Enough => Some(Duration::ZERO),
+        Reserve::Exhausted if !is_internal => None,
+        _ if bytes * URGENT_SHRINK_FACTOR <= replaced_bytes => Some(Duration::ZERO),
+        _ => (bytes * 2 <= replaced_bytes).then_some(ROOM_PAUSE),
     }
 }
 

@@ -21,6 +21,7 @@ fn order(log: &PartitionLog) -> Order {
         delete_retention_ms: RETENTION_MS,
         purgeable_end: i64::MAX,
         is_schemas_topic: false,
+        is_internal: false,
         key_bytes: 1 << 20,
         load_factor: 0.9,
         truncations: log.truncations(),

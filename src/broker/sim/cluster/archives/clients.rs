@@ -296,6 +296,7 @@ impl Client {
                 delete_retention_ms: 1000,
                 purgeable_end: replica.purgeable_end(),
                 is_schemas_topic: false,
+                is_internal: false,
                 key_bytes: 1 << 16,
                 load_factor: 0.9,
                 truncations: log.truncations(),
