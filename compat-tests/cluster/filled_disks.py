@@ -1,6 +1,7 @@
 """Another program fills a broker's disk at a bad moment. There is a way out, and nothing acknowledged is lost."""
 
 import contextlib
+import json
 import os
 import shutil
 import subprocess
@@ -12,7 +13,8 @@ from pathlib import Path
 from confluent_kafka import KafkaError, Message, Producer
 from disk_policy import create, page, read_all_and_commit, small_disk, start, value, write, write_until_refused
 from former_leaders import lose, lose_records
-from nodes import OTTLA, Cluster, Node, eventually, free_ports, tool
+from load import flush
+from nodes import OTTLA, Cluster, Node, eventually, free_ports, pause, resume, tool
 from outcomes import require, require_root
 from replication import in_sync
 from runner import Schedule
@@ -264,6 +266,33 @@ def test_filled_disk_saves_a_tiny_tail() -> None:
         eventually("the tail is saved", lambda: "saved committed records" in former.log, 30)
         (saved,) = former.folder.glob("data/truncated/records-0/*.committed.log")
         assert saved.read_bytes().count(b"lost-") == 19
+
+
+@Schedule(seconds=15)
+def test_filled_disk_deletes_records_while_a_tail_has_no_room() -> None:
+    """Nothing was lost here: the tail of a leader that is killed was never committed."""
+    with small_disk({"broker.session.timeout.ms": "60000"}, outside=2, node_id=2) as cluster:
+        quorum, former, other = cluster.nodes.values()
+        create(quorum, "records", "2:3")
+        write(quorum, "records", range(150))
+        producer = Producer({"bootstrap.servers": former.bootstrap, "acks": 1, "log_level": 0})
+        pause(other)
+        for number in range(150, 180):
+            producer.produce("records", value(number))
+        flush(producer)
+        former.kill()
+        resume(other)
+        eventually("the other one leads", lambda: "Leader: 3" in tool("topics", "--describe", "--topic", "records", node=quorum))
+        fill(former)
+        cluster.restart(former)
+        eventually("the tail has no room", lambda: "cannot save committed records" in former.log)
+
+        offsets = cluster.folder / "offsets.json"
+        offsets.write_text(json.dumps({"version": 1, "partitions": [{"topic": "records", "partition": 0, "offset": 140}]}))
+        tool("delete-records", "--offset-json-file", offsets, node=quorum, check=False)
+        eventually("the replica follows", lambda: in_sync(quorum, "records") == [2], 90)
+        (saved,) = former.folder.glob("data/truncated/records-0/*.committed.log")
+        assert value(179) in saved.read_bytes()
 
 
 @Schedule(seconds=15)

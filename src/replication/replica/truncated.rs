@@ -34,7 +34,7 @@ const MOST_BYTES: u64 = 1024 * 1024 * 1024;
 const FREE_SPACE_PARTS: u64 = 10;
 /// It leaves one of so many parts of a full disk's reserve. Followers may have used half of it.
 const RESERVE_PARTS: u64 = 3;
-/// A tail of up to this size may use the rest of the reserve too: a replica that does not follow deletes no records.
+/// A tail of up to this size may use the rest of the reserve too, because its replica does not follow until it is saved.
 const TINY_TAIL_BYTES: u64 = 64 * 1024;
 /// It leaves this much, for a flush of the index.
 const LEAST_FREE_BYTES: u64 = 512 * 1024;

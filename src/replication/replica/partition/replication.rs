@@ -325,13 +325,25 @@ impl Partition {
         }
     }
 
+    /// While the tail has no room, the log still drops what the leader has deleted before it. That may make the room.
+    async fn save_tail(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch, cut: i64) -> Result<(), ReplicaError> {
+        let Err(error) = truncated::save(self, leader, cut).await else { return Ok(()) };
+
+        let deleted_end = leader.log_start_offset.min(cut).min(self.log.end_offset());
+        if deleted_end > self.log.undeleted_from() && !self.has_missed_rewind() {
+            drop(self.check_follower(leader_epoch)?);
+            self.log.advance_start_offset(deleted_end, Reason::LogStart).await?;
+        }
+        Err(error.into())
+    }
+
     /// Adapts this log to the leader's: removes what the leader does not have, or takes over its high watermark and start.
     pub async fn follow_leader(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
         let mut needs_refill = false;
         if let Some(cut) = self.truncation_offset(leader)? {
             // In boxes, so that other answers need no space for them.
             needs_refill = Box::pin(self.plan_refill(cut)).await?;
-            Box::pin(truncated::save(self, leader, cut)).await?;
+            Box::pin(self.save_tail(leader, leader_epoch, cut)).await?;
         } else if self.has_missed_rewind() {
             Box::pin(self.begin_refill_of_copy()).await?;
         }
