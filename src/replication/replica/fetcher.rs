@@ -367,7 +367,7 @@ impl Session {
                 let (end_offset, gap) = (log.end_offset(), partition.gap());
                 let has_until = gap.map_or(end_offset, |gap| gap.max(log.start_offset()).min(end_offset));
                 (followed.is_in_session, followed.asked_from, followed.has_gap) = (true, has_until, gap.is_some());
-                followed.is_refused = followed.is_refused && log.place().store.health() != Health::Writable;
+                followed.is_refused = followed.is_refused && !has_room(partition, replicator);
                 let max_bytes =
                     if followed.is_refused || gap.is_some() { TRIAL_BYTES } else { options.fetch_max_bytes };
                 let fetch_offset = if followed.check == Check::LeaderWentBack { LEADER_WENT_BACK } else { has_until };
@@ -516,6 +516,11 @@ impl Session {
             }
         }
     }
+}
+
+fn has_room(partition: &Partition, replicator: &Replicator) -> bool {
+    partition.log().place().store.health() == Health::Writable
+        && replicator.replicas.check_room_to_copy(partition, || replicator.cluster.image()).is_ok()
 }
 
 /// The leader epoch of the first record that an answer gives the follower. Those in the bucket can have any.
