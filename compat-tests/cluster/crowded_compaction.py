@@ -3,9 +3,10 @@
 import random
 
 from confluent_kafka import KafkaError, Message, Producer
-from disk_policy import create, read_all_and_commit, small_disk, value
+from disk_policy import create, small_disk, value
+from doubt import commit
 from filled_disks import MIB, fill, free_bytes
-from load import flush, read_all
+from load import consumer, flush, read_all
 from nodes import eventually, tool
 from runner import Schedule
 
@@ -71,7 +72,8 @@ def test_crowded_compaction_that_frees_nothing_leaves_room_for_commits() -> None
             for _ in range(3):
                 producer.produce("state", b"x" * 3300, str(number))
             flush(producer)
-        read_all_and_commit(node, "orders", 190)
+        group = consumer(node.bootstrap)
+        eventually("the first commit", lambda: commit(group, 1))
 
         filler = fill(node)
         eventually("the ballast is gone", lambda: not (filler.parent / "ballast").exists())
@@ -82,4 +84,5 @@ def test_crowded_compaction_that_frees_nothing_leaves_room_for_commits() -> None
 
         eventually("compaction gives up", lambda: "no room for the compacted records" in node.log, 40)
         assert free_bytes(node) > MIB // 2, "it has taken more than one file"
-        read_all_and_commit(node, "orders", 190)
+        assert commit(group, 2)
+        group.close()

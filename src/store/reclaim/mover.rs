@@ -326,15 +326,25 @@ impl Mover {
         // Earlier copies go first, so that the answer below is only about this relocation.
         self.write_copied()?;
         self.relocate()?;
-        if self.shared.writer.is_short_of_space() {
-            self.output_bytes = self.output_bytes.min(SMALLEST_OUTPUT_BYTES);
-        }
+        self.output_bytes = self.replacement_file_bytes();
         for (base_offset, mut row) in self.write_entries(entries)? {
             row.max_timestamp_so_far_ms = so_far_ms;
             relocation.new.push((base_offset, row));
         }
         self.relocations.push(relocation);
         self.relocate().map(|happened| happened > 0)
+    }
+
+    /// With no room for a usual file, it is just large enough. Committed offsets must be compacted even then.
+    fn replacement_file_bytes(&self) -> u64 {
+        let usual_bytes = SMALLEST_OUTPUT_BYTES.min(self.shared.options.record_file_bytes);
+        if !self.shared.writer.is_short_of_space() {
+            self.output_bytes.max(usual_bytes)
+        } else if self.shared.writer.has_room_for(2 * usual_bytes) {
+            usual_bytes
+        } else {
+            0
+        }
     }
 
     /// Writes the copied runs as one group.
