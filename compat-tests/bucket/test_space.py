@@ -1,6 +1,7 @@
 """Records that wait for the bucket cost other topics neither their space nor their records."""
 
-from kit import MIB, Site, same, why
+from confluent_kafka import KafkaError, Producer
+from kit import LIMIT_S, MIB, Site, same, why
 from nodes import eventually
 from runner import Schedule
 from test_faults import write_until_refused
@@ -42,6 +43,24 @@ def test_an_outage_costs_a_topic_outside_the_bucket_nothing(folder):
             local.write(range(100, 200))
             eventually("/why names the cause", lambda: "because uploads fail" in why(site.node))
             local.check(range(200))
+
+
+@Schedule(seconds=10)
+def test_an_outage_refuses_a_short_tail_without_a_wait(folder):
+    """No upload of that partition fails, because none is due. Each request that waits for one holds up its connection."""
+    with Site(folder, SMALL) as site:
+        topic = site.create("letters", {}, partitions=2)
+        producer = Producer({**topic.client, "retries": 0, "batch.num.messages": 1})
+        producer.produce("letters", b"x" * 100_000, partition=1)
+        assert producer.flush(LIMIT_S) == 0
+
+        with folder.away():
+            write_until_refused(topic, 0, 6000)
+            errors = []
+            for _ in range(100):
+                producer.produce("letters", b"x" * 10_000, partition=1, on_delivery=lambda error, _: errors.append(error and error.code()))
+            assert producer.flush(LIMIT_S) == 0
+            assert errors[-1] == KafkaError.KAFKA_STORAGE_ERROR
 
 
 @Schedule(seconds=10)

@@ -423,7 +423,8 @@ async fn wait_for_space(broker: &Broker, partition: &Partition, until: Instant) 
     loop {
         let held = broker.replicas.holds_producers(partition);
         let space_comes = match &held {
-            Some(cause) => *cause == TailCause::Slow,
+            // A short tail has no failed upload of its own, because the longest go first.
+            Some(cause) => *cause == TailCause::Slow && broker.replicas.archiving().makes_space(),
             None => partition.log().awaits_space(),
         };
         if !space_comes || Instant::now() >= until {
