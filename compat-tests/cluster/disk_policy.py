@@ -221,3 +221,19 @@ def test_disk_policy_keeps_a_full_follower_out_of_the_isr_until_it_has_room() ->
         tool("topics", "--delete", "--topic", "old", node=leader)
         until_in_sync(cluster, 2, "orders")
         read_all_and_commit(leader, "orders", 100)
+
+
+@Schedule(seconds=10)
+def test_disk_policy_keeps_a_full_leader_that_min_insync_replicas_needs() -> None:
+    with small_disk({}, outside=1) as cluster:
+        node = cluster.nodes[1]
+        for topic in ("orders", "clicks"):
+            create(node, topic, "1:2")
+        tool("configs", "--alter", "--topic", "orders", "--add-config", "min.insync.replicas=2", node=node)
+        taken = write_until_refused(node, "orders", 0)
+
+        # The broker has had the same time to give up the first topic.
+        write(node, "clicks", range(20))
+        assert "Leader: 2" in tool("topics", "--describe", "--topic", "clicks", node=node)
+        assert "Leader: 1" in tool("topics", "--describe", "--topic", "orders", node=node)
+        read_all_and_commit(node, "orders", taken)

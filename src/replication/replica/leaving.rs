@@ -27,11 +27,7 @@ pub(super) async fn keep(replicator: &Replicator) {
         sleep(GATHER).await;
         left.retain(|_, at| at.elapsed() < ONCE_IN);
         let mut ids = pending.take();
-        let leads = |id: &TopicIdPartition| {
-            let partition = replicator.replicas.partition(id.topic_id, id.partition);
-            partition.is_some_and(|partition| partition.check_leader(-1).is_ok())
-        };
-        ids.retain(|id| !left.contains_key(id) || !leads(id));
+        ids.retain(|id| !keeps_leading(replicator, id, left.contains_key(id)));
         if ids.is_empty() {
             continue;
         }
@@ -53,6 +49,15 @@ pub(super) async fn keep(replicator: &Replicator) {
             }
         }
     }
+}
+
+/// Below `min.insync.replicas`, the next leader could commit nothing either. It could not even show the newest committed
+/// records, because a follower's high watermark is behind.
+fn keeps_leading(replicator: &Replicator, id: &TopicIdPartition, has_just_left: bool) -> bool {
+    let Some(partition) = replicator.replicas.partition(id.topic_id, id.partition) else { return false };
+    let Ok(leadership) = partition.check_leader(-1) else { return false };
+
+    has_just_left || partition.is_needed_for_min_isr(leadership.in_sync.saturating_sub(1))
 }
 
 /// Tells the quorum which replicas may have lost records.
