@@ -64,6 +64,23 @@ def test_an_outage_refuses_a_short_tail_without_a_wait(folder):
 
 
 @Schedule(seconds=10)
+def test_a_broker_that_does_not_reach_the_bucket_names_it_when_its_disk_fills(folder):
+    """It begins no upload, so none fails."""
+    with Site(folder, SMALL, outside=1) as site:
+        broker = site.nodes[2]
+        topic = site.create("letters", {}, replicas="2")
+        topic.write(range(1))
+        broker.kill()
+        broker.settings["ottla.bucket.url"] = f"file://{site.file_with('no folder')}"
+        site.restart(broker)
+        eventually("it has looked", lambda: "cannot read this cluster's mark" in broker.log, 30)
+
+        write_until_refused(topic, 1, 6000)
+        eventually("/why names the cause", lambda: "because the bucket cannot be used" in why(broker), 30)
+        assert "they come faster" not in broker.log
+
+
+@Schedule(seconds=10)
 def test_a_follower_with_a_small_disk_asks_for_uploads(folder):
     site = Site(folder, outside=1)
     site.nodes[2].settings |= SMALL

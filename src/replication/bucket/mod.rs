@@ -45,6 +45,10 @@ impl Sight {
     pub fn allows_eviction(self) -> bool {
         matches!(self, Self::Has { .. } | Self::NoAnswer)
     }
+
+    pub fn allows_upload(self, least_round: i64) -> bool {
+        matches!(self, Self::Has { round } if round >= least_round)
+    }
 }
 
 pub struct Bucket {

@@ -2,13 +2,13 @@
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::time::Instant;
 
 use super::gathered::Gathered;
-use crate::bucket::{Bucket, BucketError, Sight};
+use crate::bucket::{Bucket, BucketError};
 use crate::types::TopicIdPartition;
 
 /// The bucket must have given evictions no answer for so long before that counts as an outage.
@@ -23,6 +23,8 @@ pub struct Archiving {
     pub(super) may_evict: AtomicBool,
     /// Whether the metadata lets it upload.
     pub(super) may_upload: AtomicBool,
+    /// [`crate::cluster::MetadataImage::least_base_round`] of this broker.
+    pub(super) least_base_round: AtomicI64,
     /// Partitions that may have records to drop from the disk.
     pub(crate) to_evict: Gathered<TopicIdPartition>,
     /// Partitions whose log may lack what their archive has.
@@ -105,6 +107,13 @@ impl Archiving {
         self.may_evict.load(Ordering::Acquire) && is_in_sight
     }
 
+    /// Otherwise no upload begins, and so none fails.
+    pub(super) fn may_upload(&self) -> bool {
+        let least_round = self.least_base_round.load(Ordering::Acquire);
+        let has_base = self.bucket.get().is_some_and(|bucket| bucket.sight.lock().allows_upload(least_round));
+        self.may_upload.load(Ordering::Acquire) && has_base
+    }
+
     /// The space for records in all log directories, once it is known.
     pub(crate) fn space_bytes(&self) -> Option<u64> {
         Some(self.space_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes > 0)
@@ -142,7 +151,6 @@ impl Archiving {
     /// Whether tails go to the bucket now, so that a full disk will soon have space.
     pub fn makes_space(&self) -> bool {
         let fails = || self.report.lock().problems.keys().any(|(_, work)| *work == Work::Upload);
-        let has_base = self.bucket.get().is_some_and(|bucket| matches!(*bucket.sight.lock(), Sight::Has { .. }));
-        self.may_upload.load(Ordering::Acquire) && has_base && !fails()
+        self.may_upload() && !fails()
     }
 }

@@ -149,7 +149,7 @@ impl ReplicaManager {
             TailCause::Damage { offset }
         } else if archiving.report.lock().problems.contains_key(&(partition.id(), Work::Upload)) {
             TailCause::UploadsFail
-        } else if !archiving.may_upload.load(Ordering::Acquire) || !archiving.may_evict() {
+        } else if !archiving.may_upload() || !archiving.may_evict() {
             TailCause::NoBucket
         } else if partition.is_suspect(partition.log().start_offset()..i64::MAX) {
             TailCause::LostObject

@@ -14,8 +14,7 @@ pub fn may_upload(bucket: &Bucket, image: &MetadataImage, id: BrokerId) -> bool 
 }
 
 fn has_recent_base(bucket: &Bucket, image: &MetadataImage, id: BrokerId) -> bool {
-    let oldest_round = image.broker(id).map_or(0, |broker| broker.epoch).max(image.owner().first_round);
-    matches!(*bucket.sight.lock(), Sight::Has { round } if round >= oldest_round)
+    bucket.sight.lock().allows_upload(image.least_base_round(id))
 }
 
 impl Keeper {

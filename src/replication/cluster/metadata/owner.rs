@@ -115,4 +115,9 @@ impl MetadataImage {
         let base_and_broker = self.owner.confirmed.zip(self.broker(id));
         self.owner.standing.keeps_segments() && base_and_broker.is_some_and(|(base, broker)| base.round > broker.epoch)
     }
+
+    /// A node uploads only once it has seen a base of this round, or of a later one.
+    pub fn least_base_round(&self, id: BrokerId) -> i64 {
+        self.broker(id).map_or(0, |broker| broker.epoch).max(self.owner.first_round)
+    }
 }
