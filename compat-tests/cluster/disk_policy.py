@@ -4,6 +4,7 @@ import contextlib
 import json
 import re
 import subprocess
+import time
 import urllib.request
 from collections.abc import Iterator
 
@@ -237,3 +238,25 @@ def test_disk_policy_keeps_a_full_leader_that_min_insync_replicas_needs() -> Non
         assert "Leader: 2" in tool("topics", "--describe", "--topic", "clicks", node=node)
         assert "Leader: 1" in tool("topics", "--describe", "--topic", "orders", node=node)
         read_all_and_commit(node, "orders", taken)
+
+
+@Schedule(seconds=10)
+def test_disk_policy_sends_little_to_a_full_follower() -> None:
+    with small_disk({}, outside=1, node_id=2) as cluster:
+        leader, follower = cluster.nodes.values()
+        create(leader, "orders", ",".join(["1:2"] * 100))
+        with kafka.KafkaProducer(bootstrap_servers=leader.bootstrap, acks=1, enable_idempotence=False) as producer:
+            for number in range(400):
+                producer.send("orders", value(number), partition=number % 100).get(LIMIT_S)
+        until("the follower is full", lambda: "this broker cannot store records" in follower.log)
+
+        def sent_bytes() -> float:
+            return sum(map(float, re.findall(r"(?m)^\w+_replicationbytesout_total\S* (\S+)$", page(leader, "/metrics"))))
+
+        def is_quiet() -> bool:
+            before_bytes = sent_bytes()
+            assert before_bytes > 0
+            time.sleep(3)
+            return sent_bytes() - before_bytes < 20 * RECORD_BYTES
+
+        eventually("the follower no longer fetches a batch of each partition every second", is_quiet, 30)

@@ -27,7 +27,6 @@ use super::replicator::Replicator;
 use super::waiters::OffsetWait;
 use crate::log::LogError;
 use crate::protocol::record_batch::BatchView;
-use crate::store::Health;
 use crate::types::{BrokerId, LeaderEpoch, TopicIdPartition};
 
 /// A leader that is dead does not lead for so long. So one that cannot be reached then has a wrong address.
@@ -96,7 +95,7 @@ struct Followed {
     /// After an error, the session goes on without the partition until this time.
     rests_until: Option<Instant>,
     is_in_session: bool,
-    /// The log directory did not take its records. Then each try copies little.
+    /// The log directory did not take its records, and still has no room. Then each try copies little.
     is_refused: bool,
     check: Check,
     /// Before the next attempt to compare.
@@ -241,6 +240,9 @@ struct Session {
     gaps: u64,
     forgotten: Vec<TopicIdPartition>,
     resting: usize,
+    /// When partitions try again that have long been refused. They share one request, because the first partition of
+    /// each gets a whole batch, however large.
+    next_trial: Instant,
     /// Whether a partition may not have passed its check.
     has_checks: bool,
     /// For comparisons, so that one which hangs does not end the session.
@@ -281,6 +283,7 @@ impl Session {
             gaps: 0,
             forgotten: Vec::new(),
             resting: 0,
+            next_trial: Instant::now(),
             has_checks: true,
             check_connections: Vec::new(),
             checks_fail_since: None,
@@ -468,6 +471,7 @@ impl Session {
         let mut done: Vec<(TopicIdPartition, Next)> = Vec::with_capacity(begun.len());
         for (id, data, appended) in begun {
             let Some(followed) = self.followed.get(&id) else { continue };
+            let is_empty_trial = followed.is_refused && matches!(appended, Ok(None));
             let taken = async {
                 match appended {
                     Ok(Some(wait)) => wait.done().await?,
@@ -481,7 +485,11 @@ impl Session {
                 }
                 followed.follow(&data).await
             };
-            let next = taken.await.unwrap_or_else(|error| followed.failed(&error));
+            let next = match taken.await.unwrap_or_else(|error| followed.failed(&error)) {
+                // Its next batch was too large for the trial.
+                Next::Fetch if is_empty_trial => Next::Refused,
+                next => next,
+            };
             done.push((id, next));
         }
         for (id, next) in done {
@@ -489,6 +497,7 @@ impl Session {
             match next {
                 Next::Fetch => {
                     followed.pause = FIRST_PAUSE;
+                    followed.is_refused = false;
                     match followed.partition.high_watermark() < followed.partition.log().end_offset() {
                         true => self.uncommitted.insert(id),
                         false => self.uncommitted.remove(&id),
@@ -506,7 +515,14 @@ impl Session {
                 Next::Leave => self.forget(&id),
                 Next::Rest | Next::Refused => {
                     followed.is_refused = matches!(next, Next::Refused);
-                    followed.rests_until = Some(Instant::now() + followed.pause);
+                    let mut rests_until = Instant::now() + followed.pause;
+                    if followed.is_refused && followed.pause >= longest_pause {
+                        if self.next_trial <= Instant::now() {
+                            self.next_trial = rests_until;
+                        }
+                        rests_until = self.next_trial;
+                    }
+                    followed.rests_until = Some(rests_until);
                     followed.pause = (followed.pause * 2).min(longest_pause.max(FIRST_PAUSE));
                     if std::mem::take(&mut followed.is_in_session) {
                         self.forgotten.push(id);
@@ -519,8 +535,14 @@ impl Session {
 }
 
 fn has_room(partition: &Partition, replicator: &Replicator) -> bool {
-    partition.log().place().store.health() == Health::Writable
+    partition.has_room_to_follow(|| others_in_sync(partition, replicator))
         && replicator.replicas.check_room_to_copy(partition, || replicator.cluster.image()).is_ok()
+}
+
+fn others_in_sync(partition: &Partition, replicator: &Replicator) -> usize {
+    let own_id = replicator.replicas.broker_id();
+    let image = replicator.cluster.image();
+    image.partition(&partition.id()).map_or(usize::MAX, |state| state.isr.iter().filter(|id| **id != own_id).count())
 }
 
 /// The leader epoch of the first record that an answer gives the follower. Those in the bucket can have any.
@@ -533,11 +555,7 @@ fn first_epoch(records: Option<&Bytes>, data: &PartitionData) -> Option<LeaderEp
 
 impl Followed {
     fn append(&self, records: &Bytes, replicator: &Replicator) -> Result<OffsetWait, ReplicaError> {
-        let others_in_sync = || {
-            let (image, own_id) = (replicator.cluster.image(), replicator.replicas.broker_id());
-            let state = image.partition(&self.partition.id());
-            state.map_or(usize::MAX, |state| state.isr.iter().filter(|id| **id != own_id).count())
-        };
+        let others_in_sync = || others_in_sync(&self.partition, replicator);
         let room = replicator.replicas.check_room_to_copy(&self.partition, || replicator.cluster.image());
         room.map_err(|error| ReplicaError::Log(error.into()))?;
 

@@ -43,6 +43,12 @@ pub struct LeaderLog {
     pub log_end_offset: i64,
 }
 
+/// With too few in-sync replicas, no transaction could end. So a follower that `is_needed` keeps up, but leaves half of
+/// the reserve to what coordinators write.
+fn may_copy_into_reserve(is_needed: bool, free_bytes: u64, reserve_bytes: u64) -> bool {
+    is_needed && free_bytes >= reserve_bytes / 2
+}
+
 impl Partition {
     /// Compares a follower's log with this leader's. If this log continues the follower's, notes that the follower has everything below its fetch offset.
     pub fn locate(&self, fetch: &FollowerFetch) -> Result<Location, ReplicaError> {
@@ -286,10 +292,8 @@ impl Partition {
         self.tail_source.store(unchanged.leader, Ordering::Relaxed);
         let mut appended = self.log.append_replicated(records, row.clone(), flush_messages);
         if let Err(LogError::Store(StoreError::LowSpace { free_bytes, needed_bytes })) = appended {
-            // With too few in-sync replicas, no transaction could end. So this one keeps up, but leaves half of the
-            // reserve to what coordinators write.
             let is_needed = others_in_sync() < self.min_in_sync().min(replicas);
-            if self.are_from_coordinator(records) || (is_needed && free_bytes >= needed_bytes / 2) {
+            if self.are_from_coordinator(records) || may_copy_into_reserve(is_needed, free_bytes, needed_bytes) {
                 appended = self.log.append_replicated_in_reserve(records, row, flush_messages);
             }
         }
@@ -301,6 +305,18 @@ impl Partition {
             self.throttles.follower.count(records.len() as u64);
         }
         Ok(self.progress.written.wait_for(end_offset))
+    }
+
+    /// Whether [`Self::queue_replicated`] may take more than markers now.
+    pub fn has_room_to_follow(&self, others_in_sync: impl FnOnce() -> usize) -> bool {
+        match self.log.place().store.health() {
+            Health::Writable => true,
+            Health::LowSpace { free_bytes, needed_bytes } => {
+                let is_needed = self.is_needed_for_min_isr(others_in_sync());
+                is_internal(self.topic()) || may_copy_into_reserve(is_needed, free_bytes, needed_bytes)
+            }
+            Health::ReadOnly { .. } => false,
+        }
     }
 
     /// Whether a coordinator has written these batches. The leader takes those on a full disk, too.
