@@ -199,6 +199,11 @@ impl Followers {
         self.set_owes_progress(ids, false);
     }
 
+    /// This leader cannot read the follower's next record. The follower must get into the ISR to take over.
+    pub fn cannot_serve(&mut self, id: BrokerId) {
+        self.set_owes_progress(&[id], false);
+    }
+
     fn set_owes_progress(&mut self, ids: &[BrokerId], owes_progress: bool) {
         for follower in self.followers.iter_mut().filter(|follower| ids.contains(&follower.id)) {
             follower.owes_progress = owes_progress;

@@ -83,6 +83,9 @@ impl Partition {
                 return is_replica = false;
             };
             followers.fetched(fetch, end_offset, self.absent.read().contains(&fetch.replica));
+            if self.stops_followers() {
+                followers.cannot_serve(fetch.replica);
+            }
             self.progress.commit_replicated(followers, end_offset);
             if followers.has_newcomer(self.high_watermark()) {
                 self.pending_changes.change.add(self.id());
@@ -183,14 +186,16 @@ impl Partition {
         }
     }
 
-    /// Whether a follower gets no records now, because this leader has sent too much. That is never so for followers in sync.
+    /// Whether a follower gets no records now, because this leader has sent too much. That is never so for followers in sync,
+    /// or for those that have all committed records.
     pub fn holds_back(&self, follower: BrokerId, fetch_offset: i64) -> bool {
         let offsets = || (fetch_offset, self.high_watermark());
         if !self.arrival.wait(follower, &self.throttles.arrivals.sent, offsets).is_zero() {
             return true;
         }
 
-        let is_behind = || !self.progress.followers.lock().as_ref().is_some_and(|known| known.is_in_sync(follower));
+        let is_in_sync = || self.progress.followers.lock().as_ref().is_some_and(|known| known.is_in_sync(follower));
+        let is_behind = || fetch_offset < self.high_watermark() && !is_in_sync();
         self.listed.as_leader.load(Ordering::Relaxed) && !self.throttles.leader.wait().is_zero() && is_behind()
     }
 
