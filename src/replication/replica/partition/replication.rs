@@ -350,7 +350,8 @@ impl Partition {
     async fn save_tail(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch, cut: i64) -> Result<(), ReplicaError> {
         let Err(error) = truncated::save(self, leader, cut).await else { return Ok(()) };
 
-        let deleted_end = leader.log_start_offset.min(cut).min(self.log.end_offset());
+        // One record stays. With a tail at its very start, a compacted log would pass for one that is copied anew.
+        let deleted_end = leader.log_start_offset.min(cut.min(self.log.end_offset()) - 1);
         if deleted_end > self.log.undeleted_from() && !self.has_missed_rewind() {
             drop(self.check_follower(leader_epoch)?);
             self.log.advance_start_offset(deleted_end, Reason::LogStart).await?;
