@@ -370,7 +370,7 @@ impl Session {
                 let (end_offset, gap) = (log.end_offset(), partition.gap());
                 let has_until = gap.map_or(end_offset, |gap| gap.max(log.start_offset()).min(end_offset));
                 (followed.is_in_session, followed.asked_from, followed.has_gap) = (true, has_until, gap.is_some());
-                followed.is_refused = followed.is_refused && !has_room(partition, replicator);
+                followed.is_refused = followed.is_refused && !needs_whole_fetch(partition, replicator);
                 let max_bytes =
                     if followed.is_refused || gap.is_some() { TRIAL_BYTES } else { options.fetch_max_bytes };
                 let fetch_offset = if followed.check == Check::LeaderWentBack { LEADER_WENT_BACK } else { has_until };
@@ -534,9 +534,17 @@ impl Session {
     }
 }
 
-fn has_room(partition: &Partition, replicator: &Replicator) -> bool {
+/// Whether a replica that was refused has room again. One that is in the ISR must get the next batch in any case: only a
+/// refusal makes it leave, and until then writes wait for it.
+fn needs_whole_fetch(partition: &Partition, replicator: &Replicator) -> bool {
+    let own_id = replicator.replicas.broker_id();
+    let image = replicator.cluster.image();
+    if image.partition(&partition.id()).is_some_and(|state| state.isr.contains(&own_id)) {
+        return true;
+    }
+
     partition.has_room_to_follow(|| others_in_sync(partition, replicator))
-        && replicator.replicas.check_room_to_copy(partition, || replicator.cluster.image()).is_ok()
+        && replicator.replicas.check_room_to_copy(partition, || image).is_ok()
 }
 
 fn others_in_sync(partition: &Partition, replicator: &Replicator) -> usize {
