@@ -142,6 +142,7 @@ struct Due {
 /// few such logs keep the compactor busy for ever.
 #[derive(Clone, Copy, Debug, PartialEq, PartialOrd)]
 struct Priority {
+    /// Internal topics may use all of the reserve.
     has_room: bool,
     /// On a full disk, internal topics and others take turns, because commits never end.
     is_its_turn: bool,
@@ -265,7 +266,7 @@ impl Work {
         let (clean_end, cleanable_end, truncations) = (dirt.clean_end(), dirt.cleanable_end(), dirt.truncations());
         let is_due = dirt.is_due(size_bytes, now_ms);
         let priority = Priority {
-            has_room: place.store.reserve_after(0) == Reserve::Enough,
+            has_room: place.store.reserve_after(0) == Reserve::Enough || (is_internal && !known.lacked_room),
             is_its_turn: is_internal != self.was_last_internal && place.store.headroom_bytes() == 0,
             had_room_last_time: !known.lacked_room,
             ratio,
