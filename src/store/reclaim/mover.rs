@@ -61,6 +61,9 @@ pub(crate) trait WriterLink: Send + Sync {
     /// flush lets dead files go.
     fn has_room_for(&self, bytes: u64) -> bool;
 
+    /// Whether there is still room to copy a record file after a new file of this size.
+    fn keeps_reserve_after(&self, bytes: u64) -> bool;
+
     /// Frees spare space for such a flush, if the disk is full. Blocks.
     fn make_room_for(&self, bytes: u64);
 
@@ -335,12 +338,12 @@ impl Mover {
         self.relocate().map(|happened| happened > 0)
     }
 
-    /// With no room for a usual file, it is just large enough. Committed offsets must be compacted even then.
+    /// On a disk whose reserve is scarce, 0: the file is then just large enough for one replacement.
     fn replacement_file_bytes(&self) -> u64 {
         let usual_bytes = SMALLEST_OUTPUT_BYTES.min(self.shared.options.record_file_bytes);
         if !self.shared.writer.is_short_of_space() {
             self.output_bytes.max(usual_bytes)
-        } else if self.shared.writer.has_room_for(2 * usual_bytes) {
+        } else if self.shared.writer.keeps_reserve_after(usual_bytes) {
             usual_bytes
         } else {
             0

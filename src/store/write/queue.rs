@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-use super::accepted_offsets::{AcceptedOffsets, RESERVE_PART};
+use super::accepted_offsets::AcceptedOffsets;
 use super::backlog::Backlog;
 use crate::index::Index;
 use crate::index::table::Table;
@@ -507,10 +507,10 @@ impl Shared {
         let left_bytes = self.unpromised_bytes().saturating_sub(bytes);
         let floor_bytes = self.reserves.floor_bytes;
 
-        // Half of the reserve is more than a record file.
+        // Half of the reserve is more than a record file. Committed offsets are refused at a quarter.
         if left_bytes >= floor_bytes / 2 {
             Reserve::Enough
-        } else if left_bytes >= floor_bytes / RESERVE_PART {
+        } else if left_bytes >= floor_bytes / 3 {
             Reserve::Scarce
         } else {
             Reserve::Exhausted
@@ -615,6 +615,10 @@ impl WriterLink for Shared {
 
     fn has_room_for(&self, bytes: u64) -> bool {
         !self.is_low_on_space() || self.usable_bytes.load(Ordering::Relaxed) > bytes + SMALLEST_FLUSH_BYTES
+    }
+
+    fn keeps_reserve_after(&self, bytes: u64) -> bool {
+        self.reserve_after(bytes) == Reserve::Enough
     }
 
     fn make_room_for(&self, bytes: u64) {
