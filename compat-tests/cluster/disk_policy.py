@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import kafka
 from nodes import Cluster, Node, eventually, free_ports, run, tool, until
 from outcomes import NotRun, require_root
-from replication import until_in_sync
+from replication import in_sync, until_in_sync
 from runner import Schedule
 
 LIMIT_S = 120
@@ -241,8 +241,8 @@ def test_disk_policy_keeps_a_full_leader_that_min_insync_replicas_needs() -> Non
 
 
 @Schedule(seconds=10)
-def test_disk_policy_sends_little_to_a_full_follower() -> None:
-    with small_disk({}, outside=1, node_id=2) as cluster:
+def test_disk_policy_sends_little_to_a_full_follower_and_never_waits_for_it() -> None:
+    with small_disk({"replica.lag.time.max.ms": "600000"}, outside=1, node_id=2) as cluster:
         leader, follower = cluster.nodes.values()
         create(leader, "orders", ",".join(["1:2"] * 100))
         with kafka.KafkaProducer(bootstrap_servers=leader.bootstrap, acks=1, enable_idempotence=False) as producer:
@@ -260,3 +260,11 @@ def test_disk_policy_sends_little_to_a_full_follower() -> None:
             return sent_bytes() - before_bytes < 20 * RECORD_BYTES
 
         eventually("the follower no longer fetches a batch of each partition every second", is_quiet, 30)
+
+        # With nothing left to copy, the follower returns to the ISR.
+        offsets = cluster.folder / "offsets.json"
+        offsets.write_text(json.dumps({"version": 1, "partitions": [{"topic": "orders", "partition": 0, "offset": -1}]}))
+        tool("delete-records", "--offset-json-file", offsets, node=leader)
+        until("it is in sync", lambda: in_sync(leader, "orders")[0] == 2)
+        until("it is full", lambda: follower.log.rfind("low on space") > follower.log.rfind("space again"))
+        write(leader, "orders", range(20))
