@@ -77,12 +77,12 @@ def test_crowded_compaction_that_frees_nothing_leaves_room_for_commits() -> None
 
         filler = fill(node)
         eventually("the ballast is gone", lambda: not (filler.parent / "ballast").exists())
-        # Compaction leaves a third of the reserve, which is 2 MiB. Commits need a quarter.
+        # Compaction leaves a quarter of the reserve, which is 1.5 MiB. Commits need an eighth.
         filler.unlink()
-        fill(node, left_bytes=MIB * 9 // 4)
+        fill(node, left_bytes=MIB * 7 // 4)
         tool("configs", "--alter", "--topic", "state", "--delete-config", "min.compaction.lag.ms", node=node)
 
         eventually("compaction gives up", lambda: "no room for the compacted records" in node.log, 40)
-        assert free_bytes(node) > MIB * 3 // 2
+        assert free_bytes(node) > MIB
         assert commit(group, 2)
         group.close()

@@ -8,7 +8,7 @@ use ahash::HashMap;
 use crate::{Health, LocalId, StoreError, Write};
 
 /// When less than this part of the needed space is free, the store refuses committed offsets too. The rest is for deletions.
-const RESERVE_PART: u64 = 4;
+const RESERVE_PART: u64 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Offsets {

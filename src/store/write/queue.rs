@@ -507,10 +507,10 @@ impl Shared {
         let left_bytes = self.unpromised_bytes().saturating_sub(bytes);
         let floor_bytes = self.reserves.floor_bytes;
 
-        // Half of the reserve is more than a record file. Committed offsets are refused at a quarter.
+        // Half of the reserve is more than a record file. Committed offsets are refused at an eighth.
         if left_bytes >= floor_bytes / 2 {
             Reserve::Enough
-        } else if left_bytes >= floor_bytes / 3 {
+        } else if left_bytes >= floor_bytes / 4 {
             Reserve::Scarce
         } else {
             Reserve::Exhausted
