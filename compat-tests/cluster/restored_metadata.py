@@ -4,6 +4,7 @@ import contextlib
 import json
 import re
 import shutil
+import time
 
 from confluent_kafka import Consumer, TopicPartition
 from disk_policy import page
@@ -520,6 +521,8 @@ def test_leader_epochs_do_not_run_ahead_of_the_clock_after_two_restores() -> Non
         for offset, name in ((0, "first"), (1, "second"), (0, "first")):
             if not (node.folder / name).exists():
                 back_up(node, name)
+            # Epochs count the seconds since 2026, and a restore can put them a few ahead.
+            eventually("the clock has passed the epochs", lambda: time.time() - 1_767_225_600 > max(epochs, default=0) + 1, 30)
             restore(cluster, node, name=name)
             cluster.restart(node)
             write(node, "records", name, 1)
