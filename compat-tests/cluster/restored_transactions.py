@@ -168,6 +168,8 @@ def test_an_unfinalised_restore_fences_producers_after_an_early_failover() -> No
     with cluster_of_0_2() as cluster:
         producer = restore_aborted_transaction(cluster, are_fences_late=True)
         until_all_in_sync(cluster.nodes[1])
+        # While all nodes were down, it went back to its only bootstrap server, which may be the one that stops.
+        until("the producer knows all brokers again", lambda: len(producer.list_topics(timeout=60).brokers) == len(cluster.nodes))
         assert coordinator(cluster).stop() == 0
 
         block_fences(cluster.running()[0], False)
