@@ -141,7 +141,7 @@ impl<'a> Copies<'a> {
     async fn id_if_outdated(&mut self, source: Source) -> Result<Option<BrokerId>, ArchiveError> {
         let own_id = self.archiver.replicas.broker_id();
         Ok(match source {
-            Source::Disk => (self.partition.compacted_end()? < self.purged_end).then_some(own_id),
+            Source::Disk => (!self.partition.is_compacted_beyond(self.purged_end - 1)?).then_some(own_id),
             Source::Peer(peer) => (!self.peers.is_compacted(peer, self.purged_end).await).then_some(peer),
             Source::Object(_) => None,
         })

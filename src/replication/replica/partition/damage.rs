@@ -349,13 +349,12 @@ impl Partition {
         self.gap.uncompared_below.load(Ordering::Acquire) > self.log.start_offset()
     }
 
-    /// Below this offset, the log has no value whose tombstone is gone. 0 while a mending may have brought one.
-    pub fn compacted_end(&self) -> Result<i64, LogError> {
-        if self.awaits_comparison() || self.look_at_damage(|damage| damage.follows_archive) {
-            return Ok(0);
-        }
+    /// Whether the log is compacted beyond this offset, and no mending may have brought a deleted value into it.
+    pub fn is_compacted_beyond(&self, offset: i64) -> Result<bool, LogError> {
         // It may have copied a compacted part that it has not compacted itself.
-        Ok(self.log.clean_end()?.max(self.log.purged_end()?))
+        let is_compacted = offset < self.log.clean_end()?.max(self.log.purged_end()?);
+        let may_have_deleted_values = self.awaits_comparison() || self.look_at_damage(|damage| damage.follows_archive);
+        Ok(is_compacted && !may_have_deleted_values)
     }
 
     /// Returns whether it is news that readers wait for that.
@@ -464,7 +463,7 @@ impl Partition {
         }
         let is_damaged = self.look_at_damage(|damage| damage.gap().is_some() || !damage.lost.is_empty());
         if [ASKS_IF_CLEAN, ASKS_IF_COMPACTED].contains(&max_bytes) {
-            let is_clean = from_offset < self.compacted_end()? && (max_bytes == ASKS_IF_COMPACTED || !is_damaged);
+            let is_clean = self.is_compacted_beyond(from_offset)? && (max_bytes == ASKS_IF_COMPACTED || !is_damaged);
             return Ok(Offer { is_partial: !is_clean, ..Offer::default() });
         }
         if max_bytes == WHOLE_LOG_ONLY && is_damaged {
