@@ -517,7 +517,7 @@ def test_leader_epochs_do_not_run_ahead_of_the_clock_after_two_restores() -> Non
     with Cluster(voters=1) as cluster:
         node = cluster.nodes[1]
         create(node, "records", "1")
-        epochs = []
+        epochs: list[int] = []
         for offset, name in ((0, "first"), (1, "second"), (0, "first")):
             if not (node.folder / name).exists():
                 back_up(node, name)
