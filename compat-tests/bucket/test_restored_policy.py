@@ -1,5 +1,7 @@
 """The controllers are restored to a time when a topic was compacted. Its records have left the disk since."""
 
+import contextlib
+
 from kit import LATEST, MIB, Site, Topic, first_offset, ottla, same
 from nodes import eventually
 from runner import Schedule
@@ -66,9 +68,13 @@ def check_ways_out(site: Site, folder: FolderStore, lost: dict[str, bytes], put_
 
 
 def lose_first_objects(folder: FolderStore, topics: list[Topic]) -> dict[str, bytes]:
-    lost = {key: folder.get(key) for topic in topics for key in topic.segments(folder) if first_offset(key) == 0}
-    for key in lost:
-        folder.delete(key)
+    lost = {}
+    for key in [key for topic in topics for key in topic.segments(folder) if first_offset(key) == 0]:
+        # The garbage collector deletes the earlier uploads at the same time.
+        with contextlib.suppress(FileNotFoundError):
+            content = folder.get(key)
+            folder.delete(key)
+            lost[key] = content
     return lost
 
 
