@@ -211,7 +211,7 @@ class Work:
         topic.acked = {place: number for place, number in topic.acked.items() if place[0] not in ends}
 
     def has_deleted(self, places: list[TopicPartition]) -> bool:
-        # An older client would ask the leaders that it remembers.
+        # A new client, because one that is reused keeps asking former leaders.
         admin = AdminClient(self.client)
         answers = admin.delete_records(places, request_timeout=15, operation_timeout=10)
         return not any(answer.exception() for answer in answers.values())

@@ -107,7 +107,7 @@ impl Archiving {
         self.may_evict.load(Ordering::Acquire) && is_in_sight
     }
 
-    /// Otherwise no upload begins, and so none fails.
+    /// Whether the metadata allow uploads, and this node has seen a recent base. If not, none begins, so none fails.
     pub(super) fn may_upload(&self) -> bool {
         let least_round = self.least_base_round.load(Ordering::Acquire);
         let has_base = self.bucket.get().is_some_and(|bucket| bucket.sight.lock().allows_upload(least_round));

@@ -1,5 +1,7 @@
 //! Leaves the in-sync replicas of partitions whose records this broker cannot store, because the log directory is full. Others lead then, and no write waits for this
 //! broker. It follows as soon as it can store records again. If it may have lost records, it does not stay eligible as leader either.
+//!
+//! A full leader stays if `min.insync.replicas` needs it.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -350,6 +350,7 @@ impl Partition {
     }
 
     /// Whether the log is compacted beyond this offset, and no mending may have brought a deleted value into it.
+    /// Other replicas ask about offset -1 to learn only the second.
     pub fn is_compacted_beyond(&self, offset: i64) -> Result<bool, LogError> {
         // It may have copied a compacted part that it has not compacted itself.
         let is_compacted = offset < self.log.clean_end()?.max(self.log.purged_end()?);

@@ -350,7 +350,8 @@ impl Partition {
     async fn save_tail(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch, cut: i64) -> Result<(), ReplicaError> {
         let Err(error) = truncated::save(self, leader, cut).await else { return Ok(()) };
 
-        // One record stays. With a tail at its very start, a compacted log would pass for one that is copied anew.
+        // Keeps one record before the tail. If a compacted log began at the tail, the next attempt would take it for a
+        // log that has missed tombstones, and drop the tail unsaved.
         let deleted_end = leader.log_start_offset.min(cut.min(self.log.end_offset()) - 1);
         if deleted_end > self.log.undeleted_from() && !self.has_missed_rewind() {
             drop(self.check_follower(leader_epoch)?);

@@ -423,7 +423,7 @@ async fn wait_for_space(broker: &Broker, partition: &Partition, until: Instant) 
     loop {
         let held = broker.replicas.holds_producers(partition);
         let space_comes = match &held {
-            // A short tail has no failed upload of its own, because the longest go first.
+            // Uploads may fail although this partition's has not: one with few new records may not have tried yet.
             Some(cause) => *cause == TailCause::Slow && broker.replicas.archiving().makes_space(),
             None => partition.log().awaits_space(),
         };
