@@ -1,8 +1,10 @@
 """Everyday work in a random order, on disks that are full most of the time.
 
-After each step, a group must be able to commit. At the end, the nodes come to rest, every acknowledged record is there,
-and deleting the topics makes room again. A seed chooses the nodes, their disks and the steps. CROWDED_SEEDS=3,5 names
-others, OTTLA_TEST_SECONDS is how long each goes on, and OTTLA_TEST_LONG=1 takes twenty.
+After each step, a group must find its last commit, and be able to commit again. At the end, the nodes come to rest,
+every acknowledged record is there, and deleting the topics makes room again.
+
+A seed chooses the nodes, their disks and the steps. CROWDED_SEEDS=3,5 names others, OTTLA_TEST_SECONDS is how long
+each goes on, and OTTLA_TEST_LONG=1 takes twenty.
 """
 
 import contextlib
@@ -336,7 +338,17 @@ class Work:
         except KafkaException:
             return False
 
+    def committed(self) -> set[int]:
+        places = [TopicPartition(STEADY, partition) for partition in range(STEADY_PARTITIONS)]
+        try:
+            return {place.offset for place in self.group.committed(places, 10)}
+        except KafkaException:
+            return set()
+
     def check_commit(self) -> None:
+        if self.position > 0:
+            eventually("the last commit is still there", lambda: self.committed() == {self.position}, 60)
+
         self.position += 1
         eventually("the group commits", self.has_committed, 60)
 
