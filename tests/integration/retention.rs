@@ -156,6 +156,21 @@ fn records_within_their_retention_stay() {
 }
 
 #[test]
+fn the_variable_does_not_compact_a_topic_that_has_the_default_policy() {
+    let folder = tempfile::tempdir().unwrap();
+    for declaration in ["orders:1:1", "orders:1:1:compact"] {
+        let mut starting = crate::broker::serve(folder.path(), &[]);
+        starting.env("KAFKA_CREATE_TOPICS", declaration);
+        let broker = Process::try_spawn(starting).unwrap();
+
+        let describing = ["topics", "--describe", "--topic", "orders", "--bootstrap-server", broker.address()];
+        let described = String::from_utf8(crate::broker::command(&describing).output().unwrap().stdout).unwrap();
+        assert!(described.contains("Topic: orders") && !described.contains("compact"), "{described}");
+        broker.terminate();
+    }
+}
+
+#[test]
 fn the_variable_that_has_created_a_topic_does_not_change_its_cleanup_policy_back() {
     let folder = tempfile::tempdir().unwrap();
     for policy in ["delete", "compact"] {

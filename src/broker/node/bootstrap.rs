@@ -165,7 +165,7 @@ async fn extend(broker: &Arc<Broker>, wanted: &DeclaredTopic, there: &Topic) -> 
 }
 
 /// In wurstmeister's image, the variable changes no existing topic. So people leave old values in it.
-fn keeps_own_value(config: &BrokerConfig, wanted: &DeclaredTopic, key: &str) -> bool {
+fn keeps_current_value(config: &BrokerConfig, wanted: &DeclaredTopic, key: &str) -> bool {
     let is_from_variable = config.static_settings().declared_topics().iter().any(|one| one.name == wanted.name);
     is_from_variable && (key == "cleanup.policy" || key.contains("retention.") || key.contains("compaction.lag."))
 }
@@ -176,12 +176,23 @@ async fn configure(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), D
     let image = broker.cluster.image();
     let current = image.configs(&resource);
     let differs = |(key, value): &&(String, String)| {
-        let Some(have) = current.and_then(|configs| configs.get(key.as_str())) else { return true };
-        if **have != **value && keeps_own_value(&broker.config(), wanted, key) {
-            warn!(topic = wanted.name, key, %have, declared = value, "KAFKA_CREATE_TOPICS does not change what a topic deletes; use `ottla configs` for that");
+        let have = current.and_then(|configs| configs.get(key.as_str())).map(|have| &**have);
+        if have == Some(value.as_str()) {
             return false;
         }
-        **have != **value
+
+        if keeps_current_value(&broker.config(), wanted, key) {
+            let have = have.unwrap_or("the broker's default");
+            warn!(
+                topic = wanted.name,
+                key,
+                have,
+                declared = value,
+                "KAFKA_CREATE_TOPICS does not change what a topic deletes; use `ottla configs` for that"
+            );
+            return false;
+        }
+        true
     };
     let changes: ConfigChanges = wanted
         .configs
