@@ -1,5 +1,7 @@
 """A replica without records copies only the tail, and can then lead."""
 
+from confluent_kafka import KafkaError
+from hanging_transactions import lose_power, take_snapshot
 from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST, LIMIT_S, MIB, RECORD_BYTES, Site, metric, ottla, same, why
 from nodes import eventually, until
 from runner import Schedule
@@ -98,6 +100,22 @@ def test_an_unclean_leader_keeps_what_the_bucket_has(store):
         topic.write(range(300, 350))
         topic.until_evicted(350)
         topic.check(range(350))
+
+
+def test_no_offset_in_the_bucket_is_out_of_range_after_a_power_failure(folder):
+    with Site(folder, {"ottla.sync.single.replica": "false"}) as site:
+        topic = site.create("letters", {"segment.ms": 1})
+        topic.write(range(100))
+        take_snapshot(site.node)
+        site.until_ready()
+        topic.write(range(100, 200))
+        topic.until_archived(200)
+
+        with folder.away():
+            lose_power(site.node)
+            site.until_ready()
+            same([topic.fetch_error(offset) for offset in (50, 150)], [0, KafkaError.NOT_LEADER_FOR_PARTITION])
+        topic.check(range(150, 200), 150)
 
 
 @Schedule(seconds=15)

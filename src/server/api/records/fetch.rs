@@ -26,7 +26,7 @@ use crate::api::request::quotas::Used;
 use crate::api::request::request_metrics::CountedAs;
 use crate::bucket::cache::Download;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
-use crate::cluster::metadata::record::BrokerState;
+use crate::cluster::metadata::record::{BrokerState, NO_LEADER};
 use crate::log::read::Records;
 use crate::protocol::fetch_request::{self, BATCH_VERSION, FetchRequest};
 use crate::protocol::fetch_response::{self, FetchReply, NodeEndpoint, PartitionReply, TopicReply};
@@ -64,6 +64,8 @@ struct Params {
     follower: Option<(i32, i64)>,
     /// Only the leader may answer.
     leader_only: bool,
+    /// Only such a client reads from a follower on purpose.
+    has_rack: bool,
     /// Other brokers in the client's rack, if it should read from them (KIP-392).
     near: Vec<i32>,
 }
@@ -74,6 +76,14 @@ impl Params {
             true => partition.check_leader(current_leader_epoch).map(|_| ()),
             false => partition.check_readable(current_leader_epoch),
         }
+    }
+
+    /// Whether this replica may answer OFFSET_OUT_OF_RANGE. A consumer that takes it for the leader then resets its
+    /// position, and would skip records that another replica or the bucket has. One that reads from a follower on purpose
+    /// asks the leader first (KIP-392).
+    fn check_may_deny_offset(&self, partition: &Partition) -> Result<(), ReplicaError> {
+        let may_have_chosen_follower = self.has_rack && partition.leadership().leader != NO_LEADER;
+        if may_have_chosen_follower { Ok(()) } else { partition.check_leader(-1).map(|_| ()) }
     }
 
     /// The end of what this request may read.
@@ -168,6 +178,7 @@ pub async fn handle(broker: Arc<Broker>, context: RequestContext, body: BytesMut
         limit_is_negative: request.max_bytes < 0,
         follower,
         leader_only: follower.is_some() || context.api_version < ANY_REPLICA_VERSION,
+        has_rack: !request.rack_id.is_empty(),
         near: if follower.is_some() { Vec::new() } else { near(&broker, &image, &request.rack_id) },
     };
     if let Some((replica, _)) = follower.filter(|_| !poses) {

@@ -232,6 +232,10 @@ impl Job<'_> {
             {
                 Read { download: Some(Download::none()), ..offsets_of(partition, self.params) }
             }
+            Err(error @ ReplicaError::Log(LogError::OffsetOutOfRange { .. })) => {
+                let error = self.params.check_may_deny_offset(partition).err().unwrap_or(error);
+                self.refused(partition, wanted, &error)
+            }
             Err(error) => self.refused(partition, wanted, &error),
         }
     }
@@ -475,6 +479,10 @@ fn begin_one(
             read.diverging = partition.log().diverging_epoch(wanted.last_fetched_epoch, wanted.fetch_offset)?;
         }
         None => {}
+    }
+    // Also before the read, because this replica may have copied the records and lead when the read ends.
+    if read.diverging.is_some() || wanted.fetch_offset > partition.log().end_offset() {
+        params.check_may_deny_offset(partition)?;
     }
     if read.diverging.is_some() {
         return Ok(Begun { read, reading: None });
