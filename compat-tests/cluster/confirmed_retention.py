@@ -44,11 +44,16 @@ def test_a_paused_broker_hears_of_a_longer_retention_before_it_deletes() -> None
         assert read(controller, "records", "kept") == RECORDS
 
 
-def run_with_clock_ahead(voters: int) -> None:
+def faketime() -> tuple[str, ...]:
+    """The beginning of a command that changes only the wall clock."""
     library = next(pathlib.Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
     if library is None:
         raise NotRun("it needs faketime, which is not installed")
+    return ("env", f"LD_PRELOAD={library}", "FAKETIME_DONT_FAKE_MONOTONIC=1")
 
+
+def run_with_clock_ahead(voters: int) -> None:
+    within = (*faketime(), "FAKETIME=+8d")
     with Cluster(voters, outside=3 - voters, settings=QUICK | {"offsets.retention.check.interval.ms": 100}) as cluster:
         wrong, right, _ = cluster.nodes.values()
         create(right, "records", "1")
@@ -59,7 +64,7 @@ def run_with_clock_ahead(voters: int) -> None:
         tool("consumer-groups", "--reset-offsets", "--group", "billing", "--topic", "records", "--to-earliest", "--execute", node=right)
 
         assert wrong.stop() == 0
-        wrong.within = ("env", f"LD_PRELOAD={library}", "FAKETIME=+8d", "FAKETIME_DONT_FAKE_MONOTONIC=1")
+        wrong.within = within
         cluster.restart(wrong)
         until_cleaned(right, 1)
         assert [read(right, topic, "value") for topic in ("records", "table")] == [RECORDS] * 2

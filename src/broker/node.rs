@@ -10,6 +10,7 @@ mod backups;
 mod bootstrap;
 mod bucket;
 mod channel_security;
+mod clock_note;
 mod controllers_note;
 mod coordinators;
 pub(crate) mod disk_budget;
@@ -83,6 +84,7 @@ use crate::store::offline::OfflineStore;
 use crate::store::telemetry::StoreMetrics;
 use crate::store::{RecordStore, StoreError};
 use crate::types::SystemClock;
+use crate::types::blocking::may_block;
 use crate::types::budget::Budget;
 use crate::types::limits::LOAD_MEMORY_BYTES;
 use crate::types::log_levels::Loggers;
@@ -347,6 +349,7 @@ impl Node {
                 return Err(error);
             }
         };
+        may_block(|| clock_note::resume(&config, &replicas));
         if config.is_broker() {
             replicas.set_brokers(Brokers::new(&quorum_leader, config.node_id, &config.listeners.inter_broker));
         }

@@ -256,6 +256,7 @@ broker_fields! {
     restore_alone: bool = "ottla.restore.alone";
     restore_partial: bool = "ottla.restore.partial";
     restore_without_nodes: Vec<String> = "ottla.restore.without.nodes";
+    retention_trust_clock: bool = "ottla.retention.trust.clock";
     stray_delete_delay_ms: i64 = "ottla.stray.delete.delay.ms";
     disk_stall_timeout_ms: i64 = "ottla.disk.stall.timeout.ms";
     console_connect_truststore: Option<String> = "ottla.console.connect.truststore.location";

@@ -267,11 +267,26 @@ pub fn note_backup(paths: &[PathBuf]) -> io::Result<()> {
     paths.iter().try_for_each(|path| write(path, FILE, &history))
 }
 
+/// Copies a file in [`FOLDER`] to another directory, if it exists.
+///
+/// # Errors
+/// It cannot be read or written.
+pub fn copy(from: &Path, to: &Path, name: &str) -> io::Result<()> {
+    match fs::read(from.join(FOLDER).join(name)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        bytes => write_bytes(to, name, &bytes?),
+    }
+}
+
 /// Replaces a file in [`FOLDER`], whole or not at all.
 ///
 /// # Errors
 /// The folder cannot be written.
 pub fn write(directory: &Path, name: &str, content: &impl Serialize) -> io::Result<()> {
+    write_bytes(directory, name, &serde_json::to_vec(content)?)
+}
+
+fn write_bytes(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let folder = directory.join(FOLDER);
     if !folder.try_exists()? {
         fs::create_dir(&folder)?;
@@ -280,7 +295,7 @@ pub fn write(directory: &Path, name: &str, content: &impl Serialize) -> io::Resu
 
     let unfinished = folder.join(format!("{name}.tmp"));
     let mut file = File::create(&unfinished)?;
-    file.write_all(&serde_json::to_vec(content)?)?;
+    file.write_all(bytes)?;
     file.sync_all()?;
 
     fs::rename(unfinished, folder.join(name))?;

@@ -11,6 +11,7 @@ use crate::cluster::quorum::storage::{DiskQuorumStore, QuorumStorage};
 use crate::config::meta_properties::{self, LAST_RUN};
 use crate::config::{BrokerConfig, ConfigError, backup_manifest, directory_history, kafka_folder};
 use crate::log::repair::{remove_damaged, unplaced_batches};
+use crate::replica::clock_jumps;
 use crate::replica::manager::newest_copies::SavedNotes;
 use crate::replica::rows;
 use crate::store::backup;
@@ -189,6 +190,8 @@ fn remove_manifest(path: &Path) -> Result<bool, String> {
 /// Lets a start notice if a backup is restored only in part.
 fn mark_copies(places: &[backup::Place], notes: &[SavedNotes]) -> io::Result<()> {
     places.iter().zip(notes).try_for_each(|(place, notes)| notes.write(&place.to))?;
+    // With this note, a restore keeps the records although their retention has passed since.
+    places.iter().try_for_each(|place| directory_history::copy(&place.from, &place.to, clock_jumps::NOTE_FILE))?;
     let copies: Vec<PathBuf> = places.iter().map(|place| place.to.clone()).collect();
     directory_history::note_backup(&copies)?;
     for mark in directory_history::Mark::BACKED_UP {

@@ -82,12 +82,12 @@ pub(super) fn note_directories(broker: &Broker) -> Vec<PathBuf> {
     directories
 }
 
-fn path_in(directory: &Path, file: &str) -> PathBuf {
+pub(super) fn path_in(directory: &Path, file: &str) -> PathBuf {
     directory.join(directory_history::FOLDER).join(file)
 }
 
 /// `None` if there is no file: an older version ran last, or a person has removed it.
-fn read_file<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+pub(super) fn read_file<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

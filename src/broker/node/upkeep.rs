@@ -14,10 +14,11 @@ use crate::api::Broker;
 use crate::cluster::decide::tokens;
 use crate::metrics::registry::UPKEEP;
 use crate::peers::brokers::Brokers;
+use crate::replica::clock_jumps::RetentionTime;
 use crate::replica::compactor::clean_ends::CleanEnds;
 use crate::replica::compactor::confirmed_time::ConfirmedTime;
 use crate::replica::compactor::{Compactor, CompactorParts};
-use crate::replica::confirmed_time::confirmed_time_ms;
+use crate::replica::confirmed_time::confirmed_time;
 use crate::replica::usage;
 use crate::replica::{Chosen, Partition, truncated};
 use crate::status::few_replicas;
@@ -62,6 +63,7 @@ pub fn tasks(broker: &Arc<Broker>, workers: Arc<Workers>, losses: Arc<Losses>, l
         Box::pin(Arc::clone(&broker.groups).keep_correcting_offsets()),
         Box::pin(super::producer_limit::keep(Arc::clone(broker))),
         Box::pin(super::rewinds::finish_fences(Arc::clone(broker))),
+        Box::pin(super::clock_note::keep(Arc::clone(broker))),
         Box::pin(offset_expiry(Arc::clone(broker))),
         Box::pin(strays(Arc::clone(broker))),
         Box::pin(retention(Arc::clone(broker))),
@@ -132,8 +134,9 @@ async fn producers(broker: Arc<Broker>) {
     let mut ticks = every(interval, interval);
     loop {
         ticks.tick().await;
-        let now_ms = wait_for_time_ms(&broker).await;
+        let time = wait_for_time(&broker).await;
         let expiration_ms = i64::from(broker.config().producer_id_expiration_ms);
+        let now_ms = time.now_for_ms(expiration_ms);
         for partition in broker.replicas.partitions() {
             if let Err(error) = partition.log().expire_producers(now_ms, expiration_ms) {
                 warn!(topic = %partition.topic(), partition = partition.id().partition, %error, "cannot remove idle producers");
@@ -186,17 +189,23 @@ async fn remove_truncated(broker: &Broker, interval: Duration, delay_ms: i64) {
     let mut ticks = every(Duration::ZERO, interval);
     loop {
         ticks.tick().await;
-        let now = UNIX_EPOCH + Duration::from_millis(wait_for_time_ms(broker).await.try_into().unwrap_or(0));
+        let time = wait_for_time(broker).await;
+        let now = UNIX_EPOCH + Duration::from_millis(time.now_ms.try_into().unwrap_or(0));
         let image = broker.cluster.image();
         for store in broker.replicas.stores() {
             let log_dir = store.path().to_owned();
             let delay = Duration::from_millis(delay_ms.unsigned_abs());
             let (replicas, image) = (Arc::clone(&broker.replicas), Arc::clone(&image));
+            let time = time.clone();
             let delay_of = move |topic: &str| {
                 // The store's recovery knows only the ids of topics.
                 let by_id = uuid_from_text(topic).and_then(|id| image.topic_name(&id));
                 let topic = by_id.map_or(topic, |name| &**name);
-                replicas.topic_config(&image, topic).map_or(delay, |config| truncated::retention(&config).max(delay))
+                let config = replicas.topic_config(&image, topic);
+                let delay = config.map_or(delay, |config| truncated::retention(&config).max(delay));
+
+                let jumped_ms = time.jumped_ms(delay.as_millis().try_into().unwrap_or(i64::MAX));
+                delay.saturating_add(Duration::from_millis(jumped_ms.unsigned_abs()))
             };
             if let Ok(Err(error)) =
                 tokio::task::spawn_blocking(move || truncated::remove_old(&log_dir, now, delay_of)).await
@@ -214,10 +223,10 @@ async fn retention(broker: Arc<Broker>) {
     ticks.tick().await;
     loop {
         let changes = broker.replicas.changes();
-        let now_ms = wait_for_time_ms(&broker).await;
+        let time = wait_for_time(&broker).await;
         let mut moved = 0;
         for partition in broker.replicas.partitions() {
-            moved += u32::from(retain(&partition, now_ms).await);
+            moved += u32::from(retain(&partition, &time).await);
         }
         if moved > 0 {
             info!(partitions = moved, "deleted expired records");
@@ -260,10 +269,10 @@ async fn sizes(broker: Arc<Broker>) {
             partition.log().size_bytes() > most_bytes.saturating_add(RUN_TARGET_BYTES as u64)
         };
         if limited.partitions().iter().any(is_too_large) {
-            let now_ms = wait_for_time_ms(&broker).await;
+            let time = wait_for_time(&broker).await;
             for partition in limited.partitions() {
                 if is_too_large(partition) {
-                    retain(partition, now_ms).await;
+                    retain(partition, &time).await;
                 }
             }
         }
@@ -277,16 +286,17 @@ async fn offset_expiry(broker: Arc<Broker>) {
     let mut ticks = every(Duration::ZERO, millis(environment.config().offsets_retention_check_interval_ms / 2));
     loop {
         ticks.tick().await;
-        environment.limit_expiry(wait_for_time_ms(&broker).await);
+        let time = wait_for_time(&broker).await;
+        environment.limit_expiry(time.now_for_ms(environment.config().offsets_retention_ms));
     }
 }
 
 /// Waits until the other nodes confirm a time.
-async fn wait_for_time_ms(broker: &Broker) -> i64 {
+async fn wait_for_time(broker: &Broker) -> RetentionTime {
     let mut warns_at = Some(Instant::now() + CONFIRMED_WITHIN);
     loop {
-        if let Some(now_ms) = confirmed_time_ms(&broker.cluster, &broker.replicas).await {
-            return now_ms;
+        if let Some(time) = confirmed_time(&broker.cluster, &broker.replicas).await {
+            return time;
         }
         if warns_at.take_if(|at| *at <= Instant::now()).is_some() {
             warn!("retention and compaction wait until the quorum confirms that this broker has the newest settings");
@@ -296,9 +306,9 @@ async fn wait_for_time_ms(broker: &Broker) -> i64 {
 }
 
 /// Returns whether records were deleted.
-async fn retain(partition: &Partition, now_ms: i64) -> bool {
+async fn retain(partition: &Partition, time: &RetentionTime) -> bool {
     let (topic, index) = (partition.topic(), partition.id().partition);
-    match partition.retain(now_ms).await {
+    match partition.retain(time).await {
         Ok(None) => false,
         Ok(Some(log_start_offset)) => {
             debug!(%topic, partition = index, log_start_offset, "deleted expired records");

@@ -17,7 +17,8 @@ use crate::config::topic::RemoteStorage;
 use crate::log::removal::Reason;
 use crate::replica::Partition;
 use crate::replica::archiving::Work;
-use crate::replica::confirmed_time::confirmed_time_ms;
+use crate::replica::clock_jumps::RetentionTime;
+use crate::replica::confirmed_time::confirmed_time;
 use crate::types::LeaderEpoch;
 
 const PARTITIONS_AT_ONCE: usize = 16;
@@ -55,12 +56,13 @@ pub(super) async fn keep(archiver: &Arc<Archiver>) {
             config.retention_bytes >= 0 || (checks_age && config.retention_ms >= 0)
         };
         let needs_time = led.iter().any(may_expire);
-        let now_ms = if needs_time { confirmed_time_ms(&archiver.cluster, &archiver.replicas).await } else { None };
-        if checks_age && (now_ms.is_some() || !needs_time) {
+        let confirmed = if needs_time { confirmed_time(&archiver.cluster, &archiver.replicas).await } else { None };
+        let time = confirmed.as_ref();
+        if checks_age && (time.is_some() || !needs_time) {
             aged_at = Instant::now();
         }
         let check = |partition: Arc<Partition>| async move {
-            let result = retain(archiver, &partition, now_ms, checks_age).await;
+            let result = retain(archiver, &partition, time, checks_age).await;
             archiver.note(&partition, Work::Retention, &result);
         };
         futures_util::stream::iter(led).for_each_concurrent(PARTITIONS_AT_ONCE, check).await;
@@ -80,11 +82,11 @@ pub(super) async fn clear(
     Ok(())
 }
 
-/// Without `now_ms`, nothing expires.
+/// Without `time`, nothing expires.
 async fn retain(
     archiver: &Archiver,
     partition: &Partition,
-    now_ms: Option<i64>,
+    time: Option<&RetentionTime>,
     checks_age: bool,
 ) -> Result<(), ArchiveError> {
     let Ok(_no_repair) = partition.chain_lock().try_read() else { return Ok(()) };
@@ -102,9 +104,9 @@ async fn retain(
     }
     // A whole log has its retention on the disk, and its archive follows.
     let start_offset = partition.start_offset();
-    let expires = config.cleanup_delete && chain.whole.is_none() && now_ms.is_some();
-    let from_ms = match now_ms {
-        Some(now_ms) if expires && checks_age && config.retention_ms >= 0 => now_ms.saturating_sub(config.retention_ms),
+    let expires = config.cleanup_delete && chain.whole.is_none() && time.is_some();
+    let from_ms = match time {
+        Some(time) if expires && checks_age && config.retention_ms >= 0 => time.expired_before_ms(config.retention_ms),
         _ => i64::MIN,
     };
     let needed_bytes = match u64::try_from(config.retention_bytes) {

@@ -236,6 +236,7 @@ impl Work {
         let mut rules = Rules::of(&partition.config(), matches!(health, Health::LowSpace { .. }));
         let most_head_bytes = if is_internal { INTERNAL_HEAD_BYTES } else { self.heads.bytes_in(place.store.path()) };
         rules.head_bytes = rules.head_bytes.min(most_head_bytes);
+        rules.min_lag_ms = rules.min_lag_ms.saturating_add(self.parts.time.jumped_ms(rules.min_lag_ms));
         let known = match self.known.entry(partition.id()) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) => {
@@ -283,12 +284,13 @@ impl Work {
 
         // If the clocks differ, tombstones stay from the later time on, until the earlier one has passed their horizon.
         let own_ms = self.parts.clock.wall_ms();
-        let now_ms = self.parts.time.advanced_ms().map_or(own_ms, |confirmed_ms| confirmed_ms.min(own_ms));
+        let delete_retention_ms = partition.config().delete_retention_ms;
+        let now_ms = self.parts.time.advanced_ms(delete_retention_ms).map_or(own_ms, |time_ms| time_ms.min(own_ms));
         let order = Order {
             clean_end: due.clean_end,
             cleanable_end: due.cleanable_end,
             now_ms,
-            delete_retention_ms: partition.config().delete_retention_ms.saturating_add(own_ms - now_ms),
+            delete_retention_ms: delete_retention_ms.saturating_add(own_ms - now_ms),
             purgeable_end,
             is_schemas_topic: **partition.topic() == *topic_name::SCHEMAS_TOPIC,
             is_internal: topic_name::is_internal(partition.topic()),

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::ReplicaManager;
+use super::clock_jumps::{RetentionTime, Source};
 use crate::client::calls::{AnsweredBy, Call, CallError, Needs, Tag};
 use crate::cluster::Cluster;
 use crate::cluster::quorum::clocks::agreed_ms;
@@ -30,14 +31,25 @@ impl Call for WallTime {
 }
 
 /// `None` if the other nodes cannot confirm a time now.
-pub async fn confirmed_time_ms(cluster: &Cluster, replicas: &ReplicaManager) -> Option<i64> {
+pub async fn confirmed_time(cluster: &Cluster, replicas: &ReplicaManager) -> Option<RetentionTime> {
+    let (time_ms, source) = ask_others(cluster, replicas).await?;
+    Some(replicas.clock_jumps().observe(time_ms, source))
+}
+
+async fn ask_others(cluster: &Cluster, replicas: &ReplicaManager) -> Option<(i64, Source)> {
     let time_ms = cluster.time_of_quorum_ms().await?;
-    let Some(brokers) = replicas.brokers().filter(|_| cluster.is_only_voter()) else { return Some(time_ms) };
+    if !cluster.is_only_voter() {
+        return Some((time_ms, Source::SeveralClocks));
+    }
 
     // The only voter has no other clocks than those of brokers. If none is active, it counts as a single node.
     let image = cluster.image();
-    let others = image.brokers().filter(|broker| broker.is_active() && broker.id != brokers.own_id);
+    let others = image.brokers().filter(|broker| broker.is_active() && broker.id != replicas.broker_id());
     let asked: Vec<_> = others.map(|broker| broker.id).take(ASKED_BROKERS).collect();
+    let Some(brokers) = replicas.brokers().filter(|_| !asked.is_empty()) else {
+        return Some((time_ms, Source::OwnClock));
+    };
+
     let ask = |broker| async move {
         match timeout(ANSWER_WITHIN, brokers.call(broker, &WallTime {})).await.ok()? {
             // An older version cannot say it.
@@ -47,5 +59,5 @@ pub async fn confirmed_time_ms(cluster: &Cluster, replicas: &ReplicaManager) -> 
     };
 
     let times_ms: Vec<i64> = join_all(asked.iter().copied().map(ask)).await.into_iter().flatten().collect();
-    (asked.is_empty() || !times_ms.is_empty()).then(|| agreed_ms(time_ms, times_ms))
+    (!times_ms.is_empty()).then(|| (agreed_ms(time_ms, times_ms), Source::SeveralClocks))
 }

@@ -25,6 +25,7 @@ use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use super::archiving::Archiving;
+use super::clock_jumps::ClockJumps;
 use super::copy_gate::CopyGate;
 use super::followers::AbsentBrokers;
 use super::gathered::Gathered;
@@ -102,6 +103,7 @@ pub struct ReplicaManager {
     archiving: Arc<Archiving>,
     space: Arc<DiskSpace>,
     copy_gate: CopyGate,
+    clock_jumps: ClockJumps,
     moves: Moves,
     brokers: OnceLock<Brokers>,
     newest_copies: Arc<newest_copies::NewestCopies>,
@@ -157,6 +159,7 @@ impl ReplicaManager {
             options,
             partitions: RwLock::default(),
             copy_gate: CopyGate::default(),
+            clock_jumps: ClockJumps::default(),
             changes: AtomicU64::new(0),
             creating: Mutex::default(),
             found: RwLock::new(found),
@@ -184,6 +187,10 @@ impl ReplicaManager {
 
     pub fn stores(&self) -> &[Arc<dyn RecordStore>] {
         &self.options.stores
+    }
+
+    pub fn clock_jumps(&self) -> &ClockJumps {
+        &self.clock_jumps
     }
 
     /// Call it once, before the first image.

@@ -4,6 +4,7 @@
 pub mod archiving;
 mod arrivals;
 mod chosen;
+pub mod clock_jumps;
 pub mod compactor;
 mod comparison;
 pub mod confirmed_time;

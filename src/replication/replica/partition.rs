@@ -42,6 +42,7 @@ use tokio::sync::Notify;
 use tracing::warn;
 
 use super::arrivals::Arrival;
+use super::clock_jumps::RetentionTime;
 use super::cut_off::SILENCE;
 use super::followers::AbsentBrokers;
 use super::followers::Followers;
@@ -725,13 +726,13 @@ impl Partition {
 
     /// Removes records after the topic's retention (`cleanup.policy=delete`). Returns the new log start offset if it
     /// has moved.
-    pub async fn retain(&self, now_ms: i64) -> Result<Option<i64>, ReplicaError> {
+    pub async fn retain(&self, time: &RetentionTime) -> Result<Option<i64>, ReplicaError> {
         let config = self.config();
         if !config.cleanup_delete || self.is_tiered() || self.gone.load(Ordering::Acquire) {
             return Ok(None);
         }
         let retention = Retention {
-            older_than_ms: (config.retention_ms >= 0).then(|| now_ms.saturating_sub(config.retention_ms)),
+            older_than_ms: (config.retention_ms >= 0).then(|| time.expired_before_ms(config.retention_ms)),
             keep_bytes: u64::try_from(config.retention_bytes).ok(),
             end_offset: self.high_watermark(),
         };

@@ -1,4 +1,4 @@
-//! The compactor's way to [`confirmed_time_ms`].
+//! The compactor's way to [`confirmed_time`].
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use tokio::runtime::Handle;
 use tokio::time::Instant;
 
 use crate::cluster::Cluster;
-use crate::replica::confirmed_time::confirmed_time_ms;
+use crate::replica::clock_jumps::RetentionTime;
+use crate::replica::confirmed_time::confirmed_time;
 use crate::replica::{Partition, ReplicaManager};
 use crate::types::TopicIdPartition;
 
@@ -26,7 +27,7 @@ pub struct ConfirmedTime {
     /// The compactor's own runtime has no sockets.
     runtime: Handle,
     /// The last answer, and when it was asked for.
-    last: Option<(i64, Instant)>,
+    last: Option<(RetentionTime, Instant)>,
     /// The high watermarks at that time.
     ends: HashMap<TopicIdPartition, i64>,
 }
@@ -42,23 +43,29 @@ impl ConfirmedTime {
 
     /// Asks again if the last answer is old.
     pub(super) async fn renew(&mut self, replicas: Arc<ReplicaManager>, partitions: &[Arc<Partition>]) {
-        if self.last.is_some_and(|(_, asked_at)| asked_at.elapsed() <= VALID_FOR) {
+        if self.last.as_ref().is_some_and(|(_, asked_at)| asked_at.elapsed() <= VALID_FOR) {
             return;
         }
 
         self.ends = partitions.iter().map(|partition| (partition.id(), partition.high_watermark())).collect();
         let asked_at = Instant::now();
         let cluster = Arc::clone(&self.cluster);
-        let answer = self.runtime.spawn(async move { confirmed_time_ms(&cluster, &replicas).await }).await;
-        self.last = answer.ok().flatten().map(|time_ms| (time_ms, asked_at));
+        let answer = self.runtime.spawn(async move { confirmed_time(&cluster, &replicas).await }).await;
+        self.last = answer.ok().flatten().map(|time| (time, asked_at));
     }
 
     pub(super) fn limit_of(&self, partition: &Partition) -> Option<Limit> {
-        Some(Limit { now_ms: self.last?.0, end_offset: *self.ends.get(&partition.id())? })
+        Some(Limit { now_ms: self.last.as_ref()?.0.now_ms, end_offset: *self.ends.get(&partition.id())? })
     }
 
-    /// The last answer, with the time that has passed since.
-    pub(super) fn advanced_ms(&self) -> Option<i64> {
-        self.last.map(|(time_ms, asked_at)| time_ms.saturating_add(asked_at.elapsed().as_millis() as i64))
+    /// See [`RetentionTime::jumped_ms`].
+    pub(super) fn jumped_ms(&self, period_ms: i64) -> i64 {
+        self.last.as_ref().map_or(0, |(time, _)| time.jumped_ms(period_ms))
+    }
+
+    /// The last answer for what expires after `period_ms`, with the time that has passed since.
+    pub(super) fn advanced_ms(&self, period_ms: i64) -> Option<i64> {
+        let (time, asked_at) = self.last.as_ref()?;
+        Some(time.now_for_ms(period_ms).saturating_add(asked_at.elapsed().as_millis() as i64))
     }
 }
