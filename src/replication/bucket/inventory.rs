@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::segment::{self, Block, Footer, HEADER_BYTES, Link, Segment, SegmentName, TRAILER_BYTES};
+use super::segment::{self, Block, Earlier, Footer, HEADER_BYTES, Link, Segment, SegmentName, TRAILER_BYTES};
 use super::{Bucket, BucketError};
 use crate::types::TopicIdPartition;
 
@@ -87,21 +87,18 @@ impl Bucket {
         newest: &Link,
         start_offset: i64,
     ) -> Result<Vec<Segment>, BucketError> {
-        let mut links = vec![*newest];
+        let only_previous = || Earlier { pages: Vec::new(), segments: Vec::from_iter(newest.previous) };
+        let earlier = unless_lost(self.earlier(id, newest, start_offset).await)?.unwrap_or_else(only_previous);
+
         let mut segments = Vec::new();
-        while let Some(link) = links.pop() {
-            segments.push(link.segment);
-            match self.earlier(id, &link, start_offset).await {
-                Ok(earlier) => {
-                    segments.extend(earlier.segments);
-                    if link == *newest {
-                        links.extend(earlier.pages.iter().map(|page| page.last).filter(|last| *last != link));
-                    }
-                }
-                Err(error) if error.is_loss() => segments.extend(link.previous),
-                Err(error) => return Err(error),
+        for (page, from_offset) in earlier.pages_from(start_offset) {
+            match unless_lost(self.segments_of_page(id, page, from_offset).await)? {
+                Some(whole) => segments.extend(whole),
+                None => segments.extend(page.last.previous.into_iter().chain([page.last.segment])),
             }
         }
+        segments.extend(earlier.segments);
+        segments.push(newest.segment);
 
         segments.retain(|segment| segment.end_offset > start_offset);
         segments.sort_by_key(|segment| segment.base_offset);

@@ -25,7 +25,7 @@ use crate::types::budget::Budget;
 use crate::types::crc::crc32c;
 use cache::Cache;
 use footers::Footers;
-use segment::{Block, Earlier, Footer, Link, Segment};
+use segment::{Block, Earlier, Footer, Link, Page, Segment};
 
 /// Whether this node has found the cluster's newest base with its own URL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -133,21 +133,47 @@ impl Bucket {
 
     /// The segments before this one: at least those that end above `from_offset`.
     pub async fn earlier(&self, id: TopicIdPartition, link: &Link, from_offset: i64) -> Result<Earlier, BucketError> {
+        let (mut earlier, previous) = self.list_in_footer(id, link, from_offset).await?;
+        if let Some(previous) = previous {
+            earlier.push(previous);
+        }
+        Ok(earlier)
+    }
+
+    /// If the footer is lost, returns the list of the previous segment, and that segment.
+    async fn list_in_footer(
+        &self,
+        id: TopicIdPartition,
+        link: &Link,
+        from_offset: i64,
+    ) -> Result<(Earlier, Option<Segment>), BucketError> {
         let Some(previous) = link.previous.filter(|previous| previous.end_offset > from_offset) else {
-            return Ok(Earlier::default());
+            return Ok((Earlier::default(), None));
         };
         match self.footer(id, &link.segment).await {
-            Ok(footer) => Ok(footer.earlier.clone()),
-            Err(error) if error.is_loss() => {
-                let mut earlier = match previous.base_offset > from_offset {
-                    true => self.footer(id, &previous).await?.earlier.clone(),
-                    false => Earlier::default(),
-                };
-                earlier.push(previous);
-                Ok(earlier)
-            }
-            Err(error) => Err(error),
+            Ok(footer) => Ok((footer.earlier.clone(), None)),
+            Err(error) if !error.is_loss() => Err(error),
+            Err(_) if previous.base_offset <= from_offset => Ok((Earlier::default(), Some(previous))),
+            Err(_) => Ok((self.footer(id, &previous).await?.earlier.clone(), Some(previous))),
         }
+    }
+
+    /// At least those segments of a page that end above `from_offset`, which must not lie in an earlier page. The list
+    /// is whole, or this fails: retention and the garbage collector delete what it leaves out.
+    async fn segments_of_page(
+        &self,
+        id: TopicIdPartition,
+        page: &Page,
+        from_offset: i64,
+    ) -> Result<Vec<Segment>, BucketError> {
+        let (earlier, previous) = self.list_in_footer(id, &page.last, from_offset).await?;
+
+        // That footer is from before a rebuild, so its pages may name replaced objects.
+        let has_other_pages = earlier.pages.iter().any(|other| other.last.segment.end_offset > from_offset);
+        if previous.is_some() && has_other_pages {
+            return Err(page.last.segment.damaged(id, "it is lost, and no other footer names the earlier objects"));
+        }
+        Ok(earlier.segments.into_iter().chain(previous).chain([page.last.segment]).collect())
     }
 
     /// All segments up to `newest` that end above `from_offset`, the oldest first.
@@ -159,9 +185,8 @@ impl Bucket {
     ) -> Result<Vec<Segment>, BucketError> {
         let earlier = self.earlier(id, newest, from_offset).await?;
         let mut segments = Vec::new();
-        for page in &earlier.pages {
-            segments.extend(self.earlier(id, &page.last, from_offset).await?.segments);
-            segments.push(page.last.segment);
+        for (page, from_offset) in earlier.pages_from(from_offset) {
+            segments.extend(self.segments_of_page(id, page, from_offset).await?);
         }
         segments.extend(earlier.segments);
         segments.push(newest.segment);
@@ -180,12 +205,11 @@ impl Bucket {
     ) -> Result<Option<Segment>, BucketError> {
         let fits = |segment: &Segment| segment.end_offset > from_offset && is_wanted(segment);
         let earlier = self.earlier(id, newest, from_offset).await?;
-        for page in &earlier.pages {
-            if fits(&Segment { max_timestamp_ms: page.max_timestamp_ms, ..page.last.segment }) {
-                let segments = self.earlier(id, &page.last, from_offset).await?.segments;
-                if let Some(found) = segments.into_iter().chain([page.last.segment]).find(fits) {
-                    return Ok(Some(found));
-                }
+        for (page, from_offset) in earlier.pages_from(from_offset) {
+            if fits(&Segment { max_timestamp_ms: page.max_timestamp_ms, ..page.last.segment })
+                && let Some(found) = self.segments_of_page(id, page, from_offset).await?.into_iter().find(fits)
+            {
+                return Ok(Some(found));
             }
         }
         Ok(earlier.segments.into_iter().chain([newest.segment]).find(fits))

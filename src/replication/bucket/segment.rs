@@ -86,7 +86,7 @@ pub struct Link {
     pub previous: Option<Segment>,
 }
 
-/// [`PAGE_SEGMENTS`] adjacent segments. The footer of the last one names the others.
+/// [`PAGE_SEGMENTS`] adjacent segments, or more after a rebuild. The footer of the last one names the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
     pub last: Link,
@@ -196,6 +196,12 @@ impl Earlier {
         let last = Link { segment, previous: self.segments.last().copied() };
         let timestamps = self.segments.drain(..).map(|one| one.max_timestamp_ms);
         self.pages.push(Page { last, max_timestamp_ms: timestamps.fold(segment.max_timestamp_ms, i64::max) });
+    }
+
+    /// Each page, with the later of `from_offset` and the end of the page before it.
+    pub(super) fn pages_from(&self, from_offset: i64) -> Vec<(&Page, i64)> {
+        let ends = self.pages.iter().map(|page| page.last.segment.end_offset.max(from_offset));
+        self.pages.iter().zip([from_offset].into_iter().chain(ends)).collect()
     }
 
     /// Forgets the segments that end at or below the log start.

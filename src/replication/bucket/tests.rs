@@ -80,6 +80,46 @@ async fn a_lost_object_costs_only_its_own_records() {
     }
 }
 
+/// Uploads the segment under a new name, with this list in its footer.
+async fn relink(bucket: &Bucket, old: Segment, earlier: Earlier) -> Segment {
+    let footer = Footer { earlier, ..bucket.download_footer(ID, &old).await.unwrap() };
+    let content = bucket.block(ID, &old, &footer.blocks[0]).await.unwrap();
+    let mut new = Segment { random: old.random + 1000, ..old };
+    let parts = footer.seal(&mut new, vec![content]).unwrap();
+    bucket.upload(&new, footer, parts).await.unwrap();
+    new
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_object_hides_no_segment_of_a_long_rebuilt_chain() {
+    // If a rebuilt chain ends in a hole, only one segment has a new footer.
+    for relinked in [298..300, 299..300] {
+        let objects = Arc::default();
+        let (mut segments, _) = chain(&objects, ID, 301).await;
+        let bucket = open(&objects);
+        let flat = |segments: &[Segment]| Earlier { pages: Vec::new(), segments: segments.to_vec() };
+        for index in relinked.clone() {
+            segments[index] = relink(&bucket, segments[index], flat(&segments[..index])).await;
+        }
+
+        let mut earlier = flat(&segments[..299]);
+        earlier.push(segments[299]);
+        segments[300] = relink(&bucket, segments[300], earlier).await;
+        let newest = Link { segment: segments[300], previous: Some(segments[299]) };
+        objects.remove(&segments[299].key(ID));
+
+        let bucket = open(&objects);
+        let (first, all) = (bucket.find(ID, &newest, 1, |_| true).await, bucket.segments(ID, &newest, 0).await);
+        if relinked.len() == 2 {
+            assert_eq!(first, Ok(Some(segments[1])));
+            assert_eq!(all.unwrap(), segments);
+            assert_eq!(bucket.reachable_segments(ID, &newest, 0).await.unwrap(), segments);
+        } else {
+            assert!(first.unwrap_err().is_loss() && all.unwrap_err().is_loss());
+        }
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn deleted_segments_are_not_needed_to_find_later_ones() {
     let objects = Arc::default();
