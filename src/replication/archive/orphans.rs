@@ -263,7 +263,9 @@ impl Search<'_> {
     }
 
     fn judge_footer(&self, segment: Segment, footer: &Footer, awaited: &[Segment], epochs: &Epochs) -> Orphan {
-        let in_pages = footer.earlier.pages.iter().map(|page| &page.last.segment);
+        // Two of each page, so that one lost object does not hide the ancestry.
+        let in_pages =
+            footer.earlier.pages.iter().flat_map(|page| page.last.previous.iter().chain([&page.last.segment]));
         let earlier = in_pages.chain(&footer.earlier.segments).rev();
         let previous = earlier.clone().next().copied();
         let lowest_number = earlier.clone().map(|one| one.number).fold(segment.number, u64::min);
