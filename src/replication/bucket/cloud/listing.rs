@@ -1,8 +1,9 @@
 //! Takes other programs' odd names out of a listing, such as `a//b`. The library fails a whole page for one of them, and
 //! shows `a/` as `a`. Ottla writes no such name, so these objects are left alone.
 
-use object_store::client::{HttpError, HttpRequest, HttpResponse};
+use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse};
 use object_store::path::Path;
+use std::io;
 
 /// The XML tags of a listing.
 #[derive(Clone, Copy)]
@@ -27,8 +28,15 @@ impl Listing {
 
     pub async fn clean(self, response: HttpResponse) -> Result<HttpResponse, HttpError> {
         let (head, body) = response.into_parts();
-        let page = body.bytes().await?;
-        Ok(HttpResponse::from_parts(head, self.without_odd_names(&String::from_utf8_lossy(&page)).into()))
+        let bytes = body.bytes().await?;
+        let page = String::from_utf8_lossy(&bytes);
+
+        // The library would take this for the last page, so the other objects would count as lost.
+        if page.contains("<IsTruncated>true<") && !page.contains("<NextContinuationToken>") {
+            let error = io::Error::other("the server lists only some of the objects: it must support ListObjectsV2");
+            return Err(HttpError::new(HttpErrorKind::Unknown, error));
+        }
+        Ok(HttpResponse::from_parts(head, self.without_odd_names(&page).into()))
     }
 
     fn without_odd_names(self, page: &str) -> String {

@@ -108,6 +108,14 @@ async fn odd_names_are_left_out_of_a_listing() {
 }
 
 #[tokio::test]
+async fn a_listing_that_is_truncated_without_a_token_fails() {
+    let page = "<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>";
+    let server = slow_stub(answer(200, "", page), Duration::ZERO).await;
+    let error = open("s3://n", &server.endpoint, S3_KEYS).list("s/").await.unwrap_err();
+    assert!(!error.is_loss(), "{error}");
+}
+
+#[tokio::test]
 async fn a_container_gives_keys_without_a_token_file() {
     for (expiration, is_renewed) in [("2999-01-01T00:00:00Z", false), ("2001-01-01T00:00:00Z", true)] {
         let keys = json!({"AccessKeyId": "of-task", "SecretAccessKey": "hush", "Token": "t", "Expiration": expiration});
