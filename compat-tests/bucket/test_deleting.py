@@ -1,7 +1,8 @@
 """What is no longer needed leaves the bucket, and nothing else does."""
 
-from kit import COLD, EARLIEST, EARLIEST_LOCAL, MIB, OFFSET_OUT_OF_RANGE, Site, first_offset, same, says, value_of
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, MIB, OFFSET_OUT_OF_RANGE, Site, ask, first_offset, same, says, value_of
 from nodes import eventually
+from wire import records
 
 
 def until_oldest_segment_is(topic, store, offset):
@@ -106,3 +107,19 @@ def test_a_topic_that_has_left_the_disk_comes_back_to_be_compacted(store):
         eventually("the last value of each key is left", lambda: topic.read()[0] >= 90)
         with store.away():
             same(topic.read()[-10:], list(range(91, 101)))
+
+
+def test_records_without_a_timestamp_do_not_expire_with_the_older_ones_of_their_object(folder):
+    with Site(folder) as site:
+        mixed, old = (site.create(name, {"retention.ms": -1}) for name in ("mixed", "old"))
+        for topic in (mixed, old):
+            topic.write(range(10))
+        data = [{"Name": "mixed", "PartitionData": [{"Index": 0, "Records": records.batch(base_timestamp=-1)}]}]
+        ask(mixed.leader(), "Produce", 9, {"Acks": -1, "TimeoutMs": 30000, "TopicData": data})
+
+        for topic, end in ((mixed, 11), (old, 10)):
+            site.alter(topic, "local.retention.ms=1")
+            topic.until_archived(end)
+            site.alter(topic, "retention.ms=1800000")
+        eventually("retention has run", lambda: old.offset(EARLIEST) == 10)
+        assert mixed.offset(EARLIEST) <= 10

@@ -39,6 +39,8 @@ pub(super) struct Builder<'a> {
     blocks: Vec<Block>,
     parts: Vec<Bytes>,
     producers: BTreeMap<i64, ProducerEntry>,
+    /// Whether the last records so far have no timestamp. They may be much newer than those before them.
+    ends_without_timestamp: bool,
     pub newest: Option<Link>,
     /// As [`Chain::end_epoch`].
     pub end_epoch: Option<LeaderEpoch>,
@@ -58,6 +60,7 @@ impl<'a> Builder<'a> {
             blocks: Vec::new(),
             parts: Vec::new(),
             producers: BTreeMap::new(),
+            ends_without_timestamp: false,
             newest: None,
             end_epoch: None,
             has_gaps: false,
@@ -103,7 +106,7 @@ impl<'a> Builder<'a> {
                 most_bytes: usize::MAX,
             };
             let batches = self.read(&range).await?;
-            self.add_block(batches)?;
+            self.add_blocks(batches)?;
             // Reads from memory do not wait, and requests need this thread.
             tokio::task::yield_now().await;
         }
@@ -132,7 +135,8 @@ impl<'a> Builder<'a> {
         now_ms: i64,
     ) -> Result<Built, ArchiveError> {
         let max_ms = self.blocks.iter().map(|block| block.max_timestamp_ms).max();
-        self.segment.max_timestamp_ms = max_ms.filter(|ms| *ms >= 0).unwrap_or(now_ms);
+        let max_ms = max_ms.filter(|ms| *ms >= 0).unwrap_or(now_ms);
+        self.segment.max_timestamp_ms = if self.ends_without_timestamp { max_ms.max(now_ms) } else { max_ms };
         let footer = self.footer(aborted, epochs);
         let parts = footer.seal(&mut self.segment, std::mem::take(&mut self.parts))?;
         self.earlier.push(self.segment);
@@ -154,7 +158,27 @@ impl<'a> Builder<'a> {
         Ok(batches.freeze())
     }
 
-    pub fn add_block(&mut self, batches: Bytes) -> Result<(), LogError> {
+    /// Last records without a timestamp get a block of their own, so that the footer shows them (`Bucket::describe`).
+    pub fn add_blocks(&mut self, mut batches: Bytes) -> Result<(), LogError> {
+        let mut position = 0;
+        let mut timed_bytes = 0;
+        let mut lacks_timestamp = false;
+        for batch in Batches::new(&batches) {
+            let header = batch?.header;
+            position += header.size_bytes();
+            if header.max_timestamp_ms >= 0 {
+                timed_bytes = position;
+            }
+            lacks_timestamp = header.max_timestamp_ms < 0 && (lacks_timestamp || header.record_count > 0);
+        }
+
+        if lacks_timestamp && timed_bytes > 0 {
+            self.add_block(batches.split_to(timed_bytes))?;
+        }
+        self.add_block(batches)
+    }
+
+    fn add_block(&mut self, batches: Bytes) -> Result<(), LogError> {
         let (base_offset, position, mut max_timestamp_ms) = (self.end_offset(), self.segment.bytes, -1);
         for batch in Batches::new(&batches) {
             let batch = batch?;
@@ -173,6 +197,9 @@ impl<'a> Builder<'a> {
         let header = &batch.header;
         self.has_gaps |= header.base_offset > self.end_offset() || header.record_count <= header.last_offset_delta;
         self.has_transactions |= header.attributes.is_transactional();
+        if header.record_count > 0 {
+            self.ends_without_timestamp = header.max_timestamp_ms < 0;
+        }
         self.segment.end_offset = header.last_offset() + 1;
         self.end_epoch = Some(header.leader_epoch).filter(|epoch| *epoch >= 0 && header.record_count > 0);
         let before = self.producers.get(&header.producer_id);

@@ -225,7 +225,7 @@ impl Rebuild<'_> {
         while builder.wants_more(end_offset, SEGMENT_BYTES)
             && let Found::Records(chunk) = self.copies.read(builder.end_offset()..end_offset).await?
         {
-            builder.add_block(chunk.batches)?;
+            builder.add_blocks(chunk.batches)?;
             aborted.extend(chunk.aborted);
         }
         if builder.end_offset() == base_offset {

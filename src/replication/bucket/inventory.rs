@@ -151,7 +151,9 @@ impl Bucket {
             return Err(malformed());
         }
         segment.end_offset = last.end_offset;
-        segment.max_timestamp_ms = footer.blocks.iter().map(|block| block.max_timestamp_ms).fold(-1, i64::max);
+        // If the last records have no timestamp, only the metadata know the time of the upload.
+        let max_ms = footer.blocks.iter().map(|block| block.max_timestamp_ms).fold(-1, i64::max);
+        segment.max_timestamp_ms = if last.max_timestamp_ms < 0 { -1 } else { max_ms };
         Ok((segment, footer))
     }
 }

@@ -36,7 +36,7 @@ pub struct Segment {
     pub base_offset: i64,
     pub random: u64,
     pub end_offset: i64,
-    /// If no record has a timestamp, the time of the upload.
+    /// If its last records have no timestamp, at least the time of the upload.
     pub max_timestamp_ms: i64,
     /// The batches of all earlier segments of its chain, deleted ones too. Sizes are differences, so nothing counts twice.
     pub bytes_before: u64,
