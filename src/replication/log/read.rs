@@ -438,8 +438,12 @@ pub(super) fn cut_piece(
         let rest = piece.get(position..).unwrap_or(&[]);
         let header: BatchHeader = BatchView::parse(rest)?.header;
         let size = header.size_bytes();
-        if header.base_offset >= range.end_offset || header.base_offset > run_last_offset {
-            full = header.base_offset >= range.end_offset;
+        if header.base_offset > run_last_offset {
+            // It was truncated. The next run may have lower offsets.
+            break;
+        }
+        if header.base_offset >= range.end_offset {
+            full = true;
             break;
         }
         if header.last_offset() >= range.from_offset {

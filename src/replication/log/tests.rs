@@ -431,6 +431,20 @@ async fn a_read_goes_on_after_a_run_that_ends_within_a_gap() {
 }
 
 #[tokio::test]
+async fn a_truncated_batch_beyond_the_logs_end_hides_no_later_run() {
+    let Fixture { store, log, .. } = fixture();
+    replicate_run(&log, &[(0, 1), (10, 1)]);
+    log.truncate(5).await.expect("truncated");
+    append_plain(&log);
+
+    for is_cold in [false, true] {
+        store.set_cold(is_cold);
+        assert_eq!(offsets_read(&log, 1, 1).await, Ok(vec![(5, 5)]));
+        assert_eq!(offsets_read(&log, 0, 1 << 20).await, Ok(vec![(0, 0), (5, 5)]));
+    }
+}
+
+#[tokio::test]
 async fn no_timestamp_is_found_in_a_truncated_batch() {
     let Fixture { log, .. } = fixture();
     replicate_run(&log, &[(0, 10), (1, 20), (2, 30)]);
