@@ -288,7 +288,7 @@ fn read(
             let records = now(log.read(&range)).map_err(|error| partition.error_for_reader(error))?;
             if records.bytes == 0 && range.from_offset < range.end_offset && partition.config().cleanup_compact {
                 let epoch = log.epoch_at(range.end_offset - 1)?.unwrap_or(wanted.current_leader_epoch);
-                return Ok(data.with_records(Some(empty_batch(range.from_offset, range.end_offset - 1, epoch))));
+                return Ok(data.with_records(Some(empty_batch(range.end_offset - 1, range.end_offset - 1, epoch))));
             }
             if records.bytes > 0 {
                 let mut sent_from = process.sent_from.lock();

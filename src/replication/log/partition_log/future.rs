@@ -220,7 +220,8 @@ impl FutureLog {
                 // Compaction can leave offsets without records at the end of the log.
                 let last_offset = log_end_offset - 1;
                 let epoch = self.log.epoch_at(last_offset)?.unwrap_or(0);
-                records.pieces.push(empty_batch(from_offset, last_offset, epoch));
+                // Of one offset, so that no truncation falls into it.
+                records.pieces.push(empty_batch(last_offset, last_offset, epoch));
             }
             let mut writes = Vec::new();
             let mut end_offset = from_offset;

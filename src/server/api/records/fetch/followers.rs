@@ -230,7 +230,8 @@ impl Session {
 pub(super) fn gap(partition: &Partition, range: &ReadRange) -> Records<Piece> {
     let last_offset = range.end_offset - 1;
     let epoch = partition.log().epoch_at(last_offset).ok().flatten().unwrap_or(partition.leadership().leader_epoch);
-    let batch = empty_batch(range.from_offset, last_offset, epoch);
+    // Of one offset, so that no truncation falls into it.
+    let batch = empty_batch(last_offset, last_offset, epoch);
     Records { bytes: batch.len(), pieces: vec![Piece::Memory(batch)], ..Records::default() }
 }
 
