@@ -63,6 +63,13 @@ impl PartitionLog {
         self.truncations.load(Ordering::Acquire)
     }
 
+    /// Fails if a read may have missed records since [`Self::truncations`] had this value.
+    pub(crate) fn check_untruncated(&self, truncations: usize) -> Result<(), LogError> {
+        // In this order, because the store removes the records before the count grows.
+        let has_changed = self.truncating.load(Ordering::Acquire) || self.truncations() != truncations;
+        if has_changed { Err(LogError::Truncating(self.id)) } else { Ok(()) }
+    }
+
     /// Compaction must begin anew, as after a truncation.
     pub(in crate::log) fn note_rewritten(&self) {
         self.truncations.fetch_add(1, Ordering::AcqRel);

@@ -475,6 +475,7 @@ impl Partition {
         if self.is_evicted(from_offset) {
             return Ok(evicted());
         }
+        let truncations = self.log.truncations();
         let (start, end) = (self.log.start_offset(), self.log.end_offset());
         if from_offset.max(start) >= end {
             return Err(LogError::OffsetOutOfRange { offset: from_offset, start, end }.into());
@@ -482,6 +483,8 @@ impl Partition {
         let has_holes = self.look_at_damage(|damage| damage.has_holes);
         let end = if max_bytes == COMPARES { end.min(from_offset.max(start) + COMPARED_OFFSETS) } else { end };
         let mut patch = self.log.begin_patch(from_offset.max(start)..end, PATCH_RUNS).await?;
+        // Truncated records would look like a gap of compaction.
+        self.log.check_untruncated(truncations)?;
         if self.is_evicted(from_offset) {
             // The patch may lack their aborted transactions.
             return Ok(evicted());
