@@ -198,6 +198,8 @@ impl Comparison<'_> {
                 | ResponseError::UnknownTopicId
                 | ResponseError::UnknownTopicOrPartition,
             ) => Err(Stop::AskAgain),
+            // From 0.2.0, this is also the lasting answer for records that are only in the bucket.
+            Some(ResponseError::KafkaStorageError) if self.only_leaders_answer => Err(Stop::AskAgain),
             _ => Ok(data),
         }
     }
