@@ -240,8 +240,7 @@ impl LogListener for Progress {
 
     fn truncated(&self, end_offset: i64) {
         // Nothing is committed that is not written here, at any time.
-        self.committed.go_back(end_offset);
-        self.written.go_back(end_offset);
+        self.written.go_back(end_offset, || self.committed.go_back(end_offset, || {}));
         self.interrupt_fetches();
     }
 

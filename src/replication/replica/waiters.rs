@@ -88,9 +88,10 @@ impl OffsetWaiters {
         f(self.reached());
     }
 
-    /// The records at `offset` and above were removed.
-    pub fn go_back(&self, offset: i64) {
+    /// The records at `offset` and above were removed. [`Self::with_reached`] cannot run between `first` and the change.
+    pub fn go_back(&self, offset: i64, first: impl FnOnce()) {
         let _unchanged = self.state.lock();
+        first();
         self.reached.fetch_min(offset, Ordering::AcqRel);
     }
 
@@ -292,7 +293,7 @@ mod tests {
     async fn an_offset_can_go_back_and_be_reached_again() {
         let waiters = OffsetWaiters::starting_at(5);
         waiters.advance(10, || ());
-        waiters.go_back(7);
+        waiters.go_back(7, || {});
         let again = waiters.wait_for(8);
         assert!(matches!(again, OffsetWait::Waiting(_)));
         assert!(matches!(waiters.wait_for(7), OffsetWait::Passed));
