@@ -100,7 +100,8 @@ pub(super) async fn give_way(replicator: &Replicator) {
             continue;
         }
 
-        match replicator.cluster.leave_isr(ids).await {
+        // It must not stay eligible either: the follower's additional records may be acknowledged.
+        match replicator.cluster.report_losses(Losses { damaged: ids, ..Losses::default() }).await {
             Ok(0) => {}
             Ok(partitions) => {
                 info!(partitions, "other replicas have more than this broker had at its start, so they lead")
