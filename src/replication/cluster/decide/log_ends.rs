@@ -359,8 +359,9 @@ impl LogEnds {
         }
         // Without the feature, the metadata do not say how many had to be in sync.
         let Some(needed) = image.elr_below(topic) else { return false };
-        // No write has waited for a replica that the balancer is adding.
-        let needed = needed.min(image.settled_replicas(id));
+        // Earlier writes have not waited for replicas that are being added.
+        let needed =
+            needed.min(image.settled_replicas(id)).min(state.replicas.len().saturating_sub(state.adding().len()));
         let told = self.told(image, id, state);
         let have: Vec<&ReplicaEnd> = told.iter().filter(|end| end.last.is_some() && end.gap.is_none()).collect();
         if have.iter().max_by_key(|end| end.last).is_some_and(|best| is_covered(best, &told)) {
@@ -627,6 +628,21 @@ mod tests {
 
         let image = after(&image, &unregister(&image, 1).records);
         assert_eq!(leader(&image, &elect_complete(&image, &ends, 9).records), 3);
+    }
+
+    #[test]
+    fn the_partial_copy_of_a_reassignment_does_not_replace_the_only_replica() {
+        let image = finalised(&orphan("2"));
+        let [adding_replicas, removing_replicas] = [2, 1].map(|id| Replicas::from_slice(&[id]));
+        let rare = RarePartitionState { adding_replicas, removing_replicas, ..RarePartitionState::default() };
+        let mut state = image.partition(&FIRST).unwrap().clone();
+        (state.replicas, state.rare) = (Replicas::from_slice(&[2, 1]), Some(Box::new(rare)));
+        let image = after(&image, &[Record::PartitionChanged { topic_id: FIRST.topic_id, partition: 0, state }]);
+
+        let mut ends = LogEnds::default();
+        tell(&mut ends, &image, 1, None, false);
+        tell(&mut ends, &image, 2, Some((3, 10)), false);
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0);
     }
 
     #[test]
