@@ -103,8 +103,14 @@ pub fn grow(image: &MetadataImage, hosts: &Hosts, default_min_in_sync: usize) ->
         if !added.is_empty() {
             let count = provisional(topic, target, set, of_cluster).or_else(|| regrown(image, topic, target, set));
             decision.records.extend(count.into_iter().flat_map(|count| set_provisional(image, topic, count)));
-        } else if set.is_some_and(|set| set.is_provisional) {
-            decision.records.extend(settled(topic, target, of_cluster).map(|value| set_min_in_sync(topic, value)));
+        } else if let Some(set) = set.filter(|set| set.is_provisional)
+            && let Some(value) = settled(topic, target, of_cluster)
+        {
+            decision.records.push(set_min_in_sync(topic, value.map(|count| count.to_string())));
+            // With a lower minimum, eligible replicas miss writes.
+            if value.unwrap_or(of_cluster) < set.count {
+                decision.records.push(Record::EligibleReplicasCleared { topic_id: Some(topic.id) });
+            }
         }
         if !added.is_empty() {
             decision.reply.push((topic.name.clone(), added.len()));
@@ -196,14 +202,14 @@ fn provisional(topic: &Topic, target: Target, set: Option<MinInSync>, of_cluster
 }
 
 /// The value that replaces a provisional `min.insync.replicas`, when that stops no write. The inner `None` removes it.
-fn settled(topic: &Topic, target: Target, of_cluster: usize) -> Option<Option<String>> {
+fn settled(topic: &Topic, target: Target, of_cluster: usize) -> Option<Option<usize>> {
     let needed = target.min_in_sync.unwrap_or(of_cluster);
     let is_ready = |partition: &PartitionState| {
         // The topic's own value is meant for all its replicas. With fewer, it might not bear the loss of a broker.
         let has_replicas = target.min_in_sync.is_none() || partition.replicas.len() >= target.replicas;
         has_replicas && partition.isr.len() >= needed.min(partition.replicas.len())
     };
-    let value = target.min_in_sync.map(|count| count.min(target.replicas).to_string());
+    let value = target.min_in_sync.map(|count| count.min(target.replicas));
     topic.partitions.iter().all(is_ready).then_some(value)
 }
 

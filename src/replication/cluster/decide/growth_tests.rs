@@ -116,6 +116,19 @@ fn the_clusters_minimum_waits_for_the_new_replicas() {
 }
 
 #[test]
+fn a_minimum_that_settles_lower_leaves_no_eligible_replica() {
+    let mut world = World::new(OFFSETS, 1);
+    world.register(2, "a", |_| {});
+    world.grow();
+    world.set_min_in_sync(ConfigResource::topic("t"), "02");
+    world.change(|state| state.rare.get_or_insert_default().eligible_leader_replicas.push(2));
+
+    assert_eq!(world.grow(), (vec![1, 2], None));
+    let state = world.image.partition(&FIRST).unwrap();
+    assert!(state.rare.iter().all(|rare| rare.eligible_leader_replicas.is_empty()), "broker 1 commits alone now");
+}
+
+#[test]
 fn new_replicas_are_spread_over_racks_and_brokers() {
     let mut world = World::new(OFFSETS, 10);
     for (id, rack) in [(2, "a"), (3, "b"), (4, "b"), (5, "c")] {
