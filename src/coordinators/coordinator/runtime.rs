@@ -637,12 +637,17 @@ impl<S: Shard> Worker<S> {
             entries.push(current);
         }
         let max_bytes = self.max_batch_bytes();
+        let mut refusal = None;
         for entry in entries {
             let bytes = entry.size_bound_bytes();
             if !entry.records.is_empty() && batch_size_bound_bytes(bytes) > max_bytes {
                 let error = AppendError::TooLarge { bytes: batch_size_bound_bytes(bytes), max_bytes };
                 tracing::warn!(partition = self.partition, %error, "records of a coordinator are too large for a batch");
                 self.undo(vec![entry], &error);
+                refusal = Some(error);
+            } else if let Some(error) = refusal.as_ref().filter(|_| !entry.has_content()) {
+                // Its replies say that the records before it are stored.
+                self.undo(vec![entry], error);
             } else {
                 self.queued_bytes += bytes;
                 self.queue.push_back(entry);

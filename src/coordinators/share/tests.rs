@@ -193,6 +193,23 @@ async fn the_log_does_not_grow_without_limit() {
 }
 
 #[tokio::test]
+async fn a_state_that_is_too_large_for_a_snapshot_keeps_its_old_records() {
+    let log = MemoryLog::new(1, 1000);
+    let mut world = World { states: states(&log, 500), log, epoch: 0 };
+    world.lead().await;
+    world.initialize(0, 1, 0).await.unwrap();
+    for offset in (1..200).step_by(2) {
+        world.write(0, 0, vec![batch(offset, offset, Fate::Acknowledged, 1)]).await.unwrap();
+    }
+    let before = world.states.read(id(0), 4).await.unwrap();
+
+    world.states.coordinator.prune().await;
+    world.states = states(&world.log, 500);
+    world.lead().await;
+    assert_eq!(world.states.read(id(0), 4).await, Ok(before));
+}
+
+#[tokio::test]
 async fn what_the_log_did_not_take_did_not_happen() {
     let world = World::new(500).await;
     world.initialize(0, 1, 0).await.unwrap();
