@@ -113,6 +113,7 @@ const TOPICS: &[InternalTopic] = {
             settings: &[
                 ("cleanup.policy", Is("delete")),
                 ("compression.type", Is("producer")),
+                ("min.insync.replicas", InSync("share.coordinator.state.topic.min.isr")),
                 ("segment.bytes", As("share.coordinator.state.topic.segment.bytes")),
                 ("retention.ms", Is("-1")),
             ],
@@ -167,7 +168,7 @@ mod tests {
         let expected = [
             (GROUP_METADATA_TOPIC, 4, None),
             (TRANSACTION_STATE_TOPIC, 3, Some(2)),
-            (SHARE_GROUP_STATE_TOPIC, 3, None),
+            (SHARE_GROUP_STATE_TOPIC, 3, Some(2)),
             (SCHEMAS_TOPIC, 4, None),
         ];
         assert_eq!(found, expected);

@@ -182,9 +182,9 @@ pub(super) const GROUP: &[ConfigKey] = keys! {
         "Changes of share state between two snapshots.";
     "share.coordinator.state.topic.compression.codec", Int, Is("0"), Any, High, ReadOnly, Moot:
         "The codec of __share_group_state, as its number.";
-    "share.coordinator.state.topic.min.isr", Short, Is("2"), AtLeast(1.0), High, ReadOnly, Moot:
+    "share.coordinator.state.topic.min.isr", Short, Is("2"), AtLeast(1.0), High, ReadOnly, Works:
         "In-sync replicas that __share_group_state needs.";
-    "share.coordinator.state.topic.num.partitions", Int, Is("50"), AtLeast(1.0), High, ReadOnly, Moot:
+    "share.coordinator.state.topic.num.partitions", Int, Is("50"), AtLeast(1.0), High, ReadOnly, Works:
         "Partitions of __share_group_state.";
     "share.coordinator.state.topic.prune.interval.ms", Int, Is("300000"), AtLeast(1.0), Low, ReadOnly, Works internal:
         "How often old records of __share_group_state are dropped.";

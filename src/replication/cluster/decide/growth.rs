@@ -192,7 +192,7 @@ fn min_in_sync(image: &MetadataImage, resource: &ConfigResource) -> Option<MinIn
 fn provisional(topic: &Topic, target: Target, set: Option<MinInSync>, of_cluster: usize) -> Option<usize> {
     let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max()?;
     match set {
-        None => (of_cluster > replicas).then_some(replicas).filter(|_| target.min_in_sync.is_none()),
+        None => (of_cluster.max(target.min_in_sync.unwrap_or(0)) > replicas).then_some(replicas),
         // The creation has lowered it to the number of replicas. Any other value is from people.
         Some(MinInSync { count, is_provisional: false }) => {
             (count == replicas && target.min_in_sync.is_some_and(|wanted| count < wanted)).then_some(count)

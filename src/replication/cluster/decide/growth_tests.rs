@@ -103,6 +103,16 @@ fn the_topics_own_minimum_rises_when_all_replicas_are_there() {
 }
 
 #[test]
+fn a_topic_that_was_created_without_its_minimum_gets_it_as_it_grows() {
+    let mut world = World::new(TRANSACTIONS, 1);
+    world.register(2, "a", |_| {});
+    world.register(3, "a", |_| {});
+    assert_eq!(world.grow(), (vec![1, 2, 3], text("01")));
+    world.all_catch_up();
+    assert_eq!(world.grow(), (vec![1, 2, 3], text("2")));
+}
+
+#[test]
 fn the_clusters_minimum_waits_for_the_new_replicas() {
     let mut world = World::new(OFFSETS, 1);
     world.set_min_in_sync(ConfigResource::all_brokers(), "2");
