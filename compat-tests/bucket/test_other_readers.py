@@ -4,11 +4,13 @@ import json
 import time
 
 from confluent_kafka import AcknowledgeType, ShareConsumer
+from folders import Clients
 from kit import COLD, FIRST_MS, LATEST, LIMIT_S, SEAM, Site, number_of, page, same, says, value_of
 from nodes import eventually
 from runner import Schedule
 from test_reading import search
 
+REJECT = 3
 HEARTBEATS = {"group.share.min.heartbeat.interval.ms": 200, "group.share.heartbeat.interval.ms": 200}
 # No record comes twice because the machine is slow.
 LONG_LOCKS = {"group.share.record.lock.duration.ms": 600_000, "group.share.max.record.lock.duration.ms": 600_000}
@@ -70,6 +72,34 @@ def test_a_dead_letter_waits_for_its_record(folder):
                 eventually("the read fails", lambda: "cannot read records from the bucket" in site.node.log)
             eventually("the letter is written", lambda: letters.offset(LATEST) == 1)
         letters.check([7])
+
+
+def test_a_dead_letter_has_no_copy_of_a_transaction_marker(folder):
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic, letters = site.create("jobs", {}), site.create("dlq.jobs", {"errors.deadletterqueue.group.enable": "true"})
+        producer = topic.transactional("commits")
+        producer.begin_transaction()
+        topic.write([7], producer)
+        producer.commit_transaction(LIMIT_S)
+        eventually("the marker is written", lambda: topic.offset(LATEST) == 2)
+
+        config = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs,errors.deadletterqueue.copy.record.enable=true"
+        site.tool("configs", "--alter", "--group", "workers", "--add-config", config)
+        client = Clients([site.node])
+        client.coordinator("workers")
+        names = {"GroupId": "workers", "MemberId": "AAAAAAAAAAAAAAAAAAAAAQ"}
+
+        def fetch(session_epoch, acknowledged):
+            wanted = [{"TopicId": topic.described()["TopicId"], "Partitions": [{"PartitionIndex": 0, "AcknowledgementBatches": acknowledged}]}]
+            client.ask("ShareGroupHeartbeat", 1, names | {"MemberEpoch": 0, "SubscribedTopicNames": ["jobs"]})
+            answer = client.ask("ShareFetch", 1, names | {"ShareSessionEpoch": session_epoch, "MaxRecords": 10, "BatchSize": 10, "Topics": wanted})
+            return [one for part in answer["Responses"] for partition in part["Partitions"] for one in partition["AcquiredRecords"]]
+
+        # The delivery limit does the same to a member that dies with all that it has acquired.
+        eventually("the offsets are acquired", lambda: fetch(0, []))
+        fetch(1, [{"FirstOffset": 0, "LastOffset": 1, "AcknowledgeTypes": [REJECT]}])
+        eventually("both letters are written", lambda: letters.offset(LATEST) == 2)
+        same([message.value() for message in letters.messages()], [value_of(7), None])
 
 
 def test_a_dead_letter_does_not_get_around_schema_validation(folder):

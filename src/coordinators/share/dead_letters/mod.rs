@@ -269,7 +269,10 @@ impl Post<'_> {
         for piece in &records.pieces {
             for batch in Batches::new(piece).filter_map(Result::ok) {
                 let Ok(mut reader) = RecordReader::new(&batch, OPENED_BYTES) else { continue };
-                while let Some(Ok(record)) = reader.next() {
+                // A transaction marker is only described: its copy would pass for a producer's record.
+                while !batch.header.attributes.is_control()
+                    && let Some(Ok(record)) = reader.next()
+                {
                     let offset = record.offset;
                     if offset > letters.last_offset {
                         return at;
