@@ -22,9 +22,9 @@ pub(super) async fn correct(
         return Ok(());
     }
     let Some(progress) = states.progress(vec![id.clone()]).await.pop().transpose()? else { return Ok(()) };
-    let Some(lost_in) = image.lost_tail_after(&partition.id(), progress.leader_epoch) else { return Ok(()) };
+    let Some(epoch) = image.last_epoch_before_loss(&partition.id(), progress.leader_epoch) else { return Ok(()) };
 
-    let end = partition.epoch_end_for_consumer(image, lost_in - 1).map_err(|_| ResponseError::KafkaStorageError)?;
+    let end = partition.epoch_end_for_consumer(image, epoch).map_err(|_| ResponseError::KafkaStorageError)?;
     let Some((_, resumed_at)) = end else { return Ok(()) };
     let state = states.read(id.clone(), progress.leader_epoch).await?;
     if state.start_offset <= resumed_at && state.batches.iter().all(|batch| batch.last_offset < resumed_at) {

@@ -108,8 +108,38 @@ impl MetadataImage {
         self.lost_tails_of(id).last().map(|tail| tail.leader_epoch)
     }
 
+    /// The last epoch whose records a position from `leader_epoch` can rely on. `None` if it has missed no loss.
+    pub fn last_epoch_before_loss(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
+        let lost_in = self.lost_tail_after(id, leader_epoch)?;
+        // A full list may have dropped losses between its first two.
+        let tails = self.lost_tails_of(id);
+        let may_lack_earlier =
+            tails.len() >= MOST_LOSSES && tails.get(1).is_some_and(|tail| tail.leader_epoch == lost_in);
+        Some(if may_lack_earlier { leader_epoch } else { lost_in - 1 })
+    }
+
     /// The first loss that a position from this epoch does not know of.
     pub fn lost_tail_after(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         self.lost_tails_of(id).iter().map(|tail| tail.leader_epoch).find(|lost_in| *lost_in > leader_epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_does_not_rely_on_epochs_whose_losses_are_forgotten() {
+        let id = TopicIdPartition { topic_id: uuid::Uuid::from_u128(1), partition: 0 };
+        let mut image = MetadataImage::default();
+        for leader_epoch in [10, 20, 30] {
+            image.note_lost_tail(id, LostTail::before(leader_epoch));
+        }
+        assert_eq!([5, 15, 30].map(|epoch| image.last_epoch_before_loss(&id, epoch)), [Some(9), Some(19), None]);
+
+        for leader_epoch in 31..=60 {
+            image.note_lost_tail(id, LostTail::before(leader_epoch));
+        }
+        assert_eq!([5, 15, 30].map(|epoch| image.last_epoch_before_loss(&id, epoch)), [Some(9), Some(15), Some(30)]);
     }
 }
