@@ -38,6 +38,8 @@ use crate::types::{BrokerId, TopicIdPartition};
 /// Pause before the first new try. It doubles with each try.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// Well below the pause before a shard is loaded again.
+const TAKEOVER_CHECK: Duration = Duration::from_millis(100);
 
 /// The pause after the next failure.
 pub(super) fn longer(pause: Duration) -> Duration {
@@ -153,6 +155,12 @@ pub trait OtherBrokers: Send + Sync {
 
     fn verdicts<'a>(&'a self, via: &'a Brokers, broker: BrokerId, question: Question) -> Called<'a, Vec<Verdict>> {
         Box::pin(async move { via.call(broker, &question).await.map_err(NoAnswer::from) })
+    }
+}
+
+async fn until_taken_over(ending: &Ending) {
+    while ending.is_ours.load(Ordering::Acquire) {
+        sleep(TAKEOVER_CHECK).await;
     }
 }
 
@@ -302,7 +310,13 @@ impl Markers {
                     self.write_elsewhere(leader, partitions, &marker, version, seen).await
                 }
             });
-            for (topic, partition, fate) in futures_util::future::join_all(written).await.into_iter().flatten() {
+            // A shard that is loaded again can have the same epoch. So no request may stay on its way, and come late.
+            let fates = tokio::select! {
+                biased;
+                fates = futures_util::future::join_all(written) => fates,
+                () = until_taken_over(ending) => return Written::TakenOver,
+            };
+            for (topic, partition, fate) in fates.into_iter().flatten() {
                 match fate {
                     Fate::Done => {}
                     Fate::Landed(landed) => {
