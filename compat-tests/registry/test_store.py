@@ -279,6 +279,17 @@ def test_the_id_in_a_damaged_record_is_not_given_again(broker: Broker, repairs: 
     assert registry.register("next", '"int"') > 2
 
 
+def test_the_id_in_a_damaged_record_before_an_intact_one_is_not_given_again(broker: Broker) -> None:
+    registry = broker.registry
+    assert registry.register("Spoiled", record("Spoiled")) == 1
+    assert registry.ask("PUT", "/config", {"compatibility": "NONE"})[0] == 200
+    broker.stop()
+    damage(broker, b"Spoiled")
+    broker.restart()
+    assert registry.register("next", '"int"') > 1
+    assert "records of _schemas are damaged" in broker.log
+
+
 def test_beside_another_registry_it_only_reads(broker: Broker) -> None:
     registry = broker.registry
     with other_registry.running(broker, "schema-registry"):

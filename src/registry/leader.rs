@@ -90,8 +90,10 @@ impl SchemaRegistry {
         let read_to = last.map_or(from_offset, |header| header.last_offset() + 1);
         let offset = loaded.next_offset.unwrap_or(committed.max(read_to));
         let batch_epoch = last.map_or(from.batch_epoch, |header| header.leader_epoch);
-        // The load moves on without a read only where it skips damage.
-        let lost_records = if loaded.memory.is_none() { i32::try_from(offset - from_offset).unwrap_or(0) } else { 0 };
+        let intact_records =
+            || Batches::new(&batches).flatten().map(|batch| i64::from(batch.header.record_count)).sum::<i64>();
+        let lost_records = loaded.lost_below.map_or(0, |end_offset| end_offset - from_offset - intact_records());
+        let lost_records = i32::try_from(lost_records.max(0)).unwrap_or(0);
         let next = Position { topic_id, offset, batch_epoch, leader_epoch: led.epoch };
         Ok((Chunk { starts_over, next, is_last: loaded.next_offset.is_none(), lost_records }, batches))
     }
