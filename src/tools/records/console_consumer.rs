@@ -436,6 +436,7 @@ impl Showing<'_> {
                 false => ControlFlow::Continue(()),
             }
         });
+        let is_written = out.flush().is_ok();
         for why in skipped {
             terminal.error(format_args!("ERROR Error processing message, skipping this message: {why}"));
         }
@@ -447,6 +448,11 @@ impl Showing<'_> {
                 chunk.position
             )
         })?;
+
+        // Nobody knows which of these records have arrived, so the group must get them again.
+        if !is_written || matches!(stop, Some(Stop::Closed)) {
+            return Ok(Some(Stop::Closed));
+        }
         let position = Position { offset: progress.next_offset, leader_epoch: progress.leader_epoch };
         self.consumer.consumed(&chunk.topic, chunk.partition, position);
         Ok(stop)
