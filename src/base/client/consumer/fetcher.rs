@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use super::super::{Client, ClientError, ServerError, To};
 use super::chunk::Chunk;
 use super::offsets::by_reset;
-use super::{ConsumeError, Partition, Polled, Shared};
+use super::{ConsumeError, Partition, Polled, Position, Reading, Shared};
 
 /// Later versions use topic ids.
 const NEWEST_FETCH_VERSION: i16 = 12;
+const DIVERGING_EPOCH_VERSION: i16 = 12;
 /// Chunks of a partition that wait for the caller.
 const MAX_QUEUED: usize = 2;
 /// How long a fetch waits for records if other partitions only wait for the caller.
@@ -29,9 +30,15 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(250);
 /// The next fetch from a broker.
 struct Round {
     assignment: u64,
-    /// Position and leader epoch.
-    partitions: BTreeMap<Partition, (i64, i32)>,
+    partitions: BTreeMap<Partition, Asked>,
     wait: Duration,
+}
+
+#[derive(Clone, Copy)]
+struct Asked {
+    position: i64,
+    leader_epoch: i32,
+    fetched_epoch: Option<i32>,
 }
 
 /// Starts a task for each broker that leads a partition.
@@ -97,7 +104,8 @@ fn next_round(shared: &Shared, leader: i32) -> Option<Round> {
             others_wait = true;
             continue;
         }
-        partitions.insert(partition.clone(), (position, *epoch));
+        let asked = Asked { position, leader_epoch: *epoch, fetched_epoch: reading.fetched_epoch };
+        partitions.insert(partition.clone(), asked);
     }
     if partitions.is_empty() || state.revoking || state.error.is_some() {
         return None;
@@ -112,15 +120,16 @@ async fn fetch(shared: &Shared, client: &Client, leader: i32, round: &Round) -> 
     let connection = client.connection(&To::Broker(leader)).await?;
     let version = connection.version_of::<FetchRequest>(NEWEST_FETCH_VERSION)?;
     let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
-    for ((topic, partition), (position, epoch)) in &round.partitions {
-        let asked = FetchPartition::default()
+    for ((topic, partition), asked) in &round.partitions {
+        let fetched_epoch = asked.fetched_epoch.filter(|_| version >= DIVERGING_EPOCH_VERSION);
+        let wanted = FetchPartition::default()
             .with_partition(*partition)
-            .with_fetch_offset(*position)
-            .with_current_leader_epoch(*epoch)
-            .with_last_fetched_epoch(-1)
+            .with_fetch_offset(asked.position)
+            .with_current_leader_epoch(asked.leader_epoch)
+            .with_last_fetched_epoch(fetched_epoch.unwrap_or(-1))
             .with_log_start_offset(-1)
             .with_partition_max_bytes(config.max_partition_fetch_bytes);
-        topics.entry(topic).or_default().push(asked);
+        topics.entry(topic).or_default().push(wanted);
     }
     let topics = topics.into_iter().map(|(topic, partitions)| {
         FetchTopic::default().with_topic(TopicName(StrBytes::from_string(topic.to_owned()))).with_partitions(partitions)
@@ -148,13 +157,13 @@ fn take_over(shared: &Shared, round: &Round, answer: FetchResponse) {
         let name: Arc<str> = Arc::from(topic.topic.as_str());
         for data in topic.partitions {
             let partition = (name.to_string(), data.partition_index);
-            let Some((position, _)) = round.partitions.get(&partition) else { continue };
+            let Some(&asked) = round.partitions.get(&partition) else { continue };
             again |= match ServerError::from_code(data.error_code, None) {
                 None => {
-                    take_records(shared, round, &name, &partition, *position, data);
+                    take_records(shared, round, &name, &partition, asked, data);
                     false
                 }
-                Some(error) => refused(shared, round, &partition, *position, error),
+                Some(error) => refused(shared, round, &partition, asked.position, error),
             };
         }
     }
@@ -169,24 +178,12 @@ fn take_records(
     round: &Round,
     topic: &Arc<str>,
     partition: &Partition,
-    position: i64,
+    Asked { position, leader_epoch, .. }: Asked,
     data: PartitionData,
 ) {
-    let Some(records) = data.records.filter(|records| !records.is_empty()) else { return };
-    let next = Chunk::headers(&records).map(|header| header.last_offset().saturating_add(1)).max();
-    let Some(next) = next.filter(|next| *next > position) else { return };
-    let aborted = shared.config.read_committed.then(|| {
-        let aborted = data.aborted_transactions.unwrap_or_default();
-        aborted.iter().map(|aborted| (aborted.producer_id.0, aborted.first_offset)).collect()
-    });
-    let chunk = Chunk {
-        topic: topic.clone(),
-        partition: partition.1,
-        position,
-        records,
-        aborted,
-        check_crcs: shared.config.check_crcs,
-    };
+    let records = data.records.unwrap_or_default();
+    let last = Chunk::headers(&records).map(|header| (header.last_offset(), header.leader_epoch)).max();
+
     let mut state = shared.state.lock();
     if state.assignment != round.assignment {
         return;
@@ -195,11 +192,43 @@ fn take_records(
     if reading.fetch_position != Some(position) {
         return;
     }
-    reading.fetch_position = Some(next);
+    if data.diverging_epoch.end_offset >= 0 {
+        // No leader truncates within its own epoch, so the topic was created again. The next answer says "out of range".
+        let is_other_topic = data.diverging_epoch.epoch == leader_epoch;
+        return go_back(reading, if is_other_topic { position } else { data.diverging_epoch.end_offset.min(position) });
+    }
+
+    let Some((last_offset, batch_epoch)) = last.filter(|(last_offset, _)| *last_offset >= position) else {
+        reading.fetched_epoch = reading.fetched_epoch.or(Some(leader_epoch).filter(|epoch| *epoch >= 0));
+        return;
+    };
+    reading.fetch_position = Some(last_offset.saturating_add(1));
+    reading.fetched_epoch = Some(batch_epoch).filter(|epoch| *epoch >= 0);
     reading.queued += 1;
-    state.queue.push_back(Polled::Records(chunk));
+
+    let aborted = shared.config.read_committed.then(|| {
+        let aborted = data.aborted_transactions.unwrap_or_default();
+        aborted.iter().map(|aborted| (aborted.producer_id.0, aborted.first_offset)).collect()
+    });
+    state.queue.push_back(Polled::Records(Chunk {
+        topic: topic.clone(),
+        partition: partition.1,
+        position,
+        records,
+        aborted,
+        check_crcs: shared.config.check_crcs,
+    }));
     drop(state);
     shared.news.notify_all();
+}
+
+/// The log was truncated to this offset, and new records follow there.
+fn go_back(reading: &mut Reading, offset: i64) {
+    reading.fetch_position = Some(offset);
+    reading.fetched_epoch = None;
+    if reading.consumed.is_some_and(|consumed| consumed.offset > offset) {
+        reading.consumed = Some(Position { offset, leader_epoch: -1 });
+    }
 }
 
 /// Returns whether the metadata must be refreshed.
@@ -210,6 +239,8 @@ fn refused(shared: &Shared, round: &Round, partition: &Partition, position: i64,
     }
     let Some(reading) = state.reading.get_mut(partition) else { return false };
     match error.code {
+        // A leader that does not know the epoch says so too, although it may have the offset.
+        OffsetOutOfRange if reading.fetched_epoch.take().is_some() => false,
         OffsetOutOfRange => {
             match by_reset(shared.config.reset) {
                 Some(start) => {

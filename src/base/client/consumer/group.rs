@@ -410,6 +410,7 @@ impl Member {
             match (found.get(partition), by_reset(self.shared.config.reset)) {
                 (Some(position), _) => {
                     reading.fetch_position = Some(position.offset);
+                    reading.fetched_epoch = Some(position.leader_epoch).filter(|epoch| *epoch >= 0);
                     reading.consumed = Some(*position);
                 }
                 (None, Some(start)) => reading.start = start,

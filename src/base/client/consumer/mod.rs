@@ -102,6 +102,8 @@ pub enum Polled {
 struct Reading {
     /// The next offset to fetch; `None` until it is known.
     fetch_position: Option<i64>,
+    /// The leader of this epoch had all records before `fetch_position` (KIP-320).
+    fetched_epoch: Option<i32>,
     start: StartAt,
     /// The position of the caller, which is committed.
     consumed: Option<Position>,
@@ -367,7 +369,7 @@ impl Reading {
             _ => None,
         };
         let consumed = fetch_position.map(|offset| Position { offset, leader_epoch: -1 });
-        Self { fetch_position, start, consumed, queued: 0, not_before: None }
+        Self { fetch_position, fetched_epoch: None, start, consumed, queued: 0, not_before: None }
     }
 }
 
