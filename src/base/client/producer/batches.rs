@@ -427,11 +427,15 @@ impl<T> Batches<T> {
         self.queues().all(is_settled)
     }
 
-    /// Whether the outcome of the partition's next batch is unknown.
-    pub fn is_uncertain(&self, topic: &str, partition: i32) -> bool {
-        self.known(topic, partition)
-            .and_then(|queue| queue.again.first_key_value())
-            .is_some_and(|(_, batch)| batch.uncertain)
+    /// Whether the outcome of one of the partition's batches is unknown.
+    pub fn has_uncertain(&self, topic: &str, partition: i32) -> bool {
+        self.known(topic, partition).is_some_and(|queue| queue.again.values().any(|batch| batch.uncertain))
+    }
+
+    /// The broker does not take this batch's number, so it has none of the partition's later batches either.
+    pub fn rule_out_later(&mut self, refused: &Batch<T>) {
+        let topic = refused.topic.clone();
+        self.queue(&topic, refused.partition).again.values_mut().for_each(|batch| batch.uncertain = false);
     }
 
     /// Restarts the numbering for a new identity. Batches that wait to be sent again get new numbers in their order.

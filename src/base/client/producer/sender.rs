@@ -56,6 +56,9 @@ const NO_IDS_YET: [ResponseError; 4] =
     [CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator, ConcurrentTransactions];
 /// Errors after which the producer needs new sequence numbers.
 const NUMBERING_LOST: [ResponseError; 3] = [OutOfOrderSequenceNumber, InvalidProducerEpoch, UnknownProducerId];
+/// Errors that a broker also gives after it has appended the batch.
+const MAY_BE_APPENDED: [ResponseError; 5] =
+    [NotLeaderOrFollower, RequestTimedOut, NotEnoughReplicasAfterAppend, KafkaStorageError, NetworkException];
 
 fn is_retriable(code: ResponseError) -> bool {
     STALE_METADATA.contains(&code) || RETRIABLE.contains(&code)
@@ -391,6 +394,7 @@ impl<T: Send + 'static> Network<T> {
         let hopeless = lost && !follows && config.transactional_id.is_some();
         if lost && !follows {
             state.lose_numbering();
+            state.batches.rule_out_later(&batch);
         }
         // If the outcome is unknown, the broker's answer to the next attempt tells whether the batch had arrived, but
         // only with the same sequence numbers.
@@ -560,7 +564,10 @@ impl<T: Send + 'static> Broker<'_, T> {
         for batch in flight.batches {
             match outcome_of(&answer, &batch) {
                 Ok(base_offset) => self.network.arrived(batch, base_offset),
-                Err(error) => self.network.failed(batch, SendError::Server(error), false),
+                Err(error) => {
+                    let uncertain = MAY_BE_APPENDED.contains(&error.code);
+                    self.network.failed(batch, SendError::Server(error), uncertain);
+                }
             }
         }
     }
@@ -603,7 +610,7 @@ impl<T> Network<T> {
         let mut taken: Vec<Batch<T>> = Vec::new();
         let mut bytes = 0;
         for (topic, partition) in state.batches.ready(Instant::now(), state.is_hurried(config)) {
-            let kept = only_uncertain && !state.batches.is_uncertain(&topic, partition);
+            let kept = only_uncertain && !state.batches.has_uncertain(&topic, partition);
             if kept || state.leader(&topic, partition) != Some(id) {
                 continue;
             }
