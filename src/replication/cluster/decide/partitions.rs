@@ -7,6 +7,7 @@ use super::topics::{manual_partition, place_partitions};
 use super::{ApiError, Decision, PartitionQuota, Randomness};
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::{PartitionState, Record, Replicas};
+use crate::types::topic_name::is_internal;
 use crate::types::{BrokerId, TopicIdPartition};
 
 /// Checks replicas chosen by a client. `replication_factor` is that of the topic's existing partitions, if there are
@@ -93,6 +94,13 @@ fn add(
         ));
     }
     super::schemas::check_more_partitions(&topic.name)?;
+    if is_internal(&topic.name) {
+        let message = format!(
+            "The topic {} gets no more partitions, because their number decides which coordinator has the state of each group or producer. Leave this topic out.",
+            topic.name
+        );
+        return Err(ApiError::new(ResponseError::InvalidPartitions, message));
+    }
     let additional = request.count - present;
     let partitions = added_partitions(image, request, topic, additional, nearly_full, random)?;
     quota(partitions.len())?;
