@@ -63,3 +63,19 @@ def test_kafkas_defaults_stay_until_the_finish(tmp_path: pathlib.Path) -> None:
         assert "timestamp.after.max.ms" in site.node.adopt("--finish")
         with site.ottla():
             assert not takes_early_record(site)
+
+
+def test_a_broker_keeps_its_min_insync_replicas_beside_a_controller_without_one(tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8-three", tmp_path) as site:
+        for node, count in zip(site.nodes, ("1", "1", "2"), strict=True):
+            node.changes |= node.quorum() | {"min.insync.replicas": count}
+
+        def configs(*arguments: str) -> str:
+            return ottla("configs", "--bootstrap-server", site.nodes[2].bootstrap, "--entity-type", "brokers", "--entity-default", *arguments)
+
+        with site.ottla():
+            assert "min.insync.replicas=2" in configs("--describe")
+            configs("--alter", "--add-config", "min.insync.replicas=1")
+        with site.ottla() as processes:
+            assert "min.insync.replicas=1" in configs("--describe"), "a person has chosen that"
+            assert "has no effect" in processes[2].log()

@@ -102,3 +102,10 @@ def test_a_retention_is_inherited_before_the_upgrade_is_finalised() -> None:
         write_old_record(first, "short")
         until_deleted(added, "short", 4)
         assert start_offset(added, "history") == 0
+
+
+def test_a_new_cluster_takes_min_insync_replicas_from_its_brokers() -> None:
+    cluster = Cluster(voters=1, outside=1)
+    cluster.nodes[2].settings["min.insync.replicas"] = 2
+    with cluster:
+        assert "min.insync.replicas=2" in tool("configs", "--describe", "--entity-type", "brokers", "--entity-default", node=cluster.nodes[2])

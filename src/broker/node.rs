@@ -26,6 +26,7 @@ mod logging;
 mod lost_tails;
 mod membership;
 mod metadata_notes;
+mod min_in_sync;
 mod overrules;
 mod producer_limit;
 mod quorum_note;
@@ -491,6 +492,7 @@ impl Node {
         if config.is_broker() {
             tasks.spawn(last_run::watch(Arc::clone(&broker.replicas), Arc::new(last_run::distrust)));
             let register = async {
+                min_in_sync::raise_default(&broker, !adopted.folders.is_empty()).await;
                 forgotten_brokers::report(&broker).await?;
                 lost_tails::report_forgotten(&broker).await?;
                 let offer = forgotten_replicas::Offer::send(&broker).await?;

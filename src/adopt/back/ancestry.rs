@@ -114,6 +114,12 @@ impl Ancestry {
         stored(image).is_some()
     }
 
+    /// Whether each of Kafka's brokers went by the `min.insync.replicas` of its own properties.
+    pub fn had_no_default_min_in_sync(image: &MetadataImage) -> bool {
+        let ancestry = stored(image).and_then(|text| serde_json::from_str::<Self>(text).ok());
+        ancestry.is_some_and(|ancestry| ancestry.static_min_in_sync.is_some())
+    }
+
     pub(crate) fn record(&self) -> Result<Record, AdoptError> {
         Ok(change(Some(&serde_json::to_string(self).map_err(failed)?)))
     }

@@ -207,29 +207,32 @@ async fn configure(broker: &Arc<Broker>, wanted: &DeclaredTopic) -> Result<(), D
         return Ok(());
     }
     let keys: Vec<Arc<str>> = changes.keys().cloned().collect();
-    set_topic_configs(broker, &wanted.name, changes).await?.map_err(|reason| refused(wanted, reason))?;
+    set_configs(broker, resource, changes).await?.map_err(|reason| refused(wanted, reason))?;
     info!(topic = wanted.name, ?keys, "changed the configuration of a declared topic");
     Ok(())
 }
 
 /// The inner error says why the quorum's leader refuses the values.
-pub(super) async fn set_topic_configs(
+pub(super) async fn set_configs(
     broker: &Broker,
-    topic: &str,
+    resource: ConfigResource,
     changes: ConfigChanges,
 ) -> Result<Result<(), String>, ClusterError> {
-    let resource = ConfigResource::topic(topic);
     let set = changes.iter().map(|(key, change)| {
         AlterableConfig::default()
             .with_name(StrBytes::from_string(key.to_string()))
+            .with_config_operation(change.op.code())
             .with_value(change.value.as_ref().map(|value| StrBytes::from_string(value.to_string())))
     });
     let altered = AlterConfigsResource::default()
         .with_resource_type(resource.kind.code())
-        .with_resource_name(StrBytes::from_string(topic.to_owned()))
+        .with_resource_name(StrBytes::from_string(resource.name.to_string()))
         .with_configs(set.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![altered]);
     if let Some(answer) = broker.quorum_leader.ask(&request, 1, Caller::NODE).await {
+        if answer.responses.iter().any(|one| one.error_code == ResponseError::RequestTimedOut.code()) {
+            return Err(ClusterError::TimedOut { what: "changing a configuration".into() });
+        }
         return Ok(answer.responses.iter().try_for_each(|one| check(one.error_code, one.error_message.as_ref())));
     }
     let rules = broker.cluster.config_rules(broker.config());

@@ -19,10 +19,10 @@ use uuid::Uuid;
 use super::metadata_notes::{note_directories, read_all, wait_for_files};
 use super::{bootstrap, follow};
 use crate::api::Broker;
-use crate::cluster::ClusterError;
 use crate::cluster::decide::configs::{ConfigChange, ConfigOp};
 use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::lineage::Position;
+use crate::cluster::{ClusterError, ConfigResource};
 use crate::config::{TopicConfig, directory_history};
 
 const FILE: &str = "retention.json";
@@ -129,7 +129,7 @@ pub(super) async fn reapply_if_forgotten(broker: &Broker) -> Result<(), ClusterE
 
         let set = |value: String| ConfigChange { op: ConfigOp::Set, value: Some(value.into()) };
         let changes = values.into_iter().map(|(key, value)| (key.into(), set(value))).collect();
-        bootstrap::set_topic_configs(broker, &topic, changes).await?.map_err(|reason| {
+        bootstrap::set_configs(broker, ConfigResource::topic(&*topic), changes).await?.map_err(|reason| {
             ClusterError::Start(format!(
                 "cannot set the later retention of {topic} again: {reason}. {}",
                 overrule(path.display())

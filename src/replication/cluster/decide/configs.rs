@@ -26,6 +26,15 @@ pub enum ConfigOp {
 }
 
 impl ConfigOp {
+    pub fn code(self) -> i8 {
+        match self {
+            Self::Set => 0,
+            Self::Delete => 1,
+            Self::Append => 2,
+            Self::Subtract => 3,
+        }
+    }
+
     pub fn from_code(code: i8) -> Option<Self> {
         match code {
             0 => Some(Self::Set),
@@ -166,8 +175,12 @@ fn check_min_in_sync(
         let message = format!("{what} while ELR is enabled.");
         Err(ApiError::new(ResponseError::InvalidConfig, message))
     };
+    // An adoption can leave a value for one broker.
+    let is_of_one_broker = !resource.name.is_empty();
+    let is_set = image.configs(resource).is_some_and(|configs| configs.contains_key(MIN_IN_SYNC));
     match change {
-        Some(_) if !resource.name.is_empty() => refuse("Broker-level min.insync.replicas cannot be altered"),
+        Some((_, None)) if is_of_one_broker && is_set => Ok(()),
+        Some(_) if is_of_one_broker => refuse("Broker-level min.insync.replicas cannot be altered"),
         Some((_, None)) => refuse("Cluster-level min.insync.replicas cannot be removed"),
         None if is_removed => refuse("Cluster-level min.insync.replicas cannot be removed"),
         _ => Ok(()),
