@@ -2,7 +2,7 @@
 //! file for the broker, as the scripts of Kafka's images do.
 
 use super::mounts::Mounts;
-use super::{Switches, data_folder, image_guess, registry_proxy, zookeeper};
+use super::{Switches, data_folder, image_guess, leftover_variables, registry_proxy, zookeeper};
 use crate::config::container::client_auth::{self, is_stricter, old_image_asks_for_certificates};
 use crate::config::container::{ContainerImage, RULES, is_for_logins, is_known, is_sample};
 use crate::config::listener::SecurityProtocol;
@@ -171,6 +171,7 @@ pub(super) fn configure(
     output: &Path,
     environment: Vec<(String, String)>,
 ) -> Result<(), ContainerError> {
+    let variables = environment.clone();
     let of_java_agent = address_of_java_agent(&environment);
     let is_incomplete = Switches::default().or_variables(&environment)?.completes_settings();
     let mut from_environment = Settings::default();
@@ -218,8 +219,11 @@ pub(super) fn configure(
         eprintln!("ottla: the truststore has no password, so TLS clients need no certificate, as in bitnami/kafka 2");
         settings.set("ssl.client.auth", "none", Origin::Ottla);
     }
-    if let (Some(image), false) = (image, settings.contains("log.dirs") || settings.contains("log.dir")) {
+    if let (Some(image), false) = (image, data_folder::is_named(&settings)) {
         data_folder::set_for(image, &mut settings, data_folder::User::NewBroker)?;
+    }
+    if image == Some(ContainerImage::Bitnami) {
+        leftover_variables::check(&settings, mounted, &variables)?;
     }
     if let (Some((variable, address)), false) = (of_java_agent, settings.contains("metrics.address")) {
         eprintln!("ottla: metrics are served at {address}, the address of Prometheus' Java agent in {variable}");

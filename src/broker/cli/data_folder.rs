@@ -28,10 +28,48 @@ pub(super) enum User {
     AnyCommand,
 }
 
+/// Whether the settings say where the records are.
+///
+/// All images but apache/kafka set `log.dirs` themselves, which hides a variable for `log.dir`. So people use that one for
+/// text logs, or leave a wrong value in it. It counts unless that would leave the records or the volume behind.
+pub(super) fn is_named(settings: &Settings) -> bool {
+    let Some(given) = settings.get("log.dir").filter(|_| !settings.contains("log.dirs")) else {
+        return settings.contains("log.dirs");
+    };
+    let image = settings.container_image().filter(|image| *image != ContainerImage::Apache);
+    let (Some(image), Some(Origin::Environment(variable))) = (image, settings.origin("log.dir")) else { return true };
+
+    let mounts = Mounts::of_this_process();
+    let usual = in_volume(image, &mounts, &host_name(), is_writable);
+    let is_hidden = is_hidden_by(given, &usual, &mounts);
+    if is_hidden {
+        eprintln!("ottla: {variable} is ignored, as in the {} image. Set log.dirs to use {given}", image.name());
+    } else if mounts.keeps(&usual) && !given.split(',').any(|folder| mounts.keeps(folder.trim())) {
+        eprintln!(
+            "ottla: {given} is outside your volume, and ends with this container. Stop it, and copy the files to {}",
+            usual.display()
+        );
+    }
+    !is_hidden
+}
+
+/// Whether the image's usual folder is a better place for the records than those that `log.dir` gives.
+fn is_hidden_by(given: &str, usual: &Path, mounts: &Mounts) -> bool {
+    let folders = || given.split(',').map(|folder| Path::new(folder.trim()));
+    if folders().any(|folder| folder == usual || any_last_use(folder).is_some()) {
+        return false;
+    }
+    any_last_use(usual).is_some() || (mounts.keeps(usual) && !folders().any(|folder| mounts.keeps(folder)))
+}
+
+fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
 /// Sets `log.dirs` in a container that replaces `image`.
 pub(super) fn set_for(image: ContainerImage, settings: &mut Settings, user: User) -> Result<(), ConfigError> {
     let mounts = Mounts::of_this_process();
-    let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let host_name = host_name();
     let usual = in_volume(image, &mounts, &host_name, is_writable);
 
     // An earlier start may have guessed another image, and a new container has a new host name.
@@ -168,6 +206,20 @@ mod tests {
             }
         }
         assert_eq!(in_volume(ContainerImage::Apache, &Mounts::with(&["/tmp"]), "h", |_| true), Path::new(VOLUME));
+    }
+
+    #[test]
+    fn a_variable_for_log_dir_leaves_no_records_and_no_volume_behind() {
+        let root = tempfile::tempdir().unwrap();
+        let [given, usual] = ["given", "usual"].map(|name| root.path().join(name).to_str().unwrap().to_owned());
+        let is_hidden = |volumes: &[&str]| is_hidden_by(&given, Path::new(&usual), &Mounts::with(volumes));
+        let fill = |folder: &str| std::fs::create_dir_all(Path::new(folder).join(meta_properties::QUORUM)).unwrap();
+
+        assert_eq!([is_hidden(&[]), is_hidden(&[&given, &usual]), is_hidden(&[&usual])], [false, false, true]);
+        fill(&usual);
+        assert!(is_hidden(&[&given, &usual]));
+        fill(&given);
+        assert!(!is_hidden(&[&usual]), "an earlier version has stored records there");
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod data_folder;
 mod file_owner;
 mod image_guess;
 mod join;
+mod leftover_variables;
 mod lost_disk;
 mod mounts;
 mod registry_port;
@@ -371,7 +372,7 @@ fn settings_of(
     for given in overrides {
         settings.apply_override(given)?;
     }
-    if !settings.contains("log.dirs") && !settings.contains("log.dir") {
+    if !data_folder::is_named(&settings) {
         match (settings.container_image(), data_folder) {
             (Some(image), _) => data_folder::set_for(image, &mut settings, data_folder::User::AnyCommand)?,
             (None, Some(folder)) => settings.set("log.dirs", folder.to_string_lossy(), Origin::Ottla),

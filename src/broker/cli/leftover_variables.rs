@@ -1,0 +1,149 @@
+//! Under Bitnami's rules, Ottla reads both `KAFKA_CFG_X` and `KAFKA_X`. Each real image ignores one of the two, so compose
+//! files carry old values in it. Such a value must not delete records when Ottla adopts them.
+
+use std::path::Path;
+
+use crate::config::{BrokerConfig, ConfigError, Origin, Settings, TopicConfig, kafka_folder};
+
+/// Without `KAFKA_` or `KAFKA_CFG_`.
+const OF_RETENTION: [&str; 9] = [
+    "LOG_RETENTION_MS",
+    "LOG_RETENTION_MINUTES",
+    "LOG_RETENTION_HOURS",
+    "LOG_RETENTION_BYTES",
+    "LOG_CLEANUP_POLICY",
+    "LOG_CLEANER_DELETE_RETENTION_MS",
+    "LOG_CLEANER_MIN_COMPACTION_LAG_MS",
+    "OFFSETS_RETENTION_MINUTES",
+    "UNCLEAN_LEADER_ELECTION_ENABLE",
+];
+/// Bitnami reads these in both spellings.
+const ALIASES: [&str; 2] = ["LOG_RETENTION_HOURS", "LOG_RETENTION_BYTES"];
+
+const PLAIN: &str = "KAFKA_";
+const BITNAMI: &str = "KAFKA_CFG_";
+
+/// Refuses the first start on Kafka's records if a variable that Kafka has ignored would keep less.
+pub(super) fn check(
+    settings: &Settings,
+    file: Option<&Path>,
+    variables: &[(String, String)],
+) -> Result<(), ConfigError> {
+    let key = if settings.contains("log.dirs") { "log.dirs" } else { "log.dir" };
+    let Some(folder) = settings.get(key).and_then(|all| all.split(',').next()).map(Path::new) else { return Ok(()) };
+    if !kafka_folder::is_of_kafka(folder) || kafka_folder::home_of(folder).exists() {
+        return Ok(());
+    }
+
+    // Kafka has used this folder, so its image has read the setting that names it.
+    let was_bitnami = folder.starts_with("/bitnami")
+        || match settings.origin(key) {
+            Some(Origin::Environment(variable)) => variable != "KAFKA_LOG_DIRS" && variable != "KAFKA_LOG_DIR",
+            Some(Origin::File(_)) => true,
+            _ => false,
+        };
+    check_against(was_bitnami, settings, file, variables)
+}
+
+fn check_against(
+    was_bitnami: bool,
+    settings: &Settings,
+    file: Option<&Path>,
+    variables: &[(String, String)],
+) -> Result<(), ConfigError> {
+    let (ignored_prefix, read_prefix) = if was_bitnami { (PLAIN, BITNAMI) } else { (BITNAMI, PLAIN) };
+    let was_ignored = |variable: &str| {
+        let name = variable.strip_prefix(ignored_prefix).unwrap_or_default();
+        OF_RETENTION.contains(&name) && !(was_bitnami && ALIASES.contains(&name))
+    };
+    let in_force = settings.entries().filter_map(|(_, _, origin)| match origin {
+        Origin::Environment(variable) if was_ignored(&variable) => Some(variable),
+        _ => None,
+    });
+    let leftovers: Vec<String> = in_force.collect();
+    if leftovers.is_empty() {
+        return Ok(());
+    }
+
+    let mut of_kafka = Settings::default();
+    file.map_or(Ok(()), |path| of_kafka.load_file(path))?;
+    of_kafka.load_environment(variables.iter().filter(|(variable, _)| !was_ignored(variable)).cloned())?;
+    if !keeps_less(&retention_of(settings)?, &retention_of(&of_kafka)?) {
+        return Ok(());
+    }
+    Err(ConfigError::Relation(format!(
+        "the image that has written these records ignores {}, but Ottla would keep less because of that. Remove the variable, or let its name begin with {read_prefix} if you mean it",
+        leftovers.join(" and ")
+    )))
+}
+
+/// The other settings may be incomplete.
+fn retention_of(settings: &Settings) -> Result<BrokerConfig, ConfigError> {
+    let mut only = Settings::default();
+    for (key, value, origin) in settings.entries() {
+        if OF_RETENTION.contains(&key.to_uppercase().replace('.', "_").as_str()) {
+            only.set(key, value, origin);
+        }
+    }
+    BrokerConfig::new(only)
+}
+
+fn keeps_less(one: &BrokerConfig, other: &BrokerConfig) -> bool {
+    let (topics, others) = (&one.topic_defaults, &other.topic_defaults);
+    let limit = |config: &TopicConfig, value: i64| if config.cleanup_delete && value >= 0 { value } else { i64::MAX };
+    (topics.cleanup_compact && !others.cleanup_compact)
+        || limit(topics, topics.retention_ms) < limit(others, others.retention_ms)
+        || limit(topics, topics.retention_bytes) < limit(others, others.retention_bytes)
+        || topics.delete_retention_ms < others.delete_retention_ms
+        || topics.min_compaction_lag_ms < others.min_compaction_lag_ms
+        || (topics.unclean_leader_election_enable && !others.unclean_leader_election_enable)
+        || one.offsets_retention_minutes < other.offsets_retention_minutes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(given: &str) -> (Settings, Vec<(String, String)>) {
+        let pairs = given.split(' ').chain(["OTTLA_IMAGE=bitnami"]).filter_map(|pair| pair.split_once('='));
+        let variables: Vec<_> = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let mut settings = Settings::default();
+        settings.load_environment(variables.clone()).unwrap();
+        (settings, variables)
+    }
+
+    #[test]
+    fn only_a_variable_that_was_ignored_and_keeps_less_is_refused() {
+        for (was_bitnami, given, is_refused) in [
+            (true, "KAFKA_CFG_LOG_RETENTION_HOURS=-1 KAFKA_LOG_RETENTION_MS=3600000", true),
+            (true, "KAFKA_LOG_CLEANUP_POLICY=compact", true),
+            (true, "KAFKA_OFFSETS_RETENTION_MINUTES=5", true),
+            (true, "KAFKA_LOG_RETENTION_MS=-1", false),
+            (true, "KAFKA_LOG_RETENTION_HOURS=1", false),
+            (true, "KAFKA_CFG_LOG_RETENTION_MS=5 KAFKA_LOG_RETENTION_MS=5", false),
+            (false, "KAFKA_CFG_LOG_RETENTION_HOURS=1", true),
+            (false, "KAFKA_LOG_RETENTION_MS=5", false),
+        ] {
+            let (settings, variables) = read(given);
+            assert_eq!(check_against(was_bitnami, &settings, None, &variables).is_err(), is_refused, "{given}");
+        }
+    }
+
+    #[test]
+    fn only_the_swap_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let (settings, variables) =
+            read(&format!("KAFKA_CFG_LOG_DIRS={} KAFKA_LOG_RETENTION_MS=5", folder.path().display()));
+        assert!(check(&settings, None, &variables).is_ok());
+
+        std::fs::write(folder.path().join("recovery-point-offset-checkpoint"), "0\n0\n").unwrap();
+        let refusal = check(&settings, None, &variables).unwrap_err().to_string();
+        assert!(refusal.contains("ignores KAFKA_LOG_RETENTION_MS"), "{refusal}");
+
+        let (of_others, all) = read(&format!("KAFKA_LOG_DIRS={} KAFKA_LOG_RETENTION_MS=5", folder.path().display()));
+        assert!(check(&of_others, None, &all).is_ok(), "Bitnami has not written this folder");
+
+        std::fs::create_dir(folder.path().join(kafka_folder::HOME)).unwrap();
+        assert!(check(&settings, None, &variables).is_ok());
+    }
+}
