@@ -251,3 +251,42 @@ def test_three_nodes(name: str, fate: str, tmp_path: pathlib.Path) -> None:
                 site.nodes[2].adopt("--keep", "kafka")
                 assert "goes on with Ottla's history" in site.nodes[2].refusal()
             assert content.values(first.bootstrap, "again") == ["second life", "new"]
+
+
+def lose_last_epoch(folders: list[pathlib.Path], losing: pathlib.Path) -> None:
+    """Makes the last batch of plain-0 the only one of leader epoch 1. One log directory has not synced it."""
+    for folder in folders:
+        segment = max(path for path in folder.glob("plain-0/*.log") if path.stat().st_size)
+        batches = segment.read_bytes()
+        last = 0
+        while (end := last + 12 + int.from_bytes(batches[last + 8 : last + 12], "big")) < len(batches):
+            last = end
+        offset = int.from_bytes(batches[last : last + 8], "big")
+
+        epochs = segment.parent / "leader-epoch-checkpoint"
+        if folder != losing:
+            segment.write_bytes(batches[: last + 12] + (1).to_bytes(4, "big") + batches[last + 16 :])
+            epochs.write_text(f"0\n2\n0 0\n1 {offset}\n")
+            continue
+
+        segment.write_bytes(batches[:last])
+        epochs.write_text("0\n1\n0 0\n")
+        for path in folder.glob("plain-0/*.snapshot"):
+            path.unlink()
+        for path in folder.glob("re*-offset-checkpoint"):
+            path.write_text(path.read_text().replace("plain 0 100", f"plain 0 {offset}"))
+
+
+@pytest.mark.parametrize(("name", "last_in_sync", "unclean"), [("4.3-three", 3, [3]), ("4.3-three", 3, [1, 2, 3]), ("2.8-three", 2, [1, 2, 3])])
+def test_a_kafka_that_has_lost_power_gets_its_newest_records_from_the_others(name: str, last_in_sync: int, unclean: list[int], tmp_path: pathlib.Path) -> None:
+    with Site.stored(name, tmp_path) as site:
+        folders = [node.folders[0] for node in site.nodes]
+        lose_last_epoch(folders, folders[last_in_sync - 1])
+        for node in site.nodes:
+            node.changes |= node.quorum()
+            if node.number in unclean:
+                (node.folders[0] / ".kafka_cleanshutdown").unlink()
+
+        with site.ottla():
+            until("all replicas in sync", lambda: content.is_in_sync(site))
+            assert content.observe(site.bootstrap) == site.expected["content"]

@@ -7,6 +7,7 @@ use tracing::{info, warn};
 use super::folder::{Folder, Phase, State, is_used, lock_all, phase, states, with_stores};
 use super::guards::{self, Guards};
 use super::histories::{self, BRING_BACK, Ends, HALF_BACK};
+use super::records::side_files::CLEAN_STOP;
 use super::{AdoptError, Plan, borrowed, defaults, failed, now_ms, progress, records, refuse};
 use crate::cluster::metadata::record::Record;
 use crate::cluster::{Inheritance, MetadataImage};
@@ -200,6 +201,17 @@ impl Adopted {
             return refuse(why);
         }
         self.note_serving()
+    }
+
+    /// Whether Kafka has not stopped cleanly, so that a power failure may have taken records that other brokers have.
+    pub fn may_lack_replicated_records(&self, config: &BrokerConfig) -> bool {
+        let is_replicated = |record: &Record| match record {
+            Record::TopicCreated { partitions, .. } => partitions.iter().any(|state| state.replicas.len() > 1),
+            _ => false,
+        };
+        let has_replicas = self.inheritance.iter().flat_map(|inheritance| &inheritance.records).any(is_replicated);
+        let mut with_records = self.folders.iter().filter(|folder| config.log_dirs().contains(&folder.home));
+        has_replicas && with_records.any(|folder| !folder.path.join(CLEAN_STOP).exists())
     }
 
     fn note_serving(&self) -> Result<(), AdoptError> {

@@ -22,7 +22,7 @@ mod producers;
 mod rate;
 mod recovery;
 mod repaired;
-mod side_files;
+pub(crate) mod side_files;
 mod stage;
 mod survey;
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::log::transactions::AbortedTransaction;
 use crate::types::crc::crc32c;
 use crate::types::id::uuid_from_text;
 
-pub(super) const CLEAN_STOP: &str = ".kafka_cleanshutdown";
+pub(crate) const CLEAN_STOP: &str = ".kafka_cleanshutdown";
 pub(super) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 pub(super) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 pub(super) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";

@@ -87,7 +87,7 @@ pub(super) async fn prepare(config: &Arc<BrokerConfig>) -> Result<Arc<Adopted>, 
     let config = Arc::clone(config);
     blocking(move || {
         let adopted = Adopted::open(&config)?;
-        if adopted.inheritance.is_some() {
+        if adopted.inheritance.is_some() && !adopted.may_lack_replicated_records(&config) {
             // They have all that Kafka's metadata count on, so the replicas stay in sync.
             last_run::directories(&config).iter().for_each(|directory| last_run::end(directory));
         }

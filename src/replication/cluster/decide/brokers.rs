@@ -7,7 +7,7 @@ use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::metadata::format::FEATURE;
 use crate::cluster::metadata::format::TOO_OLD;
 use crate::cluster::metadata::image::MetadataImage;
-use crate::cluster::metadata::record::{BrokerState, BrokerStatus, Record};
+use crate::cluster::metadata::record::{BrokerState, BrokerStatus, PartitionState, Record, Replicas};
 use crate::types::BrokerId;
 
 /// Whether the broker with this epoch is the one that is registered.
@@ -54,7 +54,9 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
         return Decision::unchanged(Err(error));
     }
     // The only broker keeps what it leads.
-    let is_alone = newcomer.is_own && image.brokers().all(|other| other.id == id);
+    let has_unregistered_peers =
+        || image.broker(id).is_none() && image.brokers_and_hosts().iter().any(|other| *other != id);
+    let is_alone = newcomer.is_own && image.brokers().all(|other| other.id == id) && !has_unregistered_peers();
     let before = image.broker(id).filter(|_| !is_alone);
     let mut records = match before {
         Some(before) if newcomer.may_lack_records => {
@@ -68,7 +70,8 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
     let registered = BrokerState { epoch, fenced: true, in_controlled_shutdown: false, ..broker.clone() };
     records.push(Record::BrokerRegistered(registered));
     if is_forgotten && newcomer.may_lack_records {
-        // It was unregistered, and partitions may still name it.
+        // It was unregistered or is just adopted, and partitions may name it.
+        records.extend(note_as_last_leader(image, id));
         records.push(Record::BrokerTurned { id, epoch, to: BrokerStatus::Unreliable });
     }
     if is_alone {
@@ -79,6 +82,19 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
         records.push(Record::BrokerTurned { id, epoch, to: BrokerStatus::Active });
     }
     Decision { records, reply: Ok(epoch) }
+}
+
+/// Adopted partitions have had no leader yet. Without a last one, their logs would not be compared when their last
+/// in-sync replica leaves.
+fn note_as_last_leader(image: &MetadataImage, id: BrokerId) -> impl Iterator<Item = Record> {
+    let all = image.topics().flat_map(|topic| topic.partitions_by_id());
+    all.filter(move |(_, state)| image.keeps_elr() && !state.has_leader() && state.isr[..] == [id]).map(
+        move |(place, state)| {
+            let mut state = PartitionState { partition_epoch: state.partition_epoch + 1, ..state.clone() };
+            state.rare.get_or_insert_default().last_known_elr = Replicas::from_slice(&[id]);
+            Record::PartitionChanged { topic_id: place.topic_id, partition: place.partition, state }
+        },
+    )
 }
 
 /// Registers a broker in a process of its own.
