@@ -51,7 +51,7 @@ pub(super) fn translate(metadata: &mut Metadata, node_id: BrokerId, uses_zookeep
             }
             if name == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true") {
                 findings.obstacles.push(format!(
-                    "{owner} has records in tiered storage (remote.storage.enable), which Ottla cannot read. Turn that off in Kafka, or move with MirrorMaker"
+                    "{owner} has records in tiered storage (remote.storage.enable), which Ottla cannot read. Move them with MirrorMaker: Kafka deletes them if you turn that off"
                 ));
             }
             if let Some(nearest) = nearest_valid(name, value) {
