@@ -227,6 +227,29 @@ def test_other_replicas_mend_a_missing_segment(site: Site) -> None:
 
 
 @volumes("4.3-three")
+def test_kafka_gets_no_hole_that_another_replica_can_fill(site: Site) -> None:
+    with site.ottla():
+        ottla("topics", "--bootstrap-server", site.bootstrap, "--create", "--topic", "pair", "--replica-assignment", "1:2")
+        for value in ("first of pair", "second of pair", "third of pair"):
+            write(site.bootstrap, "pair", [value])
+    for path in site.node.folders[0].glob("*/records/*.rec"):
+        path.write_bytes(path.read_bytes().replace(b"second of pair", b"sEcond of pair"))
+    store(site, "repair", "--yes")
+
+    without_second = [site.nodes[index].spawn_ottla() for index in (0, 2)]
+    without_second[0].wait_for("it serves", lambda: "ready took_ms" in without_second[0].log())
+    for process in without_second:
+        process.stop()
+    assert "lacks records of pair-0" in site.node.adopt("--back", "--check", code=1)
+    assert "lacks records of pair-0" in site.node.adopt("--back", code=2)
+
+    with site.ottla() as [process, *_]:
+        process.wait_for("the repair", lambda: "has all records again" in process.log())
+        observe(site.bootstrap)
+    site.node.adopt("--back")
+
+
+@volumes("4.3-three")
 def test_after_a_power_failure_the_logs_are_compared_before_the_way_back(site: Site) -> None:
     with site.ottla():
         write(site.bootstrap, "plain", ["new"])

@@ -132,6 +132,9 @@ pub fn check(config: &BrokerConfig, say: Say) -> Result<(Vec<String>, bool), Ado
     if !is_alone {
         judge_other_nodes(&mut plan, &view, is_running);
     }
+    if !is_alone && !is_running {
+        plan.note_unmended(&with_stores(config, &node.stores(), |stores| Ok(records::unmended(stores)?))?);
+    }
     if !is_running && plan.obstacles.is_empty() {
         plan.obstacles.extend(rehearse(config, &node, say).err().map(|error| error.to_string()));
     }
@@ -277,7 +280,10 @@ fn stage(
     let progress = progress("writing segments for Kafka", say);
     with_stores(config, &node.stores(), |stores| {
         let here = records::local_starts(stores)?;
-        let plan = view.as_ref().map(|view| Plan::new(config, node, view, &here)).transpose()?;
+        let mut plan = view.as_ref().map(|view| Plan::new(config, node, view, &here)).transpose()?;
+        if let Some(plan) = &mut plan {
+            plan.note_unmended(&records::unmended(stores)?);
+        }
         if let Some(plan) = plan.as_ref().filter(|plan| !is_forced && !plan.obstacles.is_empty()) {
             let mut lines = vec![format!("the way back is not free:\n- {}", plan.obstacles.join("\n- "))];
             lines.push("Nothing was changed. To go back all the same, add --force.".to_owned());

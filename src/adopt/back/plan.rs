@@ -18,9 +18,10 @@ use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, LOST_END, REPA
 use crate::folder::{if_there, image_at_swap, states};
 use crate::metadata::{Metadata, Partition};
 use crate::records::{Expected, KafkasFiles, Layout};
+use crate::types::topic_name::SHARE_GROUP_STATE_TOPIC;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::Ensemble;
-use crate::{AdoptError, histories, kraft, refuse, zookeeper};
+use crate::{AdoptError, histories, kraft, refuse, some_of, zookeeper};
 
 const REACH_ZOOKEEPER: &str = "Let Kafka's ZooKeeper run, with its own image, where this command reaches it. Then run `ottla adopt --back --override zookeeper.connect=HOST:PORT` with the same arguments. That also works if other nodes have gone back already";
 
@@ -60,7 +61,8 @@ impl Plan {
         let (route, kafkas) = find_route(config, node, &ancestry, &image)?;
 
         let mut metadata = export::of_image(&image);
-        let notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
+        let mut notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
+        notes.extend(share_groups_after_losses(&metadata, &image));
         let mut obstacles = Vec::from_iter(raised_features(node, &ancestry, &image)?);
         obstacles.extend(without_candidate(&metadata));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
@@ -117,6 +119,18 @@ impl Plan {
             *files = kraft::write::files(&plan.metadata, &plan.image, voters, node_id)?;
         }
         Ok(plan)
+    }
+
+    /// Only the stores know which replicas are [`crate::records::unmended`].
+    pub(super) fn note_unmended(&mut self, unmended: &BTreeSet<TopicIdPartition>) {
+        let with_others =
+            partitions(&self.metadata).filter(|(id, _, state)| unmended.contains(id) && state.replicas.len() > 1);
+        let names = some_of(with_others.map(|(id, topic, _)| format!("{topic}-{}", id.partition)));
+        if !names.is_empty() {
+            self.obstacles.push(format!(
+                "this node lacks records of {names} that other replicas may have. Run all nodes with Ottla until it has copied them"
+            ));
+        }
     }
 
     fn carry_retention(&mut self, retention: &Retention, is_alone: bool) {
@@ -329,6 +343,16 @@ fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Op
 fn lost_end(node: &Node) -> Option<String> {
     node.stores().iter().any(|home| home.join(LOST_END).exists()).then(|| {
         "this node has lost its newest writes, after a power failure or a disk error. Start Ottla without clients, reset the offsets of groups with a negative lag, and stop it".to_owned()
+    })
+}
+
+/// A share group goes back only when a member fetches (`share/lost_tails.rs`), and Kafka knows nothing of the loss.
+fn share_groups_after_losses(metadata: &Metadata, image: &MetadataImage) -> Option<String> {
+    image.topic(SHARE_GROUP_STATE_TOPIC)?;
+    let with_losses = partitions(metadata).filter(|(id, ..)| image.last_lost_tail(id).is_some());
+    let names = some_of(with_losses.map(|(id, topic, _)| format!("{topic}-{}", id.partition)));
+    (!names.is_empty()).then(|| {
+        format!("{names} may have lost records. Share groups that have not read there since would skip new ones: reset their offsets")
     })
 }
 

@@ -33,7 +33,7 @@ use crate::log::transactions::AbortedTransaction;
 use crate::metadata::derived_id;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::{BatchHeader, BatchView, Batches, stamp};
-use crate::replica::rows::rank_of_copy;
+use crate::replica::rows::{self, rank_of_copy};
 use crate::store::{Health, PartitionRow, ReadRequest, RecordStore, Run, StateKind, StoreError};
 use crate::types::id::uuid_text;
 use crate::types::limits::RUN_TARGET_BYTES;
@@ -127,6 +127,21 @@ pub fn give_back(
 /// The first offset of each replica in these stores.
 pub fn local_starts(stores: &[Arc<dyn RecordStore>]) -> Result<BTreeMap<TopicIdPartition, i64>, RecordsError> {
     Ok(replicas(stores)?.into_iter().map(|(id, replica)| (id, replica.row.log_start_offset)).collect())
+}
+
+/// The replicas that still have to copy records within their logs from others. Kafka would take the holes for compaction.
+///
+/// # Errors
+/// A store cannot be read.
+pub fn unmended(stores: &[Arc<dyn RecordStore>]) -> Result<BTreeSet<TopicIdPartition>, RecordsError> {
+    let mut found = BTreeSet::new();
+    for (id, replica) in replicas(stores)? {
+        let stored = rows::read(replica.store, replica.row.local_id)?;
+        if [rows::GAP, rows::REFILLS].into_iter().any(|name| stored.number(name).is_some()) {
+            found.insert(id);
+        }
+    }
+    Ok(found)
 }
 
 fn replicas(stores: &[Arc<dyn RecordStore>]) -> Result<HashMap<TopicIdPartition, Replica<'_>>, RecordsError> {
@@ -648,6 +663,9 @@ impl Segments<'_> {
         {
             // The first name is the log start, even if compaction has removed the record there.
             let lowest = self.next_offset.min(header.base_offset);
+            if self.current.is_none() && !reaches(lowest) {
+                self.roll(lowest)?;
+            }
             self.roll(if reaches(lowest) { lowest } else { header.base_offset })?;
         }
         if let Some((file, _, bytes)) = &mut self.current {

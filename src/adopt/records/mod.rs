@@ -30,7 +30,7 @@ mod tests;
 mod undo;
 mod walk;
 
-pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts};
+pub use back::{Expected, GivenBack, KafkasFiles, Layout, give_back, local_starts, unmended};
 pub use copies::{KafkasCopy, kafkas_copies};
 pub use dialect::Dialect;
 pub use finish::{finish, kept_folders};
