@@ -118,6 +118,8 @@ pub fn grow(image: &MetadataImage, hosts: &Hosts, default_min_in_sync: usize) ->
         }
     }
 
+    decision.records.extend(super::raised_minimums::forget_settled(image));
+
     if image.is_balancing() || image.node_marks().next().is_some() {
         for (topic_id, wanted) in image.wanted_factors() {
             let Some(topic) =

@@ -7,6 +7,7 @@
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 
+use super::raised_minimums;
 use super::tails::Tail;
 use crate::cluster::metadata::image::{MetadataImage, Topic};
 use crate::cluster::metadata::record::PartitionState;
@@ -359,6 +360,7 @@ impl LogEnds {
         }
         // Without the feature, the metadata do not say how many had to be in sync.
         let Some(needed) = image.elr_below(topic) else { return false };
+        let needed = needed.min(raised_minimums::earlier(image, topic.id).unwrap_or(needed));
         // Earlier writes have not waited for replicas that are being added.
         let needed =
             needed.min(image.settled_replicas(id)).min(state.replicas.len().saturating_sub(state.adding().len()));
@@ -382,6 +384,7 @@ mod tests {
     use std::collections::HashSet;
 
     use super::super::brokers::{fence, unfence, unregister};
+    use super::super::configs::{ConfigChange, ConfigOp, incremental_alter};
     use super::super::elections::{Election, balance, elect, elect_compared, elect_complete};
     use super::super::isr_tests::{FIRST, partition, world};
     use super::super::losses::{self, Losses};
@@ -393,6 +396,7 @@ mod tests {
     use crate::cluster::metadata::record::{
         BrokerStatus, ConfigResource, NO_LEADER, RarePartitionState, Record, Replicas,
     };
+    use crate::cluster::tests::AnyConfig;
 
     /// Three replicas, of which nobody knows who was in sync.
     fn orphan(min_in_sync: &str) -> MetadataImage {
@@ -643,6 +647,27 @@ mod tests {
         tell(&mut ends, &image, 1, None, false);
         tell(&mut ends, &image, 2, Some((3, 10)), false);
         assert_eq!(elect_complete(&image, &ends, 9).reply, 0);
+    }
+
+    #[test]
+    fn a_raised_minimum_counts_once_enough_replicas_were_in_sync() {
+        let image = finalised(&orphan("1"));
+        let changes = [(MIN_IN_SYNC.into(), ConfigChange { op: ConfigOp::Set, value: Some("2".into()) })].into();
+        let raised = incremental_alter(&image, &AnyConfig, &[(ConfigResource::all_brokers(), changes)], false);
+        let image = after(&image, &raised.records);
+        assert_eq!(raised_minimums::forget_settled(&image), []);
+
+        let mut ends = LogEnds::default();
+        tell(&mut ends, &image, 1, None, false);
+        tell(&mut ends, &image, 2, Some((3, 10)), false);
+        tell(&mut ends, &image, 3, Some((3, 10)), false);
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "broker 1 may have acknowledged more alone");
+
+        let change = |state| [Record::PartitionChanged { topic_id: FIRST.topic_id, partition: 0, state }];
+        let orphaned = image.partition(&FIRST).unwrap().clone();
+        let image = after(&image, &change(partition(&[1, 2, 3], &[1, 2])));
+        let image = after(&after(&image, &raised_minimums::forget_settled(&image)), &change(orphaned));
+        assert_eq!(elect_complete(&image, &ends, 9).reply, 1);
     }
 
     #[test]

@@ -35,6 +35,7 @@ pub mod placement;
 pub mod plan;
 pub mod producer_ids;
 pub mod quotas;
+mod raised_minimums;
 #[cfg(test)]
 mod reassignment_tests;
 pub mod reassignments;
