@@ -1,6 +1,7 @@
 //! Snapshots of the metadata image: built beside the running state machine from an immutable image, kept in the quorum store.
 
 use openraft::{AnyError, ErrorSubject, ErrorVerb, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use parking_lot::Mutex;
 use std::io::Cursor;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -21,6 +22,12 @@ pub struct Snapshots {
     store: Arc<dyn QuorumStorage>,
     /// The index after the last entry that the stored snapshot holds.
     saved: watch::Sender<u64>,
+    /// Raft builds a snapshot while it installs the leader's.
+    one_at_a_time: Arc<Mutex<()>>,
+}
+
+fn next_index(meta: &SnapshotMeta) -> u64 {
+    meta.last_log_id.map_or(0, |last| last.index + 1)
 }
 
 /// An image at a place in the log, about to become a snapshot.
@@ -59,7 +66,7 @@ impl RaftSnapshotBuilder<QuorumTypes> for SnapshotBuilder {
 
 impl Snapshots {
     pub fn new(store: Arc<dyn QuorumStorage>) -> Self {
-        Self { store, saved: watch::Sender::new(0) }
+        Self { store, saved: watch::Sender::new(0), one_at_a_time: Arc::default() }
     }
 
     /// Tells the index after the last entry that the stored snapshot holds.
@@ -68,12 +75,17 @@ impl Snapshots {
     }
 
     fn is_saved(&self, meta: &SnapshotMeta) {
-        let next = meta.last_log_id.map_or(0, |last| last.index + 1);
+        let next = next_index(meta);
         self.saved.send_if_modified(|saved| std::mem::replace(saved, next.max(*saved)) < next);
     }
 
-    /// Makes this the stored snapshot. Blocking.
+    /// Makes this the stored snapshot, unless that is newer: the log may be purged up to there. Blocking.
     pub(super) fn save(&self, meta: &SnapshotMeta, bytes: Vec<u8>) -> Result<(), StorageError> {
+        let _turn = self.one_at_a_time.lock();
+        if next_index(meta) < *self.saved.borrow() {
+            return Ok(());
+        }
+
         let description = encode(meta).map_err(|cause| error(ErrorVerb::Write, cause))?;
         self.store
             .write(vec![QuorumWrite::Snapshot { description, bytes }], Durability::Synced)
@@ -91,5 +103,22 @@ impl Snapshots {
             decode("a snapshot's description", &stored.description).map_err(|cause| error(ErrorVerb::Read, cause))?;
         self.is_saved(&meta);
         Ok(Some((meta, stored.bytes)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::quorum::storage::MemoryQuorumStore;
+
+    #[test]
+    fn a_snapshot_that_comes_late_does_not_replace_a_newer_one() {
+        let snapshots = Snapshots::new(Arc::new(MemoryQuorumStore::default()));
+        for index in [9, 5] {
+            let meta =
+                SnapshotMeta { last_log_id: Some(LogId { index, ..LogId::default() }), ..SnapshotMeta::default() };
+            snapshots.save(&meta, Vec::new()).unwrap();
+        }
+        assert_eq!(snapshots.load().unwrap().map(|(meta, _)| next_index(&meta)), Some(10));
     }
 }
