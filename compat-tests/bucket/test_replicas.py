@@ -1,9 +1,11 @@
 """A replica without records copies only the tail, and can then lead."""
 
-from confluent_kafka import KafkaError
+import shutil
+
+from confluent_kafka import KafkaError, TopicPartition
 from hanging_transactions import lose_power, take_snapshot
-from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST, LIMIT_S, MIB, RECORD_BYTES, Site, metric, ottla, same, why
-from nodes import eventually, until
+from kit import COLD, EARLIEST, EARLIEST_LOCAL, LATEST, LIMIT_S, MIB, RECORD_BYTES, Site, first_offset, metric, number_of, ottla, same, why
+from nodes import eventually, pause, resume, until
 from runner import Schedule
 
 
@@ -116,6 +118,39 @@ def test_no_offset_in_the_bucket_is_out_of_range_after_a_power_failure(folder):
             site.until_ready()
             same([topic.fetch_error(offset) for offset in (50, 150)], [0, KafkaError.NOT_LEADER_FOR_PARTITION])
         topic.check(range(150, 200), 150)
+
+
+def test_a_new_leader_keeps_its_last_records_if_their_object_is_lost_in_a_power_failure(folder):
+    def note_as_synced(node):
+        """As `take_snapshot`, but the leader epoch stays."""
+        pause(node)
+        for name in ("records", "index"):
+            shutil.copytree(node.folder / "data" / name, node.folder / "data-synced" / name)
+        resume(node)
+
+    # The leader stores its high watermark only with the next write.
+    with Site(folder, {"replica.high.watermark.checkpoint.interval.ms": 3_600_000}, outside=2) as site:
+        topic = site.create("letters", {"segment.ms": 1}, replicas="2:3")
+        topic.write(range(90))
+        topic.until_archived(90)
+        note_as_synced(site.nodes[3])
+        topic.write([90])
+        note_as_synced(site.nodes[2])
+        topic.write(range(91, 100))
+        topic.until_archived(100)
+
+        newest = [key for key in topic.segments(folder) if first_offset(key) >= 90]
+        for node_id in (2, 3):
+            pause(site.nodes[node_id])
+        for key in newest:
+            folder.delete(key)
+        for node_id in (2, 3):
+            lose_power(site.nodes[node_id])
+        site.until_ready()
+        with topic.consumer() as consumer:
+            consumer.assign([TopicPartition(topic.name, 0, 90)])
+            message = eventually("the record is read", lambda: (found := consumer.poll(0.2)) and not found.error() and found, 30)[0]
+        same(number_of(message.value()), 90)
 
 
 @Schedule(seconds=15)

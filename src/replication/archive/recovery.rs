@@ -192,6 +192,8 @@ async fn commit_own_records(
     let leader = partition.leadership().leader;
     let is_beginning = match epochs.epoch_at(end_offset - 1) {
         Some(epoch) => epoch == own_epoch,
+        // Without the footer, only the archive's last epoch is known.
+        None if epochs.latest().is_some_and(|last| last.epoch == own_epoch) => true,
         None => peers.ids.contains(&leader) && peers.continues(leader, end_offset, own_epoch).await,
     };
     if is_beginning {

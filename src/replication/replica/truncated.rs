@@ -17,6 +17,7 @@ use tracing::{error, info, warn};
 use super::Partition;
 use super::partition::{LeaderLog, Location};
 use crate::config::TopicConfig;
+use crate::config::topic::RemoteStorage;
 use crate::log::epochs::Epochs;
 use crate::log::read::{ReadRange, Records};
 use crate::log::{LogError, PartitionLog};
@@ -92,7 +93,15 @@ pub(crate) async fn save_unarchived(
         // The logs may differ below the archive's start, too.
         cut = log.start_offset();
     }
-    save_from(partition, cut, has_missed_rewind || cut < partition.high_watermark(), false).await
+
+    // Without its epoch, nothing shows whether the tail is in a lost object. So it has not counted as a copy of that.
+    let tail_start = partition.high_watermark().max(archived.start);
+    let is_unknown = tail_start < log.end_offset().min(archived.end) && epochs.epoch_at(tail_start).is_none();
+    let may_be_last_copy = is_unknown && partition.config().remote != RemoteStorage::Delete;
+    if may_be_last_copy {
+        cut = cut.min(tail_start);
+    }
+    save_from(partition, cut, has_missed_rewind || may_be_last_copy || cut < partition.high_watermark(), false).await
 }
 
 async fn save_from(partition: &Partition, cut: i64, was_committed: bool, is_copied_anew: bool) -> Result<(), LogError> {
