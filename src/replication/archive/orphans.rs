@@ -460,7 +460,9 @@ fn judge_ancestors(orphans: &mut [Orphan]) {
 
 /// As far as that is known without the objects.
 pub(super) fn has_same_contents(one: &Segment, other: &Segment) -> bool {
-    (one.offsets(), one.bytes, one.max_timestamp_ms) == (other.offsets(), other.bytes, other.max_timestamp_ms)
+    // Records without a timestamp get the time of each upload. But the footer has the checksums of their blocks.
+    let looks_equal = one.max_timestamp_ms == other.max_timestamp_ms || one.footer_crc == other.footer_crc;
+    (one.offsets(), one.bytes) == (other.offsets(), other.bytes) && looks_equal
 }
 
 /// Whether an orphan may give records for a lost segment with other contents. A restored cluster may use the epochs of

@@ -1,6 +1,7 @@
 //! Reads the part of a log that is in the bucket.
 
 use bytes::Bytes;
+use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -97,7 +98,19 @@ impl ArchivedLog {
         let (Source { id, newest, .. }, start_offset) = (self.source, self.offsets.start);
         let segments = self.bucket.segments(id, &newest, start_offset).await?;
         let Some((first, later)) = segments.split_first() else { return Ok(-1) };
-        let mut max_ms = later.iter().map(|segment| segment.max_timestamp_ms).fold(-1, i64::max);
+
+        // A segment may have the time of its upload, which no record has.
+        let mut latest_first = later.to_vec();
+        latest_first.sort_by_key(|segment| Reverse(segment.max_timestamp_ms));
+        let mut max_ms = -1;
+        for segment in &latest_first {
+            if segment.max_timestamp_ms <= max_ms {
+                break;
+            }
+            let footer = self.bucket.footer(id, segment).await?;
+            max_ms = footer.blocks.iter().map(|block| block.max_timestamp_ms).fold(max_ms, i64::max);
+        }
+
         if first.max_timestamp_ms > max_ms {
             let footer = self.bucket.footer(id, first).await?;
             let whole = footer.blocks.iter().filter(|block| block.base_offset > start_offset);
