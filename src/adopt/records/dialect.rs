@@ -27,8 +27,9 @@ use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use crate::{share, transaction};
 
-/// Before Kafka 2.1, each committed offset says when it expires. This is the default of later versions.
-const OFFSET_RETENTION_MS: i64 = 7 * 24 * 3600 * 1000;
+/// Before Kafka 2.1, each committed offset says when it expires. That overrides `offsets.retention.minutes`, which
+/// may be very long. The group's next commit replaces it.
+const OFFSET_RETENTION_MS: i64 = 10 * 365 * 24 * 3600 * 1000;
 
 /// What Kafka surely reads. A folder does not name Kafka's version, but `meta.properties` has grown twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
