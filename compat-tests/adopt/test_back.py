@@ -249,6 +249,25 @@ def test_each_node_knows_the_retention_of_the_others(tmp_path: pathlib.Path) -> 
             wanted = ["log.cleaner.delete.retention.ms=987654321", "log.cleanup.policy=compact for broker 3"]
             check = [harness.OTTLA, "adopt", "--back", "--check", str(site.node.folders[0])]
             until("their values", lambda: all(value in subprocess.run(check, capture_output=True, text=True, check=False).stdout for value in wanted))
+            assert "broker 1 deletes nothing by default" in ottla(*check[1:], code=1)
+
+
+def test_kafka_gets_the_retention_that_was_inherited_from_a_removed_broker(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3-three", tmp_path) as site:
+        for node in site.nodes:
+            # The stored records are old.
+            node.changes = {"log.retention.ms": None, "log.initial.task.delay.ms": "3600000"}
+        removed = harness.Node(site, 4)
+        removed.changes = {"process.roles": "broker", "listeners": removed.listeners()}
+        ottla("storage", "format", "-t", site.expected["cluster_id"], "-c", removed.properties())
+
+        with site.ottla():
+            process = removed.spawn_ottla()
+            process.wait_for("its retention is inherited", lambda: " retention.ms=-1 " in tool(site, "configs", "--describe", "--all", "--topic", "again"))
+            process.stop()
+            ottla("cluster", "unregister", "--id", "4", "--bootstrap-server", site.bootstrap)
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.5)
+        assert "log.retention.ms=-1" in site.node.adopt("--back")
 
 
 def test_the_check_of_a_stopped_node_is_a_rehearsal(tmp_path: pathlib.Path) -> None:

@@ -79,6 +79,8 @@ pub(super) struct Retention {
     ours: BTreeMap<BrokerId, Values>,
     /// Those that may be Kafka's: of this broker's first start, and of the command's configuration.
     kafkas: Vec<Values>,
+    /// Those that this broker may inherit from (`node/inherited_retention.rs`), also of unregistered brokers.
+    others: Vec<Values>,
     /// Whether the other nodes know this broker's.
     pub is_shared: bool,
 }
@@ -107,7 +109,10 @@ impl Retention {
             kafkas.push(first);
             ours.insert(node_id, last);
         }
-        Ok(Self { node_id, ours, kafkas, is_shared })
+
+        let of_others = static_retention::of_others(image, node_id).filter(|_| static_retention::are_current(image));
+        let others = of_others.map(serde_json::from_str).collect::<Result<_, _>>().map_err(failed)?;
+        Ok(Self { node_id, ours, kafkas, others, is_shared })
     }
 
     pub(super) fn is_known(&self) -> bool {
@@ -120,7 +125,8 @@ impl Retention {
         let mut names = Vec::new();
         for key in KEYS {
             let name = broker_key(key);
-            let known = self.ours.values().chain(&self.kafkas).filter_map(|values| values.get(key));
+            let inherited = self.others.iter().filter(|_| key != POLICY);
+            let known = self.ours.values().chain(&self.kafkas).chain(inherited).filter_map(|values| values.get(key));
             let most = known.reduce(|most, next| if keeps_less(key, next, most) { most } else { next });
             // No value keeps less than 0.
             let Some(most) = most.filter(|most| *most != "0") else { continue };
@@ -149,6 +155,26 @@ impl Retention {
                 names.join(",")
             )
         })
+    }
+
+    /// A broker with the policy `delete` deletes nothing beside one that only compacts. Kafka has no such rule.
+    pub(super) fn objection_to_policies(&self, image: &MetadataImage) -> Option<String> {
+        let name = broker_key(POLICY);
+        let has = |owner: &ConfigResource, key: &str| image.configs(owner).is_some_and(|all| all.contains_key(key));
+        let takes_default = image.topics().any(|topic| !has(&ConfigResource::topic(topic.name.clone()), POLICY));
+        if !takes_default || has(&ConfigResource::all_brokers(), name) {
+            return None;
+        }
+
+        let mut policies = self.ours.values().chain(&self.others).filter_map(|values| values.get(POLICY));
+        let other = policies.find(|policy| !policy.contains("delete"))?;
+        let deletes = |(id, values): &(&BrokerId, &Values)| {
+            values.get(POLICY).is_some_and(|policy| policy == "delete") && !has(&ConfigResource::broker(**id), name)
+        };
+        let (id, _) = self.ours.iter().find(deletes)?;
+        Some(format!(
+            "broker {id} deletes nothing by default, because another one has {name}={other}. Kafka would delete its old records. Choose a policy for all: `ottla configs --alter --entity-type brokers --entity-default --add-config {name}=POLICY`"
+        ))
     }
 
     /// For a Kafka that may not get the values.
