@@ -1,6 +1,8 @@
 """A clock that jumps ahead deletes nothing early, also where no other clock can outvote it."""
 
+import contextlib
 import pathlib
+from collections.abc import Iterator
 
 from backups import BACK_UP, RESTORE, PageNode
 from confirmed_retention import EAGER, QUICK, faketime, until_cleaned, write_one_key
@@ -11,14 +13,18 @@ from status_pages import page
 SETTINGS = QUICK | {"offsets.retention.check.interval.ms": 100, "offsets.topic.num.partitions": 1}
 
 
-def give_clock(cluster: Cluster) -> pathlib.Path:
-    """Returns the file that sets the clock of all nodes."""
+@contextlib.contextmanager
+def filled(cluster: Cluster) -> Iterator[tuple[Node, pathlib.Path]]:
+    """Runs the cluster with some records. Yields its first node, and the file that sets the clock of all nodes."""
     clock = cluster.folder / "clock"
     clock.write_text("+0")
     for node in cluster.nodes.values():
         node.within = (*faketime(), f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1")
         node.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
-    return clock
+
+    with cluster:
+        fill(cluster.nodes[1])
+        yield cluster.nodes[1], clock
 
 
 def fill(node: Node) -> None:
@@ -50,10 +56,7 @@ def reports_jump(node: Node) -> bool:
 
 def test_a_single_node_keeps_its_records_if_it_starts_with_a_clock_that_is_ahead() -> None:
     cluster = Cluster(voters=1, settings=SETTINGS)
-    clock = give_clock(cluster)
-    with cluster:
-        node = cluster.nodes[1]
-        fill(node)
+    with filled(cluster) as (node, clock):
         for _ in range(2):
             node.kill()
             clock.write_text("+8d")
@@ -67,10 +70,7 @@ def test_a_single_node_keeps_its_records_if_it_starts_with_a_clock_that_is_ahead
 
 def test_a_cluster_keeps_its_records_if_all_its_clocks_jump() -> None:
     cluster = Cluster(settings=SETTINGS)
-    clock = give_clock(cluster)
-    with cluster:
-        node = cluster.nodes[1]
-        fill(node)
+    with filled(cluster) as (node, clock):
         clock.write_text("+8d")
         eventually("all have noticed", lambda: all(map(reports_jump, cluster.nodes.values())))
         check_all_is_kept(node)
@@ -81,11 +81,8 @@ def test_a_cluster_keeps_its_records_if_all_its_clocks_jump() -> None:
 
 
 def test_a_backup_that_is_older_than_the_retention_keeps_its_records() -> None:
-    cluster = Cluster(voters=1, kind=PageNode, settings=SETTINGS)
-    clock = give_clock(cluster)
-    with cluster:
-        node = cluster.nodes[1]
-        fill(node)
+    with filled(Cluster(voters=1, kind=PageNode, settings=SETTINGS)) as (node, clock):
+        assert isinstance(node, PageNode)
         node.type(BACK_UP)
         assert node.stop() == 0
 
@@ -102,10 +99,7 @@ def test_a_backup_that_is_older_than_the_retention_keeps_its_records() -> None:
 
 def test_a_damaged_note_of_the_time_deletes_nothing() -> None:
     cluster = Cluster(voters=1, settings=SETTINGS)
-    clock = give_clock(cluster)
-    with cluster:
-        node = cluster.nodes[1]
-        fill(node)
+    with filled(cluster) as (node, clock):
         assert node.stop() == 0
 
         note = node.folder / "data" / "history" / "clock.json"
