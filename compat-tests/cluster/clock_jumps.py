@@ -2,24 +2,39 @@
 
 import contextlib
 import pathlib
+import time
 from collections.abc import Iterator
+from typing import Any
 
 from backups import BACK_UP, RESTORE, PageNode
 from confirmed_retention import EAGER, QUICK, faketime, until_cleaned, write_one_key
+from confluent_kafka import Producer
+from load import flush
 from losses import RECORDS, create, read
-from nodes import Cluster, Node, eventually, free_ports, tool
+from nodes import Cluster, Node, eventually, free_ports, tool, until
 from status_pages import page
+from wire import records
+from wire.connection import Connection
 
 SETTINGS = QUICK | {"offsets.retention.check.interval.ms": 100, "offsets.topic.num.partitions": 1}
+# Attributes of a batch.
+CONTROL, DELETE_HORIZON = 0x20, 0x40
+
+
+def fake_clock(cluster: Cluster) -> pathlib.Path:
+    """Returns the file that sets the clock of all nodes. Call it before they start."""
+    clock = cluster.folder / "clock"
+    clock.write_text("+0")
+    for node in cluster.nodes.values():
+        node.within = (*faketime(), f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1")
+    return clock
 
 
 @contextlib.contextmanager
 def filled(cluster: Cluster) -> Iterator[tuple[Node, pathlib.Path]]:
     """Runs the cluster with some records. Yields its first node, and the file that sets the clock of all nodes."""
-    clock = cluster.folder / "clock"
-    clock.write_text("+0")
+    clock = fake_clock(cluster)
     for node in cluster.nodes.values():
-        node.within = (*faketime(), f"FAKETIME_TIMESTAMP_FILE={clock}", "FAKETIME_CACHE_DURATION=1")
         node.settings["metrics.address"] = f"127.0.0.1:{free_ports(1)[0]}"
 
     with cluster:
@@ -107,3 +122,77 @@ def test_a_damaged_note_of_the_time_deletes_nothing() -> None:
         clock.write_text("+8d")
         cluster.restart(node)
         check_all_is_kept(node)
+
+
+def restart_ahead(cluster: Cluster, clock: pathlib.Path) -> None:
+    [node] = cluster.nodes.values()
+    assert node.stop() == 0
+    clock.write_text("+8d")
+    cluster.restart(node)
+
+
+def ask(node: Node, api: str, version: int, values: dict[str, Any]) -> dict[str, Any]:
+    with contextlib.closing(Connection(node.bootstrap)) as connection:
+        connection.send(api, version, values)
+        return connection.receive(api, version, 60)
+
+
+def expiring_after_compaction(node: Node, topic: str) -> set[str]:
+    """Makes the broker compact the topic. Returns what is left of the records that have a delete horizon."""
+
+    def batches() -> list[dict[str, Any]]:
+        wanted = [{"Topic": topic, "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1 << 20}]}]
+        answer = ask(node, "Fetch", 12, {"ReplicaId": -1, "MaxBytes": 1 << 20, "Topics": wanted})
+        return records.decode(answer["Responses"][0]["Partitions"][0]["Records"])
+
+    write_one_key(node, topic)
+    eventually("compaction runs", lambda: sum(one["Key"] == b"key".hex() for batch in batches() for one in batch["Records"]) == 1)
+    left = [batch["Attributes"] for batch in batches() if batch["Records"]]
+    return {"marker" if attributes & CONTROL else "tombstone" for attributes in left if attributes & DELETE_HORIZON}
+
+
+def test_tombstones_and_markers_outlast_a_jump_of_the_clock() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS | {"transaction.state.log.num.partitions": 1})
+    node, clock = cluster.nodes[1], fake_clock(cluster)
+    with cluster:
+        create(node, "table", "1", *EAGER)
+        producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": "writer", "log_level": 0})
+        producer.init_transactions(60)
+        for value in ("deleted", None):
+            producer.begin_transaction()
+            producer.produce("table", value, "gone")
+            flush(producer)
+            producer.commit_transaction(60)
+        eventually("both have a horizon", lambda: expiring_after_compaction(node, "table") == {"tombstone", "marker"})
+
+        restart_ahead(cluster, clock)
+        left = expiring_after_compaction(node, "table")
+        assert left == {"tombstone", "marker"}, left
+
+
+def test_a_retry_is_not_written_twice_after_a_jump_of_the_clock() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS | {"producer.id.expiration.check.interval.ms": 100})
+    node, clock = cluster.nodes[1], fake_clock(cluster)
+
+    def batch_of_new_producer(age_days: int) -> bytes:
+        request = {"TransactionalId": None, "TransactionTimeoutMs": 60000}
+        given, _ = until("a producer id", lambda: (answer := ask(node, "InitProducerId", 2, request))["ErrorCode"] == 0 and answer)
+        timestamp = int(time.time() - age_days * 86400) * 1000
+        return records.batch(base_timestamp=timestamp, producer_id=given["ProducerId"], producer_epoch=0, base_sequence=0)
+
+    def send(batch: bytes) -> int:
+        data = [{"Name": "records", "PartitionData": [{"Index": 0, "Records": batch}]}]
+        answer = ask(node, "Produce", 9, {"Acks": -1, "TimeoutMs": 30000, "TopicData": data})
+        [partition] = answer["Responses"][0]["PartitionResponses"]
+        assert partition["ErrorCode"] == 0, partition
+        return partition["BaseOffset"]
+
+    with cluster:
+        create(node, "records", "1", "--config=retention.ms=-1")
+        recent, old = batch_of_new_producer(age_days=0), batch_of_new_producer(age_days=2)
+        assert send(recent) == 0
+
+        restart_ahead(cluster, clock)
+        assert send(old) == 1
+        eventually("an idle producer expires", lambda: send(old) > 1)
+        assert send(recent) == 0, "the retry is written again"
