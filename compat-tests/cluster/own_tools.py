@@ -109,6 +109,37 @@ def test_the_console_consumer_goes_back_after_an_unclean_election() -> None:
         assert printed.read_text().split()[20:] == [f"after-{number}" for number in range(20)]
 
 
+def test_the_console_consumer_reads_a_recreated_topic_from_its_start() -> None:
+    """The new log is longer than the old one, and then shorter in a later leader epoch."""
+    with Cluster(voters=1) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        write(node, "records", "old", 10)
+        printed = cluster.folder / "printed"
+        with open(printed, "wb") as file:
+            reader = Node(0, 0, {}, cluster.folder)
+            reader.process = subprocess.Popen(console("consumer", node, "--partition", "0", "--offset", "earliest"), stdout=file)
+
+        def expect(name: str, count: int) -> None:
+            eventually("it has read to the end", lambda: f"{name}-{count - 1}" in printed.read_text())
+            assert printed.read_text().split()[-count:] == [f"{name}-{number}" for number in range(count)]
+
+        try:
+            expect("old", 10)
+            for name, count in (("longer", 20), ("shorter", 5)):
+                pause(reader)
+                tool("topics", "--delete", "--topic", "records", node=node)
+                create(node, "records", "1")
+                write(node, "records", name, count)
+                if name == "shorter":
+                    assert node.stop() == 0
+                    cluster.restart(node)
+                resume(reader)
+                expect(name, count)
+        finally:
+            reader.kill()
+
+
 class DeposedLeader(socketserver.StreamRequestHandler):
     """Passes requests on to a broker. It changes the first answer to a Produce request into NOT_LEADER_OR_FOLLOWER."""
 

@@ -10,14 +10,15 @@ use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use uuid::Uuid;
 
 use super::super::{Client, ClientError, ServerError, To};
 use super::chunk::Chunk;
 use super::offsets::by_reset;
 use super::{ConsumeError, Partition, Polled, Position, Reading, Shared};
 
-/// Later versions use topic ids.
-const NEWEST_FETCH_VERSION: i16 = 12;
+/// A fetch by name would go on in a recreated topic, at the position in the old one (KIP-516).
+const TOPIC_ID_VERSION: i16 = 13;
 const DIVERGING_EPOCH_VERSION: i16 = 12;
 /// Chunks of a partition that wait for the caller.
 const MAX_QUEUED: usize = 2;
@@ -31,11 +32,14 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(250);
 struct Round {
     assignment: u64,
     partitions: BTreeMap<Partition, Asked>,
+    /// The names by topic id. `None` if a topic has no id.
+    names: Option<BTreeMap<Uuid, String>>,
     wait: Duration,
 }
 
 #[derive(Clone, Copy)]
 struct Asked {
+    topic_id: Option<Uuid>,
     position: i64,
     leader_epoch: i32,
     fetched_epoch: Option<i32>,
@@ -104,7 +108,8 @@ fn next_round(shared: &Shared, leader: i32) -> Option<Round> {
             others_wait = true;
             continue;
         }
-        let asked = Asked { position, leader_epoch: *epoch, fetched_epoch: reading.fetched_epoch };
+        let topic_id = state.topic_ids.get(&partition.0).copied();
+        let asked = Asked { topic_id, position, leader_epoch: *epoch, fetched_epoch: reading.fetched_epoch };
         partitions.insert(partition.clone(), asked);
     }
     if partitions.is_empty() || state.revoking || state.error.is_some() {
@@ -112,14 +117,16 @@ fn next_round(shared: &Shared, leader: i32) -> Option<Round> {
     }
     let wait = shared.config.fetch_max_wait;
     let wait = if others_wait { wait.min(SHORT_WAIT) } else { wait };
-    Some(Round { assignment: state.assignment, partitions, wait })
+    let names = partitions.iter().map(|((topic, _), asked)| Some((asked.topic_id?, topic.clone()))).collect();
+    Some(Round { assignment: state.assignment, partitions, names, wait })
 }
 
 async fn fetch(shared: &Shared, client: &Client, leader: i32, round: &Round) -> Result<FetchResponse, ClientError> {
     let config = &shared.config;
     let connection = client.connection(&To::Broker(leader)).await?;
-    let version = connection.version_of::<FetchRequest>(NEWEST_FETCH_VERSION)?;
-    let mut topics: BTreeMap<&str, Vec<FetchPartition>> = BTreeMap::new();
+    let newest_version = if round.names.is_some() { TOPIC_ID_VERSION } else { TOPIC_ID_VERSION - 1 };
+    let version = connection.version_of::<FetchRequest>(newest_version)?;
+    let mut topics: BTreeMap<(&str, Option<Uuid>), Vec<FetchPartition>> = BTreeMap::new();
     for ((topic, partition), asked) in &round.partitions {
         let fetched_epoch = asked.fetched_epoch.filter(|_| version >= DIVERGING_EPOCH_VERSION);
         let wanted = FetchPartition::default()
@@ -129,10 +136,13 @@ async fn fetch(shared: &Shared, client: &Client, leader: i32, round: &Round) -> 
             .with_last_fetched_epoch(fetched_epoch.unwrap_or(-1))
             .with_log_start_offset(-1)
             .with_partition_max_bytes(config.max_partition_fetch_bytes);
-        topics.entry(topic).or_default().push(wanted);
+        topics.entry((topic, asked.topic_id)).or_default().push(wanted);
     }
-    let topics = topics.into_iter().map(|(topic, partitions)| {
-        FetchTopic::default().with_topic(TopicName(StrBytes::from_string(topic.to_owned()))).with_partitions(partitions)
+    let topics = topics.into_iter().map(|((topic, id), partitions)| {
+        FetchTopic::default()
+            .with_topic(TopicName(StrBytes::from_string(topic.to_owned())))
+            .with_topic_id(id.unwrap_or_default())
+            .with_partitions(partitions)
     });
     let mut request = FetchRequest::default()
         .with_replica_id(BrokerId(-1))
@@ -154,7 +164,8 @@ async fn fetch(shared: &Shared, client: &Client, leader: i32, round: &Round) -> 
 fn take_over(shared: &Shared, round: &Round, answer: FetchResponse) {
     let mut again = false;
     for topic in answer.responses {
-        let name: Arc<str> = Arc::from(topic.topic.as_str());
+        let by_id = round.names.as_ref().and_then(|names| names.get(&topic.topic_id));
+        let name: Arc<str> = Arc::from(by_id.map_or(topic.topic.as_str(), String::as_str));
         for data in topic.partitions {
             let partition = (name.to_string(), data.partition_index);
             let Some(&asked) = round.partitions.get(&partition) else { continue };
@@ -193,7 +204,8 @@ fn take_records(
         return;
     }
     if data.diverging_epoch.end_offset >= 0 {
-        // No leader truncates within its own epoch, so the topic was created again. The next answer says "out of range".
+        // No leader truncates within its own epoch. So a fetch by name has met a recreated topic, and the next answer
+        // says "out of range".
         let is_other_topic = data.diverging_epoch.epoch == leader_epoch;
         return go_back(reading, if is_other_topic { position } else { data.diverging_epoch.end_offset.min(position) });
     }

@@ -85,6 +85,7 @@ async fn ask(shared: &Shared, client: &Client) -> Result<bool, ClientError> {
             .map(|partition| (partition.partition_index, (partition.leader_id.0, partition.leader_epoch)))
             .collect();
         complete &= leaders.values().all(|(leader, _)| *leader >= 0);
+        shared.state.lock().note_topic_id(&name, topic.topic_id);
         found.insert(name, leaders);
     }
     shared.state.lock().topics = found;

@@ -26,6 +26,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 use tokio::sync::{Notify, oneshot, watch};
+use uuid::Uuid;
 
 use super::{Client, ClientError, ClientProperties, Notices, ServerError};
 
@@ -107,6 +108,8 @@ struct Reading {
     start: StartAt,
     /// The position of the caller, which is committed.
     consumed: Option<Position>,
+    /// The caller may still work on records of an earlier topic of this name, so its position does not count.
+    is_recreated: bool,
     /// Chunks that wait for a poll.
     queued: usize,
     /// Do not fetch before this time.
@@ -123,7 +126,7 @@ struct Commit {
 
 struct State {
     reading: BTreeMap<Partition, Reading>,
-    /// Counts assignments. Data for an older assignment is dropped.
+    /// Counts assignments and recreated topics. Answers to earlier requests are dropped.
     assignment: u64,
     /// The partitions are about to be given up, so nothing more is fetched.
     revoking: bool,
@@ -137,6 +140,8 @@ struct State {
     ended: bool,
     commits: Vec<Commit>,
     topics: BTreeMap<String, Leaders>,
+    /// The topics that the positions belong to, even if they are deleted. Brokers before Kafka 2.8 have no ids.
+    topic_ids: BTreeMap<String, Uuid>,
     /// The metadata must be refreshed.
     stale: bool,
     trouble: Option<ClientError>,
@@ -214,6 +219,7 @@ impl Consumer {
             ended: false,
             commits: Vec::new(),
             topics: BTreeMap::new(),
+            topic_ids: BTreeMap::new(),
             stale: true,
             trouble: None,
         };
@@ -255,6 +261,7 @@ impl Consumer {
                     let key = (chunk.topic.to_string(), chunk.partition);
                     if let Some(reading) = state.reading.get_mut(&key) {
                         reading.queued = reading.queued.saturating_sub(1);
+                        reading.is_recreated = false;
                     }
                     self.shared.look();
                 }
@@ -282,7 +289,9 @@ impl Consumer {
     /// Reports that the caller has processed all records below `position`.
     pub fn consumed(&self, topic: &str, partition: i32, position: Position) {
         let mut state = self.shared.state.lock();
-        if let Some(reading) = state.reading.get_mut(&(topic.to_owned(), partition)) {
+        if let Some(reading) = state.reading.get_mut(&(topic.to_owned(), partition))
+            && !reading.is_recreated
+        {
             reading.consumed = Some(position);
         }
     }
@@ -369,7 +378,24 @@ impl Reading {
             _ => None,
         };
         let consumed = fetch_position.map(|offset| Position { offset, leader_epoch: -1 });
-        Self { fetch_position, fetched_epoch: None, start, consumed, queued: 0, not_before: None }
+        Self { fetch_position, fetched_epoch: None, start, consumed, is_recreated: false, queued: 0, not_before: None }
+    }
+}
+
+impl State {
+    /// If the topic was deleted and created again, all its records are new. So its partitions are read from the start.
+    fn note_topic_id(&mut self, topic: &str, id: Uuid) {
+        if id.is_nil() || self.topic_ids.insert(topic.to_owned(), id).is_none_or(|known| known == id) {
+            return;
+        }
+
+        self.assignment += 1;
+        self.queue.retain(|polled| !matches!(polled, Polled::Records(chunk) if *chunk.topic == *topic));
+        for (_, reading) in self.reading.iter_mut().filter(|((name, _), _)| name == topic) {
+            // A commit has no topic id. So the old position may be stored for the new topic, and must be replaced.
+            let consumed = Some(Position { offset: 0, leader_epoch: -1 });
+            *reading = Reading { consumed, is_recreated: true, ..Reading::new(StartAt::Earliest) };
+        }
     }
 }
 
