@@ -13,7 +13,7 @@ from confluent_kafka import KafkaError, KafkaException, Message, Producer
 from disks import damage_last, store
 from load import read_all
 from losses import create, write
-from nodes import JVM_OPTIONS, ROOT, Cluster, Node, brokers, eventually, tool, until
+from nodes import JVM_OPTIONS, OTTLA, ROOT, Cluster, Node, brokers, eventually, tool, until
 from outcomes import require
 
 VALUE = b"sent more than once"
@@ -213,3 +213,26 @@ def test_a_retry_fails_if_no_replica_has_it() -> None:
             damage_last(leader, VALUE[:-1])
             cluster.restart(follower)
             cluster.restart(leader)
+
+
+def test_the_console_producer_stores_no_batch_twice_behind_a_removed_one() -> None:
+    cluster = Cluster(voters=1)
+    node = cluster.nodes[1]
+    drops_answers = threading.Event()
+    drops_answers.set()
+    with relay(node, drops_answers), cluster:
+        create(node, "records", "1")
+        patience = ("--timeout", "0", "--request-timeout-ms", "60000", "--message-send-max-retries", "100")
+        command = [OTTLA, "console-producer", "--bootstrap-server", node.bootstrap, "--topic", "records", *patience]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as writer:
+            assert writer.stdin
+            for value in (b"first", *UNANSWERED):
+                writer.stdin.write(value + b"\n")
+                until("it is stored", lambda value=value: value in values(node))
+            drops_answers.clear()
+            repair(node, VALUE)
+            cluster.restart(node)
+            _, errors = writer.communicate(b"next\n", 60)
+
+        assert values(node) == [b"first", *UNANSWERED[1:], b"next"], values(node)
+        assert errors.count(b"UnknownProducerId") == len(UNANSWERED), errors

@@ -390,11 +390,16 @@ impl<T: Send + 'static> Network<T> {
         }
         let lost = NUMBERING_LOST.contains(&code) && batch.sequence != -1;
         let follows = lost && state.batches.has_earlier(&batch);
-        // A new identity would abort the transaction.
-        let hopeless = lost && !follows && config.transactional_id.is_some();
+        // The other errors refuse the producer as a whole, even if the log has this batch.
+        let is_absent = code == OutOfOrderSequenceNumber;
+        let may_be_stored = batch.uncertain && !is_absent;
+        // A new identity would abort the transaction, or store the batch twice.
+        let hopeless = lost && (may_be_stored || (!follows && config.transactional_id.is_some()));
         if lost && !follows {
             state.lose_numbering();
-            state.batches.rule_out_later(&batch);
+            if is_absent {
+                state.batches.rule_out_later(&batch);
+            }
         }
         // If the outcome is unknown, the broker's answer to the next attempt tells whether the batch had arrived, but
         // only with the same sequence numbers.
