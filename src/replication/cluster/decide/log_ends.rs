@@ -388,6 +388,7 @@ mod tests {
     use super::super::elections::{Election, balance, elect, elect_compared, elect_complete};
     use super::super::isr_tests::{FIRST, partition, world};
     use super::super::losses::{self, Losses};
+    use super::super::reassignments::{self, Permissions, Reassignment};
     use super::*;
     use crate::cluster::metadata::apply::apply;
     use crate::cluster::metadata::change::{ELR_VERSION, MIN_IN_SYNC};
@@ -647,6 +648,32 @@ mod tests {
         tell(&mut ends, &image, 1, None, false);
         tell(&mut ends, &image, 2, Some((3, 10)), false);
         assert_eq!(elect_complete(&image, &ends, 9).reply, 0);
+    }
+
+    #[test]
+    fn a_second_reassignment_does_not_make_a_partial_copy_count() {
+        let change = |state| [Record::PartitionChanged { topic_id: FIRST.topic_id, partition: 0, state }];
+        let allowed = Permissions { replication_factor: true, unclean: &|_| false };
+
+        for targets in [&[Some(2), Some(3)][..], &[Some(2), Some(3), None]] {
+            let mut image = after(&finalised(&orphan("2")), &change(partition(&[1], &[1])));
+            for target in targets {
+                let replicas = target.map(|id| Replicas::from_slice(&[id]));
+                let wanted = [Reassignment { topic: "t".into(), partition: 0, replicas }];
+                image = after(&image, &reassignments::alter(&image, &wanted, &allowed).records);
+                image = after(&image, &raised_minimums::forget_settled(&image));
+            }
+            let state = image.partition(&FIRST).unwrap().clone();
+            let orphaned = PartitionState { leader: NO_LEADER, leader_epoch: 5, isr: Replicas::new(), ..state };
+            let image = after(&image, &change(orphaned));
+
+            let mut ends = LogEnds::default();
+            tell(&mut ends, &image, 1, None, false);
+            tell(&mut ends, &image, 2, Some((3, 10)), false);
+            tell(&mut ends, &image, 3, Some((3, 5)), false);
+            assert_eq!(elect_complete(&image, &ends, 9).reply, 0, "{targets:?}");
+            assert_eq!(leader(&image, &elect(&image, Election::Unclean, None, &ends).records), 2);
+        }
     }
 
     #[test]

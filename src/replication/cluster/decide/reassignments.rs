@@ -37,6 +37,7 @@ pub fn alter(
     let mut records: Vec<Record> = Vec::new();
     let reply = wanted.iter().map(|wish| alter_one(image, wish, allowed).map(|new| records.extend(new))).collect();
     records.extend(super::rewinds::after_changes(image, &records, |_| false));
+    records.extend(super::raised_minimums::follow_reassignments(image, &records));
     Decision { records, reply }
 }
 

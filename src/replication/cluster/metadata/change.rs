@@ -91,13 +91,18 @@ impl MetadataImage {
     ///
     /// Reads only what all nodes know. So `min.insync.replicas` must be in the metadata before the feature is turned on (KAFKA-16540).
     pub fn elr_below(&self, topic: &Topic) -> Option<usize> {
+        let needed = self.stored_min_in_sync(topic)?;
+        Some(topic.partitions.first().map_or(needed, |first| needed.min(first.replicas.len())))
+    }
+
+    /// As [`Self::elr_below`], however many replicas the topic has.
+    pub fn stored_min_in_sync(&self, topic: &Topic) -> Option<usize> {
         if !self.keeps_elr() {
             return None;
         }
         let layers = [ConfigResource::topic(topic.name.clone()), ConfigResource::all_brokers()];
         let configured = layers.iter().find_map(|layer| self.configs(layer)?.get(MIN_IN_SYNC));
-        let needed = configured.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
-        Some(topic.partitions.first().map_or(needed, |first| needed.min(first.replicas.len())))
+        Some(configured.and_then(|value| value.trim().parse().ok()).unwrap_or(1))
     }
 }
 
