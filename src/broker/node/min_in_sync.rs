@@ -40,12 +40,27 @@ pub(super) async fn raise_default(broker: &Broker, is_adopted: bool) {
     let Some(wanted) = of_broker.or(of_properties) else { return };
 
     let may_raise = of_broker.is_some() || is_default_chosen_by_ottla(broker, &image, is_adopted);
-    if wanted > default && !(may_raise && store(broker, all, Some(wanted)).await) {
+    if wanted > default && !(may_raise && raise(broker, wanted).await) {
         warn!(
             "{MIN_IN_SYNC}={wanted} of this broker has no effect on the cluster's default, which is {default}. To raise that, run `ottla configs --alter --entity-type brokers --entity-default --add-config {MIN_IN_SYNC}={wanted}`"
         );
     } else if of_broker.is_some() {
         store(broker, own, None).await;
+    }
+}
+
+/// As [`store`] for the default, but a higher value of another broker stays.
+async fn raise(broker: &Broker, count: i32) -> bool {
+    loop {
+        match broker.cluster.raise_default_min_in_sync(count).await {
+            Ok(true) => {
+                info!(count, "the default {MIN_IN_SYNC} of all brokers is now at least that of this one");
+                return true;
+            }
+            Ok(false) => return store(broker, ConfigResource::all_brokers(), Some(count)).await,
+            Err(error) => warn!(%error, "cannot raise {MIN_IN_SYNC}; trying again"),
+        }
+        sleep(RETRY_AFTER).await;
     }
 }
 

@@ -15,7 +15,7 @@ use super::decide::brokers::{self, Newcomer};
 use super::decide::isr::{self, IsrChange};
 use super::decide::losses::{self, FoundDirectory, Lacks, Losses};
 use super::decide::rewinds::{self, Rewind};
-use super::decide::{forgotten_epochs, forgotten_replicas, producer_ids, schemas, shrinking};
+use super::decide::{configs, forgotten_epochs, forgotten_replicas, producer_ids, schemas, shrinking};
 use super::metadata::lost_tails::LostTail;
 use super::metadata::record::BrokerState;
 use super::quorum::broker_messages::{BrokerAnswer, BrokerRequest, Heartbeat, refusal};
@@ -123,6 +123,10 @@ impl Voter {
             BrokerRequest::NoteRetention { id, defaults } => {
                 let decided = self.propose(move |image| super::static_retention::note(image, id, &defaults)).await;
                 decided.map(|_| BrokerAnswer::RetentionNoted)
+            }
+            BrokerRequest::RaiseMinInSync(count) => {
+                let decided = self.propose(move |image| configs::raise_default_min_in_sync(image, count)).await;
+                decided.map(|_| BrokerAnswer::MinInSyncRaised)
             }
             BrokerRequest::LostTails(tails) => {
                 let decided = self.propose(move |image| rewinds::note_lost_tails(image, tails)).await;
@@ -524,6 +528,20 @@ impl Cluster {
     pub async fn report_losses(&self, losses: Losses) -> Result<usize, ClusterError> {
         let epoch = self.image().broker(self.node_id).map_or(-1, |broker| broker.epoch);
         self.report(epoch, losses).await
+    }
+
+    /// The quorum's leader compares the values, because other brokers may ask at the same time. Returns false if it is
+    /// too old for that.
+    pub async fn raise_default_min_in_sync(&self, count: i32) -> Result<bool, ClusterError> {
+        let request = BrokerRequest::RaiseMinInSync(count);
+        if self.has_leader_older_than(request.since()) {
+            return Ok(false);
+        }
+
+        match self.ask_leader(request).await? {
+            BrokerAnswer::MinInSyncRaised => Ok(true),
+            other => Err(refusal(other)),
+        }
     }
 
     /// Adds these to the metadata.

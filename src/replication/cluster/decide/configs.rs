@@ -107,6 +107,17 @@ pub fn legacy_alter(
     })
 }
 
+/// Sets the default `min.insync.replicas` of all brokers, unless it is at least as high already.
+pub fn raise_default_min_in_sync(image: &MetadataImage, count: i32) -> Decision<ConfigResults> {
+    collect(image, &[(ConfigResource::all_brokers(), ())], false, |resource, ()| {
+        let stored = image.configs(resource).and_then(|configs| configs.get(MIN_IN_SYNC)?.trim().parse().ok());
+        if count <= stored.unwrap_or(1) {
+            return Ok(Vec::new());
+        }
+        Ok(records(resource, vec![(MIN_IN_SYNC.into(), Some(count.to_string().into()))]))
+    })
+}
+
 /// Checks the configuration of a topic that the same decision creates.
 ///
 /// # Errors

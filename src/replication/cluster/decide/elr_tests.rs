@@ -152,3 +152,15 @@ fn all_brokers_have_the_same_minimum_before_there_are_eligible_replicas() {
     let (resource, key) = (ConfigResource::broker(7), "min.insync.replicas".into());
     assert_eq!(before_elr(&image, 2), [Record::ConfigChanged { resource, key, value: None }]);
 }
+
+#[test]
+fn the_highest_minimum_of_brokers_that_start_together_stays() {
+    for counts in [[3, 4], [4, 3]] {
+        let mut image = cluster();
+        for count in counts {
+            let decision = super::configs::raise_default_min_in_sync(&image, count);
+            take(&mut image, decision);
+        }
+        assert_eq!(image.stored_min_in_sync(image.topic("t").unwrap()), Some(4));
+    }
+}

@@ -113,6 +113,8 @@ pub enum BrokerRequest {
     /// Brokers that have joined after the backup of restored metadata.
     ForgottenBrokers(Vec<BrokerId>),
     CommittedOffset,
+    /// The default `min.insync.replicas` must be at least this.
+    RaiseMinInSync(i32),
 }
 
 impl BrokerRequest {
@@ -127,7 +129,7 @@ impl BrokerRequest {
             | Self::LeaveIsr { .. } => FIRST_VERSION,
             Self::RegisterWith { .. } | Self::Losses { .. } | Self::Ends { .. } => 5,
             Self::ChangeArchive { request, .. } => request.change.since(),
-            Self::UseSchemaIds(_) | Self::EndsWithTails { .. } => 7,
+            Self::UseSchemaIds(_) | Self::EndsWithTails { .. } | Self::RaiseMinInSync(_) => 7,
             Self::NoteRetention { .. } => crate::cluster::static_retention::NOTES_SINCE,
             Self::NearlyFull { .. } => DISK_POLICY_SINCE,
             Self::Usage { .. } => BALANCE_SINCE,
@@ -196,6 +198,7 @@ pub enum BrokerAnswer {
     ReplicasAdded,
     BrokersAdded,
     CommittedOffset(i64),
+    MinInSyncRaised,
 }
 
 impl From<ApiError> for BrokerAnswer {
