@@ -154,5 +154,9 @@ async fn needed_bytes(partition: &Partition, chain: &Chain, keep_bytes: u64) -> 
     if crate::sim::old_bugs::OldBug::SizeCountedTwice.is_back() {
         return Ok(keep_bytes.saturating_sub(log.size_bytes()));
     }
-    Ok(keep_bytes - measure(log, chain.end_offset()..partition.high_watermark(), keep_bytes).await?)
+
+    let truncated_bytes = log.truncated_bytes(chain.end_offset()).await?;
+    let tail = chain.end_offset()..partition.high_watermark();
+    let tail_bytes = measure(log, tail, keep_bytes.saturating_add(truncated_bytes)).await?;
+    Ok(keep_bytes - tail_bytes.saturating_sub(truncated_bytes))
 }

@@ -17,6 +17,7 @@ mod future;
 mod place;
 mod replicated;
 mod start;
+mod truncated_runs;
 
 pub use evicted::History;
 pub(super) use future::Unheard;

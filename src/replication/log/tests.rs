@@ -21,7 +21,7 @@ use crate::protocol::batch_builder::BatchBuilder;
 use crate::protocol::compression::Compression;
 use crate::protocol::record_batch::{BatchView, Batches, TimestampType, stamp};
 use crate::sim::memory_store::MemoryStore;
-use crate::store::{Durability, LogStore, NewRun, Replacement, StateKind, StateRow, StoreError, Write};
+use crate::store::{Durability, LogStore, NewRun, Replacement, Retention, StateKind, StateRow, StoreError, Write};
 use crate::types::TopicIdPartition;
 use crate::types::budget::Budget;
 
@@ -489,4 +489,28 @@ async fn a_timestamp_is_found_in_a_run_that_is_cut_anew_during_the_search() {
     let memory = SearchMemory { runs: &budget, opened: &budget };
     let (found, ()) = tokio::join!(log.offset_for_timestamp(15, 0..2, &memory), cut_anew);
     assert_eq!(found.expect("searched").map(|found| found.offset), Some(1));
+}
+
+#[tokio::test]
+async fn retention_by_size_does_not_count_truncated_records() {
+    let Fixture { store, log, .. } = fixture();
+    (0..10).for_each(|_| append_plain(&log));
+    let batch_bytes = log.size_bytes() / 10;
+
+    let mut run = BytesMut::new();
+    for offset in 10..30 {
+        let mut batch = BytesMut::from(&build(&plain(&[1]))[..]);
+        stamp(&mut batch, offset, 0, TimestampType::CreateTime, 1).expect("stamped");
+        run.extend_from_slice(&batch);
+    }
+    let row = StateRow { kind: StateKind::Partition, key: "any".into(), value: None };
+    log.append_replicated(&run.freeze(), row, i64::MAX).expect("appended");
+    log.truncate(11).await.expect("truncated");
+
+    let log = reopened(store).log;
+    let retention = Retention { older_than_ms: None, keep_bytes: Some(5 * batch_bytes), end_offset: i64::MAX };
+    assert_eq!(log.retain(retention, Reason::Retention).await, Ok(Some(5)), "five batches, and the truncated run");
+
+    (0..5).for_each(|_| append_plain(&log));
+    assert_eq!(log.retain(retention, Reason::Retention).await, Ok(Some(11)));
 }

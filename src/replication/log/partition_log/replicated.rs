@@ -264,7 +264,9 @@ impl PartitionLog {
         let clean_end = (self.clean_end()? > end_offset).then(|| compaction::clean_end_row(None));
         let purged_end = (self.purged_end()? > end_offset).then(|| compaction::purged_end_row(end_offset));
         let of_compaction = clean_end.into_iter().chain(purged_end);
-        let rows = state_rows(rows).into_iter().chain(of_producers).chain(of_ended).chain(of_compaction).collect();
+        let of_size = has_records.then(|| self.truncated_at_row(end_offset)).transpose()?;
+        let others = of_producers.chain(of_ended).chain(of_compaction).chain(of_size);
+        let rows = state_rows(rows).into_iter().chain(others).collect();
         let log = Arc::clone(self);
         self.truncating.store(true, Ordering::Release);
         let submitted = self.write(

@@ -45,13 +45,25 @@ impl PartitionLog {
             return Ok(None);
         }
 
-        let place = self.place();
-        let retained_from = place.store.retained_from(place.local_id, retention).await?;
+        let retained_from = self.retained_from(retention).await?;
         if retained_from <= before {
             return Ok(None);
         }
         let after = self.advance_start_offset(retained_from, reason).await?;
         Ok((after > before).then_some(after))
+    }
+
+    async fn retained_from(&self, retention: Retention) -> Result<i64, LogError> {
+        let place = self.place();
+        let offset = place.store.retained_from(place.local_id, retention).await?;
+        let Some(keep_bytes) = retention.keep_bytes.filter(|_| offset > self.start_offset()) else { return Ok(offset) };
+
+        let truncated_bytes = self.truncated_bytes(offset).await?;
+        if truncated_bytes == 0 {
+            return Ok(offset);
+        }
+        let retention = Retention { keep_bytes: Some(keep_bytes.saturating_add(truncated_bytes)), ..retention };
+        Ok(place.store.retained_from(place.local_id, retention).await?.min(offset))
     }
 
     fn queue_start(
