@@ -3,6 +3,7 @@
 import contextlib
 import os
 import shutil
+from collections.abc import Iterator
 
 from confluent_kafka import Consumer, TopicPartition
 from damage import record_files
@@ -225,7 +226,9 @@ def handle_all(node: Node, last: bytes) -> list[bytes]:
     return worker.handled
 
 
-def test_a_share_group_skips_nothing_after_a_restore() -> None:
+@contextlib.contextmanager
+def share_group_after_restore() -> Iterator[Node]:
+    """The group had handled 5 records that are lost, and 8 new ones wait for it."""
     with Cluster(voters=1, outside=1, settings=SETTINGS | {"group.share.min.heartbeat.interval.ms": 200, "group.share.heartbeat.interval.ms": 200}) as cluster:
         first, holder = cluster.nodes.values()
         prepare(cluster, "2")
@@ -240,8 +243,19 @@ def test_a_share_group_skips_nothing_after_a_restore() -> None:
         cluster.restart(holder)
         until("it leads", lambda: set(in_sync(first, TOPIC)) == {1})
         write(first, TOPIC, "new", 8)
+        yield first
         handled = handle_all(first, b"new-7")
         assert handled == [b"new-%d" % number for number in range(8)], handled
+
+
+def test_a_share_group_skips_nothing_after_a_restore() -> None:
+    with share_group_after_restore():
+        pass
+
+
+def test_an_idle_share_group_goes_back_after_a_restore() -> None:
+    with share_group_after_restore() as node:
+        eventually("its lag has all new records", lambda: lags(node) == ["8"], 30)
 
 
 def test_a_share_group_skips_nothing_when_its_first_position_is_lost() -> None:

@@ -4,6 +4,7 @@
 //! from a backup have forgotten losses that a group may not have heard of yet.
 
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::sleep;
 use tracing::debug;
 
@@ -13,6 +14,8 @@ use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::{ClusterError, MetadataImage};
 use crate::types::TopicIdPartition;
 use crate::types::blocking::may_block;
+
+const SHARE_GROUP_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(super) type Tails = Vec<(TopicIdPartition, LostTail)>;
 
@@ -50,6 +53,14 @@ pub(super) async fn report_forgotten(broker: &Broker) -> Result<(), ClusterError
 /// Runs for ever, after the registration.
 pub(super) async fn keep(broker: Arc<Broker>) {
     tokio::join!(report_resumptions(&broker), metadata_notes::keep::<Tails>(Arc::clone(&broker)));
+}
+
+/// Runs for ever.
+pub(super) async fn keep_correcting_share_groups(broker: Arc<Broker>) {
+    loop {
+        sleep(SHARE_GROUP_INTERVAL).await;
+        broker.share_groups.states.coordinator.follow_lost_tails(&broker.cluster.image()).await;
+    }
 }
 
 async fn report_resumptions(broker: &Broker) {

@@ -29,6 +29,7 @@ use uuid::Uuid;
 use self::questions::Question;
 use self::shard::{ShareEffects, ShareShard};
 use self::state::StateBatch;
+use crate::cluster::MetadataImage;
 use crate::cluster::metadata::lost_tails::LostTail;
 use crate::coordinator::log::{CoordinatorLog, TopicUnavailable};
 use crate::coordinator::partition_for;
@@ -168,6 +169,24 @@ impl ShareCoordinator {
             }
             if let Err(error) = self.log.delete_before(partition, end_offset).await {
                 tracing::warn!(partition, %error, "cannot delete old records of __share_group_state");
+            }
+        }
+    }
+
+    /// Moves idle groups back whose partitions have lost their tails. Call it from time to time.
+    pub async fn follow_lost_tails(&self, image: &Arc<MetadataImage>) {
+        if !image.has_lost_tails() {
+            return;
+        }
+
+        for partition in self.runtime.partitions() {
+            let image = Arc::clone(image);
+            let followed = self.runtime.decide(partition, move |shard, effects| {
+                shard.follow_lost_tails(&image, effects);
+                Ok::<(), ResponseError>(())
+            });
+            if let Err(error) = followed.await {
+                tracing::debug!(partition, %error, "cannot move share groups back after a loss yet");
             }
         }
     }

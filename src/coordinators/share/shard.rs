@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::state::{NO_STATE_EPOCH, START_AFTER_LOSS, ShareState, UNKNOWN, Update, combined};
-use super::{Progress, SharePartitionId, Surroundings, Write, records};
+use super::{Progress, SharePartitionId, Surroundings, Write, lost_tails, records};
+use crate::cluster::MetadataImage;
 use crate::cluster::metadata::lost_tails::LostTail;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
@@ -208,6 +209,31 @@ impl ShareShard {
         if self.kept.contains_key(id) {
             effects.append(records::removed(id));
             self.put(id, None, effects);
+        }
+    }
+
+    /// Moves the groups back that are ahead of a lost tail (`lost_tails.rs`).
+    pub fn follow_lost_tails(&mut self, image: &MetadataImage, effects: &mut ShareEffects) {
+        let correct = |(id, Kept { state, .. }): (&SharePartitionId, &Kept)| {
+            let partition = TopicIdPartition { topic_id: id.topic_id, partition: id.partition };
+            let resumed_at = image.resumption_after(&partition, state.leader_epoch)?;
+            let leader_epoch = image.last_lost_tail(&partition)?;
+
+            let state = match lost_tails::corrected_start(state.start_offset, &state.batches, resumed_at) {
+                Some(start_offset) => {
+                    lost_tails::log_correction(id, start_offset);
+                    ShareState::begun(state.state_epoch, start_offset, Some(state), effects.now_ms)
+                }
+                None => state.snapshot(effects.now_ms),
+            };
+            Some((id.clone(), ShareState { leader_epoch, ..state }))
+        };
+
+        let corrected: Vec<_> = self.kept.iter().filter_map(correct).collect();
+        for (id, state) in corrected {
+            effects.append(records::snapshot(&id, &state));
+            self.put(&id, Some(Kept { state, updates: 0 }), effects);
+            effects.cut();
         }
     }
 

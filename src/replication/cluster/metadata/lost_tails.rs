@@ -118,6 +118,16 @@ impl MetadataImage {
         Some(if may_lack_earlier { leader_epoch } else { lost_in - 1 })
     }
 
+    /// How far a position from this epoch must go back. `None` if it has missed no loss, or only the leader can tell.
+    pub fn resumption_after(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<i64> {
+        let lost_in = self.lost_tail_after(id, leader_epoch)?;
+        let are_all_listed = self.last_epoch_before_loss(id, leader_epoch) == Some(lost_in - 1);
+        let mut missed = self.lost_tails_of(id).iter().filter(|tail| tail.leader_epoch >= lost_in);
+        let are_all_located = missed.all(|tail| tail.resumed_at.is_some());
+
+        self.lowest_resumption(id, lost_in..=LeaderEpoch::MAX).filter(|_| are_all_listed && are_all_located)
+    }
+
     /// The first loss that a position from this epoch does not know of.
     pub fn lost_tail_after(&self, id: &TopicIdPartition, leader_epoch: LeaderEpoch) -> Option<LeaderEpoch> {
         self.lost_tails_of(id).iter().map(|tail| tail.leader_epoch).find(|lost_in| *lost_in > leader_epoch)
