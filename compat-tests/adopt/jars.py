@@ -25,6 +25,9 @@ POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
 
 # ZooKeeper 3.4 needs the classes of log4j 1.
 LOG4J = "<dependency><groupId>ch.qos.reload4j</groupId><artifactId>reload4j</artifactId><version>1.2.25</version></dependency>"
+# That of Kafka 1.1. Later clients of ZooKeeper 3.4 cannot resolve an address on Java 17.
+ZOOKEEPER = """<dependency><groupId>org.apache.zookeeper</groupId><artifactId>zookeeper</artifactId><version>3.4.10</version>
+<exclusions><exclusion><groupId>*</groupId><artifactId>*</artifactId></exclusion></exclusions></dependency>"""
 
 
 def numbers(version: str) -> tuple[int, ...]:
@@ -36,7 +39,7 @@ def class_path(version: str) -> str:
     if version == NEWEST:
         return str(brokers.kafka_class_path())
     pom = brokers.CACHE / "adopt" / f"{version}.xml"
-    text = POM.format(scala="2.12" if numbers(version) < (2, 4) else "2.13", version=version, more=LOG4J if numbers(version) < (2, 4) else "")
+    text = POM.format(scala="2.12" if numbers(version) < (2, 4) else "2.13", version=version, more=LOG4J + ZOOKEEPER if numbers(version) < (2, 4) else "")
     with brokers.locked("adopt"):
         pom.parent.mkdir(parents=True, exist_ok=True)
         if not pom.exists() or pom.read_text() != text:

@@ -18,7 +18,7 @@ use crate::config::meta_properties::{LAST_REGISTRATION, LAST_RUN, LOST_END, REPA
 use crate::folder::{if_there, image_at_swap, states};
 use crate::metadata::{Metadata, Partition};
 use crate::records::{Expected, KafkasFiles, Layout};
-use crate::types::topic_name::SHARE_GROUP_STATE_TOPIC;
+use crate::types::topic_name::GROUP_METADATA_TOPIC;
 use crate::types::{BrokerId, TopicIdPartition};
 use crate::zookeeper::write::Ensemble;
 use crate::{AdoptError, histories, kraft, refuse, some_of, zookeeper};
@@ -61,10 +61,10 @@ impl Plan {
         let (route, kafkas) = find_route(config, node, &ancestry, &image)?;
 
         let mut metadata = export::of_image(&image);
-        let mut notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
-        notes.extend(share_groups_after_losses(&metadata, &image));
+        let notes = export::fit(&mut metadata, kafkas.as_ref().unwrap_or(&Metadata::default()), &ancestry);
         let mut obstacles = Vec::from_iter(raised_features(node, &ancestry, &image)?);
         obstacles.extend(without_candidate(&metadata));
+        obstacles.extend(unlocated_losses(&metadata, &image));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
         obstacles.extend(uncompared_logs(node, &image, here).or_else(|| lost_end(node)));
@@ -76,6 +76,7 @@ impl Plan {
             dialect: Some(ancestry.dialect),
             needs_topic_ids: matches!(route, Route::KRaft(_)),
             kafkas_files: histories::kafkas_files(&node.all)?,
+            image: Arc::clone(&image),
             ..Layout::default()
         };
         if layout.kafkas_files == KafkasFiles::Diverged {
@@ -347,13 +348,15 @@ fn lost_end(node: &Node) -> Option<String> {
     })
 }
 
-/// A share group goes back only when a member fetches (`share/lost_tails.rs`), and Kafka knows nothing of the loss.
-fn share_groups_after_losses(metadata: &Metadata, image: &MetadataImage) -> Option<String> {
-    image.topic(SHARE_GROUP_STATE_TOPIC)?;
-    let with_losses = partitions(metadata).filter(|(id, ..)| image.last_lost_tail(id).is_some());
-    let names = some_of(with_losses.map(|(id, topic, _)| format!("{topic}-{}", id.partition)));
+/// Groups must go back to where a log went on after a loss (`records/positions.rs`). Only its leader can tell that.
+fn unlocated_losses(ours: &Metadata, image: &MetadataImage) -> Option<String> {
+    image.topic(GROUP_METADATA_TOPIC)?;
+    let is_unlocated = |id: &TopicIdPartition| image.lost_tails_of(id).iter().any(|tail| tail.resumed_at.is_none());
+    let unlocated = partitions(ours).filter(|(id, ..)| is_unlocated(id));
+    let names = some_of(unlocated.map(|(id, topic, _)| format!("{topic}-{}", id.partition)));
+
     (!names.is_empty()).then(|| {
-        format!("{names} may have lost records. Share groups that have not read there since would skip new ones: reset their offsets")
+        format!("{names} may have lost records, and groups that had read those would skip new ones. Start Ottla on all nodes, and wait until these partitions have leaders")
     })
 }
 

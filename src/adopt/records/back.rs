@@ -24,6 +24,7 @@ use super::survey::{KafkaLog, read_offsets, survey};
 use super::undo::incomplete_partitions;
 use super::walk::Walk;
 use super::{Progress, RecordsError, at, damaged, parent, sync_names, write_note};
+use crate::cluster::MetadataImage;
 use crate::config::kafka_folder::is_home;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::Standing;
@@ -59,6 +60,8 @@ pub struct Layout {
     /// `None` takes that of each log directory.
     pub dialect: Option<Dialect>,
     pub kafkas_files: KafkasFiles,
+    /// Ottla's metadata, for their lost tails.
+    pub image: Arc<MetadataImage>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -373,16 +376,20 @@ impl Back<'_> {
             common_end = 0;
         }
 
+        let translator = Translator {
+            dialect: directory.dialect,
+            layout,
+            topic: &log.topic,
+            log: Some(log),
+            leader_epoch: origin.leader_epoch,
+            now_ms: self.now_ms,
+        };
+        if translator.may_have_wrong_positions() && self.has_wrong_position(replica, &translator, common_end)? {
+            common_end = 0;
+        }
+
         let mut staged = None;
         if common_end < replica.row.log_end_offset.max(log.end_offset) {
-            let translator = Translator {
-                dialect: directory.dialect,
-                layout,
-                topic: &log.topic,
-                log: Some(log),
-                leader_epoch: origin.leader_epoch,
-                now_ms: self.now_ms,
-            };
             let (stage, from_offset) = self.stage_partition(&directory.stage, replica, log, &translator, common_end)?;
             let mut removal = removal(&folder, log, from_offset)?;
             let needs_recovery = removal.cut.is_some() || follows_unsynced_segment(log, from_offset);
@@ -424,6 +431,29 @@ impl Back<'_> {
             if batches.any(|batch| offsets.contains(&batch.header.last_offset())) {
                 return Ok(true);
             }
+        }
+        Ok(false)
+    }
+
+    /// Whether one of the batches below `end_offset` needs a translation, although Kafka has it already.
+    fn has_wrong_position(
+        &self,
+        replica: &Replica<'_>,
+        translator: &Translator<'_>,
+        end_offset: i64,
+    ) -> Result<bool, RecordsError> {
+        let broken =
+            |error| damaged(replica.store.path(), format!("has an invalid batch of {}: {error}", translator.topic));
+
+        let mut offset = replica.row.log_start_offset;
+        while offset < end_offset {
+            let runs = self.read(replica, offset..end_offset)?;
+            for batch in runs.iter().flat_map(|run| &run.pieces).flat_map(|piece| Batches::new(piece)) {
+                if batch.and_then(|batch| translator.has_wrong_position(&batch)).map_err(broken)? {
+                    return Ok(true);
+                }
+            }
+            offset = runs.last().map_or(end_offset, |last| last.info.last_offset + 1);
         }
         Ok(false)
     }

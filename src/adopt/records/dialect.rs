@@ -10,6 +10,7 @@ use std::fs;
 use std::path::Path;
 
 use super::back::Layout;
+use super::positions::{correct_offset, correct_share_state};
 use super::survey::KafkaLog;
 use super::{RecordsError, if_there};
 use crate::config::meta_properties;
@@ -24,6 +25,7 @@ use crate::protocol::records::RecordReader;
 use crate::share::records::Loaded;
 use crate::types::LeaderEpoch;
 use crate::types::limits::DECOMPRESSED_BATCH_MAX_BYTES;
+use crate::types::share_partition::SharePartitionId;
 use crate::types::topic_name::{GROUP_METADATA_TOPIC, SHARE_GROUP_STATE_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use crate::{share, transaction};
 
@@ -73,7 +75,7 @@ impl Translator<'_> {
             let plain = empty_batch(header.base_offset, header.last_offset(), header.leader_epoch);
             return self.translate(&BatchView::parse(&plain)?);
         }
-        if header.leader_epoch <= self.leader_epoch {
+        if header.leader_epoch <= self.leader_epoch && !self.has_wrong_position(batch)? {
             return Ok(batch.bytes.into());
         }
         if is_internal(self.topic) && !header.attributes.is_control() && header.record_count > 0 {
@@ -94,9 +96,49 @@ impl Translator<'_> {
         Ok(bytes)
     }
 
+    /// Whether [`Self::has_wrong_position`] can be true in this topic.
+    pub(super) fn may_have_wrong_positions(&self) -> bool {
+        match self.topic {
+            GROUP_METADATA_TOPIC => self.layout.image.has_lost_tails() || self.dialect == Dialect::Before2_4,
+            SHARE_GROUP_STATE_TOPIC => self.layout.image.has_lost_tails(),
+            _ => false,
+        }
+    }
+
+    /// Whether a group could skip records unless this batch is translated, even if Kafka has written it.
+    pub(super) fn has_wrong_position(&self, batch: &BatchView<'_>) -> Result<bool, BatchError> {
+        if !self.may_have_wrong_positions() || batch.header.attributes.is_control() || batch.header.record_count == 0 {
+            return Ok(false);
+        }
+
+        let mut records = RecordReader::new(batch, DECOMPRESSED_BATCH_MAX_BYTES)?;
+        while let Some(record) = records.next() {
+            let record = record?;
+            if record.key.zip(record.value).is_some_and(|(key, value)| self.is_wrong_position(key, value) == Ok(true)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn is_wrong_position(&self, key: &[u8], value: &[u8]) -> Result<bool, FormatError> {
+        let image = &self.layout.image;
+        if self.topic == SHARE_GROUP_STATE_TOPIC {
+            let state = share::records::read(key, Some(value))?;
+            return Ok(state.is_some_and(|(id, mut state)| correct_share_state(image, &id, &mut state)));
+        }
+
+        let Key::Offset { topic, partition, .. } = parse_key(key)? else { return Ok(false) };
+        let mut committed = parse_offset(value)?;
+        // `old_group_value` cannot say since when a group is empty. Kafka 2.1 to 2.3 then count from the commit.
+        let expires_early = self.dialect == Dialect::Before2_4 && committed.expire_timestamp_ms.is_none();
+        Ok(expires_early || correct_offset(image, topic, partition, &mut committed))
+    }
+
     fn coordinator_batch(&self, batch: &BatchView<'_>) -> Result<BytesMut, BatchError> {
         let header = &batch.header;
-        let epoch = if self.layout.has_our_metadata { header.leader_epoch } else { self.leader_epoch };
+        let highest_epoch = if self.layout.has_our_metadata { LeaderEpoch::MAX } else { self.leader_epoch };
+        let epoch = header.leader_epoch.min(highest_epoch);
         let mut builder = BatchBuilder::default()
             .base_offset(header.base_offset)
             .leader_epoch(epoch)
@@ -135,7 +177,11 @@ impl Translator<'_> {
     fn value(&self, key: &[u8], value: &[u8]) -> Result<Bytes, FormatError> {
         let changed = match self.topic {
             GROUP_METADATA_TOPIC => match parse_key(key)? {
-                Key::Offset { .. } => Some(self.offset_value(&parse_offset(value)?)),
+                Key::Offset { topic, partition, .. } => {
+                    let mut committed = parse_offset(value)?;
+                    correct_offset(&self.layout.image, topic, partition, &mut committed);
+                    Some(self.offset_value(&committed))
+                }
                 Key::Group { .. } if self.dialect == Dialect::Before2_4 => Some(old_group_value(&parse_group(value)?)),
                 Key::Group { .. } => None,
                 Key::Other(_) => value_for_kafka(key, value),
@@ -146,20 +192,27 @@ impl Translator<'_> {
                     _ => None,
                 }
             }
-            SHARE_GROUP_STATE_TOPIC => match share::records::read(key, Some(value))? {
-                Some((id, Loaded::Snapshot(mut state))) => {
-                    state.leader_epoch = state.leader_epoch.min(0);
-                    share::records::snapshot(&id, &state).value
-                }
-                Some((id, Loaded::Update(mut update))) => {
-                    update.leader_epoch = update.leader_epoch.min(0);
-                    share::records::update(&id, &update).value
-                }
-                Some((_, Loaded::Removed)) | None => None,
-            },
+            SHARE_GROUP_STATE_TOPIC => {
+                share::records::read(key, Some(value))?.and_then(|(id, state)| self.share_value(&id, state))
+            }
             _ => None,
         };
         Ok(changed.unwrap_or_else(|| Bytes::copy_from_slice(value)))
+    }
+
+    fn share_value(&self, id: &SharePartitionId, mut value: Loaded) -> Option<Bytes> {
+        correct_share_state(&self.layout.image, id, &mut value);
+        match value {
+            Loaded::Snapshot(mut state) => {
+                state.leader_epoch = state.leader_epoch.min(0);
+                share::records::snapshot(id, &state).value
+            }
+            Loaded::Update(mut update) => {
+                update.leader_epoch = update.leader_epoch.min(0);
+                share::records::update(id, &update).value
+            }
+            Loaded::Removed => None,
+        }
     }
 
     /// In version 1 or 2, which have no leader epoch.

@@ -18,6 +18,7 @@ mod import;
 mod indexes;
 mod install;
 mod listing;
+mod positions;
 mod producers;
 mod rate;
 mod recovery;

@@ -67,6 +67,11 @@ impl CommittedOffset {
     pub(super) fn checked_epoch(&self) -> Option<LeaderEpoch> {
         (self.leader_epoch >= 0 && !self.needs_fencing).then_some(self.leader_epoch)
     }
+
+    /// The offset takes the lost tails up to this leader epoch into account.
+    pub fn known_epoch(&self) -> LeaderEpoch {
+        self.known_loss.max(self.checked_epoch()).unwrap_or(-1)
+    }
 }
 
 /// A member in a stored classic group.

@@ -58,7 +58,7 @@ impl GroupShard {
     fn outdated(&self, image: &MetadataImage, key: OffsetKey) -> Option<Outdated> {
         let value = &self.offsets.get(&key.group, &key.topic, key.partition)?.value;
         let id = partition_id(image, &key)?;
-        let known_epoch = value.known_loss.max(value.checked_epoch()).unwrap_or(-1);
+        let known_epoch = value.known_epoch();
         let losses = Losses { id, first: image.lost_tail_after(&id, known_epoch)?, last: image.last_lost_tail(&id)? };
         Some(Outdated { key, offset: value.offset, losses })
     }
