@@ -8,7 +8,8 @@ import shutil
 import content
 import pytest
 from confluent_kafka import KafkaException
-from harness import CENTURY_MS, HOME, Site, ottla, until
+from harness import CENTURY_MS, HOME, Node, Site, ottla, until
+from jars import brokers
 
 
 def tool(site: Site, name: str, *arguments: str) -> str:
@@ -290,3 +291,37 @@ def test_a_kafka_that_has_lost_power_gets_its_newest_records_from_the_others(nam
         with site.ottla():
             until("all replicas in sync", lambda: content.is_in_sync(site))
             assert content.observe(site.bootstrap) == site.expected["content"]
+
+
+def has_leader(node: Node) -> bool:
+    described = ottla("topics", "--bootstrap-server", node.bootstrap, "--describe", "--topic", "plain")
+    return described.split("Leader:")[1].split()[0].isdigit()
+
+
+@pytest.mark.parametrize("is_one_lost", [False, True])
+def test_a_kafka_that_has_lost_power_waits_for_brokers_that_are_swapped_later(is_one_lost: bool, tmp_path: pathlib.Path) -> None:
+    with Site.stored("2.8-three", tmp_path) as site:
+        late, voter, last = site.nodes
+        lose_last_epoch([node.folders[0] for node in site.nodes], voter.folders[0])
+        for node in site.nodes:
+            node.changes |= node.quorum() | {"controller.quorum.voters": f"{voter.number}@127.0.0.1:{voter.controller_port}"}
+            if node is not voter:
+                node.changes |= {"process.roles": "broker", "listeners": node.listeners()}
+            (node.folders[0] / ".kafka_cleanshutdown").unlink()
+
+        # It does not count as the only broker at its second start either.
+        for is_first in (True, False):
+            process = voter.spawn_ottla()
+            process.wait_for("it serves", lambda: brokers.serves(voter.port))
+            until("a decision", lambda process=process: "partitions wait for brokers" in process.log() or has_leader(voter))
+            assert not has_leader(voter)
+            if is_first:
+                process.stop()
+
+        late.spawn_ottla()
+        if is_one_lost:
+            ottla("cluster", "unregister", "--bootstrap-server", voter.bootstrap, "--id", str(last.number), "--force")
+        else:
+            last.spawn_ottla()
+        until("a leader", lambda: has_leader(voter))
+        assert content.read(voter.bootstrap, {"plain": 1})["plain-0"] == site.expected["content"]["records"]["plain-0"]

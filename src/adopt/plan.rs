@@ -11,6 +11,7 @@ use super::metadata::{Metadata, derived_id};
 use super::records::{self, KafkaLog, Survey, Target};
 use super::{AdoptError, Say, failed, kraft, now_ms, progress, refuse, settings, some_of, space, zookeeper};
 use crate::cluster::decide::features::METADATA_VERSION;
+use crate::cluster::metadata::adopted_brokers;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::{Delta, Inheritance, MetadataImage};
 use crate::config::BrokerConfig;
@@ -232,7 +233,10 @@ impl Plan {
         let mut records = self.metadata.records();
         records.push(self.ancestry.record()?);
         // The quorum must never fail on them.
-        apply(&mut MetadataImage::default(), &records, &mut Delta::default()).map_err(failed)?;
+        let mut image = MetadataImage::default();
+        apply(&mut image, &records, &mut Delta::default()).map_err(failed)?;
+
+        records.extend(adopted_brokers::await_all(&image));
         Ok(Inheritance { position: self.metadata.position, records })
     }
 

@@ -372,7 +372,7 @@ pub(super) async fn register(broker: &Arc<Broker>) -> Result<(), NodeError> {
     broker.groups.environment().limit_expiry(0);
 
     let mut directories = last_run::directories(&config);
-    let is_alone = broker.cluster.image().brokers().all(|other| other.id == broker.id);
+    let is_alone = broker.cluster.image().is_only_broker(broker.id);
     if !is_alone {
         // One that did not open counts as missing, so that other brokers lead its partitions.
         let stores = broker.replicas.stores();

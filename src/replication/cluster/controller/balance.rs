@@ -65,7 +65,7 @@ pub struct Balancer {
 impl Balancer {
     /// Runs for ever.
     pub async fn run(self) {
-        let is_alone = |image: &MetadataImage| image.brokers().nth(1).is_none();
+        let is_alone = |image: &MetadataImage| image.brokers().all(|broker| image.is_only_broker(broker.id));
         let interval = self.config.balance_interval.unwrap_or(Duration::MAX);
         let mut balanced_at = Instant::now();
         let mut told = self.orphans.news();

@@ -3,6 +3,7 @@
 use kafka_protocol::error::ResponseError;
 
 use super::{ApiError, Decision};
+use crate::cluster::metadata::adopted_brokers;
 use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::metadata::format::FEATURE;
 use crate::cluster::metadata::format::TOO_OLD;
@@ -56,7 +57,7 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
     // The only broker keeps what it leads.
     let has_unregistered_peers =
         || image.broker(id).is_none() && image.brokers_and_hosts().iter().any(|other| *other != id);
-    let is_alone = newcomer.is_own && image.brokers().all(|other| other.id == id) && !has_unregistered_peers();
+    let is_alone = newcomer.is_own && image.is_only_broker(id) && !has_unregistered_peers();
     let before = image.broker(id).filter(|_| !is_alone);
     let mut records = match before {
         Some(before) if newcomer.may_lack_records => {
@@ -69,6 +70,7 @@ pub fn admit(image: &MetadataImage, broker: &BrokerState, newcomer: Newcomer) ->
     let epoch = image.offset() + 1 + i64::try_from(records.len()).unwrap_or(0);
     let registered = BrokerState { epoch, fenced: true, in_controlled_shutdown: false, ..broker.clone() };
     records.push(Record::BrokerRegistered(registered));
+    records.extend(adopted_brokers::end_wait(image, id));
     if is_forgotten && newcomer.may_lack_records {
         // It was unregistered or is just adopted, and partitions may name it.
         records.extend(note_as_last_leader(image, id));
@@ -137,6 +139,9 @@ pub fn fence_together(image: &MetadataImage, dead: &[(BrokerId, i64)]) -> Decisi
 /// Forgets a broker that will not come back. Others lead what it led. One that is alive registers again with its next heartbeat.
 pub fn unregister(image: &MetadataImage, id: BrokerId) -> Decision<Result<(), ApiError>> {
     let Some(broker) = image.broker(id) else {
+        if let Some(record) = adopted_brokers::end_wait(image, id) {
+            return Decision { records: vec![record], reply: Ok(()) };
+        }
         let message = format!("Broker ID {id} is not currently registered");
         return Decision::unchanged(Err(ApiError::new(ResponseError::BrokerIdNotRegistered, message)));
     };

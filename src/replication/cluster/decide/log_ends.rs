@@ -196,7 +196,7 @@ impl LogEnds {
         let has_told =
             |broker| image.is_active(broker) && self.of(image, id, state, broker).is_some_and(|end| !end.is_offline());
         let replicas =
-            state.replicas.iter().copied().filter(|broker| image.broker(*broker).is_some() && !has_told(*broker));
+            state.replicas.iter().copied().filter(|broker| image.expects_broker(*broker) && !has_told(*broker));
 
         // After a restore, any broker may have one (`forgotten_replicas.rs`).
         let may_have_one = |broker: &BrokerId| !state.replicas.contains(broker) && image.awaits_resumption(id);

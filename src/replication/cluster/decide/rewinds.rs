@@ -100,7 +100,7 @@ pub fn of_directories(image: &MetadataImage, id: BrokerId, found: &[FoundDirecto
 
 /// The records that follow those of a broker's registration: its partitions that no other broker has whole.
 pub fn after_registration(image: &MetadataImage, records: &[Record], id: BrokerId, rewind: Rewind) -> Vec<Record> {
-    let is_consistent = rewind != Rewind::Partial && image.brokers().all(|broker| broker.id == id);
+    let is_consistent = rewind != Rewind::Partial && image.is_only_broker(id);
     if rewind == Rewind::Unsynced || is_consistent || image.format_version() < REWINDS_SINCE {
         return Vec::new();
     }
@@ -151,7 +151,7 @@ pub fn doubted_tails(
     rewind: Rewind,
 ) -> Option<Record> {
     // One store keeps the order of its writes, so no commit of an offset outlasts its record.
-    let is_only_store = broker.log_dirs.len() == 1 && image.brokers().all(|other| other.id == broker.id);
+    let is_only_store = broker.log_dirs.len() == 1 && image.is_only_broker(broker.id);
     if rewind >= Rewind::Whole || is_only_store || !are_doubts_noted(image) {
         return None;
     }

@@ -26,7 +26,7 @@ pub async fn broker(
 
 /// Kafka's clients cannot overrule a refusal, so they get Kafka's answer.
 fn decide(image: &MetadataImage, id: BrokerId, keeps_last_copies: bool) -> Decision<Result<(), ApiError>> {
-    let Some(held) = image.broker(id).and_then(|_| last_copies::held_by(image, id)) else {
+    let Some(held) = last_copies::held_by(image, id).filter(|_| image.expects_broker(id)) else {
         return brokers::unregister(image, id);
     };
 
