@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::brokers::check_epoch;
+use super::rewinds::UNKNOWN_REGISTRATION;
 use super::{ApiError, Decision};
 use crate::cluster::metadata::change::{Conditions, Election, PartitionChange};
 use crate::cluster::metadata::image::MetadataImage;
@@ -42,7 +43,11 @@ pub fn compare(image: &MetadataImage, id: BrokerId, incarnation: Uuid, found: &[
         // It was never here, or it was unregistered, and partitions may still name it.
         let has_replica =
             || image.topics().flat_map(|topic| &topic.partitions).any(|state| state.replicas.contains(&id));
-        let lacks = found.iter().any(|directory| directory.whole_since.is_empty()) && has_replica();
+        // A start that has not got as far as to register leaves a list, but makes nothing whole.
+        let may_lack = |directory: &FoundDirectory| {
+            directory.whole_since.is_empty() || directory.whole_since.contains(&UNKNOWN_REGISTRATION)
+        };
+        let lacks = found.iter().any(may_lack) && has_replica();
         return Lacks { records: lacks, directory: lacks, has_more: lacks };
     };
     if before.incarnation_id == incarnation {
@@ -209,6 +214,16 @@ mod tests {
     fn take<T>(image: &mut MetadataImage, decision: Decision<T>) -> T {
         apply(image, &decision.records, &mut Delta::default()).unwrap();
         decision.reply
+    }
+
+    #[test]
+    fn an_interrupted_first_registration_makes_no_directory_whole() {
+        let image = world(partition(&[1, 9], &[9]));
+        let interrupted = Uuid::from_u128(5);
+        for (whole_since, lacks) in [(vec![interrupted], false), (vec![interrupted, UNKNOWN_REGISTRATION], true)] {
+            let found = [FoundDirectory { id: DIRECTORY, whole_since }];
+            assert_eq!(compare(&image, 9, Uuid::from_u128(6), &found).records, lacks);
+        }
     }
 
     /// A cluster with eligible leader replicas, where two must be in sync if there are so many.
