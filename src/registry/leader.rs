@@ -138,7 +138,8 @@ impl SchemaRegistry {
             return Err(RegistryError::no_leader("another program writes to the topic"));
         }
         for bytes in batches {
-            let appended = self.log.append(0, led.epoch, Batch { bytes, may_be_lost: false, ends: None }).await;
+            let appended =
+                self.log.append(0, led.epoch, Batch { bytes, may_be_lost: false, must_sync: false, ends: None }).await;
             appended.map_err(|error| match error {
                 AppendError::NotLeader { .. } | AppendError::UnknownPartition { .. } => RegistryError::no_leader(error),
                 _ => RegistryError::store(error),

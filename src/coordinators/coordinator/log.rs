@@ -80,6 +80,8 @@ pub struct Batch {
     pub bytes: Bytes,
     /// Whether clients can go on without these records after a power failure.
     pub may_be_lost: bool,
+    /// Whether they must also survive a power failure of all replicas.
+    pub must_sync: bool,
     /// Set if the batch is the marker of this end. It needs no sync if whoever repeats it cannot forget that without losing the marker first.
     pub ends: Option<TransactionEnd>,
 }

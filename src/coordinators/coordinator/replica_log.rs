@@ -91,7 +91,12 @@ impl CoordinatorLog for ReplicaLog {
             let repeated_by = batch.ends.and_then(|end| end.repeated_by);
             let is_repeated = |state| shares_fate(&self.quorum_leader.cluster.image(), &self.replicas, state, &found);
             let may_be_lost = batch.may_be_lost || repeated_by.is_some_and(is_repeated);
-            begin_append(&found, leader_epoch, &batch, if may_be_lost { Acks::AllUnsynced } else { Acks::All })
+            let acks = match (batch.must_sync, may_be_lost) {
+                (true, _) => Acks::AllSynced,
+                (false, true) => Acks::AllUnsynced,
+                (false, false) => Acks::All,
+            };
+            begin_append(&found, leader_epoch, &batch, acks)
         });
         Box::pin(async move {
             // An append that is not acknowledged may still survive. Only `NotLeader` says so.
@@ -348,7 +353,7 @@ mod tests {
     }
 
     fn append(partition: &Partition) {
-        let batch = Batch { bytes: build(&plain(&[1])).freeze(), may_be_lost: false, ends: None };
+        let batch = Batch { bytes: build(&plain(&[1])).freeze(), may_be_lost: false, must_sync: false, ends: None };
         drop(begin_append(partition, 0, &batch, Acks::All).unwrap());
     }
 

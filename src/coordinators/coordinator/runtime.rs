@@ -57,6 +57,10 @@ pub trait Shard: Send + Sized + 'static {
 
     /// Whether clients can go on after a power failure without this record. Then their answers do not wait for a sync.
     fn may_be_lost(&self, record: &CoordinatorRecord) -> bool;
+    /// Whether this record needs a sync even if several replicas have it.
+    fn must_sync(&self, _record: &CoordinatorRecord) -> bool {
+        false
+    }
     /// Applies a record while loading.
     fn replay(&mut self, replayed: Replayed<'_>);
     /// The log was adopted from Kafka at this time. Before that, no broker may have run for long.
@@ -691,7 +695,9 @@ impl<S: Shard> Worker<S> {
         match encoded {
             Ok(bytes) => {
                 let may_be_lost = ends.is_none() && records.iter().all(|record| self.shard.may_be_lost(record));
-                let append = self.log.append(self.partition, self.leader_epoch, Batch { bytes, may_be_lost, ends });
+                let must_sync = records.iter().any(|record| self.shard.must_sync(record));
+                let batch = Batch { bytes, may_be_lost, must_sync, ends };
+                let append = self.log.append(self.partition, self.leader_epoch, batch);
                 self.in_flight = Some(InFlight { entries, append });
             }
             Err(error) => {

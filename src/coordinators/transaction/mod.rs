@@ -4,6 +4,7 @@
 //! transactions in the partitions that have their records.
 
 mod commits;
+mod durability;
 pub mod hanging;
 mod losses;
 pub mod markers;
@@ -125,12 +126,15 @@ impl TransactionCoordinator {
         };
         let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(1).max(1));
         Arc::new_cyclic(|coordinator: &Weak<Self>| {
+            let for_shards = Arc::clone(&cluster);
             let asked = Weak::clone(coordinator);
             let of_restore = Weak::clone(coordinator);
             let surveyor = Weak::clone(coordinator);
             let coordinator = Weak::clone(coordinator);
             let lost_records = Arc::new(Notify::new());
             let around = Arc::new(Surroundings {
+                image: Box::new(move || for_shards.image()),
+                syncs_single_replica: config.sync_single_replica,
                 feature_level: Box::new(move || cluster.image().feature_level(TRANSACTION_VERSION).unwrap_or(0)),
                 share_fate: Box::new(share_fate),
                 write_markers: Box::new(move |ending| {

@@ -16,6 +16,7 @@ use tokio::sync::{Notify, oneshot};
 
 use self::surveyed::Standing;
 use super::commits::Commits;
+use super::durability;
 use super::losses::Losses;
 use super::markers::longer;
 use super::receipts::Receipts;
@@ -23,6 +24,7 @@ use super::records;
 use super::sessions::Sessions;
 use super::state::{Begun, EPOCH_PER_TRANSACTION, End, Ended, Partitions, Phase, Producer, Refusal, Transaction};
 use super::survey::Survey;
+use crate::cluster::MetadataImage;
 use crate::coordinator::log::AppendError;
 use crate::coordinator::records::{CoordinatorRecord, Replayed};
 use crate::coordinator::runtime::{Effects, Shard};
@@ -30,6 +32,10 @@ use crate::types::LeaderEpoch;
 
 /// The settings and connections of all shards.
 pub struct Surroundings {
+    /// The newest metadata.
+    pub image: Box<dyn Fn() -> Arc<MetadataImage> + Send + Sync>,
+    /// `ottla.sync.single.replica`
+    pub syncs_single_replica: bool,
     /// The level of `transaction.version`.
     pub feature_level: Box<dyn Fn() -> i16 + Send + Sync>,
     /// Whether what is written to these partitions cannot survive a power failure without what was written before to this partition of `__transaction_state`.
@@ -561,6 +567,12 @@ impl Shard for TransactionShard {
             }
             _ => false,
         }
+    }
+
+    fn must_sync(&self, record: &CoordinatorRecord) -> bool {
+        let Some(Phase::Prepared(_)) = records::phase(record) else { return false };
+        let Ok(Some((_, Some(decided)))) = records::read(&record.key, record.value.as_deref()) else { return true };
+        durability::must_sync(&(self.around.image)(), &decided, self.around.syncs_single_replica)
     }
 
     fn replay(&mut self, replayed: Replayed<'_>) {

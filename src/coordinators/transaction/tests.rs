@@ -26,6 +26,8 @@ impl World {
         let log = MemoryLog::new(1, 2 << 20);
         let (sender, endings) = unbounded_channel();
         let around = Arc::new(Surroundings {
+            image: Box::new(Arc::default),
+            syncs_single_replica: true,
             feature_level: Box::new(|| 2),
             share_fate: Box::new(|_, _| false),
             write_markers: Box::new(move |ending| sender.send(ending).unwrap()),

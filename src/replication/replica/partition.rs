@@ -123,6 +123,8 @@ pub enum Acks {
     All,
     /// As `All`, but the only replica does not sync the write. For what may be lost in a power failure.
     AllUnsynced,
+    /// As `All`, but the leader syncs the write even if other replicas have it.
+    AllSynced,
 }
 
 /// How far the log and its copies are, and who waits for more. Separate from [`Partition`], because the log owns it.
@@ -682,14 +684,14 @@ impl Partition {
         }
         let config = self.config.load();
         let needed = self.min_in_sync().min(leadership.replicas);
-        let waits_for_all = matches!(acks, Acks::All | Acks::AllUnsynced);
+        let waits_for_all = matches!(acks, Acks::All | Acks::AllUnsynced | Acks::AllSynced);
         if waits_for_all && leadership.in_sync < needed {
             let (topic, partition) = (Arc::clone(&self.topic), self.id().partition);
             return Err(ReplicaError::NotEnoughReplicas { topic, partition, in_sync: leadership.in_sync, needed });
         }
         // No other replica keeps this write, so only a sync protects it from a power failure.
         let is_alone = leadership.in_sync == 1 || self.will_be_alone.load(Ordering::Acquire);
-        let must_sync = acks == Acks::All && is_alone && self.sync_sole_replica;
+        let must_sync = acks == Acks::AllSynced || (acks == Acks::All && is_alone && self.sync_sole_replica);
         let durability = if must_sync { Durability::Synced } else { Durability::Written };
         let appended = self.log.append(AppendRequest {
             records,
@@ -705,7 +707,9 @@ impl Partition {
         let wait = match acks {
             // An acks=0 write has no answer. But its request counts until the records are written.
             Acks::None | Acks::Leader => self.progress.written.wait_for(appended.last_offset + 1),
-            Acks::All | Acks::AllUnsynced => self.progress.committed.wait_for(appended.last_offset + 1),
+            Acks::All | Acks::AllUnsynced | Acks::AllSynced => {
+                self.progress.committed.wait_for(appended.last_offset + 1)
+            }
         };
         Ok((appended, wait))
     }

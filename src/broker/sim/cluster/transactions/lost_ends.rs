@@ -6,6 +6,8 @@
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
 
 use super::*;
+use crate::cluster::metadata::record::Record;
+use crate::cluster::{ConfigResource, Decision};
 use crate::log::removal::Reason;
 use crate::transaction::state::Producer;
 use crate::transaction::traces::is_inherited;
@@ -241,17 +243,22 @@ fn check(world: &World, case: Case) {
     }
 }
 
-/// Returns whether all transactions have ended without a person.
-async fn play(case: Case) -> bool {
+async fn start(layout: Layout) -> (World, Arc<Nodes>) {
     let mut world = World::switched_off(1);
     for id in BROKERS {
         world.start(id).await;
     }
     sleep(Duration::from_secs(3)).await;
-    world.topic_id = create(&world, ORDERS, &case.layout[1..]).await;
-    create(&world, TRANSACTION_STATE_TOPIC, &case.layout[..1]).await;
+    world.topic_id = create(&world, ORDERS, &layout[1..]).await;
+    create(&world, TRANSACTION_STATE_TOPIC, &layout[..1]).await;
     let nodes = Nodes::new(&world, TRANSACTION_STATE_TOPIC);
     nodes.start_coordinators();
+    (world, nodes)
+}
+
+/// Returns whether all transactions have ended without a person.
+async fn play(case: Case) -> bool {
+    let (mut world, nodes) = start(case.layout).await;
 
     let history = async {
         let mut writer = Writer::start(&nodes, case.version).await;
@@ -354,4 +361,53 @@ fn no_transaction_ends_wrongly_wherever_the_logs_end() {
         eprintln!("waits for a person: {case:?}");
     }
     assert!(results.iter().all(|(_, result)| result.is_some()));
+}
+
+/// All machines lose their unsynced writes just after the answer to EndTxn. The records are on the disks by then.
+async fn lose_power_after_decision(case: Case, flush_messages: Option<&str>) {
+    let (mut world, nodes) = start(case.layout).await;
+    let resource = ConfigResource::topic(ORDERS);
+    let set = Record::ConfigChanged { resource, key: "flush.messages".into(), value: flush_messages.map(Arc::from) };
+    world.quorum.leader().await.propose(move |_| Decision { records: vec![set], reply: () }).await.expect("set");
+
+    let mut writer = Writer::start(&nodes, case.version).await;
+    writer.write(0).await.expect("written");
+    for Node { process, .. } in BROKERS.into_iter().filter_map(|id| nodes.running(id)) {
+        for partition in process.replicas.partitions() {
+            partition.log().flush().await.expect("in memory");
+        }
+    }
+    // So no marker shows the decision.
+    world.kill(3).await;
+    writer.end(case.first_commits).await.expect("decided");
+
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    world.machines.lock().values_mut().for_each(Machine::lose_power);
+    for id in BROKERS {
+        world.start(id).await;
+    }
+    nodes.start_coordinators();
+
+    writer.write(1).await.expect("written after the power failure");
+    writer.end(case.commits(1)).await.expect("decided after the power failure");
+    sleep(HEALS_WITHIN).await;
+    assert!(has_ended(&world), "{case:?}");
+    check(&world, case);
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_power_failure_takes_no_abort_and_no_commit_of_synced_records() {
+    let single: Layout = [&[1, 2], &[3], &[3]];
+    let replicated: Layout = [&[1, 2], &[3, 1, 2], &[3, 1, 2]];
+    for (layout, first_commits, flush_messages) in
+        [(replicated, false, None), (replicated, true, Some("1")), (single, true, None)]
+    {
+        let case = Case { layout, moments: [NEXT + COMPLETE; 3], version: 0, first_commits, then: Then::GoesOn };
+        lose_power_after_decision(case, flush_messages).await;
+    }
 }
