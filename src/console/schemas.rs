@@ -1,13 +1,15 @@
 //! Decodes and encodes with the registry's schemas. A schema that the user may not read looks like a missing one, or a
 //! record with its id would show its fields.
 
-use std::collections::{BTreeSet, HashMap};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use uuid::Uuid;
 
 use super::Visit;
 use crate::api::subject_rights::SubjectRights;
+use crate::registry::state::Filter;
 use crate::registry::{Found, SchemaId, subject};
 use crate::schema::{self, Format, Notation, Schema};
 use crate::search::Part;
@@ -70,6 +72,27 @@ pub struct Gaps {
     pub replacements: u32,
     /// An id that it has met, and that has got another schema since then.
     pub replaced_id: Option<i32>,
+    /// As they were when the search met its first id. `None` before that.
+    pub contexts: Option<Contexts>,
+}
+
+/// The ids that a topic's subjects take from other contexts than the default one. A new subject or alias changes them.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Contexts {
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    key: IdsByContext,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    value: IdsByContext,
+}
+
+type IdsByContext = BTreeMap<String, BTreeSet<i32>>;
+
+impl Contexts {
+    fn of(&self, part: Part, id: i32) -> &str {
+        let contexts = if part == Part::Key { &self.key } else { &self.value };
+        contexts.iter().find(|(_, ids)| ids.contains(&id)).map_or("", |(context, _)| context)
+    }
 }
 
 impl Gaps {
@@ -194,10 +217,51 @@ impl Schemas {
         found
     }
 
+    fn catch_up(&mut self) -> Result<(), String> {
+        let registry = &self.visit.broker().schemas;
+        let catch_up = || Handle::current().block_on(registry.catch_up()).map_err(|why| why.to_string());
+        self.caught_up.get_or_insert_with(catch_up).clone()
+    }
+
+    fn ids_in_other_contexts(&self, part: Part) -> IdsByContext {
+        let state = self.visit.broker().schemas.state();
+        let own = self.subject(part);
+        let target = state.alias_target(&own).unwrap_or(own);
+
+        let mut ids = IdsByContext::new();
+        for candidate in state.candidates(&target) {
+            for chosen in state.versions(&candidate, Filter::All).filter_map(|one| state.by_id(one.id, &target)) {
+                ids.entry(subject::context(&chosen.subject).to_owned()).or_default().insert(chosen.id);
+            }
+        }
+        ids.remove("");
+        ids
+    }
+
+    /// The context from which a search with [`Gaps`] takes this id, whenever it is repeated.
+    fn pinned_context(&mut self, part: Part, id: SchemaId) -> Result<Option<String>, String> {
+        let SchemaId::Number(id) = id else { return Ok(None) };
+        if self.gaps.as_ref().is_some_and(|gaps| gaps.contexts.is_none()) {
+            self.catch_up()?;
+            let [key, value] = [Part::Key, Part::Value].map(|part| self.ids_in_other_contexts(part));
+            self.gaps.get_or_insert_default().contexts = Some(Contexts { key, value });
+        }
+
+        let contexts = self.gaps.as_ref().and_then(|gaps| gaps.contexts.as_ref());
+        Ok(contexts.map(|contexts| contexts.of(part, id).to_owned()))
+    }
+
     fn look_up(&mut self, part: Part, id: SchemaId) -> Lookup {
-        let (registry, client, subject) = (&self.visit.broker().schemas, &self.visit.client, &self.subject(part));
+        let pinned_context = self.pinned_context(part, id)?;
+        let visit = self.visit.clone();
+        let (registry, client, subject) = (&visit.broker().schemas, &visit.client, &self.subject(part));
         let find = || {
-            let found = registry.find(id, subject)?;
+            // The subject comes first, because an alias can hide the ids of the default context.
+            let mut found = registry.find(id, subject)?;
+            if let Some(context) = &pinned_context {
+                found = registry.find(id, context)?;
+            }
+
             let context = client.context();
             let rights = SubjectRights::of(client.broker(), &context);
             let may_read = registry.subjects_of(&found).iter().any(|one| rights.may_read(one));
@@ -208,8 +272,7 @@ impl Schemas {
         if find().is_none_or(|found| {
             state.falls_back(found.id, subject) && registry.may_mean_other_schema(found.id, subject)
         }) {
-            let catch_up = || Handle::current().block_on(registry.catch_up()).map_err(|why| why.to_string());
-            self.caught_up.get_or_insert_with(catch_up).clone()?;
+            self.catch_up()?;
         }
         let found = find().ok_or_else(|| match id {
             SchemaId::Number(id) => format!("the registry has no schema {id} that you may read"),

@@ -144,6 +144,34 @@ def test_a_schema_that_comes_or_goes_between_searches(api: Api, name: str) -> No
     wait("it refuses", lambda: "to another schema" in str(api.ask("POST", f"topics/{dead}/send-back", {})))
 
 
+@pytest.mark.parametrize("by_alias", [False, True])
+def test_a_search_keeps_the_context_of_its_schemas(api: Api, name: str, by_alias: bool) -> None:
+    def schema(*fields: str) -> str:
+        return json.dumps({"type": "record", "name": name, "fields": [{"name": field, "type": "int"} for field in fields]})
+
+    def import_as(subject: str) -> None:
+        assert api.send("POST", f"/subjects/:.{name}:{subject}/versions", {"schema": schema("b", "a"), "id": schema_id})[0].status == 200
+
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    schema_id = api.register(f"{name}-other", schema("a", "b"))
+    assert api.send("PUT", f"/mode/:.{name}:", {"mode": "IMPORT"})[0].status == 200
+    import_as("swapped")
+    payloads = (b"\2\0", b"\0\2", b"\0\0")
+    api.produce(dead, (one | {"value": schema_id.to_bytes(5, "big") + payload} for one, payload in zip(letters(name, range(3)), payloads, strict=True)))
+    assert drain(api, dead, q=".a=1") == 1
+
+    if by_alias:
+        api.send("PUT", f"/config/{dead}-value", {"alias": f":.{name}:swapped"})
+    else:
+        import_as(f"{dead}-value")
+    assert drain(api, dead, q=".a=1") == 1
+
+    for path in [f"/config/{dead}-value"] if by_alias else [f"/subjects/:.{name}:{dead}-value{query}" for query in ("", "?permanent=true")]:
+        assert api.send("DELETE", path)[0].status == 200
+    assert (drain(api, dead), keys(api, name)) == (1, [0, 1, 2])
+
+
 def test_other_proto_files_do_not_change_what_was_sent(tmp_path: pathlib.Path) -> None:
     def with_fields(fields: str) -> contextlib.AbstractContextManager[Api]:
         (tmp_path / "job.proto").write_text(f'syntax = "proto3"; message Job {{ {fields} }}')

@@ -100,7 +100,7 @@ impl Ledger {
     /// That of the slice that `next` continues. One search must not change its meaning halfway.
     pub fn decoding_before(&self, next: &Selection) -> Option<Decoding> {
         let last_offset = next.offsets.start - 1;
-        self.sent.iter().rfind(|old| old.filter == next.filter && old.offsets.contains(&last_offset))?.decoding
+        self.sent.iter().rfind(|old| old.filter == next.filter && old.offsets.contains(&last_offset))?.decoding.clone()
     }
 
     pub fn note_sent(&mut self, mut new: Selection) {
@@ -109,9 +109,7 @@ impl Ledger {
         }
 
         self.sent.retain(|old| {
-            // After an import, or with other files, the same search finds other letters.
-            let joins =
-                can_join(old, &new) && old.decoding == new.decoding && old.unknown_ids.is_subset(&new.unknown_ids);
+            let joins = can_join(old, &new) && new.decodes_like(old);
             if joins {
                 new.offsets = old.offsets.start.min(new.offsets.start)..old.offsets.end.max(new.offsets.end);
             }

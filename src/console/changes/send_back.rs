@@ -276,8 +276,18 @@ impl Sender<'_> {
             filter: self.task.filter.clone(),
             only: None,
             unknown_ids: self.unknown_ids.clone(),
-            decoding: self.decoding,
+            decoding: self.decoding.clone(),
         }
+    }
+
+    fn require_room(&self, ledger: &Ledger, span: &Range<i64>) -> Result<(), Fault> {
+        if !ledger.has_room_for(&self.selection(span.clone())) {
+            let group = group_of(&self.task.topic);
+            return Err(FaultKind::Conflict.because(format!(
+                "group {group} cannot note another search: send back all the rest, or reset the group to forget what was sent"
+            )));
+        }
+        Ok(())
     }
 
     /// Returns the offset that it has reached.
@@ -294,12 +304,7 @@ impl Sender<'_> {
             }
         }
         self.decoding = ledger.decoding_before(&self.selection(span.clone()));
-        if !ledger.has_room_for(&self.selection(span.clone())) {
-            let group = group_of(&self.task.topic);
-            return Err(FaultKind::Conflict.because(format!(
-                "group {group} cannot note another search: send back all the rest, or reset the group to forget what was sent"
-            )));
-        }
+        self.require_room(&ledger, &span)?;
 
         let mut offset = span.start.max(ledger.offset);
         let mut has_sent = false;
@@ -307,6 +312,9 @@ impl Sender<'_> {
             let found = self.find(partition, &ledger, self.selection(offset..span.end)).await?;
             self.unknown_ids = found.unknown_ids;
             self.decoding = found.decoding;
+            // The read can add contexts to what must be noted.
+            self.require_room(&ledger, &span)?;
+
             let mut rest = found.letters.as_slice();
             while !self.is_late()
                 && let Some(round) = next_round(&mut rest)

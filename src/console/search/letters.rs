@@ -16,7 +16,7 @@ use crate::changes::ledger::group_of;
 use crate::client::producer::partitioner;
 use crate::nodes::Task;
 use crate::protocol::records::Record;
-use crate::schemas::Gaps;
+use crate::schemas::{Contexts, Gaps};
 use crate::security::acl::Operation;
 use crate::{Fault, FaultKind, Visit};
 
@@ -71,12 +71,29 @@ pub struct Selection {
 }
 
 /// What can change the text of a record, and with it the hits of a filter.
-#[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub struct Decoding {
     /// The checksum of the topic's `.proto` files.
     files: u32,
     /// See [`Gaps::replacements`].
     replacements: u32,
+    /// See [`Gaps::contexts`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    contexts: Option<Contexts>,
+}
+
+impl Selection {
+    /// After an import, or with other files or contexts, the same search finds other letters.
+    pub fn decodes_like(&self, earlier: &Self) -> bool {
+        let is_alike = match (&self.decoding, &earlier.decoding) {
+            (Some(now), Some(then)) => {
+                let keeps_contexts = then.contexts.is_none() || then.contexts == now.contexts;
+                keeps_contexts && then.files == now.files && then.replacements == now.replacements
+            }
+            (now, then) => now.is_none() && then.is_none(),
+        };
+        is_alike && earlier.unknown_ids.is_subset(&self.unknown_ids)
+    }
 }
 
 /// The letters for the partitions before the one that has refused its batch.
@@ -103,8 +120,9 @@ impl Matcher {
         let mut decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
 
         let replacements = visit.broker().schemas.used_ids().replacements();
-        let decoding = decoding.unwrap_or(Decoding { files: decoder.files_checksum(), replacements });
-        decoder.schemas.gaps = Some(Gaps { unknown_ids, replacements: decoding.replacements, ..Gaps::default() });
+        let decoding = decoding.unwrap_or(Decoding { files: decoder.files_checksum(), replacements, contexts: None });
+        let Decoding { replacements, contexts, .. } = decoding.clone();
+        decoder.schemas.gaps = Some(Gaps { unknown_ids, replacements, contexts, ..Gaps::default() });
         Ok(Self { offsets, only, filter: Some((query, decoder)), decoding: Some(decoding) })
     }
 
@@ -122,6 +140,13 @@ impl Matcher {
         let Some((_, decoder)) = &mut self.filter else { return };
         ids.retain(|id| decoder.schemas.is_unused(*id));
         decoder.schemas.gaps.get_or_insert_default().unknown_ids.extend(ids);
+    }
+
+    /// With the contexts that this read may have pinned.
+    fn decoding(&self) -> Option<Decoding> {
+        let (_, decoder) = self.filter.as_ref()?;
+        let contexts = decoder.schemas.gaps.as_ref()?.contexts.clone();
+        Some(Decoding { contexts, ..self.decoding.clone()? })
     }
 
     /// Returns the unknown ids. It fails if a record could not be judged, which would be skipped or sent twice.
@@ -236,7 +261,7 @@ impl FindLetters {
         let mut wanted = matcher(self.wanted)?;
         wanted.inherit(earlier.map(|one| one.unknown_ids.clone()).unwrap_or_default());
         let mut sent = self.sent.into_iter().map(matcher).collect::<Result<Vec<_>, _>>()?;
-        let mut found = Found { end_offset: chunk.offsets.end, decoding: wanted.decoding, ..Found::default() };
+        let mut found = Found { end_offset: chunk.offsets.end, ..Found::default() };
         let mut bytes = 0;
         let mut is_undecided = false;
 
@@ -263,6 +288,7 @@ impl FindLetters {
         })?;
 
         let reset = format!("reset group {}, which forgets what was sent", group_of(&self.topic));
+        found.decoding = wanted.decoding();
         found.unknown_ids = wanted.finish("match", "choose text as the format of keys and values", &reset)?;
         for one in sent {
             one.finish("an earlier search has sent", &reset, &reset)?;
