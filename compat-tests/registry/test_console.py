@@ -129,3 +129,18 @@ def test_a_key_takes_its_schema_from_the_context_of_its_own_subject(console: Bro
     key = {"text": '{"a":1,"b":2}', "schema_id": schema_id}
     preview = post(console, f"topics/{topic}/records?dry_run=true", {"records": [{"key": key}]})
     assert preview["read_back"][0]["key"]["text"] == '{"b":2,"a":1}'
+
+
+def test_a_copy_keeps_the_schema_of_its_guid(console: Broker, topic: str) -> None:
+    schema_id = console.registry.register(f"{topic}-value", record(topic, a="int", b="int"))
+    versions = f"/subjects/:.{topic}:{topic}-value/versions"
+    console.registry.ok("PUT", f"/mode/:.{topic}:", {"mode": "IMPORT"})
+    console.registry.ok("POST", versions, {"schema": record(topic, b="int", a="int"), "id": schema_id, "version": 1})
+    guid = json.loads(console.registry.send("GET", f"{versions}/1", None, {"Confluent-Accept-Unknown-Properties": "true"})[1])["guid"]
+
+    def with_guid(payload: bytes, context: Any) -> bytes:
+        context.headers["__value_schema_id"] = b"\1" + uuid.UUID(guid).bytes
+        return payload
+
+    assert copy(console, topic, with_guid, b"\4\2")["text"] == '{"b":2,"a":1}'
+    assert [data for _, data in consume(console, topic)] == [b"\4\2"] * 2

@@ -40,6 +40,14 @@ pub struct Draft<'a> {
     pub original: Option<&'a [u8]>,
 }
 
+/// The bytes that name a record's schema.
+struct Frame<'a> {
+    bytes: &'a [u8],
+    schema: Arc<Schema>,
+    /// The Protobuf message that follows them.
+    message: Option<String>,
+}
+
 fn unframe(framed: &[u8]) -> Result<(SchemaId, &[u8]), String> {
     match framed.split_first_chunk::<17>() {
         Some(([1, guid @ ..], payload)) => Ok((SchemaId::Guid(Uuid::from_bytes(*guid)), payload)),
@@ -134,9 +142,11 @@ impl Schemas {
     /// The inverse of [`Self::decode`].
     pub fn encode(&mut self, draft: Draft<'_>) -> Result<Vec<u8>, String> {
         let Draft { part, id, json, header, original, .. } = draft;
-        let (_, schema) = self.get(part, SchemaId::Number(id))?;
-        let (frame, old_message) = header.or(original).and_then(|bytes| self.frame_of(part, id, bytes)).unzip();
-        let old_message = old_message.flatten();
+        // A guid can name a schema of another context than the number does.
+        let (schema, frame, old_message) = match header.or(original).and_then(|bytes| self.frame_of(part, id, bytes)) {
+            Some(Frame { bytes, schema, message }) => (schema, Some(bytes), message),
+            None => (self.get(part, SchemaId::Number(id))?.1, None, None),
+        };
 
         let misfit = |why| format!("the text does not fit schema {id}: {why}");
         let message = draft.message.or(old_message.as_deref());
@@ -193,11 +203,12 @@ impl Schemas {
         self.gaps = Some(gaps);
     }
 
-    /// The beginning of `bytes` if it names schema `id`, and the Protobuf message that follows it.
-    fn frame_of<'a>(&mut self, part: Part, id: i32, bytes: &'a [u8]) -> Option<(&'a [u8], Option<String>)> {
+    /// The beginning of `bytes` if it names schema `id`.
+    fn frame_of<'a>(&mut self, part: Part, id: i32, bytes: &'a [u8]) -> Option<Frame<'a>> {
         let (named, payload) = unframe(bytes).ok()?;
         let (_, schema) = self.get(part, named).ok().filter(|(found, _)| *found == id)?;
-        Some((bytes.strip_suffix(payload)?, schema.split_message(payload).ok()?.0))
+        let (message, _) = schema.split_message(payload).ok()?;
+        Some(Frame { bytes: bytes.strip_suffix(payload)?, schema, message })
     }
 
     fn get(&mut self, part: Part, id: SchemaId) -> Lookup {
