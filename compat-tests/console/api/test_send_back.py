@@ -71,6 +71,32 @@ def test_a_refused_letter_stops_it_until_that_is_repaired(api: Api, name: str) -
     assert (drain(api, dead), [keys(api, name, index) for index in range(3)]) == (1, [[0, 3], [1, 4], [2, 5]])
 
 
+@pytest.mark.parametrize(("line", "arrived"), [("key.id=5", [5]), ("-key.id=5", [4, 6])])
+def test_a_field_of_the_key_needs_no_case(api: Api, name: str, line: str, arrived: list[int]) -> None:
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, (one | {"key": json.dumps({"id": int(one["key"])})} for one in letters(name, [4, 5, 6])))
+    assert drain(api, dead, q=line) == len(api.search(dead, line))
+    assert [json.loads(key)["id"] for key, _, _ in api.consume(name)] == arrived
+    assert drain(api, dead) == 3 - len(arrived)
+
+
+def store_ledger(api: Api, dead: str, ledger: dict[str, Any]) -> None:
+    with contextlib.closing(KafkaConsumer(bootstrap_servers=api.node.bootstrap, group_id=f"ottla-send-back-{dead}", enable_auto_commit=False)) as consumer:
+        consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps(ledger), -1)})
+
+
+@pytest.mark.parametrize("line", ["-key.id=5"])
+def test_a_stored_search_keeps_its_first_rules(api: Api, name: str, line: str) -> None:
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, (one | {"key": '{"id":5}', "value": '{"at":"2026-01-31T12:00:00.500Z"}', "timestamp": 5} for one in letters(name, [0, 1])))
+
+    search = {"q": line, "now_ms": 0, "case": "literal", "key": "auto", "value": "auto", "readable": False}
+    store_ledger(api, dead, {"sent": [{"offsets": {"start": 0, "end": 1}, "filter": search, "decoding": {"files": 0, "replacements": 0}}]})
+    assert [drain(api, dead, q=line), drain(api, dead)] == [0, 1]
+
+
 def interrupt_a_round(api: Api, name: str) -> str:
     """Returns the dead-letter topic."""
     api.create(name, 2)
@@ -80,8 +106,7 @@ def interrupt_a_round(api: Api, name: str) -> str:
 
     # What a broker leaves that dies between the two partitions.
     pending = {"letters": {"offsets": {"start": 0, "end": 3}}, "partition_count": 2, "producer_id": int(api.search(name)[0]["producer_id"]), "epoch": 0}
-    with contextlib.closing(KafkaConsumer(bootstrap_servers=api.node.bootstrap, group_id=f"ottla-send-back-{dead}", enable_auto_commit=False)) as consumer:
-        consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps({"sent": [], "pending": pending}), -1)})
+    store_ledger(api, dead, {"sent": [], "pending": pending})
     return dead
 
 

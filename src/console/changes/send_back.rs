@@ -27,7 +27,7 @@ use crate::fault::check;
 use crate::nodes::Task;
 use crate::protocol::batch_builder::BatchBuilder;
 use crate::search::count::Spans;
-use crate::search::letters::{Decoding, Filter, FindLetters, FirstPartitions, Found, Letter, Scope, Selection};
+use crate::search::letters::{Decoding, Filter, FindLetters, FirstPartitions, Found, Letter, Rules, Scope, Selection};
 use crate::search::written::{FindBatch, Presence};
 use crate::search::{self, Blob, cursor};
 use crate::security::acl::Operation;
@@ -89,7 +89,9 @@ pub async fn send_back(visit: &Visit, name: String, wanted: SendBack, is_dry_run
     let SendBack { q, case, key_format, value_format, readable, unconfirmed, cursor } = wanted;
     let (began_ms, rows) = cursor.map(|text| search::decoded::<3>(&topic, &text)).transpose()?.unzip();
     let began_ms = began_ms.unwrap_or_else(|| visit.broker().clock.wall_ms());
-    let scope = Scope::of(Filter { q, now_ms: began_ms, case, key: key_format, value: value_format, readable })?;
+    let filter =
+        Filter { q, now_ms: began_ms, case, key: key_format, value: value_format, readable, rules: Rules::NEWEST };
+    let scope = Scope::of(filter)?;
     let spans = match rows {
         Some(rows) => {
             rows.into_iter().map(|[partition, from, to]| (partition as i32, from.max(0)..to.max(0))).collect()

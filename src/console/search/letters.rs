@@ -10,6 +10,7 @@ use super::decode::{Decoder, Format, Style, Transaction};
 use super::needle::Case;
 use super::pace::SMALL_READ_BYTES;
 use super::query::Query;
+pub use super::query::Rules;
 use super::read::{Chunk, Patience, RawRecord, charge, failed, led};
 use crate::changes::dead_letters;
 use crate::changes::ledger::group_of;
@@ -34,6 +35,8 @@ pub struct Filter {
     pub key: Format,
     pub value: Format,
     pub readable: bool,
+    #[serde(default)]
+    pub rules: Rules,
 }
 
 /// What a search covers.
@@ -45,8 +48,8 @@ pub struct Scope {
 
 impl Scope {
     pub fn of(filter: Filter) -> Result<Self, Fault> {
-        let query =
-            Query::parse(&filter.q, filter.now_ms, filter.case).map_err(|why| FaultKind::Invalid.because(why))?;
+        let query = Query::parse_by(filter.rules, &filter.q, filter.now_ms, filter.case)
+            .map_err(|why| FaultKind::Invalid.because(why))?;
         // So the same search is the same filter on another day.
         let now_ms = if query.has_times() { filter.now_ms } else { 0 };
         let filter = (!query.matches_all()).then_some(Filter { now_ms, ..filter });
@@ -113,10 +116,10 @@ struct Matcher {
 impl Matcher {
     fn new(visit: &Visit, topic: &str, selection: Selection) -> Result<Self, Fault> {
         let Selection { offsets, filter, only, unknown_ids, decoding } = selection;
-        let Some(Filter { q, now_ms, case, key, value, readable }) = filter else {
+        let Some(Filter { q, now_ms, case, key, value, readable, rules }) = filter else {
             return Ok(Self { offsets, only, filter: None, decoding: None });
         };
-        let query = Query::parse(&q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
+        let query = Query::parse_by(rules, &q, now_ms, case).map_err(|why| FaultKind::Invalid.because(why))?;
         let mut decoder = Decoder::new(visit, topic, Style { key, value, readable, ..Style::default() });
 
         let replacements = visit.broker().schemas.used_ids().replacements();

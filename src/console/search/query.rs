@@ -1,7 +1,7 @@
 //! The search line, such as `from:2h key=42 header.type:order .customer.id>17`. It is no script: it only compares.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -20,6 +20,20 @@ const DAY_MS: i64 = 86_400_000;
 const ALL_TIMES: RangeInclusive<i64> = i64::MIN..=i64::MAX;
 const BRACKETS: &str = "brackets work only as in (a OR b) c. Put a text with brackets in quotes";
 
+/// How a line is read. A stored search keeps its rules, or dead letters would be skipped or sent twice.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Rules {
+    /// With [`Case::Literal`], `key.id=5` is only text.
+    #[default]
+    V1,
+    V2,
+}
+
+impl Rules {
+    pub const NEWEST: Self = Self::V2;
+}
+
 pub struct Query {
     pub partitions: Option<BTreeSet<i32>>,
     pub offsets: Range<i64>,
@@ -27,6 +41,7 @@ pub struct Query {
     /// Whether Ottla 0.2 would take the line for something else.
     pub has_new_syntax: bool,
     ends_at_date: bool,
+    rules: Rules,
     terms: Vec<Term>,
 }
 
@@ -69,6 +84,10 @@ impl Query {
     /// # Errors
     /// A sentence that names the wrong term.
     pub fn parse(line: &str, now_ms: i64, case: Case) -> Result<Self, String> {
+        Self::parse_by(Rules::NEWEST, line, now_ms, case)
+    }
+
+    pub fn parse_by(rules: Rules, line: &str, now_ms: i64, case: Case) -> Result<Self, String> {
         let too_long = || format!("a search has at most {MAX_TERMS} terms and {MAX_LINE_BYTES} bytes");
         let spaced = (line.len() <= MAX_LINE_BYTES).then(|| words::split_at_spaces(line)).ok_or_else(too_long)?;
         let has_logic = spaced.len() > 2 && spaced.iter().any(|word| is_or(word) || is_and(word));
@@ -87,6 +106,7 @@ impl Query {
             times_ms: ALL_TIMES,
             has_new_syntax: words.len() != spaced.len(),
             ends_at_date: false,
+            rules,
             terms: Vec::new(),
         };
         let has_or = words.iter().any(|word| is_or(word));
@@ -116,7 +136,7 @@ impl Query {
             return self.limit(name, &words::unquoted(value), now_ms);
         }
 
-        let term = Term::parse(word, case)?;
+        let term = Term::parse(word, case, self.rules)?;
         let has_new_sign = ["==", "='", ":'", "[]", "[*]", "$."].iter().any(|sign| word.contains(sign));
         self.has_new_syntax |= has_new_sign && !matches!(term, Term::Anywhere(_));
         self.terms.push(term);
@@ -138,7 +158,7 @@ impl Query {
             return Err(BRACKETS);
         }
 
-        let terms = words.into_iter().map(|word| Term::parse(word, case)).collect::<Result<Vec<_>, _>>()?;
+        let terms = words.into_iter().map(|word| Term::parse(word, case, self.rules)).collect::<Result<Vec<_>, _>>()?;
         self.terms.extend(terms.into_iter().reduce(Term::or));
         self.has_new_syntax = true;
         Ok(())
@@ -199,14 +219,14 @@ impl Query {
 }
 
 impl Term {
-    fn parse(word: &str, case: Case) -> Result<Self, &'static str> {
+    fn parse(word: &str, case: Case, rules: Rules) -> Result<Self, &'static str> {
         match word.strip_prefix('-').filter(|rest| !rest.is_empty()) {
-            Some(rest) => Ok(Self::Not(Box::new(Self::positive(rest, case)?))),
-            None => Self::positive(word, case),
+            Some(rest) => Ok(Self::Not(Box::new(Self::positive(rest, case, rules)?))),
+            None => Self::positive(word, case, rules),
         }
     }
 
-    fn positive(word: &str, case: Case) -> Result<Self, &'static str> {
+    fn positive(word: &str, case: Case, rules: Rules) -> Result<Self, &'static str> {
         let (name, operator, spelled) = words::split(word).unwrap_or_default();
         let value = words::unquoted(spelled);
         let needle = || Needle::new(&value, operator != ":", case);
@@ -236,6 +256,8 @@ impl Term {
                     return Err("there are no patterns: use : for a part");
                 }
                 Some(("" | "$", _)) => field(),
+                // A field of the key has no other spelling.
+                Some(("key", _)) if may_be_field && rules != Rules::V1 => text()?.or(field()),
                 _ if may_be_field && case != Case::Literal => text()?.or(field()),
                 _ => text()?,
             },
