@@ -258,6 +258,27 @@ def test_case_is_ignored_only_if_nothing_matches_exactly(api: Api, name: str) ->
     assert api.get(f"topics/{name}/records", q="paid")["understood"]["terms"] == ['contains "paid" in any case']
 
 
+@pytest.mark.parametrize("case", ["literal", "ignore"])
+def test_times_in_fields_are_compared_as_instants(api: Api, name: str, case: str) -> None:
+    api.create(name)
+    schema_id = api.register(f"{name}-value", json.dumps({"type": "record", "name": name, "fields": [{"name": "at", "type": {"type": "long", "logicalType": "timestamp-micros"}}]}))
+    records = [{"value": {"text": json.dumps({"at": NOON_MS * 1000 + micros}), "schema_id": schema_id}} for micros in (-1, 0, 1)]
+    api.ok("POST", f"topics/{name}/records", {"records": records})
+    api.produce(name, [{"value": '{"at":"2024-01-31T07:00:00-05:00","code":"1-2-3"}'}])
+
+    wanted = {
+        ".at>=2024-01-31T12:00:00Z": [1, 2, 3],
+        ".at>2024-01-31T14:00:00+02:00": [2],
+        ".at<=2024-01-31T14:00+02:00": [0, 1, 3],
+        ".at=2024-01-31T12:00:00.000Z": [1, 3],
+        ".at!=2024-01-31T12:00Z": [0, 2],
+        '.at<"2024-01-31 12:00"': [0],
+        ".at:2024-01-31": [0, 1, 2, 3],
+        ".code=01-02-03": [],
+    }
+    assert {line: [one["offset"] for one in api.search(name, line, case=case)] for line in wanted} == wanted
+
+
 def test_a_line_that_finds_text_is_not_read_as_operators(api: Api, name: str) -> None:
     api.create(name)
     api.produce(name, [{"value": value} for value in ("404 NOT FOUND", "state=A x == y", '{"state":"A","note":""}')])

@@ -86,7 +86,7 @@ def store_ledger(api: Api, dead: str, ledger: dict[str, Any]) -> None:
         consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps(ledger), -1)})
 
 
-@pytest.mark.parametrize("line", ["-key.id=5"])
+@pytest.mark.parametrize("line", ["-key.id=5", ".at<2026-01-31T12:00:00Z"])
 def test_a_stored_search_keeps_its_first_rules(api: Api, name: str, line: str) -> None:
     api.create(name)
     api.create(dead := f"{name}.dead")

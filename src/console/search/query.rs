@@ -24,7 +24,7 @@ const BRACKETS: &str = "brackets work only as in (a OR b) c. Put a text with bra
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rules {
-    /// With [`Case::Literal`], `key.id=5` is only text.
+    /// With [`Case::Literal`], `key.id=5` is only text. Times in fields are text.
     #[default]
     V1,
     V2,
@@ -61,6 +61,8 @@ struct Comparison {
     path: Path,
     operator: &'static str,
     wanted: String,
+    /// In UTC.
+    wanted_time: Option<NaiveDateTime>,
     ignores_case: bool,
 }
 
@@ -231,7 +233,7 @@ impl Term {
         let value = words::unquoted(spelled);
         let needle = || Needle::new(&value, operator != ":", case);
         let text = || Needle::new(&unquoted(word), false, case).map(Self::Anywhere);
-        let field = || Self::Field(Comparison::new(name, operator, &value, case));
+        let field = || Self::Field(Comparison::new(name, operator, &value, case, rules));
 
         // `status=FAILED` can be a piece of a log line, or a field without its dot.
         let may_be_field = name.starts_with(char::is_alphabetic) && !value.is_empty() && !value.starts_with("//");
@@ -321,10 +323,18 @@ fn is_in_header(needle: &Needle, name: &[u8], value: Option<&[u8]>) -> bool {
 }
 
 impl Comparison {
-    fn new(name: &str, operator: &'static str, wanted: &str, case: Case) -> Self {
+    fn new(name: &str, operator: &'static str, wanted: &str, case: Case, rules: Rules) -> Self {
         let may_ignore = operator == ":" || (case == Case::Ignore && matches!(operator, "=" | "!="));
         let ignores_case = may_ignore && case.is_ignored_for(wanted);
-        Self { name: name.to_owned(), path: Path::parse(name), operator, wanted: wanted.to_owned(), ignores_case }
+        let wanted_time = field_time(wanted).filter(|_| operator != ":" && rules != Rules::V1);
+        Self {
+            name: name.to_owned(),
+            path: Path::parse(name),
+            operator,
+            wanted: wanted.to_owned(),
+            wanted_time,
+            ignores_case,
+        }
     }
 
     fn matches(&self, record: &Record<'_>, decoder: &mut Decoder) -> bool {
@@ -333,10 +343,20 @@ impl Comparison {
         let Some((json, dialect)) = decoder.json(self.path.part, record, times_as_text) else { return false };
 
         // Protobuf's JSON has large numbers as strings.
-        self.path.find(&json, dialect).into_iter().map(unquoted).any(|found| match self.ignores_case {
+        self.path.find(&json, dialect).into_iter().map(unquoted).any(|found| self.holds_for(&found))
+    }
+
+    fn holds_for(&self, found: &str) -> bool {
+        if let Some(wanted) = self.wanted_time
+            && let Some(found) = field_time(found)
+        {
+            return allows(self.operator, Some(found.cmp(&wanted)));
+        }
+
+        match self.ignores_case {
             true => compare(&found.to_lowercase(), self.operator, &self.wanted.to_lowercase()),
-            false => compare(&found, self.operator, &self.wanted),
-        })
+            false => compare(found, self.operator, &self.wanted),
+        }
     }
 }
 
@@ -344,12 +364,22 @@ impl Comparison {
 fn time_ms(text: &str, now_ms: i64) -> Option<i64> {
     let units = [('s', 1000), ('m', 60_000), ('h', 3_600_000), ('d', 86_400_000), ('w', 604_800_000)];
     let age = |(unit, unit_ms): (char, i64)| text.strip_suffix(unit)?.parse::<i64>().ok()?.checked_mul(unit_ms);
-    let local =
-        |rest: &str| format!("{}{rest}", text.trim_end_matches('Z').replace(' ', "T")).parse::<NaiveDateTime>().ok();
     (text.parse().ok())
         .or_else(|| now_ms.checked_sub(units.into_iter().find_map(age)?))
-        .or_else(|| Some(DateTime::parse_from_rfc3339(text).ok()?.timestamp_millis()))
-        .or_else(|| Some(["", ":00", "T00:00:00"].into_iter().find_map(local)?.and_utc().timestamp_millis()))
+        .or_else(|| Some(utc_time(text)?.and_utc().timestamp_millis()))
+}
+
+fn utc_time(text: &str) -> Option<NaiveDateTime> {
+    let local =
+        |rest: &str| format!("{}{rest}", text.trim_end_matches('Z').replace(' ', "T")).parse::<NaiveDateTime>().ok();
+    let with_zone = text.parse().or_else(|_| DateTime::parse_from_str(&text.replace(' ', "T"), "%FT%R%z"));
+    with_zone.ok().map(|time| time.naive_utc()).or_else(|| ["", ":00", "T00:00:00"].into_iter().find_map(local))
+}
+
+/// It needs a full date, because a code such as `1-2-3` is no time.
+fn field_time(text: &str) -> Option<NaiveDateTime> {
+    let has_date = matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..]);
+    if has_date { utc_time(text) } else { None }
 }
 
 fn compare(found: &str, operator: &str, wanted: &str) -> bool {
@@ -360,8 +390,11 @@ fn compare(found: &str, operator: &str, wanted: &str) -> bool {
         }
         _ => Some(found.cmp(wanted)),
     };
+    if operator == ":" { found.contains(wanted) } else { allows(operator, order) }
+}
+
+fn allows(operator: &str, order: Option<Ordering>) -> bool {
     match (operator, order) {
-        (":", _) => found.contains(wanted),
         ("!=", order) => order != Some(Ordering::Equal),
         (_, Some(Ordering::Less)) => operator.contains('<'),
         (_, Some(Ordering::Equal)) => operator.contains('='),
