@@ -81,12 +81,20 @@ def test_a_field_of_the_key_needs_no_case(api: Api, name: str, line: str, arrive
     assert drain(api, dead) == 3 - len(arrived)
 
 
+def test_a_letter_must_be_within_each_limit(api: Api, name: str) -> None:
+    api.create(name)
+    api.create(dead := f"{name}.dead")
+    api.produce(dead, letters(name, range(10)))
+    assert [drain(api, dead, q=line) for line in ("offset:5.. offset:..7", "offset:2 offset:1", "partition:1 partition:0")] == [3, 0, 0]
+    assert keys(api, name) == [5, 6, 7]
+
+
 def store_ledger(api: Api, dead: str, ledger: dict[str, Any]) -> None:
     with contextlib.closing(KafkaConsumer(bootstrap_servers=api.node.bootstrap, group_id=f"ottla-send-back-{dead}", enable_auto_commit=False)) as consumer:
         consumer.commit({TopicPartition(dead, 0): OffsetAndMetadata(0, json.dumps(ledger), -1)})
 
 
-@pytest.mark.parametrize("line", ["-key.id=5", ".at<2026-01-31T12:00:00Z"])
+@pytest.mark.parametrize("line", ["-key.id=5", ".at<2026-01-31T12:00:00Z", "from:9 from:1", "to:1 to:9"])
 def test_a_stored_search_keeps_its_first_rules(api: Api, name: str, line: str) -> None:
     api.create(name)
     api.create(dead := f"{name}.dead")

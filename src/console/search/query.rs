@@ -24,7 +24,7 @@ const BRACKETS: &str = "brackets work only as in (a OR b) c. Put a text with bra
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Rules {
-    /// With [`Case::Literal`], `key.id=5` is only text. Times in fields are text.
+    /// With [`Case::Literal`], `key.id=5` is only text. Times in fields are text. The last `from:` and `to:` count.
     #[default]
     V1,
     V2,
@@ -40,9 +40,24 @@ pub struct Query {
     pub times_ms: RangeInclusive<i64>,
     /// Whether Ottla 0.2 would take the line for something else.
     pub has_new_syntax: bool,
-    ends_at_date: bool,
+    /// Each `from:` and each `to:`.
+    starts_ms: Vec<i64>,
+    ends: Vec<End>,
     rules: Rules,
     terms: Vec<Term>,
+}
+
+struct End {
+    time_ms: i64,
+    is_date: bool,
+}
+
+impl End {
+    /// `from:` and `to:` with the same date mean that day.
+    fn last_ms(&self, from_ms: i64) -> i64 {
+        let is_whole_day = self.is_date && (self.time_ms..self.time_ms + DAY_MS).contains(&from_ms);
+        if is_whole_day { self.time_ms + DAY_MS - 1 } else { self.time_ms }
+    }
 }
 
 enum Term {
@@ -107,7 +122,8 @@ impl Query {
             offsets: 0..i64::MAX,
             times_ms: ALL_TIMES,
             has_new_syntax: words.len() != spaced.len(),
-            ends_at_date: false,
+            starts_ms: Vec::new(),
+            ends: Vec::new(),
             rules,
             terms: Vec::new(),
         };
@@ -121,16 +137,22 @@ impl Query {
             added.map_err(|advice| format!("cannot search for {}: {advice}", group.join(" ")))?;
         }
 
-        // `from:` and `to:` with the same date mean that day.
-        let (from_ms, to_ms) = query.times_ms.clone().into_inner();
-        if query.ends_at_date && (to_ms..to_ms + DAY_MS).contains(&from_ms) {
-            query.times_ms = from_ms..=to_ms + DAY_MS - 1;
-            query.has_new_syntax = true;
-        }
+        query.intersect_times();
         if query.times_ms.is_empty() {
             return Err("cannot search from a time that is after to: swap them".to_owned());
         }
         Ok(query)
+    }
+
+    fn intersect_times(&mut self) {
+        let count = if self.rules == Rules::V1 { 1 } else { MAX_TERMS };
+        let from_ms = self.starts_ms.iter().rev().take(count).copied().fold(i64::MIN, i64::max);
+        let to_ms = self.ends.iter().rev().take(count).map(|end| end.last_ms(from_ms)).fold(i64::MAX, i64::min);
+        self.times_ms = from_ms..=to_ms;
+
+        // Ottla 0.2 takes the last of each, as it is written.
+        self.has_new_syntax |= self.starts_ms.last().is_some_and(|start_ms| *start_ms != from_ms);
+        self.has_new_syntax |= self.ends.last().is_some_and(|end| end.time_ms != to_ms);
     }
 
     fn add(&mut self, word: &str, now_ms: i64, case: Case) -> Result<(), &'static str> {
@@ -169,20 +191,18 @@ impl Query {
     fn limit(&mut self, name: &str, value: &str, now_ms: i64) -> Result<(), &'static str> {
         let time = || time_ms(value, now_ms).ok_or("write a time as 90s, 15m, 2h, 7d or 2026-01-31T12:00:00Z");
         match name {
-            "from" => self.times_ms = time()?..=*self.times_ms.end(),
-            "to" => {
-                self.times_ms = *self.times_ms.start()..=time()?;
-                self.ends_at_date = value.parse::<NaiveDate>().is_ok();
-            }
+            "from" => self.starts_ms.push(time()?),
+            "to" => self.ends.push(End { time_ms: time()?, is_date: value.parse::<NaiveDate>().is_ok() }),
             "offset" => {
                 let (first, last) = value.split_once("..").unwrap_or((value, value));
                 let number = |text: &str, default: i64| if text.is_empty() { Some(default) } else { text.parse().ok() };
                 let (first, last) = number(first, 0).zip(number(last, i64::MAX)).ok_or("write 5, 5..9, 5.. or ..9")?;
-                self.offsets = first..last.saturating_add(1);
+                self.offsets = self.offsets.start.max(first)..self.offsets.end.min(last.saturating_add(1));
             }
             _ => {
                 let partitions: Result<BTreeSet<i32>, _> = value.split(',').map(str::parse).collect();
-                self.partitions = Some(partitions.map_err(|_| "write numbers, such as partition:0,2")?);
+                let partitions = partitions.map_err(|_| "write numbers, such as partition:0,2")?;
+                self.partitions = Some(self.partitions.as_ref().unwrap_or(&partitions) & &partitions);
             }
         }
         Ok(())
@@ -206,7 +226,10 @@ impl Query {
         let mut terms: Vec<String> = self.terms.iter().map(Term::to_string).collect();
         if let Some(partitions) = &self.partitions {
             let numbers: Vec<String> = partitions.iter().map(i32::to_string).collect();
-            terms.push(format!("partition {}", numbers.join(" or ")));
+            terms.push(match numbers.is_empty() {
+                true => "no partition (write several as partition:0,2)".to_owned(),
+                false => format!("partition {}", numbers.join(" or ")),
+            });
         }
         match self.offsets {
             Range { start: 0, end: i64::MAX } => {}
