@@ -8,7 +8,7 @@ import shutil
 import content
 import pytest
 from confluent_kafka import KafkaException
-from harness import CENTURY_MS, HOME, Node, Site, ottla, until
+from harness import CENTURY_MS, HOME, Node, Process, Site, ottla, until
 from jars import brokers
 
 
@@ -309,14 +309,16 @@ def test_a_kafka_that_has_lost_power_waits_for_brokers_that_are_swapped_later(is
                 node.changes |= {"process.roles": "broker", "listeners": node.listeners()}
             (node.folders[0] / ".kafka_cleanshutdown").unlink()
 
-        # It does not count as the only broker at its second start either.
-        for is_first in (True, False):
+        def start_and_see_it_wait() -> Process:
             process = voter.spawn_ottla()
             process.wait_for("it serves", lambda: brokers.serves(voter.port))
-            until("a decision", lambda process=process: "partitions wait for brokers" in process.log() or has_leader(voter))
+            until("a decision", lambda: "partitions wait for brokers" in process.log() or has_leader(voter))
             assert not has_leader(voter)
-            if is_first:
-                process.stop()
+            return process
+
+        start_and_see_it_wait().stop()
+        # It does not count as the only broker at its second start either.
+        start_and_see_it_wait()
 
         late.spawn_ottla()
         if is_one_lost:
