@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use crate::log::last_markers::{LastMarker, Position};
-use crate::types::TopicIdPartition;
+use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// The tagged field of WriteTxnMarkers: a topic of the request has [`Seen`] by partition, and a partition of the
 /// response has [`Landed`].
@@ -85,6 +85,8 @@ pub struct Receipts {
     pub(super) all_since_epoch: Option<i16>,
     /// Records about this producer epoch and later ones are lost.
     pub(super) lost_from_epoch: Option<i16>,
+    /// Rewinds up to these epochs have taken no records of the current transaction (`shard/rewound_partitions.rs`).
+    pub(super) earlier_rewinds: BTreeMap<TopicIdPartition, LeaderEpoch>,
 }
 
 impl Receipts {
@@ -106,6 +108,7 @@ impl Receipts {
 
     /// Takes the answers of all partitions of a transaction.
     pub(super) fn add(&mut self, answers: &[(TopicIdPartition, Option<Landed>)], is_committed: bool) {
+        self.earlier_rewinds.clear();
         if self.topics.values().map(BTreeMap::len).sum::<usize>() > MOST_RECEIPTS {
             self.topics.clear();
             self.all_since_epoch = None;

@@ -3,6 +3,7 @@
 //! Reads no clock and does no IO.
 
 mod rewound;
+mod rewound_partitions;
 mod surveyed;
 
 use ahash::HashMap;
@@ -314,7 +315,8 @@ impl TransactionShard {
         self.check_surveyed(id, partitions)?;
         let known = self.get(id).ok_or(ResponseError::InvalidProducerIdMapping)?;
         let added = known.add(producer, partitions, version, effects.now_ms);
-        if let Some(next) = added.map_err(|refusal| self.delayed(id, refusal))? {
+        if let Some(mut next) = added.map_err(|refusal| self.delayed(id, refusal))? {
+            self.note_earlier_rewinds(id, partitions, &mut next);
             self.change(id, next, effects)?;
         }
         Ok(())
@@ -354,6 +356,9 @@ impl TransactionShard {
             Ended::Before(_) if self.may_have_gone_on(id) => Err(self.delayed(id, Refusal::Completing)),
             Ended::Before(producer) => Ok(producer),
             Ended::Now(next, told) => {
+                if end.commit {
+                    self.abort_if_partition_is_rewound(id, effects)?;
+                }
                 self.change(id, next, effects)?;
                 Ok(told)
             }
@@ -377,6 +382,7 @@ impl TransactionShard {
         known.ending = None;
         let waiting = std::mem::take(&mut known.waiting);
         let ended = Transaction { receipts, ..Transaction::clone(&known.transaction) };
+        self.warn_if_partition_is_rewound(id);
         if let Some(next) = ended.complete(effects.now_ms)
             && let Err(error) = self.change(id, next, effects)
         {
