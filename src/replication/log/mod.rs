@@ -18,6 +18,7 @@ pub mod producers;
 pub mod read;
 mod refused;
 pub mod removal;
+pub mod reopened;
 pub mod repair;
 #[cfg(test)]
 pub(crate) mod tests;

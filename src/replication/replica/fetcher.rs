@@ -478,12 +478,12 @@ impl Session {
                     Ok(None) => {}
                     // A full disk gets space back when it deletes what the leader has deleted.
                     Err(ReplicaError::Log(error)) if error.is_refusal() => {
-                        followed.follow(&data).await?;
+                        followed.follow(&data, replicator).await?;
                         return Err(error.into());
                     }
                     Err(error) => return Err(error),
                 }
-                followed.follow(&data).await
+                followed.follow(&data, replicator).await
             };
             let next = match taken.await.unwrap_or_else(|error| followed.failed(&error)) {
                 // Its next batch was too large for the trial.
@@ -577,7 +577,7 @@ impl Followed {
     }
 
     /// Takes over what an answer says about the leader's log.
-    async fn follow(&self, data: &PartitionData) -> Result<Next, ReplicaError> {
+    async fn follow(&self, data: &PartitionData, replicator: &Replicator) -> Result<Next, ReplicaError> {
         if self.check != Check::Passed {
             return Ok(Next::Rest);
         }
@@ -613,7 +613,7 @@ impl Followed {
             // With that error, the leader sends the end of its log.
             log_end_offset: data.high_watermark,
         };
-        self.partition.follow_leader(&leader, self.leader_epoch).await?;
+        self.partition.follow_leader(&leader, self.leader_epoch, replicator.replicas.brokers()).await?;
         Ok(Next::Fetch)
     }
 

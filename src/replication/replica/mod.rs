@@ -24,6 +24,7 @@ pub mod partition;
 pub mod pending_changes;
 pub mod produced;
 pub mod removals;
+pub mod reopening;
 pub mod replicator;
 pub mod rows;
 pub mod scrub;

@@ -338,7 +338,7 @@ impl World {
             if !answer.records.is_empty() && !is_outdated {
                 partition.append_replicated(&answer.records, answer.leader_epoch)?.done().await?;
             }
-            partition.follow_leader(&answer.log, answer.leader_epoch).await
+            partition.follow_leader(&answer.log, answer.leader_epoch, None).await
         };
         let taken = taken.await;
         let (location, end_offset) = (answer.log.location, partition.log().end_offset());

@@ -12,6 +12,7 @@ use super::{History, LogError, LogState, PartitionLog, compaction, producer_row,
 use crate::log::append::BatchInfo;
 use crate::log::epochs::EpochEntry;
 use crate::log::removal::{Reason, removable_end};
+use crate::log::reopened::Reopened;
 use crate::log::transactions;
 use crate::protocol::batch_error::BatchError;
 use crate::protocol::record_batch::{ATTRIBUTES_AT, BatchHeader, Batches};
@@ -223,8 +224,17 @@ impl PartitionLog {
     /// `end_offset` must be the beginning of a batch. Epochs, producers and transactions go back, too. When this returns, the truncation is queued; the future ends when it is
     /// done.
     pub fn truncate(self: &Arc<Self>, end_offset: i64) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
+        self.truncate_and_reopen(end_offset, &[])
+    }
+
+    /// As [`Self::truncate`], also below the high watermark. `reopened` comes from the leader's [`Self::open_at`].
+    pub fn truncate_and_reopen(
+        self: &Arc<Self>,
+        end_offset: i64,
+        reopened: &[Reopened],
+    ) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
         self.listener.removed(Reason::Diverged, end_offset.max(self.start_offset())..self.end_offset());
-        let begun = self.begin_truncation(end_offset, false);
+        let begun = self.begin_truncation(end_offset, false, reopened);
         Self::truncated(begun)
     }
 
@@ -236,7 +246,12 @@ impl PartitionLog {
     }
 
     /// `None` if there is nothing to remove. `forgets_all`: nothing before `end_offset` counts any more.
-    fn begin_truncation(self: &Arc<Self>, end_offset: i64, forgets_all: bool) -> Result<Option<Pending>, LogError> {
+    fn begin_truncation(
+        self: &Arc<Self>,
+        end_offset: i64,
+        forgets_all: bool,
+        reopened: &[Reopened],
+    ) -> Result<Option<Pending>, LogError> {
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.lock();
         if self.truncating.load(Ordering::Acquire) {
@@ -249,11 +264,13 @@ impl PartitionLog {
         let kept_to = if forgets_all { 0 } else { end_offset };
         // Also without records to remove: an epoch without records would differ from the leader's for ever (KAFKA-10706).
         rows.extend(epochs.trim_end(kept_to));
-        let ended = self.ended_from(kept_to)?;
-        let producers = match forgets_all {
+        let mut ended = self.ended_from(kept_to)?;
+        ended.extend(reopened.iter().map(|one| one.ended_at(end_offset)));
+        let mut producers = match forgets_all {
             true => loaded.producers.iter().map(|(id, _)| (id, None)).collect(),
             false => loaded.producers.before(end_offset, &ended),
         };
+        reopened.iter().for_each(|one| one.restore_epoch(&mut producers));
         if !has_records && rows.is_empty() && producers.is_empty() && ended.is_empty() {
             return Ok(None);
         }
@@ -320,7 +337,7 @@ impl PartitionLog {
         self.listener.removed(reason, earlier);
 
         // Producers and transactions may have gone on in the records that this log never gets.
-        let truncated = self.begin_truncation(self.start_offset().min(offset), true);
+        let truncated = self.begin_truncation(self.start_offset().min(offset), true, &[]);
         let begun = truncated.as_ref().map_err(LogError::clone).and_then(|_| self.begin_at(offset, history, reason));
         let truncated = Self::truncated(truncated);
         async move {

@@ -130,6 +130,39 @@ async fn a_transaction_without_its_marker_is_open_again() {
 }
 
 #[tokio::test]
+async fn a_log_that_is_cut_anywhere_has_the_transactions_open_that_it_had_there() {
+    let steps: [fn(&Arc<PartitionLog>) -> i64; 9] = [
+        |log| produce(log, 7, 0, 0),
+        |log| produce(log, 8, 0, 0),
+        |log| produce(log, 7, 0, 2),
+        |log| end(log, 7, 1, true),
+        |log| end(log, 7, 1, true),
+        |log| produce(log, 7, 1, 0),
+        |log| end(log, 8, 1, true),
+        |log| end(log, 9, 1, true),
+        |log| end(log, 7, 2, true),
+    ];
+    let open = |log: &PartitionLog| -> Vec<_> {
+        let all = producers(log).into_iter();
+        all.filter_map(|(id, entry)| Some((id, entry.producer_epoch, entry.current_txn_first_offset?))).collect()
+    };
+
+    for kept in 0..steps.len() {
+        let Fixture { log, heard, store } = fixture();
+        let mut history = Vec::new();
+        for step in steps {
+            history.push((open(&log), log.open_at(log.end_offset()).expect("rows"), step(&log)));
+        }
+        heard.unstable.committed(0, log.end_offset(), 0);
+
+        let (expected, found, cut) = history[kept].clone();
+        log.truncate_and_reopen(cut, &found).await.expect("truncated");
+        assert_eq!(open(&log), expected, "at {cut}");
+        assert_eq!(open(&reopened(store).log), expected, "at {cut}, after a restart");
+    }
+}
+
+#[tokio::test]
 async fn a_reader_learns_that_the_log_start_has_passed_it() {
     let Fixture { log, .. } = with_transactions();
     let range =

@@ -9,7 +9,9 @@ use tracing::error;
 use super::{Partition, ReplicaError};
 use crate::cluster::NO_LEADER;
 use crate::log::LogError;
+use crate::peers::brokers::Brokers;
 use crate::replica::followers::{FollowerFetch, LEADER_WENT_BACK};
+use crate::replica::reopening;
 use crate::replica::truncated;
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -95,13 +97,15 @@ impl Partition {
         &self,
         offset: i64,
         leader_epoch: LeaderEpoch,
+        brokers: Option<&Brokers>,
     ) -> Result<(), ReplicaError> {
+        let reopened = reopening::ask(brokers, self, leader_epoch, offset).await?;
         truncated::save_fork(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
 
         let truncated = {
             let _unchanged = self.check_follower(leader_epoch)?;
-            self.log.truncate(offset)
+            self.log.truncate_and_reopen(offset, &reopened)
         };
         error!(topic = %self.topic, partition = self.id().partition, offset, "this replica and its leader have different records of one leader epoch: a machine went back in time, for example to a snapshot. This replica's records are now in truncated/ of its log directory");
         if self.is_counted_on.load(Ordering::Acquire) {

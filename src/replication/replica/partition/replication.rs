@@ -11,8 +11,10 @@ use super::recovery::RECOVERY_CHECK;
 use super::{Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
 use crate::log::removal::Reason;
+use crate::peers::brokers::Brokers;
 use crate::protocol::record_batch::{BatchView, Batches};
 use crate::replica::followers::{Awaited, FollowerFetch, Followers};
+use crate::replica::reopening;
 use crate::replica::stalls;
 use crate::replica::truncated;
 use crate::replica::waiters::OffsetWait;
@@ -361,10 +363,19 @@ impl Partition {
     }
 
     /// Adapts this log to the leader's: removes what the leader does not have, or takes over its high watermark and start.
-    pub async fn follow_leader(&self, leader: &LeaderLog, leader_epoch: LeaderEpoch) -> Result<(), ReplicaError> {
+    pub async fn follow_leader(
+        &self,
+        leader: &LeaderLog,
+        leader_epoch: LeaderEpoch,
+        brokers: Option<&Brokers>,
+    ) -> Result<(), ReplicaError> {
         let mut needs_refill = false;
+        let mut reopened = Vec::new();
         if let Some(cut) = self.truncation_offset(leader)? {
             // In boxes, so that other answers need no space for them.
+            if cut < self.high_watermark() || self.has_missed_rewind() {
+                reopened = Box::pin(reopening::ask(brokers, self, leader_epoch, cut)).await?;
+            }
             needs_refill = Box::pin(self.plan_refill(cut)).await?;
             Box::pin(self.save_tail(leader, leader_epoch, cut)).await?;
         } else if self.has_missed_rewind() {
@@ -396,7 +407,7 @@ impl Partition {
                     // missed the markers of its open transactions.
                     match leader.log_start_offset {
                         start @ 1.. if cut <= start => Some(Box::pin(log.start_over_at(start))),
-                        _ => Some(Box::pin(log.truncate(cut))),
+                        _ => Some(Box::pin(log.truncate_and_reopen(cut, &reopened))),
                     }
                 }
                 Location::Outside if end_offset <= leader.log_start_offset => {
@@ -404,7 +415,7 @@ impl Partition {
                     info!(partition = %id, from = end_offset, to = start, "the leader no longer has the next records; starting over");
                     Some(Box::pin(log.start_over_at(start)))
                 }
-                Location::Outside => Some(Box::pin(log.truncate(leader.log_end_offset))),
+                Location::Outside => Some(Box::pin(log.truncate_and_reopen(leader.log_end_offset, &reopened))),
             }
         };
         if let Some(changed) = changed {
