@@ -6,12 +6,14 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+import disk_policy
 from backups import BACK_UP, RESTORE, PageNode
 from confirmed_retention import EAGER, QUICK, faketime, until_cleaned, write_one_key
 from confluent_kafka import Producer
 from load import flush
-from losses import RECORDS, create, read
+from losses import RECORDS, create, log_dirs, read, write
 from nodes import Cluster, Node, eventually, free_ports, tool, until
+from replication import until_in_sync
 from status_pages import page
 from wire import records
 from wire.connection import Connection
@@ -196,3 +198,81 @@ def test_a_retry_is_not_written_twice_after_a_jump_of_the_clock() -> None:
         assert send(old) == 1
         eventually("an idle producer expires", lambda: send(old) > 1)
         assert send(recent) == 0, "the retry is written again"
+
+
+def test_a_broker_learns_of_a_jump_that_it_has_missed() -> None:
+    """It is stopped during the jump, and later gets a new disk."""
+    cluster = Cluster(settings=SETTINGS)
+    with filled(cluster) as (node, clock):
+        third = cluster.nodes[3]
+        create(node, "copied", "3:1:2")
+        write(node, "copied", "value")
+        for has_new_disk in (False, True):
+            assert third.stop() == 0
+            clock.write_text("+8d")
+            eventually("the others have noticed", lambda: all(map(reports_jump, cluster.running())))
+            if has_new_disk:
+                third.empty()
+            cluster.restart(third)
+
+            until_in_sync(cluster, 3, "copied")
+            tool("leader-election", "--election-type", "preferred", "--topic", "copied", "--partition", 0, node=node)
+            until_cleaned(node, 3)
+            tool("topics", "--delete", "--topic", "expires|shrinks", node=node)
+            assert disk_policy.start(node, "copied") == 0
+
+
+def test_a_jump_is_noted_after_a_failed_write_and_outlasts_a_move_of_the_metadata() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS, log_dirs=2)
+    with filled(cluster) as (node, clock):
+        first, second = log_dirs(node)
+        note = first / "history" / "clock.json"
+        until("the time is noted", note.exists)
+        note.unlink()
+        note.mkdir()
+        clock.write_text("+8d")
+        until("the write fails", lambda: "cannot note the time" in node.log)
+        note.rmdir()
+        eventually("it is repeated", note.exists, 30)
+
+        assert node.stop() == 0
+        (first / "quorum").rename(second / "quorum")
+        node.settings["metadata.log.dir"] = second
+        cluster.restart(node)
+        check_all_is_kept(node)
+
+
+def test_a_full_disk_spares_the_unread_records_of_a_group_that_committed_before_a_jump() -> None:
+    cluster = Cluster(voters=1, settings=SETTINGS | {"ottla.disk.budget.bytes": 64 << 20})
+    with filled(cluster) as (node, clock):
+        create(node, "busy", "1")
+        restart_ahead(cluster, clock)
+        disk_policy.write(node, "busy", range(300))
+        until("the policy deletes", lambda: disk_policy.start(node, "busy") > 0)
+        assert disk_policy.start(node, "records") == 0
+
+
+def test_a_transactional_id_outlasts_a_jump() -> None:
+    def start(name: str) -> Producer:
+        producer = Producer({"bootstrap.servers": node.bootstrap, "transactional.id": name, "log_level": 0})
+        producer.init_transactions(60)
+        return producer
+
+    cluster = Cluster(voters=1, settings=SETTINGS | {"transaction.state.log.num.partitions": 1})
+    node = cluster.nodes[1]
+    clock = fake_clock(cluster)
+    clock.write_text("-8d")
+    with cluster:
+        start("expired")
+        assert node.stop() == 0
+        # Without the note, these days count.
+        (log_dirs(node)[0] / "history" / "clock.json").unlink(missing_ok=True)
+        clock.write_text("+0")
+        cluster.restart(node)
+        start("recent")
+        until("the time is noted", (log_dirs(node)[0] / "history" / "clock.json").exists)
+
+        node.settings["transaction.remove.expired.transaction.cleanup.interval.ms"] = 100
+        restart_ahead(cluster, clock)
+        until("ids expire", lambda: "expired" not in tool("transactions", "list", node=node))
+        assert "recent" in tool("transactions", "list", node=node)

@@ -16,6 +16,7 @@ use crate::replica::clock_jumps::{NOTE_FILE, RetentionTime};
 
 /// The note's age looks like a stop to the next start, so this must be well below the least jump.
 const INTERVAL: Duration = Duration::from_secs(600);
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// `None` at the first start of this version.
 fn read(directory: &Path) -> Option<RetentionTime> {
@@ -28,30 +29,31 @@ fn read(directory: &Path) -> Option<RetentionTime> {
 
 /// Call it before anything expires. Blocks.
 pub(super) fn resume(config: &BrokerConfig, replicas: &ReplicaManager) {
-    let directory = config.metadata_log_dir();
+    // The note stays behind if people move the metadata to another directory.
+    let mut directories = std::iter::once(config.metadata_log_dir()).chain(config.log_dirs());
     if config.retention_trust_clock {
         // Usually there is none. An old one would look like a long stop when the setting is removed.
-        let _ = fs::remove_file(path_in(&directory, NOTE_FILE));
+        directories.for_each(|directory| drop(fs::remove_file(path_in(&directory, NOTE_FILE))));
     } else {
-        replicas.clock_jumps().watch(read(&directory));
+        replicas.clock_jumps().watch(directories.find_map(|directory| read(&directory)));
     }
 }
 
 /// Runs for ever.
 pub(super) async fn keep(broker: Arc<Broker>) {
     let jumps = broker.replicas.clock_jumps();
-    let mut has_warned = false;
+    let mut has_failed = false;
     loop {
-        let _ = timeout(INTERVAL, jumps.next_news()).await;
+        let _ = timeout(if has_failed { RETRY_AFTER } else { INTERVAL }, jumps.next_news()).await;
         let Some(time) = jumps.last() else { continue };
 
         let result = write(broker.config().metadata_log_dir(), time).await;
         if let Err(error) = &result
-            && !has_warned
+            && !has_failed
         {
-            warn!(%error, file = NOTE_FILE, "cannot note the time; after a restart, records may stay longer than their retention");
+            warn!(%error, file = NOTE_FILE, "cannot note the time, so the next start may misjudge the age of records; trying again");
         }
-        has_warned = result.is_err();
+        has_failed = result.is_err();
     }
 }
 

@@ -179,7 +179,8 @@ async fn remove_strays(broker: &Broker, interval: Duration, delay_ms: i64) {
             _ = ticks.tick() => {}
             () = broker.replicas.next_suspension() => {}
         }
-        let (image, now_ms) = (broker.cluster.image(), broker.clock.wall_ms());
+        let image = broker.cluster.image();
+        let now_ms = broker.replicas.clock_jumps().now_for_ms(broker.clock.wall_ms(), delay_ms);
         if let Err(error) = broker.replicas.remove_strays(&image, now_ms, delay_ms).await {
             warn!(%error, "cannot remove partitions that were set aside");
         }
@@ -300,7 +301,7 @@ async fn wait_for_time(broker: &Broker) -> RetentionTime {
             return time;
         }
         if warns_at.take_if(|at| *at <= Instant::now()).is_some() {
-            warn!("retention and compaction wait until the quorum confirms that this broker has the newest settings");
+            warn!("retention and compaction wait until the quorum confirms that this broker has the newest settings, and up to five minutes for brokers that may have seen the clock jump");
         }
         tokio::time::sleep(CONFIRMATION_RETRY).await;
     }

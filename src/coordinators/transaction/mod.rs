@@ -124,6 +124,8 @@ impl TransactionCoordinator {
                     .all(|index| here(index).is_some_and(|one| shares_fate(&image, &replicas, state_partition, &one)))
             })
         };
+        let replicas = Arc::clone(&markers.replicas);
+        let without_jumps = move |wall_ms, period_ms| replicas.clock_jumps().now_for_ms(wall_ms, period_ms);
         let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(1).max(1));
         Arc::new_cyclic(|coordinator: &Weak<Self>| {
             let for_shards = Arc::clone(&cluster);
@@ -151,6 +153,7 @@ impl TransactionCoordinator {
                 sweep_interval: millis(config.transaction_abort_timed_out_transaction_cleanup_interval_ms),
                 expiry_interval: millis(config.transaction_remove_expired_transaction_cleanup_interval_ms),
                 expiration_ms: i64::from(config.transactional_id_expiration_ms),
+                without_jumps: Box::new(without_jumps),
                 endings: AtomicU64::new(0),
                 lost_records: Arc::clone(&lost_records),
                 rewound: Arc::default(),

@@ -53,6 +53,8 @@ pub struct Surroundings {
     pub expiry_interval: Duration,
     /// `transactional.id.expiration.ms`
     pub expiration_ms: i64,
+    /// See [`crate::replica::clock_jumps::ClockJumps::now_for_ms`].
+    pub without_jumps: Box<dyn Fn(i64, i64) -> i64 + Send + Sync>,
     pub endings: AtomicU64,
     /// Notified when a shard has loaded a log that has lost records.
     pub lost_records: Arc<Notify>,
@@ -545,7 +547,8 @@ impl TransactionShard {
     }
 
     fn forget_expired(&mut self, effects: &mut TransactionEffects) {
-        let (now_ms, expiration_ms) = (effects.now_ms, self.around.expiration_ms);
+        let expiration_ms = self.around.expiration_ms;
+        let now_ms = (self.around.without_jumps)(effects.now_ms, expiration_ms);
         for id in self.some(|transaction| transaction.is_forgotten(now_ms, expiration_ms)) {
             let Some(known) = self.known.remove(&id) else { continue };
             effects.cut();

@@ -36,6 +36,7 @@ impl World {
             sweep_interval: HOUR,
             expiry_interval: HOUR,
             expiration_ms: i64::MAX,
+            without_jumps: Box::new(|wall_ms, _| wall_ms),
             endings: AtomicU64::new(0),
             lost_records: Arc::default(),
             rewound: Arc::default(),

@@ -7,14 +7,22 @@
 //!                    a record with this timestamp is 7 hours old
 //! ```
 //!
-//! So a jump lengthens each retention until the broker has run for that retention. Records then take no more space than
-//! without the jump, and a lowered retention works at once.
+//! So a jump lengthens each retention until the broker has run for that retention. A lowered retention works at once.
+//! Records take more space than without the jump only if the clock had jumped back before.
+//!
+//! A broker that was stopped or has a new disk asks the others for the jumps that it has missed (`confirmed_time.rs`).
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::warn;
+
+use crate::types::BrokerId;
 
 /// Has the last [`RetentionTime`], in the folder `history`.
 pub const NOTE_FILE: &str = "clock.json";
@@ -23,6 +31,9 @@ pub const HOUR_MS: i64 = 3_600_000;
 
 /// A restart takes less, and a wrong time zone moves the clock further.
 const LEAST_JUMP_MS: i64 = HOUR_MS * 5 / 6;
+
+/// A broker that stays away must not let the disks of the others fill.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(300);
 
 /// Enough for three years of nightly stops.
 const MOST_JUMPS: usize = 1000;
@@ -38,6 +49,12 @@ impl Jump {
     fn size_ms(self) -> i64 {
         self.to_ms.saturating_sub(self.from_ms)
     }
+
+    /// Each broker notices a jump at its own next check.
+    fn is_same(self, other: Self) -> bool {
+        let apart_ms = self.from_ms.abs_diff(other.from_ms).max(self.to_ms.abs_diff(other.to_ms));
+        apart_ms < LEAST_JUMP_MS.unsigned_abs()
+    }
 }
 
 /// A time of the wall clock, with the jumps that led to it. The default is the year 1970.
@@ -49,10 +66,12 @@ pub struct RetentionTime {
 }
 
 impl RetentionTime {
-    /// How far the clock has jumped ahead while the broker saw the last `period_ms` pass.
+    /// How far the clock has jumped ahead while the broker saw the last `period_ms` pass. An earlier jump back does not
+    /// lessen that, because the records in between have the timestamps of a clock that was behind.
     pub fn jumped_ms(&self, period_ms: i64) -> i64 {
         let mut seen_ms = 0_i64;
         let mut jumped_ms = 0_i64;
+        let mut most_ms = 0;
         let mut until_ms = self.now_ms;
         for jump in self.jumps.iter().rev() {
             seen_ms = seen_ms.saturating_add(until_ms.saturating_sub(jump.to_ms).max(0));
@@ -60,9 +79,10 @@ impl RetentionTime {
                 break;
             }
             jumped_ms = jumped_ms.saturating_add(jump.size_ms());
+            most_ms = jumped_ms.max(most_ms);
             until_ms = jump.from_ms;
         }
-        jumped_ms.max(0)
+        most_ms
     }
 
     /// The time to compare with a timestamp that expires after `period_ms`.
@@ -73,6 +93,21 @@ impl RetentionTime {
     /// Earlier timestamps have expired.
     pub fn expired_before_ms(&self, period_ms: i64) -> i64 {
         self.now_for_ms(period_ms).saturating_sub(period_ms)
+    }
+
+    /// The jumps that follow those of another broker. They never shorten its retention.
+    fn jumps_after(&self, known: &[Jump]) -> Vec<Jump> {
+        let is_known = |jump: &Jump| known.iter().any(|own| own.is_same(*jump));
+        let is_later =
+            |jump: &Jump| known.last().is_none_or(|last| jump.from_ms >= last.to_ms.saturating_sub(LEAST_JUMP_MS));
+
+        let first_unknown = self.jumps.iter().rposition(is_known).map_or(0, |index| index + 1);
+        let missed: Vec<Jump> =
+            self.jumps.iter().copied().skip(first_unknown).skip_while(|jump| !is_later(jump)).collect();
+
+        // That broker's own start shows it a clock that has gone back.
+        let total_ms = missed.iter().map(|jump| jump.size_ms()).fold(0, i64::saturating_add);
+        if total_ms > -LEAST_JUMP_MS { missed } else { Vec::new() }
     }
 }
 
@@ -97,6 +132,10 @@ enum State {
 pub struct ClockJumps {
     state: Mutex<State>,
     has_news: Notify,
+    /// The brokers that have told this process their jumps.
+    heard: Mutex<BTreeSet<BrokerId>>,
+    has_counted_long_stop: AtomicBool,
+    waits_since: OnceLock<Instant>,
 }
 
 impl ClockJumps {
@@ -112,6 +151,46 @@ impl ClockJumps {
         }
     }
 
+    /// As [`RetentionTime::now_for_ms`], for callers that cannot wait for other nodes. It goes on from [`Self::last`] by the
+    /// monotonic clock, so a jump that nobody has noticed yet does not count either.
+    pub fn now_for_ms(&self, wall_ms: i64, period_ms: i64) -> i64 {
+        match &*self.state.lock() {
+            State::TrustsClock => wall_ms,
+            State::Starting(_) => 0,
+            State::Running(last, seen_at) => {
+                let now_ms = last.now_ms.saturating_add(elapsed_ms(*seen_at));
+                RetentionTime { now_ms, ..last.clone() }.now_for_ms(period_ms).min(wall_ms)
+            }
+        }
+    }
+
+    /// Whether this broker watches its clock, and has not heard that one's jumps yet.
+    pub(super) fn must_ask(&self, broker: BrokerId) -> bool {
+        !matches!(*self.state.lock(), State::TrustsClock) && !self.heard.lock().contains(&broker)
+    }
+
+    /// Whether retention must wait, although the active brokers were asked. After a long stop, any of the `others` may
+    /// be the only one that has seen a jump.
+    pub(super) fn awaits_answers(&self, has_asked: bool, mut others: impl Iterator<Item = BrokerId>) -> bool {
+        let heard = self.heard.lock();
+        let lacks_answer = match self.has_counted_long_stop.load(Ordering::Acquire) {
+            true => others.any(|broker| !heard.contains(&broker)),
+            false => has_asked && heard.is_empty(),
+        };
+        lacks_answer && self.waits_since.get_or_init(Instant::now).elapsed() < ANSWERS_WITHIN
+    }
+
+    /// Takes over the jumps that another broker has seen after this one's last. Call it after [`Self::observe`].
+    pub(super) fn hear(&self, broker: BrokerId, told: &RetentionTime) {
+        let State::Running(own, _) = &mut *self.state.lock() else { return };
+        let missed = told.jumps_after(&own.jumps);
+        if !missed.is_empty() {
+            own.jumps.extend(missed);
+            self.has_news.notify_one();
+        }
+        self.heard.lock().insert(broker);
+    }
+
     /// Returns when [`Self::last`] has its first value, or a new jump.
     pub async fn next_news(&self) {
         self.has_news.notified().await;
@@ -124,12 +203,13 @@ impl ClockJumps {
             State::TrustsClock => return RetentionTime { now_ms, jumps: Vec::new() },
             State::Starting(None) => (Vec::new(), now_ms),
             // Other brokers may have taken records meanwhile, which must expire in time.
-            State::Starting(Some(last)) if source == Source::SeveralClocks => (last.jumps, last.now_ms.max(now_ms)),
-            State::Starting(Some(last)) => (last.jumps, last.now_ms),
-            State::Running(last, seen_at) => {
-                let elapsed_ms = i64::try_from(seen_at.elapsed().as_millis()).unwrap_or(i64::MAX);
-                (last.jumps, last.now_ms.saturating_add(elapsed_ms))
+            State::Starting(Some(last)) if source == Source::SeveralClocks => {
+                self.has_counted_long_stop
+                    .store(now_ms.saturating_sub(last.now_ms) >= LEAST_JUMP_MS, Ordering::Release);
+                (last.jumps, last.now_ms.max(now_ms))
             }
+            State::Starting(Some(last)) => (last.jumps, last.now_ms),
+            State::Running(last, seen_at) => (last.jumps, last.now_ms.saturating_add(elapsed_ms(seen_at))),
         };
 
         let jump = Jump { from_ms: expected_ms, to_ms: now_ms };
@@ -151,6 +231,10 @@ impl ClockJumps {
     }
 }
 
+fn elapsed_ms(since: Instant) -> i64 {
+    i64::try_from(since.elapsed().as_millis()).unwrap_or(i64::MAX)
+}
+
 pub const ADVICE: &str =
     "If the clock is wrong, set it right. To delete expired records now, restart with ottla.retention.trust.clock=true";
 
@@ -164,7 +248,6 @@ pub fn sentence(jumped_ms: i64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     const DAY_MS: i64 = 24 * HOUR_MS;
     const START_MS: i64 = 20_000 * DAY_MS;
@@ -221,14 +304,24 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_clock_that_is_set_right_leaves_no_delay() {
-        for error_ms in [100 * DAY_MS, -100 * DAY_MS] {
-            let mut broker = Broker::new();
-            broker.jump(error_ms);
-            broker.run(DAY_MS).await;
-            broker.jump(-error_ms);
-            assert_eq!(broker.expired_before(7), -6);
-        }
+    async fn records_from_a_clock_that_was_behind_get_their_whole_retention() {
+        let mut broker = Broker::new();
+        broker.jump(-100 * DAY_MS);
+        broker.run(DAY_MS).await;
+        broker.jump(100 * DAY_MS);
+        assert_eq!(broker.expired_before(7), -106);
+
+        broker.run(7 * DAY_MS).await;
+        assert_eq!(broker.expired_before(7), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_clock_that_was_ahead_leaves_no_delay() {
+        let mut broker = Broker::new();
+        broker.jump(100 * DAY_MS);
+        broker.run(DAY_MS).await;
+        broker.jump(-100 * DAY_MS);
+        assert_eq!(broker.expired_before(7), -6);
 
         let mut broker = Broker::new();
         broker.jump(100 * DAY_MS);
@@ -246,6 +339,48 @@ mod tests {
         assert_eq!(alone.expired_before(7), -7);
         assert_eq!(alone.restart(0, Source::SeveralClocks).expired_before(7), -7, "the jump outlasts a restart");
         assert_eq!(broker.restart(HOUR_MS / 2, Source::OwnClock).jumps.last().unwrap().jumped_ms(DAY_MS), 0);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_takes_over_each_missed_jump_once() {
+        let mut witness = Broker::new();
+        witness.jump(10 * DAY_MS);
+        let stopped = witness.restart(20 * DAY_MS, Source::SeveralClocks);
+        witness.jump(20 * DAY_MS);
+
+        let new = Broker::start(None, witness.wall_ms, Source::SeveralClocks);
+        for broker in [stopped, new] {
+            for id in [1, 2] {
+                broker.jumps.hear(id, &witness.jumps.last().unwrap());
+                assert_eq!(broker.expired_before(7), -7);
+            }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_jump_back_is_not_taken_for_a_missed_one() {
+        let mut broker = Broker::new();
+        broker.jump(30 * DAY_MS);
+        broker.jump(-30 * DAY_MS);
+        let outdated = broker.jumps.last().unwrap();
+
+        for mut broker in [broker, Broker::new()] {
+            broker.jump(8 * DAY_MS);
+            broker.jumps.hear(1, &outdated);
+            assert_eq!(broker.expired_before(7), -7);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_stop_waits_for_brokers_that_are_down_and_not_for_ever() {
+        let waits = |broker: &Broker| broker.jumps.awaits_answers(false, [1, 2].into_iter());
+        assert!(!waits(&Broker::new().restart(HOUR_MS / 2, Source::SeveralClocks)));
+
+        let broker = Broker::new().restart(8 * DAY_MS, Source::SeveralClocks);
+        broker.jumps.hear(1, &RetentionTime::default());
+        assert!(waits(&broker));
+        tokio::time::advance(ANSWERS_WITHIN).await;
+        assert!(!waits(&broker));
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,8 +12,9 @@ use tokio::time::timeout;
 use super::ReplicaManager;
 use super::clock_jumps::{RetentionTime, Source};
 use crate::client::calls::{AnsweredBy, Call, CallError, Needs, Tag};
-use crate::cluster::Cluster;
 use crate::cluster::quorum::clocks::agreed_ms;
+use crate::cluster::{Cluster, MetadataImage};
+use crate::types::BrokerId;
 
 /// With this node they are three, so one wrong clock is outvoted.
 const ASKED_BROKERS: usize = 2;
@@ -30,10 +31,51 @@ impl Call for WallTime {
     type Answer = i64;
 }
 
+/// Asks for the jumps of the clock that a broker has seen. It answers `None` while it cannot confirm a time.
+#[derive(Serialize, Deserialize)]
+pub struct SeenJumps {}
+
+impl Call for SeenJumps {
+    const TAG: Tag = Tag::SeenJumps;
+    const NEEDS: Needs<Self> = Needs::Broker;
+    const ANSWERED_BY: AnsweredBy = AnsweredBy::Receiver;
+    type Answer = Option<RetentionTime>;
+}
+
 /// `None` if the other nodes cannot confirm a time now.
 pub async fn confirmed_time(cluster: &Cluster, replicas: &ReplicaManager) -> Option<RetentionTime> {
+    let time = observe(cluster, replicas).await?;
+    let jumps = replicas.clock_jumps();
+    let image = cluster.image();
+    let unheard: Vec<_> = active_others(&image, replicas).filter(|broker| jumps.must_ask(*broker)).collect();
+
+    if let Some(brokers) = replicas.brokers() {
+        let ask = |broker| async move {
+            match timeout(ANSWER_WITHIN, brokers.call(broker, &SeenJumps {})).await {
+                Ok(Ok(Some(told))) => jumps.hear(broker, &told),
+                // An older version has noted none.
+                Ok(Err(CallError::Unknown)) => jumps.hear(broker, &RetentionTime::default()),
+                Ok(Ok(None) | Err(_)) | Err(_) => {}
+            }
+        };
+        join_all(unheard.iter().copied().map(ask)).await;
+
+        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != replicas.broker_id());
+        if jumps.awaits_answers(!unheard.is_empty(), others) {
+            return None;
+        }
+    }
+    Some(jumps.last().unwrap_or(time))
+}
+
+/// As [`confirmed_time`], without asking for the jumps that this broker has missed. It is the answer to [`SeenJumps`].
+pub async fn observe(cluster: &Cluster, replicas: &ReplicaManager) -> Option<RetentionTime> {
     let (time_ms, source) = ask_others(cluster, replicas).await?;
     Some(replicas.clock_jumps().observe(time_ms, source))
+}
+
+fn active_others(image: &MetadataImage, replicas: &ReplicaManager) -> impl Iterator<Item = BrokerId> {
+    image.brokers().filter(|broker| broker.is_active() && broker.id != replicas.broker_id()).map(|broker| broker.id)
 }
 
 async fn ask_others(cluster: &Cluster, replicas: &ReplicaManager) -> Option<(i64, Source)> {
@@ -44,8 +86,7 @@ async fn ask_others(cluster: &Cluster, replicas: &ReplicaManager) -> Option<(i64
 
     // The only voter has no other clocks than those of brokers. If none is active, it counts as a single node.
     let image = cluster.image();
-    let others = image.brokers().filter(|broker| broker.is_active() && broker.id != replicas.broker_id());
-    let asked: Vec<_> = others.map(|broker| broker.id).take(ASKED_BROKERS).collect();
+    let asked: Vec<_> = active_others(&image, replicas).take(ASKED_BROKERS).collect();
     let Some(brokers) = replicas.brokers().filter(|_| !asked.is_empty()) else {
         return Some((time_ms, Source::OwnClock));
     };

@@ -109,7 +109,8 @@ impl Survey {
 
     async fn ask_own(&self) -> (Reads, bool) {
         let Some((broker, _)) = &self.coordinators else { return (Reads::default(), true) };
-        let (survey, now_ms) = (broker.groups.survey().await, broker.clock.wall_ms());
+        let survey = broker.groups.survey().await;
+        let now_ms = broker.replicas.clock_jumps().now_for_ms(broker.clock.wall_ms(), ACTIVE_MS);
         let mut reads = Reads::default();
         for group in &survey.groups {
             for (topic, committed) in &group.offsets {

@@ -10,6 +10,7 @@ mod services;
 pub use services::Services;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use std::future::ready;
@@ -21,7 +22,7 @@ use crate::api::request::decision::code_and_message;
 use crate::client::calls::{self, Call, CallError, Tag};
 use crate::cluster::ApiError;
 use crate::replica::compactor::clean_ends;
-use crate::replica::confirmed_time::WallTime;
+use crate::replica::confirmed_time::{self, SeenJumps, WallTime};
 use crate::replica::{reopening, scrub};
 use incoming::Incoming;
 
@@ -42,6 +43,9 @@ async fn table(broker: &Arc<Broker>, context: &RequestContext, tag: Tag, json: B
         Tag::CleanEnd => call.answer(|question| ready(clean_ends::answer(&broker.replicas, question))).await,
         Tag::Scrub => call.answer(|request| scrub::answer(&broker.replicas, request)).await,
         Tag::WallTime => call.answer(|WallTime {}| ready(Ok(broker.clock.wall_ms()))).await,
+        Tag::SeenJumps => {
+            call.answer(|SeenJumps {}| confirmed_time::observe(&broker.cluster, &broker.replicas).map(Ok)).await
+        }
         Tag::OpenTransactions => call.answer(|question| broker.transactions.answer_about_open(question)).await,
         Tag::ProducerTraces => call.answer(|request| broker.transactions.markers.traces(request)).await,
         Tag::OpenAt => call.answer(|question| ready(reopening::answer(&broker.replicas, question))).await,
