@@ -614,7 +614,7 @@ impl PartitionLog {
                 loaded.producers.begin_to_lead(state.takes_over);
             }
             let ended = Self::stored_ends(&self.place.load())?;
-            self.listener.unstable().load(loaded.producers.open_transactions(), ended);
+            self.listener.unstable().load(loaded.producers.open_transactions(), ended, state.next_offset);
             state.loaded = Some(Box::new(loaded));
         }
         state.loaded.as_deref_mut().ok_or(LogError::DamagedState { id: self.id, what: "not loaded" })

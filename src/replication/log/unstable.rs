@@ -66,12 +66,16 @@ impl Unstable {
     }
 
     /// Sets the transactions from the partition's rows. `ended` is in the order of the markers.
-    pub(super) fn load(&self, open: impl Iterator<Item = i64>, ended: Vec<Ended>) {
+    pub(super) fn load(&self, open: impl Iterator<Item = i64>, mut ended: Vec<Ended>, end_offset: i64) {
         let open: BTreeSet<i64> = open.collect();
         if open.is_empty() && ended.is_empty() {
             return self.first_offset.store(NONE, Ordering::Release);
         }
         self.change(|held| {
+            // 0.2.0 can leave the row of a truncated marker. It would hold readers back.
+            let truncated = ended.extract_if(.., |ended| ended.marker_offset >= end_offset);
+            held.committed.extend(truncated.map(|ended| ended.marker_offset));
+
             held.open = open;
             held.ended_from = ended.iter().map(|ended| ended.first_offset).collect();
             held.ended = ended.into();
@@ -212,7 +216,7 @@ mod tests {
     fn markers_that_are_committed_while_the_rows_are_loaded_hold_back_nobody() {
         let unstable = Unstable::default();
         assert_eq!(unstable.committed(0, 6, 60), Some(60), "nobody knows of transactions yet");
-        unstable.load([7].into_iter(), vec![ended(1, 5), ended(2, 8)]);
+        unstable.load([7].into_iter(), vec![ended(1, 5), ended(2, 8)], 9);
         assert_eq!((unstable.stable_offset(5), unstable.stable_offset(6)), (Some(1), Some(2)));
         assert_eq!(unstable.stable_offset(9), Some(7));
         unstable.committed(6, 9, 0);

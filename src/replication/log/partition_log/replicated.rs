@@ -275,7 +275,9 @@ impl PartitionLog {
             return Ok(None);
         }
         let of_producers = producers.iter().map(|(id, entry)| producer_row(*id, entry.as_ref()));
-        let markers = ended.iter().map(|ended| ended.marker_offset);
+        // The row of a committed marker stays until the next transaction ends.
+        let stored = Self::stored_ends(&self.place.load())?;
+        let markers = ended.iter().chain(&stored).map(|ended| ended.marker_offset).filter(|offset| *offset >= kept_to);
         let of_ended = markers.flat_map(|marker| [transactions::removed(marker), transactions::end_committed(marker)]);
         // What comes in their place was never compacted.
         let clean_end = (self.clean_end()? > end_offset).then(|| compaction::clean_end_row(None));

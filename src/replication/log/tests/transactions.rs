@@ -163,6 +163,21 @@ async fn a_log_that_is_cut_anywhere_has_the_transactions_open_that_it_had_there(
 }
 
 #[tokio::test]
+async fn a_truncated_commit_holds_no_reader_back_after_a_restart() {
+    let Fixture { log, heard, store } = fixture();
+    copy(&with_transactions().log, &log).await;
+    heard.unstable.committed(0, log.end_offset(), 0);
+    let stored = PartitionLog::stored_ends(&log.place()).expect("rows");
+    log.truncate(0).await.expect("truncated");
+    assert_eq!(PartitionLog::stored_ends(&log.place()), Ok(vec![]));
+
+    // As 0.2.0 has left them.
+    log.store_rows(stored.iter().map(crate::log::transactions::ended_row).collect()).expect("stored");
+    (0..5).for_each(|_| append_plain(&log));
+    assert_eq!(reopened(store).log.last_stable_offset(5), Ok(5));
+}
+
+#[tokio::test]
 async fn a_reader_learns_that_the_log_start_has_passed_it() {
     let Fixture { log, .. } = with_transactions();
     let range =
