@@ -192,10 +192,9 @@ def test_a_retry_is_not_written_twice_after_a_jump_of_the_clock() -> None:
     with cluster:
         create(node, "records", "1", "--config=retention.ms=-1")
         recent, old = batch_of_new_producer(age_days=0), batch_of_new_producer(age_days=2)
-        assert send(recent) == 0
+        assert (send(recent), send(old)) == (0, 1)
 
         restart_ahead(cluster, clock)
-        assert send(old) == 1
         eventually("an idle producer expires", lambda: send(old) > 1)
         assert send(recent) == 0, "the retry is written again"
 

@@ -20,6 +20,7 @@ mod refused;
 pub mod removal;
 pub mod reopened;
 pub mod repair;
+mod retry_window;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod transactions;

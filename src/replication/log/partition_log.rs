@@ -37,6 +37,7 @@ use super::compaction;
 use super::epochs::{self, EpochEntry, Epochs};
 use super::producers::{self, AppendOrigin, BatchMetadata, Checked, ProducerEntry, ProducerError, Producers};
 use super::removal::Reason;
+use super::retry_window::RetryWindow;
 use super::transactions::LastAborted;
 use super::unstable::Unstable;
 use crate::bucket::BucketError;
@@ -187,6 +188,7 @@ impl LogState {
 #[derive(Debug)]
 struct Loaded {
     producers: Producers,
+    retry_window: RetryWindow,
     epochs: Epochs,
     /// Rows of an epoch without records. They are stored with its first record.
     unsaved_epochs: Vec<(Bytes, Option<Bytes>)>,
@@ -569,7 +571,7 @@ impl PartitionLog {
         let mut state = self.state.lock();
         let Some(loaded) = state.loaded.as_mut() else { return Ok(0) };
         loaded.producers.guards.expire();
-        let expired = loaded.producers.expire(now_ms, expiration_ms);
+        let expired = loaded.producers.expire(now_ms, expiration_ms, loaded.retry_window.advance(self.end_offset()));
         self.delete_producers(&mut state, &expired)
     }
 
@@ -577,7 +579,7 @@ impl PartitionLog {
     pub fn limit_producers(&self, most: usize, now_ms: i64) -> Result<usize, LogError> {
         let mut state = self.state.lock();
         let Some(loaded) = state.loaded.as_mut() else { return Ok(0) };
-        let expired = loaded.producers.expire_oldest(most, now_ms);
+        let expired = loaded.producers.expire_oldest(most, now_ms, loaded.retry_window.advance(self.end_offset()));
         self.delete_producers(&mut state, &expired)
     }
 
@@ -630,7 +632,7 @@ impl PartitionLog {
         }
         let rows = place.store.state(place.local_id, StateKind::LeaderEpoch)?;
         let epochs = Epochs::from_rows(&rows).ok_or_else(|| damaged("a leader epoch"))?;
-        Ok(Loaded { producers, epochs, unsaved_epochs: Vec::new() })
+        Ok(Loaded { producers, retry_window: RetryWindow::new(self.end_offset()), epochs, unsaved_epochs: Vec::new() })
     }
 }
 

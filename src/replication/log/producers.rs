@@ -28,7 +28,7 @@ const KEPT_BATCHES: usize = RETAINED_BATCHES + 1;
 pub const NO_PRODUCER_EPOCH: i16 = -1;
 
 /// How long clients retry a batch by default: 5 minutes in librdkafka, 2 in Java.
-const RETRY_WINDOW_MS: u64 = 300_000;
+pub(super) const RETRY_WINDOW_MS: u64 = 300_000;
 
 const VALUE_VERSION: u8 = 1;
 
@@ -181,14 +181,14 @@ impl Producers {
     }
 
     /// Removes producers whose last write is older than `producer.id.expiration.ms` and that have no open transaction.
-    /// Returns their ids; the caller deletes their rows.
-    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> Vec<i64> {
+    /// Returns their ids; the caller deletes their rows. Batches from `retried_from` on may come again.
+    pub fn expire(&mut self, now_ms: i64, expiration_ms: i64, retried_from: i64) -> Vec<i64> {
+        // People who set so short a time do not want to wait for retries.
+        let retried_from = if expiration_ms.unsigned_abs() < RETRY_WINDOW_MS { i64::MAX } else { retried_from };
         let expired: Vec<i64> = self
             .entries
             .iter()
-            .filter(|(_, e)| {
-                e.current_txn_first_offset.is_none() && now_ms.saturating_sub(e.last_timestamp_ms) >= expiration_ms
-            })
+            .filter(|(_, e)| e.is_idle(retried_from) && now_ms.saturating_sub(e.last_timestamp_ms) >= expiration_ms)
             .map(|(id, _)| *id)
             .collect();
         self.remove_all(&expired);
@@ -197,7 +197,7 @@ impl Producers {
 
     /// As [`Self::expire`], for all but the `most` that have written last. One that may still retry a batch stays, or
     /// that batch would be stored twice.
-    pub fn expire_oldest(&mut self, most: usize, now_ms: i64) -> Vec<i64> {
+    pub fn expire_oldest(&mut self, most: usize, now_ms: i64, retried_from: i64) -> Vec<i64> {
         let excess = self.count().saturating_sub(most);
         if excess == 0 {
             return Vec::new();
@@ -208,7 +208,7 @@ impl Producers {
         oldest.select_nth_unstable_by_key(excess - 1, |(_, entry)| entry.batches.last().map(|last| last.last_offset));
         oldest.truncate(excess);
         oldest.retain(|(_, entry)| {
-            entry.current_txn_first_offset.is_none() && now_ms.abs_diff(entry.last_timestamp_ms) > RETRY_WINDOW_MS
+            entry.is_idle(retried_from) && now_ms.abs_diff(entry.last_timestamp_ms) > RETRY_WINDOW_MS
         });
 
         let expired: Vec<i64> = oldest.into_iter().map(|(id, _)| id).collect();
@@ -448,6 +448,11 @@ impl ProducerEntry {
         Some(entry)
     }
 
+    fn is_idle(&self, retried_from: i64) -> bool {
+        self.current_txn_first_offset.is_none()
+            && self.batches.last().is_none_or(|last| last.last_offset < retried_from)
+    }
+
     pub fn last_sequence(&self) -> i32 {
         self.batches.last().map_or(-1, |b| b.last_sequence)
     }
@@ -597,9 +602,9 @@ mod tests {
             producers.put(producer_id, ProducerEntry::after(None, &batch, producer_id));
         }
 
-        assert!(producers.expire_oldest(5, now_ms).is_empty());
-        assert_eq!(producers.expire_oldest(2, now_ms), [2]);
-        assert_eq!(producers.expire_oldest(1, now_ms), [3]);
+        assert!(producers.expire_oldest(5, now_ms, i64::MAX).is_empty());
+        assert_eq!(producers.expire_oldest(2, now_ms, i64::MAX), [2]);
+        assert_eq!(producers.expire_oldest(1, now_ms, i64::MAX), [3]);
     }
 
     #[test]
@@ -714,8 +719,8 @@ mod tests {
     #[test]
     fn idle_producers_expire() {
         let mut producers = with(&[(0, 0, 1)]);
-        assert_eq!(producers.expire(1_500, 1_000), Vec::<i64>::new());
-        assert_eq!(producers.expire(2_000, 1_000), vec![7]);
+        assert_eq!(producers.expire(1_500, 1_000, i64::MAX), Vec::<i64>::new());
+        assert_eq!(producers.expire(2_000, 1_000, i64::MAX), vec![7]);
         assert!(producers.is_empty());
     }
 }

@@ -514,3 +514,19 @@ async fn retention_by_size_does_not_count_truncated_records() {
     (0..5).for_each(|_| append_plain(&log));
     assert_eq!(log.retain(retention, Reason::Retention).await, Ok(Some(11)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_producer_of_old_records_is_kept_while_it_may_retry() {
+    const DAY_MS: i64 = 86_400_000;
+    let Fixture { log, .. } = fixture();
+    let check = async || {
+        tokio::time::advance(std::time::Duration::from_secs(600)).await;
+        log.expire_producers(2 * DAY_MS, DAY_MS)
+    };
+
+    let first = append(&log, &idempotent(0, 0, 1));
+    assert_eq!(check().await, Ok(0));
+    assert_eq!(log.limit_producers(0, 2 * DAY_MS), Ok(0));
+    assert_eq!(append(&log, &idempotent(0, 0, 1)), first);
+    assert_eq!(check().await, Ok(1));
+}

@@ -311,6 +311,7 @@ impl PartitionLog {
         state.next_offset = state.next_offset.min(end_offset);
         state.leader_epoch_start = state.leader_epoch_start.filter(|start| start.start_offset < end_offset);
         if let Some(loaded) = state.loaded.as_mut() {
+            loaded.retry_window.truncate(end_offset);
             loaded.epochs = epochs;
             loaded.unsaved_epochs.clear();
             producers.into_iter().for_each(|(id, entry)| loaded.producers.set(id, entry));
