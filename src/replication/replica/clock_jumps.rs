@@ -96,18 +96,26 @@ impl RetentionTime {
     }
 
     /// The jumps that follow those of another broker. They never shorten its retention.
-    fn jumps_after(&self, known: &[Jump]) -> Vec<Jump> {
-        let is_known = |jump: &Jump| known.iter().any(|own| own.is_same(*jump));
-        let is_later =
-            |jump: &Jump| known.last().is_none_or(|last| jump.from_ms >= last.to_ms.saturating_sub(LEAST_JUMP_MS));
+    fn jumps_after(&self, known: &[Jump]) -> &[Jump] {
+        let last_common = known.iter().rev().find_map(|own| self.jumps.iter().rposition(|jump| jump.is_same(*own)));
+        let mut missed = self.jumps.get(last_common.map_or(0, |index| index + 1)..).unwrap_or_default();
 
-        let first_unknown = self.jumps.iter().rposition(is_known).map_or(0, |index| index + 1);
-        let missed: Vec<Jump> =
-            self.jumps.iter().copied().skip(first_unknown).skip_while(|jump| !is_later(jump)).collect();
+        let is_earlier =
+            |jump: &Jump| known.last().is_some_and(|last| jump.from_ms < last.to_ms.saturating_sub(LEAST_JUMP_MS));
+        while let [first, rest @ ..] = missed
+            && is_earlier(first)
+        {
+            missed = rest;
+        }
 
         // That broker's own start shows it a clock that has gone back.
-        let total_ms = missed.iter().map(|jump| jump.size_ms()).fold(0, i64::saturating_add);
-        if total_ms > -LEAST_JUMP_MS { missed } else { Vec::new() }
+        let total_ms = |jumps: &[Jump]| jumps.iter().map(|jump| jump.size_ms()).fold(0, i64::saturating_add);
+        while let [_, rest @ ..] = missed
+            && total_ms(missed) <= -LEAST_JUMP_MS
+        {
+            missed = rest;
+        }
+        missed
     }
 }
 
@@ -368,6 +376,24 @@ mod tests {
             broker.jump(8 * DAY_MS);
             broker.jumps.hear(1, &outdated);
             assert_eq!(broker.expired_before(7), -7);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_broker_that_has_missed_any_jumps_deletes_no_more_than_one_that_has_seen_them() {
+        for sizes_days in [&[-30, 8][..], &[8, -8, 8], &[30, -30, 8], &[-8, 8], &[8, 8, -3], &[30, -30, 8, -8, 8]] {
+            for seen in 0..sizes_days.len() {
+                let mut witness = Broker::new();
+                sizes_days[..seen].iter().for_each(|days| witness.jump(days * DAY_MS));
+                let noted = witness.jumps.last();
+                sizes_days[seen..].iter().for_each(|days| witness.jump(days * DAY_MS));
+
+                for noted in [noted, None] {
+                    let broker = Broker::start(noted, witness.wall_ms, Source::SeveralClocks);
+                    broker.jumps.hear(1, &witness.jumps.last().unwrap());
+                    assert!(broker.expired_before(7) <= witness.expired_before(7), "{seen} of {sizes_days:?}");
+                }
+            }
         }
     }
 
