@@ -2,7 +2,6 @@
 
 import contextlib
 import pathlib
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -13,10 +12,10 @@ from confluent_kafka import Producer
 from load import flush
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import Cluster, Node, eventually, free_ports, tool, until
+from raw_batches import ask, batch_of_new_producer, send
 from replication import until_in_sync
 from status_pages import page
 from wire import records
-from wire.connection import Connection
 
 SETTINGS = QUICK | {"offsets.retention.check.interval.ms": 100, "offsets.topic.num.partitions": 1}
 # Attributes of a batch.
@@ -97,6 +96,22 @@ def test_a_cluster_keeps_its_records_if_all_its_clocks_jump() -> None:
         check_all_is_kept(node)
 
 
+def test_a_cluster_keeps_its_records_if_no_broker_ran_for_longer_than_the_retention() -> None:
+    """Backups of that age look the same."""
+    cluster = Cluster(settings=SETTINGS)
+    with filled(cluster) as (node, clock):
+        until("the time is noted", lambda: all((log_dirs(one)[0] / "history" / "clock.json").exists() for one in cluster.running()))
+        for one in cluster.nodes.values():
+            one.kill()
+
+        clock.write_text("+8d")
+        for one in cluster.nodes.values():
+            one.start()
+        cluster.until_ready()
+        check_all_is_kept(node)
+        assert reports_jump(node)
+
+
 def test_a_backup_that_is_older_than_the_retention_keeps_its_records() -> None:
     with filled(Cluster(voters=1, kind=PageNode, settings=SETTINGS)) as (node, clock):
         assert isinstance(node, PageNode)
@@ -131,12 +146,6 @@ def restart_ahead(cluster: Cluster, clock: pathlib.Path) -> None:
     assert node.stop() == 0
     clock.write_text("+8d")
     cluster.restart(node)
-
-
-def ask(node: Node, api: str, version: int, values: dict[str, Any]) -> dict[str, Any]:
-    with contextlib.closing(Connection(node.bootstrap)) as connection:
-        connection.send(api, version, values)
-        return connection.receive(api, version, 60)
 
 
 def expiring_after_compaction(node: Node, topic: str) -> set[str]:
@@ -176,27 +185,14 @@ def test_a_retry_is_not_written_twice_after_a_jump_of_the_clock() -> None:
     cluster = Cluster(voters=1, settings=SETTINGS | {"producer.id.expiration.check.interval.ms": 100})
     node, clock = cluster.nodes[1], fake_clock(cluster)
 
-    def batch_of_new_producer(age_days: int) -> bytes:
-        request = {"TransactionalId": None, "TransactionTimeoutMs": 60000}
-        given, _ = until("a producer id", lambda: (answer := ask(node, "InitProducerId", 2, request))["ErrorCode"] == 0 and answer)
-        timestamp = int(time.time() - age_days * 86400) * 1000
-        return records.batch(base_timestamp=timestamp, producer_id=given["ProducerId"], producer_epoch=0, base_sequence=0)
-
-    def send(batch: bytes) -> int:
-        data = [{"Name": "records", "PartitionData": [{"Index": 0, "Records": batch}]}]
-        answer = ask(node, "Produce", 9, {"Acks": -1, "TimeoutMs": 30000, "TopicData": data})
-        [partition] = answer["Responses"][0]["PartitionResponses"]
-        assert partition["ErrorCode"] == 0, partition
-        return partition["BaseOffset"]
-
     with cluster:
         create(node, "records", "1", "--config=retention.ms=-1")
-        recent, old = batch_of_new_producer(age_days=0), batch_of_new_producer(age_days=2)
-        assert (send(recent), send(old)) == (0, 1)
+        recent, old = batch_of_new_producer(node), batch_of_new_producer(node, age_days=2)
+        assert (send(node, recent), send(node, old)) == (0, 1)
 
         restart_ahead(cluster, clock)
-        eventually("an idle producer expires", lambda: send(old) > 1)
-        assert send(recent) == 0, "the retry is written again"
+        eventually("an idle producer expires", lambda: send(node, old) > 1)
+        assert send(node, recent) == 0, "the retry is written again"
 
 
 def test_a_broker_learns_of_a_jump_that_it_has_missed() -> None:

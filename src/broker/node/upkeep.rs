@@ -301,9 +301,7 @@ async fn wait_for_time(broker: &Broker) -> RetentionTime {
             return time;
         }
         if warns_at.take_if(|at| *at <= Instant::now()).is_some() {
-            warn!(
-                "retention and compaction wait until the quorum confirms that this broker has the newest settings, and up to five minutes for brokers that may have seen the clock jump"
-            );
+            warn!("retention and compaction wait until the quorum confirms that this broker has the newest settings");
         }
         tokio::time::sleep(CONFIRMATION_RETRY).await;
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::ReplicaManager;
-use super::clock_jumps::{RetentionTime, Source};
+use super::clock_jumps::RetentionTime;
 use crate::client::calls::{AnsweredBy, Call, CallError, Needs, Tag};
 use crate::cluster::quorum::clocks::agreed_ms;
 use crate::cluster::{Cluster, MetadataImage};
@@ -31,7 +31,7 @@ impl Call for WallTime {
     type Answer = i64;
 }
 
-/// Asks for the jumps of the clock that a broker has seen. It answers `None` while it cannot confirm a time.
+/// Asks how much time a broker has seen pass, and which jumps of the clock. It answers `None` while it cannot confirm a time.
 #[derive(Serialize, Deserialize)]
 pub struct SeenJumps {}
 
@@ -59,37 +59,30 @@ pub async fn confirmed_time(cluster: &Cluster, replicas: &ReplicaManager) -> Opt
             }
         };
         join_all(unheard.iter().copied().map(ask)).await;
-
-        let others = image.brokers().map(|broker| broker.id).filter(|id| *id != replicas.broker_id());
-        if jumps.awaits_answers(!unheard.is_empty(), others) {
-            return None;
-        }
     }
-    Some(jumps.last().unwrap_or(time))
+    Some(jumps.after_asking(&unheard).unwrap_or(time))
 }
 
 /// As [`confirmed_time`], without asking for the jumps that this broker has missed. It is the answer to [`SeenJumps`].
 pub async fn observe(cluster: &Cluster, replicas: &ReplicaManager) -> Option<RetentionTime> {
-    let (time_ms, source) = ask_others(cluster, replicas).await?;
-    Some(replicas.clock_jumps().observe(time_ms, source))
+    let time_ms = agreed_time_ms(cluster, replicas).await?;
+    Some(replicas.clock_jumps().observe(time_ms))
 }
 
 fn active_others(image: &MetadataImage, replicas: &ReplicaManager) -> impl Iterator<Item = BrokerId> {
     image.brokers().filter(|broker| broker.is_active() && broker.id != replicas.broker_id()).map(|broker| broker.id)
 }
 
-async fn ask_others(cluster: &Cluster, replicas: &ReplicaManager) -> Option<(i64, Source)> {
+async fn agreed_time_ms(cluster: &Cluster, replicas: &ReplicaManager) -> Option<i64> {
     let time_ms = cluster.time_of_quorum_ms().await?;
     if !cluster.is_only_voter() {
-        return Some((time_ms, Source::SeveralClocks));
+        return Some(time_ms);
     }
 
     // The only voter has no other clocks than those of brokers. If none is active, it counts as a single node.
     let image = cluster.image();
     let asked: Vec<_> = active_others(&image, replicas).take(ASKED_BROKERS).collect();
-    let Some(brokers) = replicas.brokers().filter(|_| !asked.is_empty()) else {
-        return Some((time_ms, Source::OwnClock));
-    };
+    let Some(brokers) = replicas.brokers().filter(|_| !asked.is_empty()) else { return Some(time_ms) };
 
     let ask = |broker| async move {
         match timeout(ANSWER_WITHIN, brokers.call(broker, &WallTime {})).await.ok()? {
@@ -100,5 +93,5 @@ async fn ask_others(cluster: &Cluster, replicas: &ReplicaManager) -> Option<(i64
     };
 
     let times_ms: Vec<i64> = join_all(asked.iter().copied().map(ask)).await.into_iter().flatten().collect();
-    (!times_ms.is_empty()).then(|| (agreed_ms(time_ms, times_ms), Source::SeveralClocks))
+    (!times_ms.is_empty()).then(|| agreed_ms(time_ms, times_ms))
 }

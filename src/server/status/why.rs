@@ -282,10 +282,8 @@ fn node(broker: &Broker, limits: &[Arc<ConnectionLimits>]) -> Vec<Finding> {
     findings.extend(broker.cluster.wrong_clocks().into_iter().map(|sentence| {
         Finding::new("wrong_clock", sentence, "set the clocks of both machines, for example with NTP")
     }));
-    let jumped_ms = broker.replicas.clock_jumps().last().map_or(0, |time| time.jumped_ms(clock_jumps::HOUR_MS));
-    if jumped_ms > 0 {
-        findings.push(Finding::new("clock_jump", clock_jumps::sentence(jumped_ms), clock_jumps::ADVICE));
-    }
+    let jump = broker.replicas.clock_jumps().last().and_then(|time| time.recent_jump());
+    findings.extend(jump.map(|sentence| Finding::new("clock_jump", sentence, clock_jumps::ADVICE)));
     let shared = shared_addresses(&broker.cluster.image(), broker.id);
     findings.extend(shared.into_iter().map(|sentence| Finding::new("shared_address", sentence, DIFFERENT_ADDRESSES)));
     findings.extend(transactions::unfinished(broker));

@@ -95,7 +95,7 @@ pub(super) const OTTLA: &[ConfigKey] = keys! {
     "ottla.store.tail.memory.bytes", Long, Is("-1"), AtLeast(-1.0), Medium, ReadOnly, Works:
         "Memory for the newest records of each partition, for consumers that are not behind. -1: a share of the machine's memory.";
     "ottla.retention.trust.clock", Boolean, Is("false"), Any, Low, ReadOnly, Works:
-        "Whether records and offsets expire by the clock alone, as in Kafka. By default, retention does not count the time by which the clock jumps ahead, or for which a single node is stopped, if that is about an hour or more.";
+        "Whether records and offsets expire by the clock alone, as in Kafka. By default, retention does not count the time by which the clock jumps ahead, or for which no broker runs, if that is about an hour or more.";
     "ottla.stray.delete.delay.ms", Long, Is("345600000"), AtLeast(-1.0), Low, ReadOnly, Works:
         "How long Ottla keeps partitions whose topic does not exist, before it deletes them; -1: for ever. They can be left over from a crash after a topic was deleted. But they also appear if the metadata log is lost. On a full disk, those of deleted topics go early, unless this is -1 or an upgrade from 0.2.0 is not finalised.";
     "ottla.sync.single.replica", Boolean, Is("true"), Any, High, ReadOnly, Works:
