@@ -470,6 +470,7 @@ impl Node {
         let options = replicator_options(&config);
         let leaders = Arc::new(RegisteredLeaders {
             cluster: Arc::clone(&cluster),
+            brokers: Arc::new(Brokers::new(&broker.quorum_leader, config.node_id, &config.listeners.inter_broker)),
             listener: Arc::from(config.listeners.inter_broker.as_str()),
             dialer: Arc::clone(&broker.quorum_leader.broker_dialer),
             socket_timeout: milliseconds(config.replica_socket_timeout_ms.into()),

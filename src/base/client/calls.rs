@@ -43,6 +43,7 @@ tags! {
     OpenTransactions = 20_070,
     ProducerTraces = 20_071,
     OpenAt = 20_073,
+    DeletedBatches = 20_074,
     DescribeNodes = 20_080,
     MayRestart = 20_081,
     ChangeNodes = 20_082,

@@ -19,6 +19,7 @@ mod machine;
 mod memory_snapshots;
 mod network;
 mod transactions;
+mod truncations;
 
 use arc_swap::ArcSwap;
 use kafka_protocol::messages::TopicName;

@@ -502,6 +502,12 @@ impl PartitionLog {
         Ok(self.loaded(&mut state)?.producers.iter().map(|(id, entry)| (id, entry.clone())).collect())
     }
 
+    /// See [`Producers::deleted_before`].
+    pub fn producers_before(&self, start_offset: i64, most: usize) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
+        let mut state = self.state.lock();
+        Ok(self.loaded(&mut state)?.producers.deleted_before(start_offset, most))
+    }
+
     /// The producers that have a transaction open.
     pub fn producers_in_transaction(&self) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
         let mut state = self.state.lock();

@@ -4,6 +4,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use smallvec::SmallVec;
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use thiserror::Error;
 
@@ -261,6 +262,21 @@ impl Producers {
             }
         }
         before
+    }
+
+    /// What a log that begins at `start_offset` cannot learn from its batches: the `most` producers that wrote last
+    /// before it, as they were there. Their transactions begin with their next batch.
+    pub fn deleted_before(&self, start_offset: i64, most: usize) -> Vec<(i64, ProducerEntry)> {
+        let mut earlier: Vec<_> = self
+            .iter()
+            .filter_map(|(id, entry)| Some((id, entry.before(start_offset)?)))
+            .filter(|(_, entry)| !entry.batches.is_empty())
+            .map(|(id, entry)| (id, ProducerEntry { current_txn_first_offset: None, ..entry }))
+            .collect();
+
+        earlier.sort_unstable_by_key(|(_, entry)| Reverse(entry.batches.last().map(|last| last.last_offset)));
+        earlier.truncate(most);
+        earlier
     }
 
     /// Checks the marker of a transaction. A repeated one is accepted.

@@ -613,7 +613,7 @@ impl Followed {
             // With that error, the leader sends the end of its log.
             log_end_offset: data.high_watermark,
         };
-        self.partition.follow_leader(&leader, self.leader_epoch, replicator.replicas.brokers()).await?;
+        self.partition.follow_leader(&leader, self.leader_epoch, Some(&*replicator.leaders)).await?;
         Ok(Next::Fetch)
     }
 

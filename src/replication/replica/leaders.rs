@@ -1,7 +1,7 @@
 //! The way from a follower to the leaders. Simulations have another way than the network.
 
 use kafka_protocol::ResponseError;
-use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::client::{ClientError, Connection};
 use crate::cluster::Cluster;
+use crate::peers::brokers::Brokers;
 use crate::security::dial::Dialer;
 use crate::types::BrokerId;
 
@@ -20,6 +21,9 @@ pub type LeaderFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, LeaderError
 
 pub trait Leaders: Send + Sync + 'static {
     fn connect(&self, leader: BrokerId) -> LeaderFuture<'_, Box<dyn LeaderConnection>>;
+
+    /// Sends the request that carries one of Ottla's own calls.
+    fn call(&self, leader: BrokerId, request: DescribeClusterRequest) -> LeaderFuture<'_, DescribeClusterResponse>;
 }
 
 /// Dropping it ends the connection.
@@ -45,6 +49,7 @@ pub enum LeaderError {
 #[derive(Clone)]
 pub struct RegisteredLeaders {
     pub cluster: Arc<Cluster>,
+    pub brokers: Arc<Brokers>,
     /// `inter.broker.listener.name`
     pub listener: Arc<str>,
     pub dialer: Arc<Dialer>,
@@ -79,6 +84,10 @@ impl Leaders for RegisteredLeaders {
             let connection = Mutex::new(self.open(leader).await?);
             Ok(Box::new(Registered { leaders: self.clone(), leader, connection }) as Box<dyn LeaderConnection>)
         })
+    }
+
+    fn call(&self, leader: BrokerId, request: DescribeClusterRequest) -> LeaderFuture<'_, DescribeClusterResponse> {
+        Box::pin(async move { Ok(self.brokers.send_alone(leader, &request).await?) })
     }
 }
 

@@ -273,7 +273,7 @@ impl<'a> Attempt<'a> {
             };
             let (high_watermark, log_start_offset) = (data.high_watermark, data.log_start_offset);
             let leader = LeaderLog { location, high_watermark, log_start_offset, log_end_offset: high_watermark };
-            self.partition.follow_leader(&leader, leader_epoch, self.replicator.replicas.brokers()).await?;
+            self.partition.follow_leader(&leader, leader_epoch, Some(&*self.replicator.leaders)).await?;
             if location == Location::Continues || (log.end_offset(), log.latest_epoch()?) == (end_offset, Some(last)) {
                 return Ok(location == Location::Continues);
             }

@@ -3,6 +3,7 @@
 
 pub mod archiving;
 mod arrivals;
+mod ask_leader;
 mod chosen;
 pub mod clock_jumps;
 pub mod compactor;
@@ -10,6 +11,7 @@ mod comparison;
 pub mod confirmed_time;
 pub mod copy_gate;
 mod cut_off;
+pub mod deleted_batches;
 mod fetcher;
 pub mod followers;
 mod gathered;

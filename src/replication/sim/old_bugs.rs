@@ -36,6 +36,8 @@ pub enum OldBug {
     UncomparedRefill,
     /// A replica lacked the values that it had compacted in favour of records which an unclean election then lost.
     CompactedBeforeRewind,
+    /// Between two truncations, a follower had transactions open whose records only its leader had.
+    TruncatedInRounds,
     /// A batch that came after the end of its transaction was taken, and opened one that nobody ended (KAFKA-14884).
     LateBatches,
     /// A marker that was sent again was refused, so its transaction was never complete (KAFKA-19999).

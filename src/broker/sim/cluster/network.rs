@@ -5,7 +5,7 @@ use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchableTopicResponse, PartitionData,
 };
-use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,14 +16,16 @@ use uuid::Uuid;
 
 use super::{Process, Processes, now};
 use crate::api::request::error_code::ErrorCode;
-use crate::cluster::Cluster;
+use crate::client::calls::{Call, Payload};
 use crate::cluster::quorum::quorum_world::Wires;
+use crate::cluster::{ApiError, Cluster};
 use crate::log::read::ReadRange;
 use crate::protocol::record_batch::empty_batch;
 use crate::replica::followers::FollowerFetch;
 use crate::replica::leaders::{LeaderConnection, LeaderError, LeaderFuture, Leaders};
 use crate::replica::mender::{MENDER_ID, REPORTS_LOST_OBJECT};
 use crate::replica::partition::{Location, ReplicaError};
+use crate::replica::{deleted_batches, reopening};
 use crate::types::BrokerId;
 
 /// How often a leader looks for new records.
@@ -86,18 +88,23 @@ impl Network {
         }
         Err(ended(to, "no answer"))
     }
+
+    async fn reach(&self, leader: BrokerId) -> Result<Arc<Process>, LeaderError> {
+        self.carry(self.from(), leader).await?;
+        let process = self.processes.lock().get(&leader).cloned().ok_or_else(|| ended(leader, "it is down"))?;
+        let image = self.own.image();
+        let address = image.broker(leader).and_then(|broker| broker.endpoints.first()).map(|at| &*at.host);
+        if address != Some(&self.wires.address(leader)) {
+            return Err(ended(leader, "nobody is at this address"));
+        }
+        Ok(process)
+    }
 }
 
 impl Leaders for Network {
     fn connect(&self, leader: BrokerId) -> LeaderFuture<'_, Box<dyn LeaderConnection>> {
         Box::pin(async move {
-            self.carry(self.from(), leader).await?;
-            let process = self.processes.lock().get(&leader).cloned().ok_or_else(|| ended(leader, "it is down"))?;
-            let image = self.own.image();
-            let address = image.broker(leader).and_then(|broker| broker.endpoints.first()).map(|at| &*at.host);
-            if address != Some(&self.wires.address(leader)) {
-                return Err(ended(leader, "nobody is at this address"));
-            }
+            let process = self.reach(leader).await?;
             let resets = process.resets.load(Ordering::Relaxed);
             let link = Link {
                 network: self.clone(),
@@ -110,6 +117,35 @@ impl Leaders for Network {
             Ok(Box::new(link) as Box<dyn LeaderConnection>)
         })
     }
+
+    fn call(&self, leader: BrokerId, request: DescribeClusterRequest) -> LeaderFuture<'_, DescribeClusterResponse> {
+        Box::pin(async move {
+            let process = self.reach(leader).await?;
+            let replicas = &process.replicas;
+            let answer = async {
+                answer_call(&request, |question| reopening::answer(replicas, question))
+                    .or_else(|| answer_call(&request, |question| deleted_batches::answer(replicas, question)))
+                    .expect("a call that followers make")
+            };
+            let response = process.life.run(answer).await;
+            self.carry(leader, self.from()).await?;
+            Ok(response)
+        })
+    }
+}
+
+/// As `api/nodes/calls`. `None` if the request carries another call.
+fn answer_call<C: Call>(
+    request: &DescribeClusterRequest,
+    answer: impl FnOnce(C) -> Result<C::Answer, ApiError>,
+) -> Option<DescribeClusterResponse> {
+    let tag = C::TAG as i32;
+    let question = serde_json::from_slice(request.unknown_tagged_fields.get(&tag)?).expect("JSON");
+    let response = DescribeClusterResponse::default();
+    Some(match answer(question) {
+        Ok(answer) => response.with_unknown_tagged_field(tag, answer.into_payload().expect("JSON")),
+        Err(_) => response.with_error_code(ResponseError::NotLeaderOrFollower.code()),
+    })
 }
 
 impl LeaderConnection for Link {

@@ -183,7 +183,7 @@ impl Followed {
                 Check::LeaderWentBack
             }
             Finding::ForkedAt(offset) | Finding::WentBack(offset) => {
-                match partition.leave_fork(offset, self.leader_epoch, replicator.replicas.brokers()).await {
+                match partition.leave_fork(offset, self.leader_epoch, &*replicator.leaders).await {
                     Ok(()) => Check::Passed,
                     Err(error) => {
                         self.failed(&error);

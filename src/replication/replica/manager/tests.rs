@@ -3,7 +3,7 @@
 use arc_swap::ArcSwap;
 use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-use kafka_protocol::messages::{FetchRequest, FetchResponse};
+use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse, FetchRequest, FetchResponse};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -483,6 +483,10 @@ struct Forgetful(Arc<AtomicUsize>);
 impl Leaders for Forgetful {
     fn connect(&self, _: BrokerId) -> LeaderFuture<'_, Box<dyn LeaderConnection>> {
         Box::pin(async { Ok(Box::new(self.clone()) as Box<dyn LeaderConnection>) })
+    }
+
+    fn call(&self, _: BrokerId, _: DescribeClusterRequest) -> LeaderFuture<'_, DescribeClusterResponse> {
+        Box::pin(async { Ok(DescribeClusterResponse::default()) })
     }
 }
 

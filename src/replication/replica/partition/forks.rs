@@ -9,8 +9,8 @@ use tracing::error;
 use super::{Partition, ReplicaError};
 use crate::cluster::NO_LEADER;
 use crate::log::LogError;
-use crate::peers::brokers::Brokers;
 use crate::replica::followers::{FollowerFetch, LEADER_WENT_BACK};
+use crate::replica::leaders::Leaders;
 use crate::replica::reopening;
 use crate::replica::truncated;
 use crate::types::{BrokerId, LeaderEpoch};
@@ -97,9 +97,9 @@ impl Partition {
         &self,
         offset: i64,
         leader_epoch: LeaderEpoch,
-        brokers: Option<&Brokers>,
+        leaders: &dyn Leaders,
     ) -> Result<(), ReplicaError> {
-        let reopened = reopening::ask(brokers, self, leader_epoch, offset).await?;
+        let reopened = reopening::open_at_fork(leaders, self, leader_epoch, offset).await?;
         truncated::save_fork(self, offset).await?;
         let needs_refill = self.plan_refill(offset).await?;
 

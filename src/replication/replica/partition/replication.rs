@@ -10,10 +10,12 @@ use tracing::info;
 use super::recovery::RECOVERY_CHECK;
 use super::{Leadership, Partition, ReplicaError, rows};
 use crate::log::LogError;
+use crate::log::partition_log::History;
 use crate::log::removal::Reason;
-use crate::peers::brokers::Brokers;
 use crate::protocol::record_batch::{BatchView, Batches};
+use crate::replica::deleted_batches;
 use crate::replica::followers::{Awaited, FollowerFetch, Followers};
+use crate::replica::leaders::Leaders;
 use crate::replica::reopening;
 use crate::replica::stalls;
 use crate::replica::truncated;
@@ -362,65 +364,71 @@ impl Partition {
         Err(error.into())
     }
 
-    /// Adapts this log to the leader's: removes what the leader does not have, or takes over its high watermark and start.
-    pub async fn follow_leader(
-        &self,
-        leader: &LeaderLog,
-        leader_epoch: LeaderEpoch,
-        brokers: Option<&Brokers>,
-    ) -> Result<(), ReplicaError> {
-        let mut needs_refill = false;
-        let mut reopened = Vec::new();
-        if let Some(cut) = self.truncation_offset(leader)? {
-            // In boxes, so that other answers need no space for them.
-            if cut < self.high_watermark() || self.has_missed_rewind() {
-                reopened = Box::pin(reopening::ask(brokers, self, leader_epoch, cut)).await?;
-            }
-            needs_refill = Box::pin(self.plan_refill(cut)).await?;
-            Box::pin(self.save_tail(leader, leader_epoch, cut)).await?;
-        } else if self.has_missed_rewind() {
-            Box::pin(self.begin_refill_of_copy()).await?;
+    /// Whether nothing of this log can stay. `cut` is where it would be truncated.
+    fn must_start_over(&self, leader: &LeaderLog, cut: i64) -> bool {
+        match leader.location {
+            Location::Continues => false,
+            // The leader knows no epochs below its start. So the logs may differ earlier, and this one may have missed
+            // the markers of its open transactions.
+            Location::Diverges { .. } => leader.log_start_offset > 0 && cut <= leader.log_start_offset,
+            Location::Outside => self.log.end_offset() <= leader.log_start_offset,
         }
+    }
 
+    /// Removes what the leader does not have, from `cut` on or earlier.
+    async fn remove_diverged(
+        &self,
+        mut leader: LeaderLog,
+        leader_epoch: LeaderEpoch,
+        mut cut: i64,
+        leaders: Option<&dyn Leaders>,
+    ) -> Result<(), ReplicaError> {
+        // A leader that is gone would let each of its partitions wait for an answer.
+        drop(self.check_follower(leader_epoch)?);
         let (id, log) = (self.id(), &self.log);
-        let mut removes_epoch = false;
-        let changed: Option<BoxFuture<Result<(), LogError>>> = {
+        let end_offset = log.end_offset();
+
+        let mut reopened = Vec::new();
+        if cut < self.high_watermark() || self.has_missed_rewind() {
+            let planned = reopening::plan(leaders, self, leader_epoch, leader.location, cut).await?;
+            leader.location = planned.location;
+            cut = planned.cut;
+            reopened = planned.reopened;
+        }
+        let start_offset = leader.log_start_offset;
+        let producers = match self.must_start_over(&leader, cut) {
+            true => Some(deleted_batches::ask(leaders, self, leader_epoch, start_offset).await?),
+            false => None,
+        };
+        let needs_refill = self.plan_refill(cut).await?;
+        self.save_tail(&leader, leader_epoch, cut).await?;
+
+        let removes_epoch = match leader.location {
+            Location::Diverges { epoch, .. } => cut < end_offset && log.epoch_at(end_offset - 1)? > Some(epoch),
+            Location::Continues | Location::Outside => false,
+        };
+        let changed: BoxFuture<Result<(), LogError>> = {
             // The change is queued before this broker can become the leader.
             let _unchanged = self.check_follower(leader_epoch)?;
-            let end_offset = log.end_offset();
-            self.leader_offset.store(leader.high_watermark, Ordering::Relaxed);
-            self.lost_tail.rule_out();
-            match leader.location {
-                Location::Continues => {
-                    self.note_match(leader_epoch);
-                    let committed = leader.high_watermark.min(end_offset);
-                    if committed > self.high_watermark() {
-                        self.progress.commit(committed, 1);
-                    }
-                    None
+            if log.end_offset() != end_offset {
+                // It has started over from the archive meanwhile.
+                return Err(LogError::Truncating(id).into());
+            }
+            self.note_answer(&leader);
+            if cut < end_offset {
+                info!(partition = %id, from = end_offset, to = cut, "removing records that the leader does not have");
+            }
+            match producers {
+                Some(producers) => {
+                    info!(partition = %id, from = end_offset, to = start_offset, "the leader no longer has the next records; starting over");
+                    let history = History { producers, ..History::default() };
+                    Box::pin(log.start_over_with(start_offset, history, Reason::LogStart))
                 }
-                Location::Diverges { epoch, end_offset: most } => {
-                    let cut = log.diverges_at(epoch, most)?;
-                    removes_epoch = cut < end_offset && log.epoch_at(end_offset - 1)? > Some(epoch);
-                    info!(partition = %id, from = end_offset, to = cut, "removing records that the leader does not have");
-                    // The leader knows no epochs below its start. So the logs may differ earlier, and this one may have
-                    // missed the markers of its open transactions.
-                    match leader.log_start_offset {
-                        start @ 1.. if cut <= start => Some(Box::pin(log.start_over_at(start))),
-                        _ => Some(Box::pin(log.truncate_and_reopen(cut, &reopened))),
-                    }
-                }
-                Location::Outside if end_offset <= leader.log_start_offset => {
-                    let start = leader.log_start_offset;
-                    info!(partition = %id, from = end_offset, to = start, "the leader no longer has the next records; starting over");
-                    Some(Box::pin(log.start_over_at(start)))
-                }
-                Location::Outside => Some(Box::pin(log.truncate_and_reopen(leader.log_end_offset, &reopened))),
+                None => Box::pin(log.truncate_and_reopen(cut, &reopened)),
             }
         };
-        if let Some(changed) = changed {
-            changed.await?;
-        }
+        changed.await?;
+
         if needs_refill {
             self.resume_following().map_err(LogError::from)?;
         }
@@ -428,6 +436,39 @@ impl Partition {
             // If a power failure brought it back, it could beat the older records that take its place.
             log.flush().await?;
         }
+        Ok(())
+    }
+
+    fn note_answer(&self, leader: &LeaderLog) {
+        self.leader_offset.store(leader.high_watermark, Ordering::Relaxed);
+        self.lost_tail.rule_out();
+    }
+
+    /// Adapts this log to the leader's: removes what the leader does not have, or takes over its high watermark and start.
+    pub async fn follow_leader(
+        &self,
+        leader: &LeaderLog,
+        leader_epoch: LeaderEpoch,
+        leaders: Option<&dyn Leaders>,
+    ) -> Result<(), ReplicaError> {
+        let log = &self.log;
+        // In boxes, so that other answers need no space for them.
+        if let Some(cut) = self.truncation_offset(leader)? {
+            Box::pin(self.remove_diverged(*leader, leader_epoch, cut, leaders)).await?;
+        } else {
+            if self.has_missed_rewind() {
+                Box::pin(self.begin_refill_of_copy()).await?;
+            }
+
+            let _unchanged = self.check_follower(leader_epoch)?;
+            self.note_answer(leader);
+            self.note_match(leader_epoch);
+            let committed = leader.high_watermark.min(log.end_offset());
+            if committed > self.high_watermark() {
+                self.progress.commit(committed, 1);
+            }
+        }
+
         if leader.log_start_offset > log.undeleted_from() {
             log.advance_start_offset(leader.log_start_offset.min(log.end_offset()), Reason::LogStart).await?;
         }

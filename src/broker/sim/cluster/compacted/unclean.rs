@@ -3,10 +3,8 @@
 //! The table then goes back to what the elected replica had, on all replicas. `UNCLEAN_SEEDS` sets the number of histories.
 
 use super::super::divergence::{SETTLED, replica, roles};
+use super::super::truncations::elect_alone;
 use super::*;
-use crate::cluster::decide::brokers::fence;
-use crate::cluster::decide::elections::elect_unclean;
-use crate::cluster::decide::log_ends::LogEnds;
 
 const ROUNDS: usize = 4;
 
@@ -66,35 +64,6 @@ impl History {
         self.wait_until_busy(id).await;
     }
 
-    /// Afterwards only this broker runs.
-    async fn elect(&mut self, elected: BrokerId) {
-        for id in BROKERS {
-            self.world.kill(id).await;
-        }
-        let voters = BROKERS.into_iter().filter(|id| *id != elected);
-        for id in voters.clone() {
-            self.world.quorum.up(id).await;
-        }
-        self.world.start(elected).await;
-        sleep(SETTLED).await;
-
-        for id in voters.clone() {
-            // The quorum's leader does not expect that its own broker is missing.
-            let fence = move |image: &MetadataImage| fence(image, id, image.broker(id).expect("a broker").epoch);
-            self.world.quorum.leader().await.propose(fence).await.expect("fenced");
-        }
-
-        self.world.note(format!("a person elects {elected}"));
-        let elect = |image: &MetadataImage| elect_unclean(image, &LogEnds::default(), |_| true, usize::MAX);
-        self.world.quorum.leader().await.propose(elect).await.expect("elected");
-        sleep(SETTLED).await;
-        assert_eq!(replica(&self.world, elected).leadership().leader, elected);
-
-        for id in voters {
-            self.world.quorum.down(id).await;
-        }
-    }
-
     async fn lose_tail(&mut self) {
         let behind = self.world.in_any_order()[0];
         let kept = self.acknowledged.clone();
@@ -109,7 +78,7 @@ impl History {
         self.keep_busy(follower).await;
         self.world.quorum.down(behind).await;
 
-        self.elect(behind).await;
+        elect_alone(&mut self.world, behind).await;
         let lost = std::mem::replace(&mut self.acknowledged, kept);
         if self.world.random.once_in(2) {
             return;
@@ -119,7 +88,7 @@ impl History {
         let returning = if self.world.random.once_in(2) { old_leader } else { follower };
         self.world.start(returning).await;
         self.wait_until_busy(returning).await;
-        self.elect(old_leader).await;
+        elect_alone(&mut self.world, old_leader).await;
         if replica(&self.world, old_leader).log().end_offset() == old_end {
             self.acknowledged = lost;
         }

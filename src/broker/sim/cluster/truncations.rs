@@ -1,0 +1,80 @@
+//! Truncations below the high watermark, after several unclean elections.
+
+use super::divergence::{SETTLED, check, replica, roles, until, write};
+use super::*;
+use crate::cluster::decide::brokers::fence;
+use crate::cluster::decide::elections::elect_unclean;
+use crate::cluster::decide::log_ends::LogEnds;
+use crate::protocol::batch_builder::BatchBuilder;
+
+/// Afterwards only this broker runs.
+pub(super) async fn elect_alone(world: &mut World, elected: BrokerId) {
+    for id in BROKERS {
+        world.kill(id).await;
+    }
+    let voters = BROKERS.into_iter().filter(|id| *id != elected);
+    for id in voters.clone() {
+        world.quorum.up(id).await;
+    }
+    world.start(elected).await;
+    sleep(SETTLED).await;
+
+    for id in voters.clone() {
+        // The quorum's leader does not expect that its own broker is missing.
+        let fence = move |image: &MetadataImage| fence(image, id, image.broker(id).expect("a broker").epoch);
+        world.quorum.leader().await.propose(fence).await.expect("fenced");
+    }
+
+    world.note(format!("a person elects {elected}"));
+    let elect = |image: &MetadataImage| elect_unclean(image, &LogEnds::default(), |_| true, usize::MAX);
+    world.quorum.leader().await.propose(elect).await.expect("elected");
+    sleep(SETTLED).await;
+    assert_eq!(replica(world, elected).leadership().leader, elected);
+
+    for id in voters {
+        world.quorum.down(id).await;
+    }
+}
+
+async fn write_alone(leader: &Partition, mut builder: BatchBuilder) {
+    builder.add(1, Some(b"key"), Some(b"value"), &[]);
+    let batch = builder.build().expect("a batch");
+    let info = BatchInfo::new(0, &BatchView::parse(&batch).expect("a batch").header, None);
+
+    let appended = leader.append(batch, &[info], AppendOrigin::Coordinator, Acks::Leader, -1, None);
+    appended.expect("appended").1.done().await.expect("written");
+}
+
+/// Each log has an epoch that the other one lacks, so the leader's first answer names too late an offset.
+#[test]
+fn a_follower_never_opens_a_transaction_that_only_its_leader_has() {
+    check(OldBug::TruncatedInRounds, "a transaction without records", async |world| {
+        let [first, _, second] = roles(world);
+        world.seen.lock().is_unclean = true;
+        world.stop(second).await;
+        world.quorum.up(second).await;
+        for _ in 0..3 {
+            write(world, "key", Some("lost")).await;
+        }
+        world.quorum.down(second).await;
+
+        elect_alone(world, second).await;
+        write_alone(&replica(world, second), BatchBuilder::default().producer(7, 0, 0).transactional(true)).await;
+        elect_alone(world, first).await;
+        write_alone(&replica(world, first), BatchBuilder::default()).await;
+        elect_alone(world, second).await;
+
+        world.start(first).await;
+        let returned = || world.processes.lock()[&first].replicas.partition(world.topic_id, 0);
+        until(|| returned().is_some_and(|partition| partition.log().truncations() > 0)).await;
+
+        // It could be elected at this moment.
+        let log = Arc::clone(replica(world, first).log());
+        let open = log.producers_in_transaction().expect("rows");
+        assert!(open.is_empty(), "a transaction without records: {open:?}");
+        assert_eq!(log.end_offset(), 1);
+
+        world.heal().await;
+        assert_eq!(log.producers_in_transaction().expect("rows").len(), 1);
+    });
+}

@@ -1,0 +1,58 @@
+//! A follower's calls to its leader, before it drops records. What it must know afterwards is not in its own log.
+
+use kafka_protocol::ResponseError;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+use tracing::warn;
+
+use super::leaders::Leaders;
+use super::{Partition, ReplicaManager};
+use crate::client::calls::{self, Call, CallError};
+use crate::cluster::ApiError;
+use crate::log::{LogError, PartitionLog};
+use crate::types::blocking::may_block;
+use crate::types::{LeaderEpoch, TopicIdPartition};
+
+/// The other partitions of the same leader wait meanwhile.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+
+/// `None` if the leader has an older version, which does not know the call.
+///
+/// # Errors
+/// `Truncating` if the leader does not answer. Then the follower removes nothing, and asks again.
+pub(super) async fn ask<C: Call>(
+    leaders: &dyn Leaders,
+    partition: &Partition,
+    call: &C,
+) -> Result<Option<C::Answer>, LogError> {
+    let answer = async {
+        let request = calls::request(call).map_err(|error| error.to_string())?;
+        let response = leaders.call(partition.leadership().leader, request).await.map_err(|error| error.to_string())?;
+        match calls::answer::<C>(response) {
+            Ok(answer) => Ok(Some(answer)),
+            Err(CallError::Unknown) => Ok(None),
+            Err(error) => Err(error.to_string()),
+        }
+    };
+
+    let answer = timeout(ANSWER_WITHIN, answer).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
+    answer.map_err(|why| {
+        warn!(topic = %partition.topic(), partition = partition.id().partition, why, "cannot ask the leader for its producers before a truncation; trying again");
+        LogError::Truncating(partition.id())
+    })
+}
+
+/// The leader's side. `read` may block.
+pub(super) fn answer<T>(
+    replicas: &ReplicaManager,
+    id: TopicIdPartition,
+    leader_epoch: LeaderEpoch,
+    read: impl FnOnce(&Arc<PartitionLog>) -> Result<T, LogError>,
+) -> Result<T, ApiError> {
+    let led = replicas.partition(id.topic_id, id.partition).filter(|one| one.check_leader(leader_epoch).is_ok());
+    let partition = led.ok_or_else(|| ApiError::bare(ResponseError::NotLeaderOrFollower))?;
+
+    may_block(|| read(partition.log()))
+        .map_err(|error| ApiError::new(ResponseError::KafkaStorageError, error.to_string()))
+}
