@@ -120,6 +120,8 @@ def test_a_group_skips_nothing_if_restored_controllers_have_forgotten_the_loss()
         assert behind.stop() == controller.stop() == 0
         controller.empty()
         shutil.move(cluster.folder / "backup", log_dirs(controller)[0])
+        # No other broker knows of the loss.
+        (log_dirs(behind)[0] / "history" / "lost-tails.json").write_text("damaged")
         for node in (controller, leader, behind):
             cluster.restart(node)
         eventually("both are in sync", lambda: in_sync(controller, TOPIC) == [2])

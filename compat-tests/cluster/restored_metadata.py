@@ -5,6 +5,7 @@ import json
 import re
 import shutil
 import time
+from pathlib import Path
 
 from confluent_kafka import Consumer, TopicPartition
 from disk_policy import page
@@ -109,6 +110,11 @@ def check_refusal(node: Node, sentence: str) -> None:
     assert sentence in node.log.splitlines()[-1], node.log[-2000:]
 
 
+def damage_with_copy(note: Path) -> None:
+    for path in (note, note.with_suffix(".copy.json")):
+        path.write_text("damaged")
+
+
 def test_an_outdated_replica_waits_for_a_broker_that_only_it_remembers() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         controller, outdated, added = cluster.nodes.values()
@@ -154,7 +160,7 @@ def test_a_broker_remembers_newer_brokers_and_settings_in_each_log_directory() -
         # The readable note may be the older one.
         for name in ("retention.json", "brokers.json"):
             note = first / "history" / name
-            note.write_text("damaged")
+            damage_with_copy(note)
             check_refusal(outdated, f"cannot read {note}")
             note.unlink()
 
@@ -405,7 +411,7 @@ def test_a_second_restore_takes_the_copy_that_came_too_late_for_the_first() -> N
         outdate_second_node(cluster, is_third_known=False)
         for name in ("brokers.json", "lost-tails.json"):
             note = log_dirs(outdated)[0] / "history" / name
-            note.write_text("damaged")
+            damage_with_copy(note)
             check_refusal(outdated, f"cannot read {note}")
             note.unlink()
 

@@ -1,10 +1,12 @@
 """Controllers from a backup bring back settings that would delete the records of an intact broker."""
 
+import contextlib
 import re
 import shlex
 import shutil
 import subprocess
 
+from disk_policy import small_disk
 from disks import store
 from losses import RECORDS, create, log_dirs, read, write
 from nodes import OTTLA, Cluster, Node, eventually, tool
@@ -131,3 +133,39 @@ def test_a_broker_notes_a_retention_that_is_raised_just_before_its_stop() -> Non
             assert holder.stop() == 0
             assert str(retention_ms) in (log_dirs(holder)[0] / "history" / "retention.json").read_text()
             cluster.restart(holder)
+
+
+def fill_to_the_last_byte(node: Node) -> None:
+    (log_dirs(node)[0] / "records" / "ballast").unlink(missing_ok=True)
+    with contextlib.suppress(OSError), open(log_dirs(node)[0] / "records" / "filler", "ab", buffering=0) as filler:
+        while filler.write(bytes(1 << 20)):
+            pass
+
+
+def test_a_restore_does_not_trust_a_note_that_a_full_disk_has_left_outdated() -> None:
+    with small_disk({}, outside=2, node_id=2) as cluster:
+        controller, holder, removed = cluster.nodes.values()
+        history = log_dirs(holder)[0] / "history"
+        create(controller, "raised", "2", "--config", "retention.ms=123456789")
+        write(controller, "raised", "kept")
+        store(controller, "backup", str(cluster.folder / "backup"))
+        eventually("the broker has noted it", lambda: "123456789" in (history / "retention.json").read_text())
+        assert removed.stop() == 0
+
+        fill_to_the_last_byte(holder)
+        tool("configs", "--alter", "--topic", "raised", "--add-config", "retention.ms=-1", node=controller)
+        eventually("the disk takes no note", lambda: "cannot note the topics' retention" in holder.log)
+        tool("cluster", "unregister", "--id", removed.node_id, node=controller)
+        eventually("a rare note gets spare space", lambda: '"ids":[1,2]' in (history / "brokers.json").read_text(), 20)
+
+        holder.kill()
+        assert controller.stop() == 0
+        controller.empty()
+        shutil.move(cluster.folder / "backup", log_dirs(controller)[0])
+        cluster.restart(controller)
+        holder.start()
+        assert holder.process.wait(30) != 0
+        assert f"remove {history}/retention.json.tmp" in holder.log
+
+        (history / "retention.json.tmp").unlink()
+        cluster.restart(holder)

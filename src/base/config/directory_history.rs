@@ -181,8 +181,12 @@ impl Mark {
         }
     }
 
+    pub fn path_in(self, directory: &Path) -> PathBuf {
+        directory.join(FOLDER).join(self.name())
+    }
+
     pub fn is_in(self, directory: &Path) -> bool {
-        directory.join(FOLDER).join(self.name()).exists()
+        self.path_in(directory).exists()
     }
 
     /// # Errors
@@ -192,10 +196,11 @@ impl Mark {
             // Each start of a controller leaves this one, and must not wait for an fsync.
             (false, true) if matches!(self, Self::AskedWithoutNodes) => {
                 fs::create_dir_all(directory.join(FOLDER))?;
-                fs::write(directory.join(FOLDER).join(self.name()), "")
+                fs::write(self.path_in(directory), "")
             }
-            (false, true) => write(directory, self.name(), &true),
-            (true, false) => fs::remove_file(directory.join(FOLDER).join(self.name())),
+            // Most full disks still take an empty file.
+            (false, true) => write_bytes(directory, self.name(), &[]),
+            (true, false) => fs::remove_file(self.path_in(directory)),
             _ => Ok(()),
         }
     }
@@ -286,6 +291,13 @@ pub fn write(directory: &Path, name: &str, content: &impl Serialize) -> io::Resu
     write_bytes(directory, name, &serde_json::to_vec(content)?)
 }
 
+/// The file that [`write`] leaves behind if it cannot replace the one at `path`.
+pub fn unfinished(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".tmp");
+    name.into()
+}
+
 fn write_bytes(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
     let folder = directory.join(FOLDER);
     if !folder.try_exists()? {
@@ -293,7 +305,7 @@ fn write_bytes(directory: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
         File::open(directory)?.sync_all()?;
     }
 
-    let unfinished = folder.join(format!("{name}.tmp"));
+    let unfinished = unfinished(&folder.join(name));
     let mut file = File::create(&unfinished)?;
     file.write_all(bytes)?;
     file.sync_all()?;

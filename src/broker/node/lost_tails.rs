@@ -21,7 +21,7 @@ pub(super) type Tails = Vec<(TopicIdPartition, LostTail)>;
 
 impl Note for Tails {
     const FILE: &str = "lost-tails.json";
-    const RISK: &str = "groups may skip records after an unclean election that the restored controllers have forgotten";
+    const RISK: &str = "groups may skip records after an unclean election that the restored controllers have forgotten. Other log directories and brokers report it if they were online then. If none was, stop all consumers now, and reset their groups to the earliest offsets after the start";
 
     fn of(image: &MetadataImage) -> Self {
         image.lost_tails().collect()

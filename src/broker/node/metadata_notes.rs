@@ -1,4 +1,7 @@
 //! Parts of the metadata that a broker copies into its log directories, to remind controllers that come from a backup.
+//!
+//! A note in another directory or on another broker may be older, because that one may have been offline. So only a
+//! second file in the same directory can stand in for a damaged note.
 
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -10,17 +13,21 @@ use std::{fs, io};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use super::last_run;
 use crate::api::Broker;
 use crate::cluster::decide::forgotten_replicas::is_first_start_after_restore;
 use crate::cluster::metadata::balance::NodeMark;
 use crate::cluster::{ClusterError, MetadataImage};
-use crate::config::directory_history;
+use crate::config::directory_history::{self, unfinished};
+use crate::store::spare;
 use crate::types::blocking::may_block;
 
 const PAUSE: Duration = Duration::from_millis(50);
 pub(super) const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A disk that is full or hangs must not keep the node from stopping.
 const STOP_WAITS_AT_MOST: Duration = Duration::from_secs(1);
+/// The free space that writing a note needs, besides its bytes.
+const ROOM_BYTES: u64 = 64 * 1024;
 
 pub(super) trait Note: Serialize + DeserializeOwned + Send + 'static {
     const FILE: &str;
@@ -95,10 +102,42 @@ pub(super) fn read_file<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T
     }
 }
 
-/// The note of each directory that has one, with its path.
+fn copy_of(file: &str) -> String {
+    file.replace(".json", ".copy.json")
+}
+
+fn read_file_or_copy<T: DeserializeOwned>(path: &Path, copy: &Path) -> io::Result<Option<T>> {
+    match read_file(path) {
+        Ok(None) => Ok(read_file(copy).unwrap_or(None)),
+        Err(error) if !unfinished(copy).exists() => {
+            let note = read_file(copy).unwrap_or(None);
+            if note.is_some() {
+                warn!(%error, file = %path.display(), "cannot read a note of the metadata, so its copy counts");
+            }
+            note.map(Some).ok_or(error)
+        }
+        read => read,
+    }
+}
+
+/// The note, and what a write has left that was to replace it. Blocks.
+fn read_in<T: DeserializeOwned>(directory: &Path, file: &str) -> Vec<(io::Result<Option<T>>, PathBuf)> {
+    let path = path_in(directory, file);
+    let newer = unfinished(&path);
+    let mut found = vec![(read_file_or_copy(&path, &path_in(directory, &copy_of(file))), path)];
+
+    // A backup has no notes either. And people move a full directory to a larger disk, which counts as a restore.
+    if !last_run::is_copy(directory) {
+        let explain = |error| io::Error::other(format!("the last run could not store its newest note: {error}"));
+        found.push((read_file(&newer).map_err(explain), newer));
+    }
+    found
+}
+
+/// The notes of all directories, with their paths.
 ///
 /// # Errors
-/// A note that `is_needed` is unreadable. The others do not stand in for it, because their disks may have been full.
+/// A note that `is_needed` is unreadable, or its disk has not taken it.
 pub(super) fn read_all<T: DeserializeOwned>(
     broker: &Broker,
     file: &str,
@@ -106,8 +145,8 @@ pub(super) fn read_all<T: DeserializeOwned>(
     is_needed: impl Fn(&Path) -> bool,
 ) -> Result<Vec<(T, PathBuf)>, ClusterError> {
     let mut notes = Vec::new();
-    for path in note_directories(broker).iter().map(|directory| path_in(directory, file)) {
-        match may_block(|| read_file(&path)) {
+    for (read, path) in note_directories(broker).iter().flat_map(|directory| may_block(|| read_in(directory, file))) {
+        match read {
             Ok(note) => notes.extend(note.map(|note| (note, path))),
             Err(error) if is_needed(&path) => {
                 let path = path.display();
@@ -134,7 +173,8 @@ pub(super) async fn wait_until_stored<N: Note>(broker: &Broker) {
         let image = broker.cluster.image();
         stored.map_or_else(|| N::of(&image).is_empty(), |note| note.is_current(&image))
     };
-    wait_for_files(broker, N::FILE, is_current).await;
+    // The copy is written last.
+    wait_for_files(broker, &copy_of(N::FILE), is_current).await;
 }
 
 /// Waits until this file `is_current` in all directories, but not for long.
@@ -165,31 +205,40 @@ pub(super) async fn wait_for_change(broker: &Broker, seen: &MetadataImage) {
 
 async fn keep_in<N: Note>(broker: &Broker, directory: PathBuf) {
     let mut noted: Option<Arc<MetadataImage>> = None;
-    let mut has_warned = false;
+    let mut has_failed = false;
     loop {
         let image = broker.cluster.image();
         if noted.as_ref().is_none_or(|noted| !N::is_same(noted, &image))
-            && let Err(error) = write::<N>(directory.clone(), Arc::clone(&image)).await
+            && let Err(error) = write::<N>(directory.clone(), Arc::clone(&image), has_failed).await
         {
-            if !std::mem::replace(&mut has_warned, true) {
+            if !std::mem::replace(&mut has_failed, true) {
                 warn!(%error, file = %path_in(&directory, N::FILE).display(), "cannot store a note of the metadata; trying again");
             }
+            // The disk may have a part of this change, so write again even if the metadata change back.
+            noted = None;
             sleep(RETRY_AFTER).await;
             continue;
         }
 
+        has_failed = false;
         wait_for_change(broker, &image).await;
         noted = Some(image);
     }
 }
 
-async fn write<N: Note>(directory: PathBuf, image: Arc<MetadataImage>) -> io::Result<()> {
+async fn write<N: Note>(directory: PathBuf, image: Arc<MetadataImage>, is_retry: bool) -> io::Result<()> {
     let write = move || {
         let note = N::of(&image);
-        if note.is_empty() && !path_in(&directory, N::FILE).try_exists()? {
+        let files = [N::FILE.to_owned(), copy_of(N::FILE)];
+        let mut paths = files.iter().map(|file| path_in(&directory, file));
+        if note.is_empty() && !paths.any(|path| path.exists() || unfinished(&path).exists()) {
             return Ok(());
         }
-        directory_history::write(&directory, N::FILE, &note)
+
+        // Each attempt may give spare space to a program that fills the disk, and deletions need that space.
+        let needed_bytes = if is_retry { 0 } else { ROOM_BYTES + 2 * serde_json::to_vec(&note)?.len() as u64 };
+        let write_both = || files.iter().try_for_each(|file| directory_history::write(&directory, file, &note));
+        spare::lend(&directory, needed_bytes, write_both)
     };
     tokio::task::spawn_blocking(write).await?
 }

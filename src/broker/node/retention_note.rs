@@ -228,6 +228,8 @@ async fn update(broker: &Broker, directory: PathBuf, noted: &mut Option<Note>) -
         return Ok(());
     }
 
+    // A failed write leaves a file behind, which only the next one removes.
+    *noted = None;
     let topics = note.clone();
     if broker.config().is_controller() {
         let Some(position) = Position::of(&broker.cluster.image()) else { return Ok(()) };
