@@ -124,6 +124,8 @@ def test_late_fences_are_stored_although_the_disk_has_taken_no_mark() -> None:
         block_mark(node.data)
         node.run()
         assert "cannot note how this node has started" in node.new_log
+        assert node.stop() == 0
+        node.run()
 
         block_fences(node, False)
         eventually("it is aborted unasked", lambda: "CompleteAbort" in tool("transactions", "list", node=node), 60)

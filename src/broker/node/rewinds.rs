@@ -1,7 +1,7 @@
 //! Whether this broker's log directories went back in time (`cluster/decide/rewinds.rs`). Marks keep that until the quorum
 //! knows it, because a start can fail before.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tracing::warn;
@@ -28,7 +28,7 @@ fn is_unused_backup(path: &Path) -> bool {
 pub(super) fn is_restore_unfinished(config: &BrokerConfig) -> bool {
     let is_restored =
         |path: &PathBuf| is_unused_backup(path) || Mark::Restored.is_in(path) || Mark::LostWrites.is_in(path);
-    config.log_dirs().iter().any(is_restored) || Mark::FencesAfterRestore.is_in(&config.metadata_log_dir())
+    config.log_dirs().iter().any(is_restored) || unfenced(config) == Some(Rewind::Whole)
 }
 
 /// For a cluster whose upgrade is not finalised. The registration waits for this, so the mark is there before [`forget`].
@@ -100,8 +100,10 @@ pub(super) fn forget(log_dirs: &[PathBuf]) {
 }
 
 /// The rewind after which an earlier start could not store its fences.
-fn unfenced(metadata_dir: &Path) -> Option<Rewind> {
-    FENCES.into_iter().filter(|(mark, _)| mark.is_in(metadata_dir)).map(|(_, rewind)| rewind).max()
+fn unfenced(config: &BrokerConfig) -> Option<Rewind> {
+    let directories = last_run::directories(config);
+    let is_marked = |mark: &Mark| directories.iter().any(|path| mark.is_in(path));
+    FENCES.into_iter().filter(|(mark, _)| is_marked(mark)).map(|(_, rewind)| rewind).max()
 }
 
 /// For the only broker, before it registers. If it went back, its coordinators fence their clients as they load.
@@ -116,7 +118,7 @@ pub(super) fn begin_fences(broker: &Broker, rewind: Option<Rewind>, found: &[Fou
     }
 
     // A full disk may not take that mark.
-    let rewind = rewind.max(by_metadata).max(unfenced(&config.metadata_log_dir()))?;
+    let rewind = rewind.max(by_metadata).max(unfenced(&config))?;
     broker.groups.fence_at_load(&image, rewind);
 
     // A needless abort loses records too: Flink counts on a later commit of what it has written.
@@ -134,16 +136,37 @@ async fn wait_until_fenced(broker: &Broker) -> bool {
 
 /// Call it before [`forget`]. If the coordinators take long, the start goes on, and a mark tells the next one.
 pub(super) async fn wait_for_fences(broker: &Broker, rewind: Rewind) {
-    let are_stored = wait_until_fenced(broker).await;
-    for (mark, least) in FENCES {
-        overrules::put(mark, &broker.config().metadata_log_dir(), !are_stored && rewind >= least);
+    let config = broker.config();
+    if wait_until_fenced(broker).await {
+        return may_block(|| remove_fence_marks(&config));
+    }
+
+    let mark = if rewind >= Rewind::Whole { Mark::FencesAfterRestore } else { Mark::FencesAfterPowerFailure };
+    overrules::put(mark, &config.metadata_log_dir(), true);
+    if !mark.is_in(&config.metadata_log_dir()) {
+        config.log_dirs().iter().for_each(|path| rename_sign(path, mark));
+    }
+}
+
+/// For a disk that takes no new file. The signs of the rewind are about to be removed, so one can become the mark.
+fn rename_sign(directory: &Path, mark: Mark) {
+    let signs = [Mark::Restored.path_in(directory), Mark::LostWrites.path_in(directory), directory.join(LOST_END)];
+    let Some(sign) = signs.iter().find(|sign| sign.exists()) else { return };
+
+    let sync = |()| File::open(directory.join(directory_history::FOLDER))?.sync_all();
+    if let Err(error) = fs::rename(sign, mark.path_in(directory)).and_then(sync) {
+        warn!(path = %directory.display(), ?mark, %error, "cannot keep a mark; only this run fences the clients");
+    }
+}
+
+fn remove_fence_marks(config: &BrokerConfig) {
+    for path in last_run::directories(config) {
+        FENCES.into_iter().for_each(|(mark, _)| overrules::put(mark, &path, false));
     }
 }
 
 /// Repeats the fences until they are stored, also if the disk has not taken that mark. Then removes it.
 pub(super) async fn finish_fences(broker: Arc<Broker>) {
     while !wait_until_fenced(&broker).await {}
-
-    let metadata_dir = broker.config().metadata_log_dir();
-    FENCES.into_iter().for_each(|(mark, _)| overrules::put(mark, &metadata_dir, false));
+    may_block(|| remove_fence_marks(&broker.config()));
 }
