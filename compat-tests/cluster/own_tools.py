@@ -1,5 +1,6 @@
 """Ottla's own tools, while a broker fails."""
 
+import signal
 import socket
 import socketserver
 import subprocess
@@ -138,6 +139,33 @@ def test_the_console_consumer_reads_a_recreated_topic_from_its_start() -> None:
                 expect(name, count)
         finally:
             reader.kill()
+
+
+def test_a_late_commit_of_the_console_consumer_does_not_count_for_a_recreated_topic() -> None:
+    with Cluster(voters=1, settings={"offsets.topic.num.partitions": 1, "group.initial.rebalance.delay.ms": 0}) as cluster:
+        node = cluster.nodes[1]
+        create(node, "records", "1")
+        write(node, "records", "old", 10)
+        group = ["--group", "export", "--from-beginning", "--timeout-ms", "30000"]
+        printed = cluster.folder / "printed"
+        with open(printed, "wb") as file:
+            reader = Node(0, 0, {}, cluster.folder)
+            reader.process = subprocess.Popen(console("consumer", node, *group), stdout=file)
+        try:
+            eventually("it has read them", lambda: "old-9" in printed.read_text())
+            pause(reader)
+            tool("topics", "--delete", "--topic", "records", node=node)
+            create(node, "records", "1")
+            # It commits as it closes, before it hears of the new topic.
+            reader.signal(signal.SIGTERM)
+            resume(reader)
+            reader.process.wait(60)
+        finally:
+            reader.kill()
+
+        write(node, "records", "new", 20)
+        again = subprocess.run(console("consumer", node, *group, "--max-messages", "1"), capture_output=True, text=True, timeout=60)
+        assert again.stdout.split() == ["new-0"]
 
 
 class DeposedLeader(socketserver.StreamRequestHandler):

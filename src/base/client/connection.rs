@@ -21,6 +21,7 @@ use tokio::time::Instant;
 
 use super::error::{ClientError, Guard};
 use crate::protocol::schema::{self, ApiKey};
+use crate::protocol::{codec, newer};
 use crate::security::dial::{ReadHalf, Stream, WriteHalf};
 use crate::security::tls;
 
@@ -223,12 +224,18 @@ impl Connection {
         self.decode_reply::<R>(reply, version)
     }
 
-    /// As [`Self::send`], for a version that the library does not know. It must have the fields of the library's newest.
+    /// As [`Self::send`], for a version that the library does not know. Set its new fields with [`newer::Added`].
     pub async fn send_newer<R: Request>(&self, request: &R, version: i16) -> Result<R::Response, ClientError> {
         let mut body = BytesMut::new();
         self.encode_body(request, R::VERSIONS.max, &mut body)?;
-        let reply = self.begin(R::KEY, version, smallvec![body.freeze()])?.wait(self.request_timeout).await?;
-        self.decode_reply::<R>(reply, R::VERSIONS.max)
+
+        let wrong = |what: String| ClientError::BadRequest { request: name(R::KEY), version, what };
+        let message = schema::request(R::KEY).ok_or_else(|| wrong("it has no schema".into()))?;
+        let body =
+            newer::convert(message, body.freeze(), R::VERSIONS.max, version).map_err(|why| wrong(why.to_string()))?;
+
+        let reply = self.begin(R::KEY, version, smallvec![body])?.wait(self.request_timeout).await?;
+        self.decode_reply::<R>(reply, codec::nearest_version::<R::Response>(version))
     }
 
     async fn exchange<R: Request>(&self, request: &R, version: i16) -> Reply {

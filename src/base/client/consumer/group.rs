@@ -30,10 +30,13 @@ use super::super::offsets::{NEWEST_BY_NAME, commit_request, committed, fetch_req
 use super::super::{Client, ClientError, Connection, ServerError, To};
 use super::assignor::{self, Assignor};
 use super::offsets::by_reset;
-use super::{Commit, ConsumeError, Partition, Polled, Position, Reading, Shared, StartAt, Subscription};
+use super::{Commit, ConsumeError, Offsets, Partition, Polled, Position, Reading, Shared, StartAt, Subscription};
+use crate::protocol::newer;
 
 /// The version that Java's consumer writes.
 const PROTOCOL_VERSION: i16 = 3;
+/// A commit by name would give a recreated topic the position in the old one (KIP-848).
+const COMMIT_BY_ID_VERSION: i16 = 10;
 /// How much longer than the rebalance timeout a JoinGroup may take.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 /// The maximum time for leaving the group when the consumer closes.
@@ -568,8 +571,8 @@ impl Member {
     }
 
     /// Commits. Retries while the coordinator moves, up to `default.api.timeout.ms`.
-    async fn commit(&self, offsets: BTreeMap<Partition, Position>) -> Result<(), Step> {
-        if offsets.is_empty() {
+    async fn commit(&self, offsets: Offsets) -> Result<(), Step> {
+        if offsets.positions.is_empty() {
             return Ok(());
         }
         let deadline = Instant::now() + self.client.api_timeout();
@@ -587,17 +590,38 @@ impl Member {
         }
     }
 
-    async fn commit_once(&self, offsets: &BTreeMap<Partition, Position>) -> Result<(), Step> {
+    async fn commit_once(&self, offsets: &Offsets) -> Result<(), Step> {
         let connection = self.client.connection(&To::Group(self.group_id.clone())).await?;
         let version = connection.version_of::<OffsetCommitRequest>(NEWEST_BY_NAME)?;
-        let mut request = commit_request(&self.group_id, offsets)
+        let mut request = commit_request(&self.group_id, &offsets.positions)
             .with_generation_id_or_member_epoch(self.generation_id)
             .with_member_id(text(&self.member_id));
         if version >= 7 {
             request = request.with_group_instance_id(self.shared.config.group_instance_id.as_deref().map(text));
         }
-        let answer = connection.send(&request, version).await?;
-        for partition in answer.topics.iter().flat_map(|topic| &topic.partitions) {
+
+        // A topic has no id until the metadata have named it. Nothing was read from it then.
+        let offered = connection.versions().get(&OffsetCommitRequest::KEY);
+        let takes_ids = offered.is_some_and(|(_, newest)| *newest >= COMMIT_BY_ID_VERSION);
+        let mut by_id = Vec::new();
+        for mut topic in std::mem::take(&mut request.topics) {
+            match offsets.topic_ids.get(topic.name.as_str()).filter(|_| takes_ids) {
+                Some(id) => {
+                    newer::TOPIC_ID.set(&mut topic.unknown_tagged_fields, id);
+                    by_id.push(topic);
+                }
+                None => request.topics.push(topic),
+            }
+        }
+
+        let mut answered = Vec::new();
+        if !request.topics.is_empty() {
+            answered.extend(connection.send(&request, version).await?.topics);
+        }
+        if !by_id.is_empty() {
+            answered.extend(connection.send_newer(&request.with_topics(by_id), COMMIT_BY_ID_VERSION).await?.topics);
+        }
+        for partition in answered.iter().flat_map(|topic| &topic.partitions) {
             self.check(partition.error_code)?;
         }
         Ok(())

@@ -18,6 +18,7 @@ pub use chunk::Chunk;
 pub use config::{ConsumerConfig, Reset};
 pub use group::read_assignment;
 
+use kafka_protocol::ResponseError;
 use parking_lot::{Condvar, Mutex};
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -119,8 +120,14 @@ struct Reading {
 /// For each partition: its leader and the leader epoch.
 type Leaders = BTreeMap<i32, (i32, i32)>;
 
+/// Positions to commit, with the ids that their topics had when they were taken.
+struct Offsets {
+    positions: BTreeMap<Partition, Position>,
+    topic_ids: BTreeMap<String, Uuid>,
+}
+
 struct Commit {
-    offsets: BTreeMap<Partition, Position>,
+    offsets: Offsets,
     done: oneshot::Sender<Result<(), ConsumeError>>,
 }
 
@@ -300,12 +307,22 @@ impl Consumer {
     ///
     /// # Errors
     /// The coordinator's error, or [`ConsumeError::Client`] if it cannot be reached within `default.api.timeout.ms`.
-    pub fn commit(&self, offsets: BTreeMap<Partition, Position>) -> Result<(), ConsumeError> {
+    /// A position in a topic that was deleted gets `UnknownTopicId`, also if the topic was created again.
+    pub fn commit(&self, mut positions: BTreeMap<Partition, Position>) -> Result<(), ConsumeError> {
         let (done, outcome) = oneshot::channel();
-        self.shared.state.lock().commits.push(Commit { offsets, done });
+        let asked_count = positions.len();
+
+        let mut state = self.shared.state.lock();
+        positions.retain(|partition, _| !state.reading.get(partition).is_some_and(|reading| reading.is_recreated));
+        let has_all = positions.len() == asked_count;
+        let offsets = Offsets { positions, topic_ids: state.topic_ids.clone() };
+        state.commits.push(Commit { offsets, done });
+        drop(state);
+
         self.shared.polls.notify_one();
         let ended = || ConsumeError::Client(ClientError::Config("the consumer's network thread has stopped".into()));
-        outcome.blocking_recv().unwrap_or_else(|_| Err(ended()))
+        outcome.blocking_recv().unwrap_or_else(|_| Err(ended()))?;
+        if has_all { Ok(()) } else { Err(ConsumeError::Server(ServerError::new(ResponseError::UnknownTopicId))) }
     }
 
     /// Waits until every partition has a position. After that, no new record is missed.
@@ -361,7 +378,7 @@ impl Consumer {
     }
 
     pub fn current_positions(&self) -> BTreeMap<Partition, Position> {
-        self.shared.positions()
+        self.shared.positions().positions
     }
 }
 
@@ -392,7 +409,7 @@ impl State {
         self.assignment += 1;
         self.queue.retain(|polled| !matches!(polled, Polled::Records(chunk) if *chunk.topic == *topic));
         for (_, reading) in self.reading.iter_mut().filter(|((name, _), _)| name == topic) {
-            // A commit has no topic id. So the old position may be stored for the new topic, and must be replaced.
+            // Older brokers take commits by name. They may have the old position for the new topic, so replace it.
             let consumed = Some(Position { offset: 0, leader_epoch: -1 });
             *reading = Reading { consumed, is_recreated: true, ..Reading::new(StartAt::Earliest) };
         }
@@ -428,10 +445,10 @@ impl Shared {
     }
 
     /// The positions to commit.
-    fn positions(&self) -> BTreeMap<Partition, Position> {
+    fn positions(&self) -> Offsets {
         let state = self.state.lock();
         let known = |(partition, reading): (&Partition, &Reading)| Some((partition.clone(), reading.consumed?));
-        state.reading.iter().filter_map(known).collect()
+        Offsets { positions: state.reading.iter().filter_map(known).collect(), topic_ids: state.topic_ids.clone() }
     }
 
     /// The topics that are subscribed by name.
