@@ -253,7 +253,14 @@ impl Schemas {
     fn pinned_context(&mut self, part: Part, id: SchemaId) -> Result<Option<String>, String> {
         let SchemaId::Number(id) = id else { return Ok(None) };
         if self.gaps.as_ref().is_some_and(|gaps| gaps.contexts.is_none()) {
-            self.catch_up()?;
+            // The metadata have an id before the topic has. So with one context, no unread record changes the result.
+            let registry = &self.visit.broker().schemas;
+            let has_other_contexts =
+                registry.used_ids().has_other_contexts() || registry.state().contexts().count() > 1;
+            if has_other_contexts {
+                self.catch_up()?;
+            }
+
             let [key, value] = [Part::Key, Part::Value].map(|part| self.ids_in_other_contexts(part));
             self.gaps.get_or_insert_default().contexts = Some(Contexts { key, value });
         }

@@ -254,3 +254,20 @@ def test_two_people_on_two_brokers_at_once() -> None:
         list(threads.map(lambda api: drain(api, "dead"), apis))
         assert [keys(apis[0], "jobs", index) for index in (0, 1)] == [list(range(index, 100, 2)) for index in (0, 1)]
         assert apis[1].get("topics/jobs/count")["records"] == 100
+
+
+def test_a_search_sends_back_while_the_registry_has_no_leader() -> None:
+    with Cluster(voters=1, outside=1, settings=SETTINGS | {"offsets.topic.replication.factor": 1}) as cluster:
+        node, holder = cluster.nodes.values()
+        api = Api(node)
+        for topic, replicas in (("jobs", "1"), ("dead", "1"), ("__consumer_offsets", "1"), ("_schemas", "2")):
+            policy = "compact" if topic.startswith("_") else "delete"
+            tool("topics", "--create", "--topic", topic, "--replica-assignment", replicas, "--config", f"cleanup.policy={policy}", node=node)
+        schema_id = api.register("jobs-value", json.dumps({"type": "record", "name": "job", "fields": [{"name": "a", "type": "int"}]}))
+        api.produce("dead", (one | {"value": schema_id.to_bytes(5, "big") + bytes([2 * a])} for a, one in enumerate(letters("jobs", range(3)))))
+        assert len(api.search("dead", ".a=1")) == 1
+
+        assert holder.stop() == 0
+        assert api.ok("POST", "topics/dead/send-back", {"q": ".a=1"})["progress"]["sent"] == 1
+        cluster.restart(holder)
+        assert (drain(api, "dead"), keys(api, "jobs")) == (2, [1, 0, 2])

@@ -100,6 +100,12 @@ impl SchemaIds {
         checksums.any(|checksum| Some(checksum) != self.checksum("", id))
     }
 
+    /// Whether another context than the default one has given an id.
+    pub fn has_other_contexts(&self) -> bool {
+        let mut keys = self.0.iter().flat_map(|configs| configs.keys());
+        keys.any(|key| key.strip_prefix(HIGHEST).is_some_and(|context| !context.is_empty()))
+    }
+
     /// Whether the last schema with this id was deleted on purpose.
     pub fn was_deleted(&self, context: &str, id: i32) -> bool {
         self.entry(DELETED, context, id).is_some_and(|deleted| Some(deleted) == self.checksum(context, id))
