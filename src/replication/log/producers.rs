@@ -446,6 +446,8 @@ impl ProducerEntry {
             batches: SmallVec::new(),
         });
         let producer_epoch = if entry.batches.is_empty() { NO_PRODUCER_EPOCH } else { entry.producer_epoch };
+        // A replica that began within the transaction names a later offset.
+        let first_offset = entry.current_txn_first_offset.map_or(first_offset, |known| known.min(first_offset));
         ProducerEntry { producer_epoch, current_txn_first_offset: Some(first_offset), ..entry }
     }
 
@@ -704,6 +706,15 @@ mod tests {
         // All batches of the epoch.
         let rest = truncated(with(&[(0, 0, 1), (0, 1, 1)]), 0);
         assert!(fresh(&rest, 0) && !fresh(&rest, 1));
+    }
+
+    #[test]
+    fn a_reopened_transaction_begins_at_the_first_offset_that_any_replica_knows() {
+        let named = |first_offset| Ended { producer_id: 7, first_offset, marker_offset: 9 };
+        for ended in [[named(3), named(7)], [named(7), named(3)]] {
+            let [(_, Some(entry))] = &Producers::default().before(9, &ended)[..] else { panic!("one producer") };
+            assert_eq!(entry.current_txn_first_offset, Some(3));
+        }
     }
 
     #[test]
