@@ -47,6 +47,8 @@ pub(super) struct Builder<'a> {
     /// Whether some offsets had no record.
     pub has_gaps: bool,
     pub has_transactions: bool,
+    /// Whether footers name the transactions whose markers follow them. 0.2.0 expects none.
+    pub names_open_transactions: bool,
 }
 
 impl<'a> Builder<'a> {
@@ -65,6 +67,7 @@ impl<'a> Builder<'a> {
             end_epoch: None,
             has_gaps: false,
             has_transactions: false,
+            names_open_transactions: false,
         }
     }
 
@@ -210,15 +213,18 @@ impl<'a> Builder<'a> {
             BatchInfo { producer: Some(producer), .. } => ProducerEntry::after(before, &producer, header.last_offset()),
             _ => return,
         };
-        // Every transaction in a segment is decided. A replica that starts here must not wait for a marker that it may
-        // never get.
-        self.producers.insert(header.producer_id, ProducerEntry { current_txn_first_offset: None, ..entry });
+        self.producers.insert(header.producer_id, entry);
     }
 
     fn footer(&mut self, aborted: Vec<AbortedTransaction>, epochs: &Epochs) -> Footer {
         let (log, end_offset) = (self.log, self.end_offset());
         // The log forgets idle producers.
         self.producers.retain(|id, _| log.producer(*id) != Ok(None));
+        // A marker may have been in a gap. Its transaction would stay open, and merge with the producer's next one.
+        if self.has_gaps || !self.names_open_transactions {
+            self.producers.values_mut().for_each(|entry| entry.current_txn_first_offset = None);
+        }
+
         let aborted = aborted.into_iter().map(|one| {
             let AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset } = one;
             Aborted { producer_id, first_offset, last_offset, last_stable_offset }

@@ -216,6 +216,7 @@ impl Rebuild<'_> {
         let _memory = self.bucket.upload_memory.reserve(SEGMENT_BYTES as usize + BLOCK_BYTES).await;
         let log = self.partition.log();
         let mut builder = Builder::new(log, self.bucket, self.archive.number, self.leader_epoch, base_offset);
+        builder.names_open_transactions = true;
         if let Some(before) = entries.last().filter(|before| !before.is_lost) {
             builder.take_producers(&before.segment).await?;
         }

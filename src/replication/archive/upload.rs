@@ -12,7 +12,7 @@ use super::{ArchiveError, Archiver};
 use crate::bucket::segment::{Footer, Segment};
 use crate::bucket::{Bucket, BucketError};
 use crate::cluster::decide::archives::{ArchiveChange, ArchiveRequest};
-use crate::cluster::metadata::archive::{Archive, Chain, REBUILDS_SINCE, Whole};
+use crate::cluster::metadata::archive::{Archive, Chain, OPEN_TRANSACTIONS_SINCE, REBUILDS_SINCE, Whole};
 use crate::replica::Partition;
 use crate::types::LeaderEpoch;
 use crate::types::pace::Pace;
@@ -133,6 +133,7 @@ impl Upload<'_> {
     async fn send(&self, extent: Extent) -> Result<Option<Sent>, ArchiveError> {
         let (log, number, now_ms) = (self.partition.log(), self.archive.number, self.archiver.clock.wall_ms());
         let mut builder = Builder::new(log, self.bucket, number, self.leader_epoch, self.partition.start_offset());
+        builder.names_open_transactions = self.archiver.cluster.image().format_version() >= OPEN_TRANSACTIONS_SINCE;
         let mut chain = Chain { first_number: number, max_timestamp_ms: -1, committed_ms: now_ms, ..Chain::default() };
         let is_live = |chain: &Chain| chain.end_offset() >= self.partition.start_offset();
         let followed = self.archive.chain.filter(|chain| extent != Extent::Rewrite && is_live(chain));

@@ -109,7 +109,7 @@ pub struct Footer {
     pub aborted: Vec<Aborted>,
     /// The leader epochs of the log up to the segment's end, each with its first offset.
     pub epochs: Vec<(LeaderEpoch, i64)>,
-    /// The producers at the segment's end, as the log stores them.
+    /// The producers at the segment's end, as the log stores them. An open transaction is decided, and its marker follows.
     pub producers: Vec<(i64, Vec<u8>)>,
     pub earlier: Earlier,
 }

@@ -14,6 +14,9 @@ pub const ARCHIVES_SINCE: u8 = 6;
 /// The format version since which a leader can replace a tiered chain, and replicas can bring evicted records back.
 pub const REBUILDS_SINCE: u8 = 7;
 
+/// The format version since which a footer names the transactions that are open at its segment's end.
+pub const OPEN_TRANSACTIONS_SINCE: u8 = 7;
+
 /// It stays until its topic is deleted, so that no number comes twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Archive {

@@ -22,7 +22,7 @@ pub(super) const NOT_TIERED: i64 = i64::MAX;
 #[derive(Default)]
 pub struct History {
     pub epochs: Epochs,
-    /// None has an open transaction.
+    /// If one has a transaction open, its marker follows.
     pub producers: Vec<(i64, ProducerEntry)>,
 }
 

@@ -377,6 +377,7 @@ impl PartitionLog {
         if let Some(loaded) = state.loaded.as_mut() {
             loaded.epochs = history.epochs;
             history.producers.into_iter().for_each(|(id, entry)| loaded.producers.put(id, entry));
+            self.listener.unstable().reset(loaded.producers.open_transactions(), offset);
         }
         self.invariants(&state);
         Ok(receiver)

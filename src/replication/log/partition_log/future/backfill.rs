@@ -31,8 +31,8 @@ pub struct Backfill {
     copy: FutureLog,
     unchanged: Content,
     prefix: Prefix,
-    /// By the offset of the marker.
-    aborted: BTreeMap<i64, AbortedTransaction>,
+    /// By the first offset, and that of the marker.
+    aborted: BTreeMap<(i64, i64), AbortedTransaction>,
     /// Producer and offset.
     abort_markers: BTreeSet<(i64, i64)>,
     /// Below this offset, the prefix may lack tombstones.
@@ -45,6 +45,10 @@ pub fn abort_markers(batches: &[u8]) -> impl Iterator<Item = (i64, i64)> {
         let aborts = EndMarker::parse(&batch).is_some_and(|marker| !marker.committed);
         aborts.then_some((batch.header.producer_id, batch.header.base_offset))
     })
+}
+
+fn by_offsets(transaction: &AbortedTransaction) -> ((i64, i64), AbortedTransaction) {
+    ((transaction.first_offset, transaction.last_offset), *transaction)
 }
 
 /// The aborted transactions up to the last one of the prefix. A replica that began within a transaction has noted too
@@ -101,20 +105,17 @@ impl Backfill {
         }
 
         self.abort_markers.extend(abort_markers(batches));
-        for transaction in aborted {
-            // A replica that began within a transaction has a later first offset for it.
-            self.aborted.entry(transaction.last_offset).or_insert(*transaction);
-        }
+        self.aborted.extend(aborted.iter().map(by_offsets));
         Ok(())
     }
 
     /// Copies the log's own records, and takes its place.
     pub async fn finish(self, memory: &Budget) -> Result<(), LogError> {
         assert!(self.missing().is_empty(), "a backfill must not leave a hole at {:?}", self.missing());
-        self.check_markers(memory).await?;
-        let Self { mut copy, unchanged, mut prefix, aborted, purged_end, .. } = self;
+        let own = self.copy.log.aborted_transactions(&self.copy.log.place())?;
+        let aborted = self.find_markers(&own, memory).await?;
+        let Self { mut copy, unchanged, mut prefix, purged_end, .. } = self;
 
-        let own = copy.log.aborted_transactions(&copy.log.place())?;
         for transaction in merged(aborted, own).values() {
             copy.log.last_aborted.append(transaction.last_offset);
             let (key, value) = transaction.row();
@@ -137,21 +138,41 @@ impl Backfill {
         copy.take_over(unchanged, memory, async {}).await.inspect_err(|_| copy.discard())
     }
 
-    /// Without its marker, an aborted transaction would hide the later records of its producer from consumers.
-    async fn check_markers(&self, memory: &Budget) -> Result<(), LogError> {
-        let log = &self.copy.log;
-        for (&offset, transaction) in &self.aborted {
-            let marker = (transaction.producer_id, offset);
-            if self.abort_markers.contains(&marker) {
-                continue;
-            }
+    /// The aborted transactions by the offsets of their markers. Without its marker, one would hide the later records
+    /// of its producer from consumers.
+    ///
+    /// If a marker was lost with the tail, an old footer still has its offset. A later footer or one of the log's `own`
+    /// rows names the marker that the next leader has written.
+    async fn find_markers(
+        &self,
+        own: &[AbortedTransaction],
+        memory: &Budget,
+    ) -> Result<BTreeMap<i64, AbortedTransaction>, LogError> {
+        let mut unfound: BTreeMap<i64, i64> = self.aborted.keys().copied().collect();
+        let mut candidates: BTreeMap<_, _> = own.iter().map(by_offsets).collect();
+        candidates.extend(&self.aborted);
 
-            let batch = last_batch(log, offset + 1, memory).await?.unwrap_or_default();
-            if !abort_markers(&batch).any(|found| found == marker) {
-                let what = "the marker of an aborted transaction is not there".to_owned();
-                return Err(LogError::DamagedRecords { id: log.id, offset, what });
+        let mut found = BTreeMap::new();
+        for transaction in candidates.into_values() {
+            if unfound.contains_key(&transaction.first_offset) && self.has_marker(&transaction, memory).await? {
+                unfound.remove(&transaction.first_offset);
+                // A replica that began within a transaction has a later first offset for it.
+                found.entry(transaction.last_offset).or_insert(transaction);
             }
         }
-        Ok(())
+
+        let Some((_, offset)) = unfound.pop_first() else { return Ok(found) };
+        let what = "the marker of an aborted transaction is not there".to_owned();
+        Err(LogError::DamagedRecords { id: self.copy.log.id, offset, what })
+    }
+
+    async fn has_marker(&self, transaction: &AbortedTransaction, memory: &Budget) -> Result<bool, LogError> {
+        let marker = (transaction.producer_id, transaction.last_offset);
+        if self.abort_markers.contains(&marker) {
+            return Ok(true);
+        }
+
+        let batch = last_batch(&self.copy.log, transaction.last_offset + 1, memory).await?.unwrap_or_default();
+        Ok(abort_markers(&batch).any(|found| found == marker))
     }
 }
