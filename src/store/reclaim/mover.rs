@@ -1,7 +1,7 @@
 //! The thread that copies runs. It moves live runs out of mostly dead files into new ones, sorted by partition, and writes the results of compaction.
 //!
-//! It writes to files of its own (`N.moved`) and makes them durable. Then it asks the writer to update the index ([`super::relocation`]). It changes nothing
-//! else, so a crash at any step only wastes a copy.
+//! It writes to files of its own (`N.moved`), makes them durable, and reads them back. Then it asks the writer to
+//! update the index ([`super::relocation`]). It changes nothing else, so a crash at any step only wastes a copy.
 
 mod segments;
 mod source;
@@ -28,10 +28,13 @@ use crate::io::group_memory::Room;
 use crate::io::{BLOCK_BYTES, Disk, WriteMode};
 use crate::options::StoreOptions;
 use crate::read::Reader;
+use crate::types::crc::crc32c_append;
 use crate::{LocalId, Replacement, StoreError};
 
 /// After this many copied bytes the mover syncs them and asks for an update of the index.
 const STEP_BYTES: u64 = 32 * 1024 * 1024;
+/// It reads them back in pieces of this size.
+const VERIFIED_PIECE_BYTES: u64 = 1024 * 1024;
 /// The writer relocates at most this many runs at once, so that appends do not wait for long. It looks each of them up. So no more are joined, either.
 const MOST_RELOCATED_RUNS: usize = 256;
 /// Runs are joined only if their records are this close in time. A run can be deleted only when all its records are older than the retention.
@@ -89,12 +92,42 @@ struct Output {
     file: NewFile,
     /// Where the next group begins.
     position: u64,
+    /// The disk has returned the right bytes up to here.
+    verified_end: u64,
+    /// The checksum of what was written since.
+    unverified_crc: u32,
     sequence: u64,
     group_crc: u32,
     /// Whether the index has a row for this file.
     is_known: bool,
     /// Partitions whose creation is in the file, so that a tool can show their names.
     named: HashSet<LocalId>,
+}
+
+impl Output {
+    /// Makes the new groups durable, and reads them back. A disk can confirm a write that it has not stored, and the
+    /// originals may be the only other copy.
+    fn sync_and_verify(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        let file = &self.file.file;
+        file.sync()?;
+        if !disk.has_direct_io() {
+            file.drop_cache();
+        }
+
+        let mut crc = 0;
+        for position in (self.verified_end..self.position).step_by(VERIFIED_PIECE_BYTES as usize) {
+            let length = (self.position - position).min(VERIFIED_PIECE_BYTES);
+            crc = crc32c_append(crc, &file.read_at(position, length as usize)?);
+        }
+        if crc != self.unverified_crc {
+            let what = "the disk returns other bytes than were written, so the originals stay. Check the disk";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, what));
+        }
+
+        self.verified_end = self.position;
+        self.unverified_crc = 0;
+        Ok(())
+    }
 }
 
 /// Copies that become one run. They are not written yet.
@@ -389,8 +422,16 @@ impl Mover {
                 self.next_file_id += 1;
                 self.shared.writer.check_space();
                 let position = FILE_HEADER_BYTES as u64;
-                let named = HashSet::default();
-                self.output.insert(Output { file, position, sequence: 1, group_crc: 0, is_known: false, named })
+                self.output.insert(Output {
+                    file,
+                    position,
+                    verified_end: position,
+                    unverified_crc: 0,
+                    sequence: 1,
+                    group_crc: 0,
+                    is_known: false,
+                    named: HashSet::default(),
+                })
             }
         };
         let mut names = Vec::new();
@@ -414,6 +455,7 @@ impl Mover {
         let written = output.file.file.write_at(&laid_out.bytes, output.position, WriteMode::Cached);
         written.map_err(|error| failed(seed.file_id, &error))?;
         output.position += laid_out.bytes.len() as u64;
+        output.unverified_crc = crc32c_append(output.unverified_crc, &laid_out.bytes);
         output.sequence += 1;
         output.group_crc = laid_out.header_crc;
         self.unsynced_bytes += laid_out.bytes.len() as u64;
@@ -445,8 +487,8 @@ impl Mover {
         }
         let place = match &mut self.output {
             Some(output) => {
+                output.sync_and_verify(&*self.disk).map_err(|error| failed(output.file.seed.file_id, &error))?;
                 output.is_known = true;
-                output.file.file.sync().map_err(|error| failed(output.file.seed.file_id, &error))?;
                 Some((output.file.seed, output.position))
             }
             None => None,
@@ -470,7 +512,7 @@ impl Mover {
         let Some(output) = self.output.take() else { return };
         let file_id = output.file.seed.file_id;
         let closed = match output.is_known {
-            true => output.file.file.set_len(output.position).and_then(|()| output.file.file.sync()),
+            true => output.file.file.set_len(output.verified_end).and_then(|()| output.file.file.sync()),
             false => self.disk.remove(&file_name(file_id)),
         };
         if let Err(error) = closed {
