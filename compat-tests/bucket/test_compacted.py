@@ -232,4 +232,4 @@ def test_a_damaged_commit_costs_no_other_group_its_offset_and_is_not_taken_for_n
         same(site.node.stop(), 0)
         ottla("store", "repair", "--yes", "--config", site.node.write_properties())
         site.start_again()
-        eventually("the repair ends the wait", lambda: fetch(2) == (0, [-1]))
+        eventually("the repair ends the wait", lambda: fetch(2) == (0, [0]))

@@ -22,6 +22,9 @@ pub const GAP: &[u8] = b"gap";
 /// A state row like [`GAP`], with the end of a log that may have been longer.
 pub const LOST_END: &[u8] = b"lost-end";
 
+/// A state row beside [`GAP`]: the log's own records tell of that gap now. The next repair removes it.
+pub const GAP_IS_RECORDED: &[u8] = b"gap-is-recorded";
+
 /// A folder in `truncated/`, with record files that may have records which the index has lost.
 pub const UNINDEXED: &str = "unindexed";
 
@@ -112,7 +115,8 @@ async fn note(
         let offset = noted.map_or(offset, |noted| choose(i64::from_be_bytes(noted), offset));
         let value = Some(Bytes::copy_from_slice(&offset.to_be_bytes()));
         let row = StateRow { kind: StateKind::Partition, key: Bytes::from_static(name), value };
-        writes.push(Write::State { local_id, state: vec![row] });
+        let unrecorded = StateRow { kind: StateKind::Partition, key: Bytes::from_static(GAP_IS_RECORDED), value: None };
+        writes.push(Write::State { local_id, state: vec![row, unrecorded] });
     }
     if writes.is_empty() {
         return Ok(());

@@ -71,6 +71,8 @@ pub struct LoadChunk {
     /// In the last chunk of `__transaction_state`: each decision below this offset has all its markers. `None` if
     /// records may be lost without a gap in the offsets.
     pub settled_below: Option<i64>,
+    /// Whether records may be lost for good, and a later load may not know that. So the shard must record it in the log.
+    pub has_unrecorded_loss: bool,
 }
 
 /// What a coordinator appends.
@@ -110,6 +112,9 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     fn adopted_at_ms(&self, _partition: i32) -> Option<i64> {
         None
     }
+
+    /// The shard has recorded [`LoadChunk::has_unrecorded_loss`], and that is committed.
+    fn note_recorded_loss(&self, _partition: i32) {}
 
     /// Deletes all records before `offset`.
     fn delete_before(&self, partition: i32, offset: i64) -> BoxFuture<Result<(), AppendError>>;

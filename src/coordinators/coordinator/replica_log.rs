@@ -21,9 +21,10 @@ use crate::peers::leader::LeaderChannel;
 use crate::protocol::record_batch::BatchView;
 use crate::replica::partition::{Acks, ReplicaError};
 use crate::replica::{Partition, ReplicaManager, rows};
+use crate::store::check::GAP_IS_RECORDED;
 use crate::store::{Durability, StoreError, Write};
 use crate::types::budget::Budget;
-use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
+use crate::types::topic_name::{GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC};
 use crate::types::{LeaderEpoch, TopicIdPartition};
 
 /// Bytes per read while loading.
@@ -117,6 +118,15 @@ impl CoordinatorLog for ReplicaLog {
         rows::read(&*place.store, place.local_id).ok()?.number(rows::ADOPTED_AT)
     }
 
+    fn note_recorded_loss(&self, partition: i32) {
+        let Ok(found) = self.partition(partition, ANY_EPOCH) else { return };
+        let place = found.log().place();
+        let write = Write::State { local_id: place.local_id, state: vec![rows::row(GAP_IS_RECORDED, Some(1))] };
+        if let Err(error) = place.store.submit(write, Durability::Written, Box::new(|_| {})) {
+            tracing::debug!(%error, "cannot note that a loss is recorded; the next load records it again");
+        }
+    }
+
     fn delete_before(&self, partition: i32, offset: i64) -> BoxFuture<Result<(), AppendError>> {
         let found = self.partition(partition, ANY_EPOCH);
         Box::pin(async move {
@@ -152,6 +162,10 @@ impl CoordinatorLog for ReplicaLog {
                     settled_below(&found, is_only_store).map_err(failed)?.filter(|_| rewound_to.is_none());
                 chunk.lost_below = chunk.lost_below.max(rewound_to);
                 chunk.lost_below = chunk.lost_below.max(repaired_below(&found, chunk.settled_below).map_err(failed)?);
+            }
+            if log.topic == GROUP_METADATA_TOPIC {
+                chunk.has_unrecorded_loss =
+                    has_unrecorded_loss(&found, &chunk).map_err(|error| LoadError::Storage(error.to_string()))?;
             }
             Ok(chunk)
         })
@@ -203,6 +217,21 @@ fn repaired_below(partition: &Partition, settled_below: Option<i64>) -> Result<O
         tracing::debug!(%error, "cannot note where a repaired log ended; the next load does it");
     }
     Ok(end_offset)
+}
+
+/// See [`LoadChunk::has_unrecorded_loss`].
+fn has_unrecorded_loss(partition: &Partition, chunk: &LoadChunk) -> Result<bool, StoreError> {
+    if partition.leadership().replicas > 1 {
+        // No replica has the damaged records. After a repair of any one, all take the hole for compaction.
+        return Ok(chunk.lost_below.is_some());
+    }
+    if chunk.next_offset.is_some() {
+        return Ok(false);
+    }
+
+    let place = partition.log().place();
+    let noted = rows::read(&*place.store, place.local_id)?;
+    Ok(noted.number(rows::GAP).is_some() && noted.number(GAP_IS_RECORDED).is_none())
 }
 
 fn begin_append(

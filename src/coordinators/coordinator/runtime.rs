@@ -67,6 +67,8 @@ pub trait Shard: Send + Sized + 'static {
     fn adopted(&mut self, _at_ms: i64) {}
     /// Records below this offset may be lost. So a key whose last record is below it may have had a newer one.
     fn lost_records(&mut self, _below_offset: i64) {}
+    /// See [`super::log::LoadChunk::has_unrecorded_loss`] and [`Effects::note_recorded_loss`].
+    fn unrecorded_loss(&mut self) {}
     /// The records below this offset have had all their effects outside of this log.
     fn settled_records(&mut self, _below_offset: i64) {}
     /// The replayed log ends at this offset. A repair may have removed its last records.
@@ -146,11 +148,19 @@ pub struct Effects<S: Shard> {
     current: Entry<S>,
     timers: Vec<TimerCommand<S::Timer>>,
     jobs: Vec<S::Job>,
+    has_recorded_loss: bool,
 }
 
 impl<S: Shard> Effects<S> {
     pub fn new(now_ms: i64) -> Self {
-        Self { now_ms, entries: Vec::new(), current: Entry::new(Kind::Plain), timers: Vec::new(), jobs: Vec::new() }
+        Self {
+            now_ms,
+            entries: Vec::new(),
+            current: Entry::new(Kind::Plain),
+            timers: Vec::new(),
+            jobs: Vec::new(),
+            has_recorded_loss: false,
+        }
     }
 
     pub fn append(&mut self, record: CoordinatorRecord) {
@@ -209,6 +219,11 @@ impl<S: Shard> Effects<S> {
 
     pub fn cancel_timer(&mut self, timer: S::Timer) {
         self.timers.push(TimerCommand::Cancel(timer));
+    }
+
+    /// Call it when the record of [`Shard::unrecorded_loss`] is committed.
+    pub fn note_recorded_loss(&mut self) {
+        self.has_recorded_loss = true;
     }
 
     /// For the page `/why`.
@@ -524,6 +539,9 @@ impl<S: Shard> Worker<S> {
             if let Some(offset) = chunk.lost_below {
                 self.shard.lost_records(offset);
             }
+            if chunk.has_unrecorded_loss {
+                self.shard.unrecorded_loss();
+            }
             if let Some(offset) = chunk.settled_below {
                 self.shard.settled_records(offset);
             }
@@ -623,7 +641,10 @@ impl<S: Shard> Worker<S> {
     }
 
     fn take(&mut self, effects: Effects<S>) {
-        let Effects { mut entries, current, timers, jobs, .. } = effects;
+        let Effects { mut entries, current, timers, jobs, has_recorded_loss, .. } = effects;
+        if has_recorded_loss {
+            self.log.note_recorded_loss(self.partition);
+        }
         for job in jobs {
             self.jobs.spawn_blocking(move || S::work(job));
         }

@@ -15,6 +15,7 @@ mod elapsed;
 pub mod ended_transactions;
 pub mod environment;
 pub mod kinds;
+mod lost_offsets;
 pub mod lost_tails;
 pub mod offsets;
 pub mod re2;
@@ -309,7 +310,7 @@ impl GroupCoordinator {
     ) -> Result<Vec<FetchedTopic>, ResponseError> {
         let group: Arc<str> = group_id.into();
         let fetched = match self.correct_before_fetch(&group, &request).await {
-            Ok(()) => self.write(group_id, move |shard, _| shard.fetch_offsets(&group, &request)).await,
+            Ok(()) => self.fetch_or_stand_in(group, request).await,
             Err(error) => Err(error),
         };
         // Consumers before Kafka 3.9 do not expect CoordinatorNotAvailable here. After NotCoordinator they retry, and

@@ -10,6 +10,7 @@
 mod classic_protocol;
 mod consumer_protocol;
 mod fencing;
+mod lost_offsets;
 pub(super) mod lost_tails;
 mod offsets;
 mod recorded;
@@ -57,6 +58,8 @@ pub enum ShardTimer {
     Fenced(Arc<str>),
     /// Time for another try to store a group's fence after a rewind.
     FenceAgain(Arc<str>),
+    /// Time for another try to store the mark of lost offsets.
+    MarkLossAgain,
     /// Time to remove expired offsets.
     Expiry,
 }
@@ -72,6 +75,8 @@ pub enum Followup {
     Offset(OffsetUndo),
     /// This group's members were fenced because the only broker went back.
     Fence(Arc<str>),
+    /// The mark of lost offsets.
+    LossMark,
     /// An offset commit has created this group.
     GroupCreated(Arc<str>),
     GroupRemoved(Group),
@@ -117,6 +122,10 @@ pub struct GroupShard {
     skipped: u64,
     /// The log has damaged records, and nobody has agreed yet to go on without them.
     is_damaged: bool,
+    /// Offsets may be lost, and the log has no mark of that yet (`lost_offsets.rs`).
+    has_unmarked_loss: bool,
+    /// The key of that mark, if this shard has had one.
+    loss_mark: Option<OffsetKey>,
     /// No retention of offsets begins before this time.
     adopted_at_ms: Option<i64>,
 }
@@ -142,6 +151,8 @@ impl GroupShard {
             syncs: HashMap::default(),
             skipped: 0,
             is_damaged: false,
+            has_unmarked_loss: false,
+            loss_mark: None,
             adopted_at_ms: None,
         }
     }
@@ -371,6 +382,10 @@ impl Shard for GroupShard {
         self.is_damaged = true;
     }
 
+    fn unrecorded_loss(&mut self) {
+        self.has_unmarked_loss = true;
+    }
+
     fn adopted(&mut self, at_ms: i64) {
         self.adopted_at_ms = Some(at_ms);
     }
@@ -394,6 +409,7 @@ impl Shard for GroupShard {
             }
         }
         self.forget_rewind_if_fenced();
+        self.find_or_put_loss_mark(effects);
         self.expire_later(effects);
     }
 
@@ -410,6 +426,7 @@ impl Shard for GroupShard {
             ShardTimer::StreamsDelay(group_id) => self.streams_delay_is_over(&group_id, effects),
             ShardTimer::Fenced(group_id) => drop(self.fenced_groups.remove(&group_id)),
             ShardTimer::FenceAgain(group_id) => self.fence_after_rewind(group_id, effects),
+            ShardTimer::MarkLossAgain => self.put_loss_mark(effects),
             ShardTimer::Expiry => self.expire(effects),
         }
     }
@@ -429,6 +446,7 @@ impl Shard for GroupShard {
         match (followup, error) {
             (Followup::Group { group_id, then }, error) => self.classic_stored(&group_id, then, error, effects),
             (Followup::Fence(group_id), error) => self.fence_stored(group_id, error, effects),
+            (Followup::LossMark, error) => self.loss_mark_stored(error, effects),
             (Followup::Offset(undo), Some(_)) => self.offsets.undo(undo),
             (Followup::GroupCreated(group_id), Some(_)) => {
                 if self.classic(&group_id).is_some_and(ClassicGroup::is_untouched) {

@@ -53,6 +53,7 @@ pub struct Survey {
 impl GroupShard {
     pub(super) fn survey(&self) -> Vec<SurveyedGroup> {
         self.each_group()
+            .filter(|(group, _)| !self.is_loss_mark(group.id()))
             .map(|(group, offsets)| SurveyedGroup {
                 group_id: group.id().clone(),
                 kind: group.kind(),
