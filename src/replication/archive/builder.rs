@@ -77,8 +77,8 @@ impl<'a> Builder<'a> {
         self.earlier = self.bucket.earlier(id, &chain.newest, start_offset).await?;
         self.earlier.push(last);
         self.earlier.trim(start_offset);
-        self.take_producers(&last).await?;
         (self.segment.end_offset, self.segment.bytes_before) = (last.end_offset, last.bytes_to_end());
+        self.take_producers(&last).await?;
         self.newest = Some(chain.newest);
         Ok(())
     }
@@ -87,9 +87,18 @@ impl<'a> Builder<'a> {
     pub async fn take_producers(&mut self, before: &Segment) -> Result<(), ArchiveError> {
         match self.bucket.footer(self.log.id(), before).await {
             Ok(footer) => self.producers = producers_of(&footer)?.into_iter().collect(),
-            Err(error) if error.is_loss() => warn!(%error, "the archive goes on after an object that is lost"),
+            Err(error) if error.is_loss() => {
+                warn!(%error, "the archive goes on after an object that is lost");
+                self.take_producers_of_log()?;
+            }
             Err(error) => return Err(error.into()),
         }
+        Ok(())
+    }
+
+    /// The same if no footer has them. A producer may still send a batch again that was deleted before its upload.
+    pub fn take_producers_of_log(&mut self) -> Result<(), LogError> {
+        self.producers = self.log.producers_before(self.end_offset(), usize::MAX)?.into_iter().collect();
         Ok(())
     }
 

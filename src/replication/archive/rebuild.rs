@@ -217,8 +217,9 @@ impl Rebuild<'_> {
         let log = self.partition.log();
         let mut builder = Builder::new(log, self.bucket, self.archive.number, self.leader_epoch, base_offset);
         builder.names_open_transactions = true;
-        if let Some(before) = entries.last().filter(|before| !before.is_lost) {
-            builder.take_producers(&before.segment).await?;
+        match entries.last().filter(|before| !before.is_lost) {
+            Some(before) => builder.take_producers(&before.segment).await?,
+            None => builder.take_producers_of_log()?,
         }
 
         let mut aborted = Vec::new();

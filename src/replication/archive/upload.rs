@@ -143,6 +143,8 @@ impl Upload<'_> {
         } else if self.partition.stays_whole() {
             // It may have copied a compacted part that it has not compacted itself.
             chain.whole = Some(Whole { written_ms: now_ms, clean_end: log.clean_end()?.max(log.purged_end()?) });
+        } else {
+            builder.take_producers_of_log()?;
         }
         let most = match extent {
             Extent::Tail(most) if followed.is_some() || chain.whole.is_none() => most,
