@@ -1,11 +1,11 @@
-"""The archive ends within a transaction, and an unclean election loses its marker."""
+"""The archive ends within a transaction, and a replica starts there. The marker is lost, or on a disk that is away."""
 
 import contextlib
 from collections.abc import Iterator
 
 from confluent_kafka import Producer
-from kit import EARLIEST_LOCAL, LATEST, Site, Topic, same
-from nodes import eventually
+from kit import EARLIEST_LOCAL, LATEST, Site, Topic, ask, same
+from nodes import Node, eventually
 from stores import FolderStore
 from test_replicas import until_in_sync
 from test_unclean_elections import elect
@@ -13,11 +13,29 @@ from test_unclean_elections import elect
 KEYS = 2000
 FIRST = range(3)
 CROSSING = range(100, 103)
+ARCHIVE_END = len(FIRST) + len(CROSSING)
 NEXT = 300
 
 
 def end(producer: Producer, *, commits: bool) -> None:
     (producer.commit_transaction if commits else producer.abort_transaction)(60)
+
+
+def create(site: Site, replicas: str) -> Topic:
+    """Node 1 has the coordinators."""
+    for name in ("__transaction_state", "__consumer_offsets"):
+        site.tool("topics", "--create", "--topic", name, "--replica-assignment", "1", "--config", "cleanup.policy=compact")
+    return site.create("letters", {"min.insync.replicas": 1, "segment.ms": 1}, replicas=replicas)
+
+
+def begin_crossing(topic: Topic) -> tuple[Producer, Producer]:
+    """Begins two transactions. While the second one is open, the archive ends before the marker of the first."""
+    crossing, still_open = topic.transactional("crossing"), topic.transactional("open")
+    crossing.begin_transaction()
+    topic.write(CROSSING, crossing, keys=KEYS)
+    still_open.begin_transaction()
+    topic.write([200], still_open, keys=KEYS)
+    return crossing, still_open
 
 
 @contextlib.contextmanager
@@ -28,19 +46,13 @@ def after_lost_marker(folder: FolderStore, *, commits: bool) -> Iterator[tuple[S
     """
     with Site(folder, outside=2) as site:
         _, former, behind = site.nodes.values()
-        for name in ("__transaction_state", "__consumer_offsets"):
-            site.tool("topics", "--create", "--topic", name, "--replica-assignment", "1", "--config", "cleanup.policy=compact")
-        topic = site.create("letters", {"min.insync.replicas": 1, "segment.ms": 1}, replicas="2:3")
+        topic = create(site, "2:3")
         topic.write(FIRST, keys=KEYS)
         same(behind.stop(), 0)
 
-        crossing, still_open = topic.transactional("crossing"), topic.transactional("open")
-        crossing.begin_transaction()
-        topic.write(CROSSING, crossing, keys=KEYS)
-        still_open.begin_transaction()
-        topic.write([200], still_open, keys=KEYS)
+        crossing, _ = begin_crossing(topic)
         end(crossing, commits=commits)
-        topic.until_archived(len(FIRST) + len(CROSSING))
+        topic.until_archived(ARCHIVE_END)
 
         same(former.stop(), 0)
         site.restart(behind)
@@ -82,3 +94,88 @@ def test_an_aborted_transaction_whose_marker_is_lost_does_not_merge_with_the_nex
 
 def test_a_committed_transaction_whose_marker_is_lost_does_not_merge_with_the_next(folder: FolderStore) -> None:
     check_on_every_leader(folder, commits=True)
+
+
+def test_a_transaction_whose_beginning_is_deleted_gets_its_marker_too(folder: FolderStore) -> None:
+    with Site(folder, outside=2) as site:
+        _, former, behind = site.nodes.values()
+        topic = create(site, "2:3")
+        topic.write(FIRST)
+        same(behind.stop(), 0)
+        crossing, _ = begin_crossing(topic)
+        crossing.commit_transaction(60)
+        topic.until_archived(ARCHIVE_END)
+        site.delete_records(topic, ARCHIVE_END - 1)
+
+        same(former.stop(), 0)
+        site.restart(behind)
+        elect(site, behind)
+        same([topic.offset(LATEST), topic.offset(LATEST, committed=True)], [ARCHIVE_END + 1] * 2)
+        topic.check([CROSSING[-1]], ARCHIVE_END - 1)
+
+
+def test_a_marker_that_a_leader_without_the_footer_has_not_written_commits_no_later_transaction(folder: FolderStore) -> None:
+    with Site(folder, outside=2) as site:
+        _, former, behind = site.nodes.values()
+        topic = create(site, "2:3")
+        topic.write(FIRST)
+        topic.until_archived(len(FIRST))
+        same(behind.stop(), 0)
+        crossing, _ = begin_crossing(topic)
+        crossing.commit_transaction(60)
+        topic.until_archived(ARCHIVE_END)
+        newest = topic.segments(folder)[-1]
+
+        same(former.stop(), 0)
+        former.empty()
+        content = folder.get(newest)
+        folder.delete(newest)
+        site.restart(behind)
+        elect(site, behind)
+        topic.offset(LATEST)
+        folder.put(newest, content)
+
+        crossing.begin_transaction()
+        topic.write([NEXT], crossing)
+        site.restart(former)
+        until_in_sync(topic, {2, 3})
+        same(behind.stop(), 0)
+        eventually("the other one leads", lambda: topic.leader() == former.bootstrap)
+        crossing.abort_transaction(60)
+        same(topic.read(ARCHIVE_END), [])
+
+
+def test_a_rebuild_keeps_a_transaction_aborted_that_its_leader_has_only_the_marker_of(folder: FolderStore) -> None:
+    """The only copy of its records is on a replica that has stopped before the marker."""
+    with Site(folder, outside=3) as site:
+        _, _, stopped, late = site.nodes.values()
+        topic = create(site, "4:2:3")
+        until_in_sync(topic, {2, 3, 4})
+        same(late.stop(), 0)
+        topic.write(FIRST)
+        crossing, still_open = begin_crossing(topic)
+        eventually("the follower knows that all is committed", lambda: high_watermark(stopped) == ARCHIVE_END + 1)
+        same(stopped.stop(), 0)
+        crossing.abort_transaction(60)
+        topic.until_archived(ARCHIVE_END)
+        with_records = topic.segments(folder)[-1]
+
+        site.restart(late)
+        until_in_sync(topic, {2, 4})
+        site.tool("leader-election", "--election-type", "preferred", "--topic", "letters", "--partition", 0, check=False)
+        eventually("it leads", lambda: topic.leader() == late.bootstrap)
+        still_open.commit_transaction(60)
+        site.alter(topic, "local.retention.ms=1")
+        topic.until_evicted(ARCHIVE_END + 3)
+        eventually("both have evicted", lambda: "evicted" in site.nodes[2].log)
+
+        folder.delete(with_records)
+        site.restart(stopped)
+        until_in_sync(topic, {2, 3, 4})
+        topic.check([*FIRST, 200])
+
+
+def high_watermark(node: Node) -> int:
+    wanted = [{"Topic": "letters", "Partitions": [{"Partition": 0, "FetchOffset": 0, "PartitionMaxBytes": 1}]}]
+    answer = ask(node.bootstrap, "Fetch", 12, {"ReplicaId": -1, "MaxBytes": 1, "Topics": wanted})
+    return int(answer["Responses"][0]["Partitions"][0]["HighWatermark"])

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,7 @@ use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::History;
+use crate::log::producers::ProducerEntry;
 use crate::log::read::ReadRange;
 use crate::log::removal::Reason;
 use crate::protocol::end_marker::EndMarker;
@@ -382,13 +383,34 @@ async fn epoch_of_next_record(partition: &Partition, mut from_offset: i64) -> Re
 
 async fn history_at_end(bucket: &Bucket, partition: &Partition, chain: &Chain) -> Result<History, ArchiveError> {
     match bucket.footer(partition.id(), &chain.newest.segment).await {
-        Ok(footer) => Ok(History { epochs: epochs_of(&footer), producers: producers_of(&footer)? }),
+        Ok(footer) => {
+            let archived = partition.start_offset()..chain.end_offset();
+            Ok(History { epochs: epochs_of(&footer), producers: producers_at_end(&footer, archived)? })
+        }
         Err(error) if error.is_loss() => {
             warn!(%error, "a replica starts without knowing the earlier producers of its partition");
             Ok(history_without_footer(chain))
         }
         Err(error) => Err(error.into()),
     }
+}
+
+/// The producers of the newest footer, with the transactions whose markers follow the archive.
+fn producers_at_end(footer: &Footer, archived: Range<i64>) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
+    let mut producers: BTreeMap<_, _> = producers_of(footer)?.into_iter().collect();
+
+    // Not every footer names its open transactions, but each has the aborted ones. A replica that did not know those
+    // would take them for committed when it copies their records from another one.
+    for aborted in footer.aborted.iter().filter(|one| one.last_offset >= archived.end) {
+        let entry = ProducerEntry::reopened(producers.remove(&aborted.producer_id), aborted.first_offset);
+        producers.insert(aborted.producer_id, entry);
+    }
+
+    // `end_decided` looks for the outcome at the first offset, which must not be deleted.
+    for first_offset in producers.values_mut().filter_map(|entry| entry.current_txn_first_offset.as_mut()) {
+        *first_offset = archived.start.min(archived.end - 1).max(*first_offset);
+    }
+    Ok(producers.into_iter().collect())
 }
 
 fn history_without_footer(chain: &Chain) -> History {
@@ -451,6 +473,11 @@ async fn end_decided(
 ) -> Result<(), ArchiveError> {
     let (log, Some(chain)) = (partition.log(), &archive.chain) else { return Ok(()) };
     for (first_offset, marker) in partition.lost_markers(archive)? {
+        if has_written_across_loss(archiver, partition, marker.producer_id, first_offset)? {
+            warn!(topic = %partition.topic(), partition = log.id().partition, first_offset, "a transaction stays open, because its marker may be lost, and its producer has written since");
+            continue;
+        }
+
         let bucket = archiver.replicas.archiving().bucket()?;
         let footer = async {
             let segment = bucket.find(log.id(), &chain.newest, first_offset, |_| true).await?;
@@ -472,6 +499,26 @@ async fn end_decided(
         append(partition, &batch.freeze(), leader_epoch).await?;
     }
     Ok(())
+}
+
+/// Whether the partition has lost a tail between `first_offset` and the producer's last batch. If the next leader had no
+/// footer, it has written no marker. Then that batch belongs to a later transaction, which may not be decided yet.
+fn has_written_across_loss(
+    archiver: &Archiver,
+    partition: &Partition,
+    producer_id: i64,
+    first_offset: i64,
+) -> Result<bool, LogError> {
+    let log = partition.log();
+    let Some(last) = log.producer(producer_id)?.and_then(|entry| entry.batches.last().copied()) else {
+        return Ok(false);
+    };
+    let first_epoch = log.epoch_at(first_offset)?;
+    let last_epoch = log.epoch_at(last.last_offset)?;
+
+    let image = archiver.cluster.image();
+    let mut losses = image.lost_tails_of(&log.id()).iter().map(|tail| Some(tail.leader_epoch));
+    Ok(losses.any(|epoch| first_epoch < epoch && epoch <= last_epoch))
 }
 
 async fn append(partition: &Partition, batches: &Bytes, leader_epoch: LeaderEpoch) -> Result<(), ArchiveError> {

@@ -265,7 +265,7 @@ impl Producers {
     }
 
     /// What a log that begins at `start_offset` cannot learn from its batches: the `most` producers that wrote last
-    /// before it, as they were there. Their transactions begin with their next batch.
+    /// before it, as they were there. None has a transaction open.
     pub fn deleted_before(&self, start_offset: i64, most: usize) -> Vec<(i64, ProducerEntry)> {
         let mut earlier: Vec<_> = self
             .iter()
@@ -437,7 +437,7 @@ impl ProducerEntry {
 
     /// The entry after the marker of a transaction was removed. The marker will come again. If it changed the producer's epoch,
     /// nobody knows the one before. Then any epoch is accepted.
-    fn reopened(entry: Option<ProducerEntry>, first_offset: i64) -> ProducerEntry {
+    pub fn reopened(entry: Option<ProducerEntry>, first_offset: i64) -> ProducerEntry {
         let entry = entry.unwrap_or(ProducerEntry {
             producer_epoch: NO_PRODUCER_EPOCH,
             coordinator_epoch: -1,
