@@ -38,7 +38,7 @@ pub(super) async fn ask<C: Call>(
 
     let answer = timeout(ANSWER_WITHIN, answer).await.unwrap_or_else(|elapsed| Err(elapsed.to_string()));
     answer.map_err(|why| {
-        warn!(topic = %partition.topic(), partition = partition.id().partition, why, "cannot ask the leader for its producers before a truncation; trying again");
+        warn!(topic = %partition.topic(), partition = partition.id().partition, why, "cannot ask the leader about producers and transactions before records are removed; trying again");
         LogError::Truncating(partition.id())
     })
 }

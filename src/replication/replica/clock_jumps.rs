@@ -46,7 +46,7 @@ struct Jump {
 }
 
 impl Jump {
-    /// Stays the same from one jump to the next.
+    /// How far the wall clock was ahead of the time that brokers had seen. Only a jump changes that distance.
     fn clock_lead_ms(self) -> i64 {
         self.from_ms.saturating_sub(self.seen_ms)
     }
@@ -56,7 +56,7 @@ impl Jump {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionTime {
     pub now_ms: i64,
-    /// How much time the cluster's brokers have seen pass. It never jumps, and brokers take over the highest value.
+    /// How much time the cluster's brokers have seen pass. Jumps do not count. Brokers take over the highest value.
     seen_ms: i64,
     /// The newest first.
     jumps: Vec<Jump>,
@@ -164,6 +164,7 @@ impl Running {
         let mut time = self.time.clone();
         if !self.has_heard_all {
             let running_ms = millis(self.observed_at.duration_since(self.started_at));
+            // The longest one possible: from the year 1970.
             time.add_jumps(&[Jump { from_ms: 0, seen_ms: time.seen_ms.saturating_sub(running_ms) }]);
         }
         time
