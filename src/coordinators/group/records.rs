@@ -183,6 +183,12 @@ pub fn may_be_lost(record: &CoordinatorRecord) -> bool {
     record.value.is_some() && is_about_members(&record.key)
 }
 
+/// A share group's list of partitions must outlast its positions. Kafka would reset those after a rollback, and a node
+/// that has only one of the two cannot warn of that.
+pub fn must_sync(record: &CoordinatorRecord) -> bool {
+    Reader(&record.key).i16("the key's kind") == Ok(KEY_TOPICS)
+}
+
 /// Whether the record only says who is in a group and who reads what.
 pub fn is_about_members(key: &[u8]) -> bool {
     let kind = Reader(key).i16("the key's kind");
@@ -371,6 +377,13 @@ mod tests {
                 assignment: Bytes::from_static(b"as"),
             }],
         }
+    }
+
+    #[test]
+    fn only_the_partitions_of_a_share_group_need_a_sync_beside_other_replicas() {
+        let list = crate::group::share::records::record("g", &crate::group::share::ShareChange::Topics(Arc::default()));
+        assert!(must_sync(&list));
+        assert!(!must_sync(&offset_record("g", "t", 0, &committed())));
     }
 
     #[test]

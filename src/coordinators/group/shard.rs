@@ -366,6 +366,10 @@ impl Shard for GroupShard {
         super::records::may_be_lost(record)
     }
 
+    fn must_sync(&self, record: &CoordinatorRecord) -> bool {
+        super::records::must_sync(record)
+    }
+
     fn replay(&mut self, replayed: Replayed<'_>) {
         match replayed {
             Replayed::Record { offset, timestamp_ms, transaction, key, value } => {
