@@ -102,7 +102,7 @@ def transact(bootstrap: str, value: str) -> None:
 def is_in_sync(site: Site) -> bool:
     topics = admin.AdminClient(client(site.bootstrap)).list_topics(timeout=LIMIT_S).topics
     found = [partition for topic in topics.values() for partition in topic.partitions.values()]
-    return bool(found) and all(one.leader >= 0 and len(one.isrs) == site.kind.nodes for one in found)
+    return bool(found) and all(one.leader >= 0 and len(one.isrs) == len(one.replicas) for one in found)
 
 
 def observe(bootstrap: str) -> dict[str, Any]:

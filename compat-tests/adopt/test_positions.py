@@ -1,14 +1,19 @@
 """After the way back, each group goes on in Kafka where it would have gone on in Ottla."""
 
+import contextlib
 import pathlib
+import shutil
 import socket
 import struct
+from collections.abc import Iterator
 
 import content
 from confluent_kafka import OFFSET_INVALID, Consumer, ShareConsumer, TopicPartition
-from harness import LIMIT_S, Kind, Site, until
+from harness import HOME, LIMIT_S, Kind, Node, Process, Site, until
 from test_back import committed
 from test_volumes import tool
+
+STATE_TOPIC = {f"share.coordinator.state.topic.{key}": "1" for key in ("num.partitions", "replication.factor", "min.isr")}
 
 
 def handle_until(site: Site, last: str) -> list[str]:
@@ -26,39 +31,145 @@ def handle_until(site: Site, last: str) -> list[str]:
     return handled
 
 
-def lose_writes(folder: pathlib.Path, text: bytes) -> None:
-    """A power failure takes the write with this text, and all after it."""
-    [file] = [path for path in folder.glob("*/records/*.rec") if text in path.read_bytes()]
-    written = file.read_bytes()
-    file.write_bytes(written[: written.index(text)].ljust(len(written), b"\0"))
-    (file.parents[1] / "end-mark").unlink()
-    (file.parents[1] / "last.run").write_text("an earlier boot\n")
+def holds(folder: pathlib.Path, text: bytes) -> bool:
+    return any(text in path.read_bytes() for path in folder.glob("*/records/*.rec"))
+
+
+@contextlib.contextmanager
+def losing_writes(folder: pathlib.Path) -> Iterator[None]:
+    """A power failure takes what this log directory gets meanwhile. Its node does not run at either end."""
+    home, synced = folder / HOME, folder.with_suffix(".synced")
+    names = ("records", "index")
+    for name in names:
+        shutil.copytree(home / name, synced / name)
+    yield
+
+    for name in names:
+        shutil.rmtree(home / name)
+        (synced / name).rename(home / name)
+    (home / "end-mark").unlink()
+    (home / "last.run").write_text("an earlier boot\n")
 
 
 def test_groups_that_are_ahead_of_a_lost_tail_go_back(tmp_path: pathlib.Path) -> None:
-    """Ottla stops before anybody has asked for their positions."""
+    """Ottla stops before its coordinators have corrected the positions."""
     new = [f"new {number}" for number in range(8)]
     with Site.stored("4.3", tmp_path) as site:
-        site.node.changes |= {f"share.coordinator.state.topic.{key}": "1" for key in ("num.partitions", "replication.factor", "min.isr")}
+        site.node.changes |= STATE_TOPIC
         # The topic is in the first log directory, and the positions are in the second.
         site.node.changes["cordoned.log.dirs"] = str(site.node.folders[0])
-        with site.ottla() as [process]:
+        with site.ottla():
             tool(site, "configs", "--alter", "--group", "jobs", "--add-config", "share.auto.offset.reset=earliest")
-            for value in ("kept", "soon lost"):
-                content.write(site.bootstrap, "empty", [value])
+            content.write(site.bootstrap, "empty", ["kept"])
+        with losing_writes(site.node.folders[0]), site.ottla() as [process]:
+            content.write(site.bootstrap, "empty", ["soon lost"])
             handle_until(site, "soon lost")
             assert committed(site, "empty", commit=2) == 2
             process.kill()
+            assert not any(holds(site.node.folders[0], group) for group in (b"jobs", b"readers"))
 
         del site.node.changes["cordoned.log.dirs"]
-        lose_writes(site.node.folders[0], b"soon lost")
+        positions = site.node.folders[1] / HOME
+        shutil.copytree(positions, tmp_path / "uncorrected")
         with site.ottla():
             content.write(site.bootstrap, "empty", new)
             assert content.read(site.bootstrap, {"empty": 1})["empty-0"][1][0] == 1, "a new record has the lost offset"
 
+        # On a slow machine, the coordinators have had time for it.
+        shutil.rmtree(positions)
+        (tmp_path / "uncorrected").rename(positions)
         site.node.adopt("--back")
         with site.kafka():
             assert (committed(site, "empty"), handle_until(site, new[-1])) == (1, new)
+
+
+def test_a_share_group_that_has_lost_its_list_of_partitions_keeps_its_position(tmp_path: pathlib.Path) -> None:
+    with Site.stored("4.3", tmp_path) as site:
+        # The group is in the second log directory, and its position is in the first.
+        site.node.changes |= STATE_TOPIC | {"cordoned.log.dirs": str(site.node.folders[1])}
+        with site.ottla():
+            tool(site, "configs", "--alter", "--group", "jobs", "--add-config", "share.auto.offset.reset=earliest")
+            content.write(site.bootstrap, "empty", ["first"])
+        with losing_writes(site.node.folders[1]), site.ottla() as [process]:
+            handle_until(site, "first")
+            tool(site, "configs", "--alter", "--group", "jobs", "--delete-config", "share.auto.offset.reset")
+            assert "The way back is free" in site.node.adopt("--back", "--check")
+            process.kill()
+
+        with site.ottla():
+            content.write(site.bootstrap, "empty", ["second"])
+            assert "jobs in empty-0" in site.node.adopt("--back", "--check", code=1)
+        assert "jobs in empty-0" in site.node.adopt("--back", "--check", code=1)
+        assert "jobs in empty-0" in site.node.adopt("--back", code=2)
+
+        with site.ottla():
+            assert handle_until(site, "second") == ["second"]
+            content.write(site.bootstrap, "empty", ["third"])
+        site.node.adopt("--back")
+        with site.kafka():
+            assert handle_until(site, "third") == ["third"]
+
+
+def start(nodes: list[Node]) -> list[Process]:
+    processes = [node.spawn_ottla() for node in nodes]
+    processes[0].wait_for("they serve", lambda: all("ready took_ms" in process.log() for process in processes))
+    return processes
+
+
+def lose_a_read_record(site: Site, replicas: str) -> None:
+    """Broker 2 stops before broker 1 loses offset 1 of the topic `frail`, which the group `readers` has read."""
+    with site.ottla():
+        until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)
+        tool(site, "topics", "--create", "--topic", "frail", "--replica-assignment", replicas)
+        content.write(site.bootstrap, "frail", ["kept"])
+    with losing_writes(site.node.folders[0]), site.ottla() as processes:
+        until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)
+        content.write(site.bootstrap, "frail", ["soon lost"])
+        assert committed(site, "frail", commit=2) == 2
+        processes[1].stop()
+        processes[0].kill()
+        processes[2].kill()
+
+
+def test_a_broker_that_has_missed_a_loss_must_hear_of_it(tmp_path: pathlib.Path) -> None:
+    """It would give Kafka the old position, and Kafka's followers do not compare what they have already."""
+    with Site.stored("4.3-three", tmp_path) as site:
+        lose_a_read_record(site, "1")
+        others = [site.nodes[0], site.nodes[2]]
+        processes = start(others)
+        content.write(site.bootstrap, "frail", ["new"])
+        for process in processes:
+            process.stop()
+        for node in others:
+            assert "may not know of that: 2." in node.adopt("--back", "--check", code=1)
+            assert "may not know of that: 2." in node.adopt("--back", code=2)
+
+        # Now it may stop first.
+        with site.ottla() as processes:
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)
+            processes[1].stop()
+        for node in site.nodes:
+            node.adopt("--back")
+
+        # A new adoption knows of no loss, so it shows what Kafka's files have.
+        with site.ottla():
+            assert committed(site, "frail") == 1
+
+
+def test_a_loss_that_no_leader_has_located_is_in_the_way(tmp_path: pathlib.Path) -> None:
+    unlocated = "frail-0 may have lost records"
+    with Site.stored("4.3-three", tmp_path) as site:
+        lose_a_read_record(site, "1:2")
+        # The partition waits for broker 2, which may have more records.
+        for process in start([site.nodes[0], site.nodes[2]]):
+            process.stop()
+        assert unlocated in site.nodes[2].adopt("--back", code=2)
+
+        with site.ottla():
+            until("all replicas in sync", lambda: content.is_in_sync(site), 0.2)
+            assert content.values(site.bootstrap, "frail") == ["kept", "soon lost"]
+        for node in site.nodes:
+            node.adopt("--back")
 
 
 def commit_long_ago(site: Site, group: str) -> bool:

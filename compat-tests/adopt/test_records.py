@@ -238,6 +238,7 @@ def test_kafka_gets_no_hole_that_another_replica_can_fill(site: Site) -> None:
 
     without_second = [site.nodes[index].spawn_ottla() for index in (0, 2)]
     without_second[0].wait_for("it serves", lambda: "ready took_ms" in without_second[0].log())
+    assert "lacks records of pair-0" in site.node.adopt("--back", "--check", code=1), "--force for another obstacle would pass it"
     for process in without_second:
         process.stop()
     assert "lacks records of pair-0" in site.node.adopt("--back", "--check", code=1)

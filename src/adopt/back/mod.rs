@@ -4,8 +4,10 @@
 
 mod ancestry;
 mod changes;
+mod defects;
 mod export;
 mod fill;
+mod informed;
 mod plan;
 mod retention;
 mod safeguard;
@@ -36,6 +38,7 @@ use view::View;
 
 const NOT_ADOPTED: &str = "Ottla has not adopted these folders, and their cluster knows of no Kafka to go back to. Name the broker's log.dirs. If this node got new disks after Ottla 0.2 had adopted the cluster, run all nodes with this version, and restart this one: it learns of Kafka from an active controller that has Kafka's files. Do not empty its folders, because Kafka may elect it";
 const IN_A_CLUSTER: &str = "When all nodes have stopped, `ottla adopt --back --check` must pass on each. Then run `ottla adopt --back` on every node before you start any Kafka: also on controllers, and on nodes with new disks. If a node refuses, or Kafka has started without one, stop Kafka and run `ottla adopt --keep ottla` on every node. Then Ottla has all its records again.";
+const UNDO_OTHERS: &str = "If other nodes have gone back, run `ottla adopt --keep ottla` there before you start Ottla.";
 const NOT_LINKED: &str = "WARNING: the file system refuses hard links. Adopted records that Kafka deletes or compacts will be gone for Ottla, too";
 const COMMANDS: &str = "These commands repeat the changes in Kafka. It applies its retention 30 seconds after its start, so give them at once:";
 
@@ -120,20 +123,21 @@ pub fn check(config: &BrokerConfig, say: Say) -> Result<(Vec<String>, bool), Ado
     }
 
     let is_running = locks.is_none();
-    let (view, here) = if is_running {
+    let (view, here, defects) = if is_running {
         View::ask(&node.all)?
     } else {
         let view = View::read(&node.all, false)?.ok_or_else(|| failed("the metadata are unknown"))?;
-        (view, with_stores(config, &node.stores(), |stores| Ok(records::local_starts(stores)?))?)
+        let (here, defects) = with_stores(config, &node.stores(), |stores| {
+            Ok((records::local_starts(stores)?, defects::find(stores, &view.image)?))
+        })?;
+        (view, here, defects)
     };
 
     let mut plan = Plan::new(config, &node, &view, &here)?;
+    plan.obstacles.extend(defects);
     let is_alone = node.is_alone(Some(&view.image))?;
     if !is_alone {
         judge_other_nodes(&mut plan, &view, is_running);
-    }
-    if !is_alone && !is_running {
-        plan.note_unmended(&with_stores(config, &node.stores(), |stores| Ok(records::unmended(stores)?))?);
     }
     if !is_running && plan.obstacles.is_empty() {
         plan.obstacles.extend(rehearse(config, &node, say).err().map(|error| error.to_string()));
@@ -282,11 +286,12 @@ fn stage(
         let here = records::local_starts(stores)?;
         let mut plan = view.as_ref().map(|view| Plan::new(config, node, view, &here)).transpose()?;
         if let Some(plan) = &mut plan {
-            plan.note_unmended(&records::unmended(stores)?);
+            plan.obstacles.extend(defects::find(stores, &plan.image)?);
         }
         if let Some(plan) = plan.as_ref().filter(|plan| !is_forced && !plan.obstacles.is_empty()) {
             let mut lines = vec![format!("the way back is not free:\n- {}", plan.obstacles.join("\n- "))];
             lines.push("Nothing was changed. To go back all the same, add --force.".to_owned());
+            lines.extend((!node.is_alone(Some(&plan.image))?).then(|| UNDO_OTHERS.to_owned()));
             lines.extend(commands(plan));
             return refuse(lines.join("\n"));
         }

@@ -65,6 +65,7 @@ impl Plan {
         let mut obstacles = Vec::from_iter(raised_features(node, &ancestry, &image)?);
         obstacles.extend(without_candidate(&metadata));
         obstacles.extend(unlocated_losses(&metadata, &image));
+        obstacles.extend(view.informed.objection(node_id));
         obstacles.extend(missing_replicas(&metadata, node_id, here));
         obstacles.extend(records_in_bucket(&metadata, &image, here));
         obstacles.extend(uncompared_logs(node, &image, here).or_else(|| lost_end(node)));
@@ -120,18 +121,6 @@ impl Plan {
             *files = kraft::write::files(&plan.metadata, &plan.image, voters, node_id)?;
         }
         Ok(plan)
-    }
-
-    /// Only the stores know which replicas are [`crate::records::unmended`].
-    pub(super) fn note_unmended(&mut self, unmended: &BTreeSet<TopicIdPartition>) {
-        let with_others =
-            partitions(&self.metadata).filter(|(id, _, state)| unmended.contains(id) && state.replicas.len() > 1);
-        let names = some_of(with_others.map(|(id, topic, _)| format!("{topic}-{}", id.partition)));
-        if !names.is_empty() {
-            self.obstacles.push(format!(
-                "this node lacks records of {names} that other replicas may have. Run all nodes with Ottla until it has copied them"
-            ));
-        }
     }
 
     fn carry_retention(&mut self, retention: &Retention, is_alone: bool) {
@@ -337,7 +326,7 @@ fn uncompared_logs(node: &Node, image: &MetadataImage, here: &LocalStarts) -> Op
     let has_other_replicas = here.keys().filter_map(|id| image.partition(id)).any(|state| state.replicas.len() > 1);
 
     (has_other_replicas && !are_whole).then(|| {
-        "this node may lack records that other replicas have, after a power failure, a repair or a disk error. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. On nodes that have gone back, run `ottla adopt --keep ottla` first. If the others are lost for good, add --force".to_owned()
+        "this node may lack records that other replicas have, after a power failure, a repair or a disk error. Start Ottla on all nodes, wait until all replicas are in sync, and stop it. If the others are lost for good, add --force".to_owned()
     })
 }
 

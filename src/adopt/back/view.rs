@@ -12,8 +12,9 @@ use std::fs::File;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::retention;
+use super::informed::Informed;
 use super::safeguard::Safeguard;
+use super::{defects, retention};
 use crate::cluster::quorum::storage::DiskQuorumStore;
 use crate::cluster::{Backup, Cluster, Delta, MetadataImage, PartitionState};
 use crate::config::BrokerConfig;
@@ -47,6 +48,11 @@ struct Note {
     behind: BTreeSet<Replica>,
     /// Only in the answer to a question.
     local_starts: Vec<(TopicIdPartition, i64)>,
+    /// Also only there.
+    #[serde(default)]
+    defects: Vec<String>,
+    #[serde(default)]
+    informed: BTreeSet<BrokerId>,
     has_stopped: bool,
     #[serde(default)]
     voters: BTreeSet<BrokerId>,
@@ -65,12 +71,14 @@ pub(super) struct View {
     /// The replicas that may lack acknowledged records.
     pub behind: BTreeSet<Replica>,
     pub voters: BTreeSet<BrokerId>,
+    pub informed: Informed,
 }
 
 impl View {
     fn of(note: &Note) -> Result<Self, AdoptError> {
         let image = MetadataImage::from_bytes(&STANDARD.decode(&note.image).map_err(failed)?).map_err(failed)?;
-        Ok(Self { image: Arc::new(image), behind: note.behind.clone(), voters: note.voters.clone() })
+        let informed = Informed::new(image.clone(), note.informed.clone());
+        Ok(Self { image: Arc::new(image), behind: note.behind.clone(), voters: note.voters.clone(), informed })
     }
 
     /// Of a node that does not run. `None` only if it is forced, and nothing is readable.
@@ -90,15 +98,18 @@ impl View {
 
         match (stored, noted) {
             (Some(stored), Some(noted)) if noted.image.offset() > stored.image.offset() => Ok(Some(noted)),
-            (Some(stored), Some(noted)) if has_stopped => Ok(Some(Self { behind: noted.behind, ..stored })),
-            (Some(stored), _) => Ok(Some(stored)),
+            (Some(stored), Some(Self { behind, mut informed, .. })) => {
+                informed.follow(&stored.image);
+                Ok(Some(Self { behind: if has_stopped { behind } else { stored.behind }, informed, ..stored }))
+            }
+            (Some(stored), None) => Ok(Some(stored)),
             (None, noted) if has_stopped || is_forced => Ok(noted),
             (None, _) => refuse(UNCLEAN),
         }
     }
 
-    /// Of a node that runs.
-    pub(super) fn ask(folders: &[Folder]) -> Result<(Self, LocalStarts), AdoptError> {
+    /// Of a node that runs. Also returns its [`defects`].
+    pub(super) fn ask(folders: &[Folder]) -> Result<(Self, LocalStarts, Vec<String>), AdoptError> {
         let deadline = Instant::now() + PATIENCE;
         let pause = || {
             std::thread::sleep(PAUSE);
@@ -122,7 +133,7 @@ impl View {
         }
 
         let note: Note = folder.read(VIEW)?.ok_or_else(|| failed("the node's answer is missing"))?;
-        Ok((Self::of(&note)?, note.local_starts.into_iter().collect()))
+        Ok((Self::of(&note)?, note.local_starts.into_iter().collect(), note.defects))
     }
 }
 
@@ -138,7 +149,9 @@ fn stored_view(folders: &[Folder]) -> Result<Option<View>, AdoptError> {
     let store = DiskQuorumStore::open(&path).map_err(failed)?;
     let backup = Backup::read(&store).map_err(failed)?;
     let voters = backup.voters().into_keys().collect();
-    let view = View { behind: out_of_sync(&backup.image), image: backup.image, voters };
+    let mut view =
+        View { behind: out_of_sync(&backup.image), image: backup.image, voters, informed: Informed::default() };
+    view.informed.follow(&view.image);
     Ok((!view.image.cluster_id().is_empty()).then_some(view))
 }
 
@@ -173,6 +186,7 @@ pub struct Witness {
     replicas: Arc<ReplicaManager>,
     /// Where this node's log ended when another replica left the ISR because its broker stopped.
     left_at: Mutex<BTreeMap<Replica, Option<i64>>>,
+    informed: Mutex<Informed>,
     written: Mutex<Written>,
     safeguard: Mutex<Safeguard>,
     /// On the folders that Kafka never had. By them the command sees that the node runs.
@@ -191,6 +205,7 @@ impl Witness {
             cluster,
             replicas,
             left_at: Mutex::default(),
+            informed: Mutex::default(),
             written,
             safeguard: Mutex::default(),
             locks: Mutex::default(),
@@ -208,6 +223,8 @@ impl Witness {
 
     /// Call this for each change of the metadata. It does not block.
     pub fn follow(&self, before: &MetadataImage, after: &MetadataImage, delta: &Delta) {
+        self.informed_by(before, after);
+
         let mut left_at = self.left_at.lock();
         for id in &delta.partitions {
             let Some((old, new)) = before.partition(id).zip(after.partition(id)) else { continue };
@@ -219,6 +236,13 @@ impl Witness {
                 };
             }
         }
+    }
+
+    fn informed_by(&self, earlier: &MetadataImage, later: &MetadataImage) -> BTreeSet<BrokerId> {
+        let mut informed = self.informed.lock();
+        informed.follow(earlier);
+        informed.follow(later);
+        informed.brokers.clone()
     }
 
     /// Call this before the node copies records or serves clients. It blocks.
@@ -258,6 +282,7 @@ impl Witness {
         if is_asked {
             let usable: Vec<_> = self.replicas.stores().iter().filter(|one| one.offline().is_none()).cloned().collect();
             note.local_starts = records::local_starts(&usable)?.into_iter().collect();
+            note.defects = defects::find(&usable, &image).unwrap_or_else(|error| vec![error.to_string()]);
         }
         self.write(&note)?;
         *written =
@@ -311,6 +336,8 @@ impl Witness {
             image,
             behind,
             local_starts: Vec::new(),
+            defects: Vec::new(),
+            informed: self.informed_by(serving, last),
             has_stopped: false,
             voters,
             has_read_only_store: self.has_read_only_store(),

@@ -92,9 +92,55 @@ pub struct GivenBack {
 }
 
 /// A partition as Ottla has it. It may have moved to another log directory.
-struct Replica<'a> {
+pub(super) struct Replica<'a> {
     store: &'a dyn RecordStore,
-    row: PartitionRow,
+    pub row: PartitionRow,
+}
+
+impl Replica<'_> {
+    /// Asks about the batches below `end_offset` in their order, until the answer is yes.
+    pub(super) fn has_batch(
+        &self,
+        runtime: &Runtime,
+        end_offset: i64,
+        is_wanted: &mut dyn FnMut(&BatchView<'_>) -> Result<bool, BatchError>,
+    ) -> Result<bool, RecordsError> {
+        let broken = |error| damaged(self.store.path(), format!("has an invalid batch of {}: {error}", self.row.id));
+
+        let mut offset = self.row.log_start_offset;
+        while offset < end_offset {
+            let runs = self.read(runtime, offset..end_offset)?;
+            for run in &runs {
+                for batch in run.pieces.iter().flat_map(|piece| Batches::new(piece)) {
+                    let batch = batch.map_err(broken)?;
+                    let is_in_log = (offset..=run.info.last_offset).contains(&batch.header.last_offset());
+                    if is_in_log && is_wanted(&batch).map_err(broken)? {
+                        return Ok(true);
+                    }
+                }
+            }
+            offset = runs.last().map_or(end_offset, |last| last.info.last_offset + 1);
+        }
+        Ok(false)
+    }
+
+    /// The first runs with these offsets.
+    fn read(&self, runtime: &Runtime, offsets: Range<i64>) -> Result<Vec<Run>, RecordsError> {
+        let request = ReadRequest {
+            local_id: self.row.local_id,
+            from_offset: offsets.start,
+            end_offset: offsets.end,
+            max_bytes: RUN_TARGET_BYTES,
+            most_bytes: usize::MAX,
+        };
+        match runtime.block_on(self.store.read(request)) {
+            Err(error @ StoreError::BrokenRun { .. }) => {
+                let advice = "Put an intact file there, or run `ottla store repair`. In a cluster, then run Ottla until all replicas are in sync";
+                Err(damaged(self.store.path(), format!("has damaged records ({error}). {advice}")))
+            }
+            runs => Ok(runs?),
+        }
+    }
 }
 
 /// Stages the changes of all stores of a node that does not run. Kafka's files stay as they are until [`super::install()`].
@@ -147,7 +193,9 @@ pub fn unmended(stores: &[Arc<dyn RecordStore>]) -> Result<BTreeSet<TopicIdParti
     Ok(found)
 }
 
-fn replicas(stores: &[Arc<dyn RecordStore>]) -> Result<HashMap<TopicIdPartition, Replica<'_>>, RecordsError> {
+pub(super) fn replicas(
+    stores: &[Arc<dyn RecordStore>],
+) -> Result<HashMap<TopicIdPartition, Replica<'_>>, RecordsError> {
     let mut all = Vec::new();
     for store in stores {
         store.offline().map_or(Ok(()), Err)?;
@@ -384,7 +432,10 @@ impl Back<'_> {
             leader_epoch: origin.leader_epoch,
             now_ms: self.now_ms,
         };
-        if translator.may_have_wrong_positions() && self.has_wrong_position(replica, &translator, common_end)? {
+        // A batch may need a translation although Kafka has it already.
+        if translator.may_have_wrong_positions()
+            && replica.has_batch(&self.runtime, common_end, &mut |batch| translator.has_wrong_position(batch))?
+        {
             common_end = 0;
         }
 
@@ -425,7 +476,7 @@ impl Back<'_> {
 
     fn has_records_in(&self, replica: &Replica<'_>, ranges: &[Range<i64>]) -> Result<bool, RecordsError> {
         for offsets in ranges {
-            let runs = self.read(replica, offsets.clone())?;
+            let runs = replica.read(&self.runtime, offsets.clone())?;
             let pieces = runs.iter().flat_map(|run| &run.pieces);
             let mut batches = pieces.flat_map(|piece| Batches::new(piece).map_while(Result::ok));
             if batches.any(|batch| offsets.contains(&batch.header.last_offset())) {
@@ -433,47 +484,6 @@ impl Back<'_> {
             }
         }
         Ok(false)
-    }
-
-    /// Whether one of the batches below `end_offset` needs a translation, although Kafka has it already.
-    fn has_wrong_position(
-        &self,
-        replica: &Replica<'_>,
-        translator: &Translator<'_>,
-        end_offset: i64,
-    ) -> Result<bool, RecordsError> {
-        let broken =
-            |error| damaged(replica.store.path(), format!("has an invalid batch of {}: {error}", translator.topic));
-
-        let mut offset = replica.row.log_start_offset;
-        while offset < end_offset {
-            let runs = self.read(replica, offset..end_offset)?;
-            for batch in runs.iter().flat_map(|run| &run.pieces).flat_map(|piece| Batches::new(piece)) {
-                if batch.and_then(|batch| translator.has_wrong_position(&batch)).map_err(broken)? {
-                    return Ok(true);
-                }
-            }
-            offset = runs.last().map_or(end_offset, |last| last.info.last_offset + 1);
-        }
-        Ok(false)
-    }
-
-    /// The first runs with these offsets.
-    fn read(&self, replica: &Replica<'_>, offsets: Range<i64>) -> Result<Vec<Run>, RecordsError> {
-        let request = ReadRequest {
-            local_id: replica.row.local_id,
-            from_offset: offsets.start,
-            end_offset: offsets.end,
-            max_bytes: RUN_TARGET_BYTES,
-            most_bytes: usize::MAX,
-        };
-        match self.runtime.block_on(replica.store.read(request)) {
-            Err(error @ StoreError::BrokenRun { .. }) => {
-                let advice = "Put an intact file there, or run `ottla store repair`. In a cluster, then run Ottla until all replicas are in sync";
-                Err(damaged(replica.store.path(), format!("has damaged records ({error}). {advice}")))
-            }
-            runs => Ok(runs?),
-        }
     }
 
     fn stage_new_folder(
@@ -542,7 +552,7 @@ impl Back<'_> {
         let epochs = epochs_of(replica)?;
         let (mut offsets, mut bytes) = (0, 0);
         while at_offset < end_offset {
-            let runs = self.read(replica, at_offset..end_offset)?;
+            let runs = replica.read(&self.runtime, at_offset..end_offset)?;
             let Some(last) = runs.last() else { break };
             for run in &runs {
                 for batch in run.pieces.iter().flat_map(|piece| Batches::new(piece)) {
