@@ -3,6 +3,7 @@
 import contextlib
 from collections.abc import Iterator
 
+import releases
 from confluent_kafka import Producer
 from kit import EARLIEST_LOCAL, LATEST, Site, Topic, ask, same
 from nodes import Node, eventually
@@ -145,34 +146,67 @@ def test_a_marker_that_a_leader_without_the_footer_has_not_written_commits_no_la
         same(topic.read(ARCHIVE_END), [])
 
 
+def leave_only_copy_within_transaction(site: Site, folder: FolderStore, *, commits: bool) -> tuple[Topic, str]:
+    """Node 3 stops before the marker. Node 4 starts at the archive's end, and leads. Returns the records' object, too."""
+    _, former, stopped, late = site.nodes.values()
+    topic = create(site, "4:2:3")
+    until_in_sync(topic, {2, 3, 4})
+    same(late.stop(), 0)
+    topic.write(FIRST)
+    crossing, still_open = begin_crossing(topic)
+    eventually("the follower knows that all is committed", lambda: high_watermark(stopped) == ARCHIVE_END + 1)
+    same(stopped.stop(), 0)
+    end(crossing, commits=commits)
+    topic.until_archived(ARCHIVE_END)
+    with_records = topic.segments(folder)[-1]
+
+    site.restart(late)
+    until_in_sync(topic, {2, 4})
+    site.tool("leader-election", "--election-type", "preferred", "--topic", "letters", "--partition", 0, check=False)
+    eventually("it leads", lambda: topic.leader() == late.bootstrap)
+    still_open.commit_transaction(60)
+    site.alter(topic, "local.retention.ms=1")
+    topic.until_evicted(ARCHIVE_END + 3)
+    same(former.stop(), 0)
+    former.empty()
+    site.restart(former)
+    until_in_sync(topic, {2, 4})
+    return topic, with_records
+
+
 def test_a_rebuild_keeps_a_transaction_aborted_that_its_leader_has_only_the_marker_of(folder: FolderStore) -> None:
-    """The only copy of its records is on a replica that has stopped before the marker."""
     with Site(folder, outside=3) as site:
-        _, _, stopped, late = site.nodes.values()
-        topic = create(site, "4:2:3")
-        until_in_sync(topic, {2, 3, 4})
-        same(late.stop(), 0)
-        topic.write(FIRST)
-        crossing, still_open = begin_crossing(topic)
-        eventually("the follower knows that all is committed", lambda: high_watermark(stopped) == ARCHIVE_END + 1)
-        same(stopped.stop(), 0)
-        crossing.abort_transaction(60)
-        topic.until_archived(ARCHIVE_END)
-        with_records = topic.segments(folder)[-1]
-
-        site.restart(late)
-        until_in_sync(topic, {2, 4})
-        site.tool("leader-election", "--election-type", "preferred", "--topic", "letters", "--partition", 0, check=False)
-        eventually("it leads", lambda: topic.leader() == late.bootstrap)
-        still_open.commit_transaction(60)
-        site.alter(topic, "local.retention.ms=1")
-        topic.until_evicted(ARCHIVE_END + 3)
-        eventually("both have evicted", lambda: "evicted" in site.nodes[2].log)
-
+        topic, with_records = leave_only_copy_within_transaction(site, folder, commits=False)
         folder.delete(with_records)
-        site.restart(stopped)
+        site.restart(site.nodes[3])
         until_in_sync(topic, {2, 3, 4})
         topic.check([*FIRST, 200])
+
+
+def check_rebuild_after_upgrade(folder: FolderStore, *, commits: bool) -> None:
+    """A replica of 0.2.0 that starts at the archive's end knows no transaction that is open there."""
+    with Site(folder, outside=3, kind=releases.of(releases.released(releases.VERSION_0_2))) as site:
+        topic, with_records = leave_only_copy_within_transaction(site, folder, commits=commits)
+        for node in site.nodes.values():
+            assert isinstance(node, releases.AnyNode)
+            node.program = None
+        for node in site.running():
+            same(node.stop(), 0)
+            site.restart(node)
+
+        folder.delete(with_records)
+        site.restart(site.nodes[3])
+        site.tool("features", "upgrade", "--release-version", "4.4")
+        until_in_sync(topic, {2, 3, 4})
+        topic.check([*FIRST, *(CROSSING if commits else []), 200])
+
+
+def test_a_rebuild_keeps_a_transaction_aborted_that_its_leader_never_knew(folder: FolderStore) -> None:
+    check_rebuild_after_upgrade(folder, commits=False)
+
+
+def test_a_rebuild_keeps_a_transaction_committed_that_its_leader_never_knew(folder: FolderStore) -> None:
+    check_rebuild_after_upgrade(folder, commits=True)
 
 
 def high_watermark(node: Node) -> int:

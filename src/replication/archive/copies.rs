@@ -5,7 +5,8 @@ use std::ops::Range;
 use tracing::error;
 
 use super::builder::BLOCK_BYTES;
-use super::peers::{Peers, Reply};
+use super::marker_search::MarkerSearch;
+use super::peers::{Offered, Peers, Reply};
 use super::{ArchiveError, Archiver};
 use crate::bucket::inventory::unless_lost;
 use crate::bucket::segment::Segment;
@@ -28,6 +29,8 @@ pub(super) struct Copies<'a> {
     pub objects: Vec<Segment>,
     /// Below this offset, only replicas count that are compacted up to it.
     purged_end: i64,
+    /// The last one. Each chunk of a replica's unstable records needs the same.
+    search: Option<MarkerSearch>,
 }
 
 /// Adjacent batches.
@@ -89,6 +92,7 @@ impl<'a> Copies<'a> {
             epochs,
             objects: Vec::new(),
             purged_end: 0,
+            search: None,
         }
     }
 
@@ -104,15 +108,10 @@ impl<'a> Copies<'a> {
 
     /// The first of these offsets, and some after it.
     pub async fn read(&mut self, offsets: Range<i64>) -> Result<Found, ArchiveError> {
-        let mut sources = vec![Source::Disk];
-        sources.extend(self.peers.ids.iter().copied().map(Source::Peer));
-        let holding = self.objects.iter().filter(|object| object.offsets().contains(&offsets.start));
-        sources.extend(holding.copied().map(Source::Object));
-
         let later = self.objects.iter().map(|object| object.base_offset).filter(|base| *base > offsets.start);
         let mut next = later.fold(offsets.end, i64::min);
         let mut outdated = None;
-        for source in sources {
+        for source in self.sources_of(offsets.start) {
             let outdated_id = if offsets.start < self.purged_end { self.id_if_outdated(source).await? } else { None };
             let found = match source {
                 Source::Disk => self.read_disk(offsets.clone()).await?,
@@ -135,6 +134,15 @@ impl<'a> Copies<'a> {
             error!(topic = %self.partition.topic(), partition = self.partition.id().partition, offset = offsets.start, source, "only a replica that has compacted less has these records, and deleted keys could come back with them. Put the lost object back, or take them with ottla.outdated.replica.policy=copy. That is safe if no key was ever deleted");
         }
         Ok(Found::NothingBelow(next))
+    }
+
+    /// Where this offset may be, in the order in which they are asked.
+    fn sources_of(&self, offset: i64) -> Vec<Source> {
+        let mut sources = vec![Source::Disk];
+        sources.extend(self.peers.ids.iter().copied().map(Source::Peer));
+        let holding = self.objects.iter().filter(|object| object.offsets().contains(&offset));
+        sources.extend(holding.copied().map(Source::Object));
+        sources
     }
 
     /// The source's broker, if that has not compacted up to the purged end.
@@ -170,26 +178,31 @@ impl<'a> Copies<'a> {
 
         let committed_end = self.partition.committed_end();
         let outcomes = self.outcomes(log.last_stable_offset(committed_end)?..committed_end, end_offset).await?;
+        let mut found = self.select_on_disk(from_offset..end_offset, outcomes.stable_end).await?;
+        if let Found::Records(chunk) = &mut found {
+            chunk.aborted = outcomes.added_to(log.aborted_in_read(from_offset, chunk.end_offset)?, chunk.end_offset);
+        }
+        Ok(found)
+    }
+
+    /// Without the aborted transactions.
+    async fn select_on_disk(&self, offsets: Range<i64>, stable_end: i64) -> Result<Found, ArchiveError> {
+        let (from_offset, end_offset) = (offsets.start, offsets.end);
         let trust = Trust {
-            stable_end: outcomes.stable_end,
+            stable_end,
             may_diverge: self.partition.check_leader(-1).is_err(),
             is_partial: self.partition.gap().is_some(),
         };
         let range =
             ReadRange { from_offset, end_offset, max_bytes: BLOCK_BYTES, at_least_one: true, most_bytes: usize::MAX };
-        let records = match log.read_once(&range).await {
+        let records = match self.partition.log().read_once(&range).await {
             Ok(records) => records,
             Err(error) => {
                 self.partition.read_failed(&error);
                 return Ok(Found::NothingBelow(error.failed_run().ok_or(error)?.last_offset + 1));
             }
         };
-
-        let mut found = select(&records.pieces.concat().into(), from_offset..end_offset, trust, &self.epochs);
-        if let Found::Records(chunk) = &mut found {
-            chunk.aborted = outcomes.added_to(log.aborted_in_read(from_offset, chunk.end_offset)?, chunk.end_offset);
-        }
-        Ok(found)
+        Ok(select(&records.pieces.concat().into(), offsets, trust, &self.epochs))
     }
 
     async fn read_peer(&mut self, peer: BrokerId, offsets: Range<i64>) -> Result<Found, ArchiveError> {
@@ -200,8 +213,7 @@ impl<'a> Copies<'a> {
         };
 
         let outcomes = self.outcomes(offered.last_stable_offset..offered.high_watermark, offsets.end).await?;
-        let trust = Trust { stable_end: outcomes.stable_end, may_diverge: true, is_partial: offered.is_partial };
-        Ok(match select(&offered.batches, offsets, trust, &self.epochs) {
+        Ok(match select(&offered.batches, offsets, Trust::of_peer(&offered, outcomes.stable_end), &self.epochs) {
             Found::Records(chunk) => match self.peers.aborted(peer, offered, chunk.end_offset).await {
                 Some(own) => Found::Records(Chunk { aborted: outcomes.added_to(own, chunk.end_offset), ..chunk }),
                 None => NOTHING,
@@ -213,11 +225,66 @@ impl<'a> Copies<'a> {
     /// `unstable`: from a replica's last stable offset to its high watermark.
     async fn outcomes(&mut self, unstable: Range<i64>, wanted_end: i64) -> Result<Outcomes, ArchiveError> {
         if unstable.start < unstable.end.min(wanted_end)
-            && let Some(aborted) = self.aborted_across(unstable.end).await?
+            && let Some(mut aborted) = self.aborted_across(unstable.end).await?
         {
+            // A leader that began within a transaction, and did not learn of it, has not listed it as aborted.
+            aborted.extend(self.aborted_by_markers(unstable.clone()).await?);
+            aborted.sort_by_key(|one| (one.last_offset, one.first_offset));
+            aborted.dedup_by_key(|one| one.last_offset);
             return Ok(Outcomes { stable_end: unstable.end, aborted });
         }
         Ok(Outcomes { stable_end: unstable.start, aborted: Vec::new() })
+    }
+
+    /// Reads on to the markers of the transactions that are open at the end of these offsets.
+    async fn aborted_by_markers(&mut self, unstable: Range<i64>) -> Result<Vec<AbortedTransaction>, ArchiveError> {
+        let known = self.search.take().filter(|search| search.unstable == unstable);
+        let mut search = known.unwrap_or_else(|| MarkerSearch::new(unstable));
+        while search.wants_more() {
+            match self.committed_batches(search.next_offset).await? {
+                Found::Records(chunk) => search.add(&chunk.batches, chunk.end_offset),
+                Found::NothingBelow(offset) => search.skip_to(offset),
+            }
+        }
+        Ok(self.search.insert(search).aborted.clone())
+    }
+
+    /// Batches from this offset on that a high watermark has passed, also those of open transactions.
+    async fn committed_batches(&mut self, offset: i64) -> Result<Found, ArchiveError> {
+        let mut sources = self.sources_of(offset);
+        sources.extend(self.segment_with(offset).await?.map(Source::Object));
+
+        let (local_start, committed_end) = (self.partition.log().start_offset(), self.partition.committed_end());
+        let mut next = i64::MAX;
+        for source in sources {
+            let found = match source {
+                Source::Disk if offset < local_start => Found::NothingBelow(local_start),
+                Source::Disk if offset >= committed_end => NOTHING,
+                Source::Disk => self.select_on_disk(offset..committed_end, committed_end).await?,
+                Source::Peer(peer) => match self.peers.read(peer, offset).await {
+                    Reply::Has(offered) if offset < offered.high_watermark => {
+                        let trust = Trust::of_peer(&offered, offered.high_watermark);
+                        select(&offered.batches, offset..offered.high_watermark, trust, &self.epochs)
+                    }
+                    Reply::StartsAt(start) => Found::NothingBelow(start),
+                    _ => NOTHING,
+                },
+                Source::Object(segment) => self.read_object(&segment, offset..segment.end_offset).await?,
+            };
+            match found {
+                Found::Records(_) => return Ok(found),
+                Found::NothingBelow(later) => next = next.min(later.max(offset + 1)),
+            }
+        }
+        Ok(Found::NothingBelow(next))
+    }
+
+    /// The segment of the partition's chain that has this offset, if it can be found.
+    async fn segment_with(&self, offset: i64) -> Result<Option<Segment>, ArchiveError> {
+        let Some(chain) = self.partition.archive().and_then(|archive| archive.chain) else { return Ok(None) };
+        let bucket = self.archiver.replicas.archiving().bucket()?.retrying();
+        let segment = unless_lost(bucket.find(self.partition.id(), &chain.newest, offset, |_| true).await)?.flatten();
+        Ok(segment.filter(|segment| segment.offsets().contains(&offset)))
     }
 
     /// The aborted transactions that touch this offset, if any stable copy of it is left.
@@ -228,12 +295,9 @@ impl<'a> Copies<'a> {
             return Ok(Some(log.aborted_in_read(offset, offset + 1)?));
         }
 
-        if let Some(chain) = self.partition.archive().and_then(|archive| archive.chain) {
+        if let Some(segment) = self.segment_with(offset).await? {
             let bucket = self.archiver.replicas.archiving().bucket()?.retrying();
-            let segment = unless_lost(bucket.find(id, &chain.newest, offset, |_| true).await)?.flatten();
-            if let Some(segment) = segment.filter(|segment| segment.base_offset <= offset)
-                && let Some(footer) = unless_lost(bucket.footer(id, &segment).await)?
-            {
+            if let Some(footer) = unless_lost(bucket.footer(id, &segment).await)? {
                 let later = footer.aborted.iter().filter(|one| one.last_offset >= offset);
                 return Ok(Some(later.copied().map(AbortedTransaction::from).collect()));
             }
@@ -279,6 +343,10 @@ pub(super) fn own_purged_end(partition: &Partition) -> Result<i64, ArchiveError>
 }
 
 impl Trust {
+    fn of_peer(offered: &Offered, stable_end: i64) -> Self {
+        Self { stable_end, may_diverge: true, is_partial: offered.is_partial }
+    }
+
     fn covers(self, header: &BatchHeader, epochs: &Epochs) -> bool {
         let is_stable = header.last_offset() < self.stable_end;
         let known_epoch = epochs.epoch_at(header.last_offset()).filter(|_| header.leader_epoch >= 0);

@@ -5,6 +5,7 @@ mod copies;
 mod eviction;
 pub mod keeper;
 mod maintenance;
+mod marker_search;
 mod orphans;
 mod peers;
 mod rebuild;
