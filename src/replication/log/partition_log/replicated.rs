@@ -320,13 +320,14 @@ impl PartitionLog {
         Ok(Some(receiver))
     }
 
-    /// Removes all records and continues at `offset`: the leader no longer has the records that this log lacks. As [`Self::truncate`], queues the change at once.
+    #[cfg(test)]
     pub fn start_over_at(self: &Arc<Self>, offset: i64) -> impl Future<Output = Result<(), LogError>> + Send + use<> {
         self.start_over_with(offset, History::default(), Reason::LogStart)
     }
 
-    /// As [`Self::start_over_at`], with what the archive says of the records before `offset`. The reason is for
-    /// those records. Later ones count as diverged.
+    /// Removes all records and continues at `offset`: the leader no longer has the records that this log lacks.
+    /// `history` and `reason` are about the records before `offset`. Later ones count as diverged.
+    /// As [`Self::truncate`], queues the change at once.
     pub fn start_over_with(
         self: &Arc<Self>,
         offset: i64,
