@@ -2,6 +2,7 @@
 
 import contextlib
 import pathlib
+import re
 import shutil
 import socket
 import struct
@@ -11,6 +12,7 @@ import content
 from confluent_kafka import OFFSET_INVALID, Consumer, ShareConsumer, TopicPartition
 from harness import HOME, LIMIT_S, Kind, Node, Process, Site, until
 from test_back import committed
+from test_lost_files import repair
 from test_volumes import tool
 
 STATE_TOPIC = {f"share.coordinator.state.topic.{key}": "1" for key in ("num.partitions", "replication.factor", "min.isr")}
@@ -108,6 +110,35 @@ def test_a_share_group_that_has_lost_its_list_of_partitions_keeps_its_position(t
         site.node.adopt("--back")
         with site.kafka():
             assert handle_until(site, "third") == ["third"]
+
+
+def test_a_group_whose_commit_a_repair_has_removed_holds_up_the_way_back(tmp_path: pathlib.Path) -> None:
+    obstacle = "groups may have lost their offsets in __consumer_offsets-"
+    with Site.stored("4.3", tmp_path) as site:
+        with site.ottla():
+            content.write(site.bootstrap, "empty", ["first", "second"])
+            assert committed(site, "empty", commit=1) == 1
+        damage(site.node, b"readers\0\5empty")
+        repair(site)
+        assert obstacle in site.node.adopt("--back", code=2)
+
+        with site.ottla():
+            assert committed(site, "empty") == 0
+            assert obstacle in site.node.adopt("--back", "--check", code=1)
+        assert obstacle in site.node.adopt("--back", code=2)
+
+        with site.ottla():
+            assert committed(site, "empty", commit=1) == 1
+            [mark] = re.findall(r"__lost-offsets-\S+", tool(site, "consumer-groups", "--list"))
+            tool(site, "consumer-groups", "--delete", "--group", mark)
+        site.node.adopt("--back")
+
+
+def damage(node: Node, text: bytes) -> None:
+    for folder in node.folders:
+        for path in folder.glob("*/records/*.rec"):
+            if text in (stored := path.read_bytes()):
+                path.write_bytes(stored.replace(text, text.upper()))
 
 
 def start(nodes: list[Node]) -> list[Process]:

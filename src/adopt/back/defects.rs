@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use super::name;
 use crate::cluster::MetadataImage;
+use crate::group::shard::LOSS_MARK_PREFIX;
 use crate::records::{self, RecordsError};
 use crate::some_of;
 use crate::store::RecordStore;
@@ -31,6 +32,13 @@ pub(super) fn find(stores: &[Arc<dyn RecordStore>], image: &MetadataImage) -> Re
     if !unlisted.is_empty() {
         obstacles.push(format!(
             "Kafka would reset the positions of share groups that have lost their list of partitions: {unlisted}. Run all nodes with Ottla until a member of each group has read from these topics. That restores the list"
+        ));
+    }
+
+    let lost = some_of(records::lost_offsets(stores, image)?.into_iter().map(|id| name(&id, Some(image))));
+    if !lost.is_empty() {
+        obstacles.push(format!(
+            "groups may have lost their offsets in {lost}, and could skip records under Kafka. Run Ottla until each group has committed again, and then delete the groups {LOSS_MARK_PREFIX}*"
         ));
     }
     Ok(obstacles)

@@ -93,7 +93,7 @@ pub struct GivenBack {
 
 /// A partition as Ottla has it. It may have moved to another log directory.
 pub(super) struct Replica<'a> {
-    store: &'a dyn RecordStore,
+    pub store: &'a dyn RecordStore,
     pub row: PartitionRow,
 }
 

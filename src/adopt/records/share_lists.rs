@@ -92,7 +92,7 @@ fn note_list(lists: &mut Lists, key: &[u8], value: Option<&[u8]>) {
 type Apply<'a> = &'a mut dyn FnMut(&[u8], Option<&[u8]>);
 
 /// Gives it the key and the value of each record.
-fn replay(runtime: &Runtime, replica: &Replica<'_>, apply: Apply<'_>) -> Result<(), RecordsError> {
+pub(super) fn replay(runtime: &Runtime, replica: &Replica<'_>, apply: Apply<'_>) -> Result<(), RecordsError> {
     replica.has_batch(runtime, replica.row.log_end_offset, &mut |batch| {
         if batch.header.attributes.is_control() || batch.header.record_count == 0 {
             return Ok(false);

@@ -45,6 +45,7 @@ use crate::coordinator::records::{CoordinatorRecord, FormatError, Replayed};
 use crate::coordinator::runtime::{Effects, Shard, client_error};
 
 use self::consumer_protocol::{Outcome, Work};
+pub use self::lost_offsets::LOSS_MARK_PREFIX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ShardTimer {

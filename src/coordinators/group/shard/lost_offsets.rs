@@ -14,13 +14,13 @@ use crate::group::offsets::OffsetKey;
 use crate::group::records::{CommittedOffset, offset_record};
 use crate::types::topic_name::GROUP_METADATA_TOPIC;
 
-const MARK_PREFIX: &str = "__lost-offsets-";
+pub const LOSS_MARK_PREFIX: &str = "__lost-offsets-";
 
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// A name that belongs to this partition, so that DeleteGroups finds the group.
 fn mark_group(partition: i32, partition_count: i32) -> Option<Arc<str>> {
-    let mut names = (0..u32::MAX).map(|number| format!("{MARK_PREFIX}{number}-in-partition-{partition}"));
+    let mut names = (0..u32::MAX).map(|number| format!("{LOSS_MARK_PREFIX}{number}-in-partition-{partition}"));
     names.find(|name| partition_for(name, partition_count) == partition).map(Arc::from)
 }
 
@@ -37,7 +37,7 @@ impl GroupShard {
     }
 
     pub(super) fn find_or_put_loss_mark(&mut self, effects: &mut GroupEffects) {
-        if !self.has_unmarked_loss && !self.groups.keys().any(|group_id| group_id.starts_with(MARK_PREFIX)) {
+        if !self.has_unmarked_loss && !self.groups.keys().any(|group_id| group_id.starts_with(LOSS_MARK_PREFIX)) {
             return;
         }
         let topics = self.environment.topics();
