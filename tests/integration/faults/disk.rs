@@ -1,6 +1,7 @@
 //! Full disks and damaged disks.
 
 use std::fs;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -9,7 +10,7 @@ use kafka_protocol::ResponseError;
 use kafka_protocol::messages::MetadataRequest;
 
 use crate::broker::{Process, free_port};
-use crate::client::{Client, PLAIN, batch, batch_at};
+use crate::client::{Client, PLAIN, batch, batch_at, decode};
 use crate::eventually;
 use crate::pages::{ask, get};
 
@@ -141,11 +142,33 @@ fn a_full_disk_gives_up_its_oldest_records() {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
     }
-    let start = settled_start(&mut client);
+    // A busy broker may delete its last records after any pause. The reader then begins again.
+    let (start, offsets) = eventually("the log is read from its start", || {
+        let start = settled_start(&mut client);
+        Some((start, offsets_unless_deleted(&mut client, start..next)?))
+    });
     // It must go on far enough, and no further: a third of the disk is the least that stays.
     assert!((1_000..1_650).contains(&start), "the log starts at {start}");
-    let read = client.read_all("topic", 0, start);
-    assert_eq!(read.iter().map(|(offset, _)| *offset).collect::<Vec<_>>(), (start..next).collect::<Vec<_>>());
+    assert_eq!(offsets, (start..next).collect::<Vec<_>>());
+}
+
+/// The offsets of the records that a reader gets. `None` if the log's start overtakes it.
+fn offsets_unless_deleted(client: &mut Client, mut unread: Range<i64>) -> Option<Vec<i64>> {
+    let mut offsets = Vec::new();
+    while !unread.is_empty() {
+        let data = client.fetch("topic", 0, unread.start);
+        if data.error_code != 0 && client.list_offset("topic", 0, -2).offset > unread.start {
+            return None;
+        }
+        assert_eq!(data.error_code, 0, "fetching at {}", unread.start);
+
+        let fetched = decode(data.records.unwrap_or_default()).into_iter().map(|record| record.offset);
+        offsets.extend(fetched.filter(|offset| *offset >= unread.start));
+        let next = offsets.last().map_or(0, |last| last + 1);
+        assert!(next > unread.start, "no progress at {}", unread.start);
+        unread.start = next;
+    }
+    Some(offsets)
 }
 
 /// Deleting them would not help for long, and nobody gets them back.
