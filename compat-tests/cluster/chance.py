@@ -11,7 +11,7 @@ from founding import until_all_vote
 from group import Group
 from nodes import Cluster, Node, pause, resume, tool
 from replication import SHORT_SESSIONS, TOPIC, Load, bootstrap, until_in_sync
-from runner import Schedule
+from runner import PROCESSORS, Schedule
 
 SECONDS = int(os.environ.get("OTTLA_TEST_SECONDS") or 15)
 
@@ -83,7 +83,7 @@ class Faults:
         tool("leader-election", "--election-type", "preferred", "--all-topic-partitions", node=self.cluster.running()[0], check=False)
 
 
-@Schedule(seconds=30)
+@Schedule(seconds=30, exclusive=PROCESSORS)
 def test_no_record_is_lost_whatever_happens() -> None:
     seed = int(os.environ.get("OTTLA_TEST_SEED") or os.environ.get("OTTLA_SEED") or time.time())
     print(f"  OTTLA_TEST_SEED={seed}", flush=True)

@@ -11,7 +11,7 @@ from load import flush
 from nodes import JVM_OPTIONS, ROOT, Cluster, brokers, eventually, free_ports, tool, until
 from outcomes import require
 from replication import bootstrap
-from runner import Schedule
+from runner import PROCESSORS, Schedule
 
 POM = pathlib.Path(__file__).with_suffix(".xml")
 FILES = "org.apache.kafka.connect.file.FileStream"
@@ -78,7 +78,7 @@ def end_offset(node, topic):
     return found and int(found.group(1))
 
 
-@Schedule(seconds=35)
+@Schedule(seconds=35, exclusive=PROCESSORS)
 def test_connectors_copy_every_line_while_a_broker_and_the_worker_are_killed():
     require("java", "mvn")
     with Cluster() as cluster:
@@ -134,7 +134,7 @@ def settings_of_the_page(**addresses):
     return settings
 
 
-@Schedule(seconds=25)
+@Schedule(seconds=25, exclusive=PROCESSORS)
 def test_mirrormaker_moves_topics_and_groups_from_kafka():
     require("java", "mvn")
     with brokers.Kafka(ready_within_s=180) as kafka, Cluster(voters=1) as cluster:

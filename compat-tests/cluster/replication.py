@@ -89,7 +89,7 @@ def test_a_rolling_restart_fails_no_produce():
             until_in_sync(cluster)
 
 
-@Schedule(seconds=15)
+@Schedule(seconds=15, exclusive=PROCESSORS)
 def test_a_paused_broker_loses_no_record():
     with Cluster(settings=SHORT_SESSIONS) as cluster, Load(cluster):
         for node_id in (2, 3):
@@ -100,7 +100,7 @@ def test_a_paused_broker_loses_no_record():
             until_in_sync(cluster)
 
 
-@Schedule(seconds=25)
+@Schedule(seconds=25, exclusive=PROCESSORS)
 def test_a_broker_that_is_cut_off_loses_no_record():
     with Cluster(settings=SHORT_SESSIONS, has_network=True) as cluster, Load(cluster):
         others = {0: [1, 2], 1: [0, 2], 2: [0, 1]}
@@ -121,7 +121,7 @@ def fill(disk, file):
     return subprocess.run(["fallocate", "--length", str(free - 1_000_000), file], capture_output=True).returncode == 0
 
 
-@Schedule(seconds=15)
+@Schedule(seconds=15, exclusive=PROCESSORS)
 def test_a_full_disk_does_not_stop_the_others():
     require_root("mount a small file system")
     with contextlib.ExitStack() as stack:
@@ -193,7 +193,7 @@ def test_an_emptied_broker_is_filled_again():
         until_in_sync(cluster)
 
 
-@Schedule(seconds=15)
+@Schedule(seconds=15, exclusive=PROCESSORS)
 def test_kafkas_own_client_loses_no_record():
     """Kafka's verifiable producer, in Java, while two leaders are killed."""
     require("java", "mvn")
@@ -204,7 +204,7 @@ def test_kafkas_own_client_loses_no_record():
     assert sent > RECORDS / 2, sent
 
 
-@Schedule(seconds=15)
+@Schedule(seconds=15, exclusive=PROCESSORS)
 def test_franz_go_loses_no_record():
     require("go")
     with tempfile.TemporaryDirectory(prefix="ottla-franz-") as folder:

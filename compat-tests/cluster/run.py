@@ -19,8 +19,8 @@ import runner
 import status_pages
 import upgrade
 
-# Most tests wait more than they compute.
-JOBS = 2
+# Most tests wait more than they compute. Of the others, only one runs at a time (runner.PROCESSORS).
+JOBS = 3
 # A test that takes longer than this hangs.
 LIMIT_S = 900
 

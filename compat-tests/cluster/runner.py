@@ -45,7 +45,7 @@ class Schedule:
         return test
 
 
-# For tests that keep two cores busy. Two of them at once would let the sessions of brokers expire.
+# For tests that keep a core or more busy. Two of them at once would let the sessions of brokers expire.
 PROCESSORS = "processors"
 
 

@@ -17,7 +17,7 @@ from load import Writer
 from nodes import OTTLA, ROOT, Cluster, Node, free_ports, tool, until
 from open_transactions import producers, transact
 from replication import TOPIC, Load, bootstrap, until_in_sync
-from runner import Schedule
+from runner import PROCESSORS, Schedule
 
 # Clients should not notice more than this.
 GOAL_MS = 100
@@ -97,7 +97,7 @@ def names_any(said: str, wanted: tuple[str, ...]) -> bool:
     return any(words in said for words in wanted)
 
 
-@Schedule(seconds=30)
+@Schedule(seconds=30, exclusive=PROCESSORS)
 def test_a_rolling_upgrade_loses_nothing_and_can_be_undone() -> None:
     old = releases.released(releases.LAST)
     with (
@@ -113,7 +113,7 @@ def test_a_rolling_upgrade_loses_nothing_and_can_be_undone() -> None:
         assert try_a_transaction(cluster) == "committed"
 
 
-@Schedule(seconds=30)
+@Schedule(seconds=30, exclusive=PROCESSORS)
 def test_an_older_format_is_finalised_when_all_nodes_know_the_new_one() -> None:
     old = releases.released(releases.OLDER_FORMAT)
     with (
