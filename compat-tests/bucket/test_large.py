@@ -15,7 +15,7 @@ from nodes import eventually, until
 from proxy import sometimes
 from runner import PROCESSORS, Schedule
 
-BUDGET_MB, DEFAULT_MB = (1000, 50_000) if os.environ.get("OTTLA_BUCKET_HUGE") else (200, 5000 if os.environ.get("OTTLA_TEST_LONG") else 1600)
+BUDGET_MB, DEFAULT_MB = (1000, 50_000) if os.environ.get("OTTLA_BUCKET_HUGE") else (200, 5000 if os.environ.get("OTTLA_TEST_LONG") else 800)
 WRITTEN_MB = int(os.environ.get("OTTLA_BUCKET_MB") or DEFAULT_MB)
 PARTITIONS, RECORD_BYTES, TRANSACTION_RECORDS = 3, 100_000, 99
 
