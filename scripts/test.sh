@@ -24,7 +24,7 @@ cd "$ROOT" || exit 1
 names() { awk '/^[a-z]/ { print $1 }'; }
 mapfile -t KNOWN < <(names <scripts/tests/parts.txt)
 case "$*" in
-    '') PARTS=(format lints rust kafka-python java) ;;
+    '') PARTS=(format lints rust kafka-python java simulation) ;;
     # run.py adds these builds if a part needs them. The part python includes kafka-python.
     --all) mapfile -t PARTS < <(grep -vwE '^optimised|^release|^kafka-python' scripts/tests/parts.txt | names) ;;
     --ci) mapfile -t PARTS < <(grep -vwE '^optimised|^release|^kafka-python|long$' scripts/tests/parts.txt | names) ;;

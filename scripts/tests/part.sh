@@ -92,18 +92,22 @@ lint_scripts() {
     count "test scripts" python3 scripts/tests/test_scripts.py
 }
 
-test_rust() {
+# Long runs try many more.
+choose_random_cases() {
     if [ -n "${OTTLA_TEST_LONG:-}" ]; then
         export STORE_SEEDS="${STORE_SEEDS:-1000}" CLUSTER_SEEDS="${CLUSTER_SEEDS:-10000}" OTTLA_FUZZ="${OTTLA_FUZZ:-10}"
         export CLUSTER_TRANSACTION_SEEDS="${CLUSTER_TRANSACTION_SEEDS:-1000}" PROPTEST_CASES="${PROPTEST_CASES:-5000}"
         export CLUSTER_BUCKET_SEEDS="${CLUSTER_BUCKET_SEEDS:-600}"
     fi
+}
+
+test_rust() {
+    choose_random_cases
     local skipped=()
     can_mount || mapfile -t skipped < <(mounting_tests)
-    # Each has its own line below. An ignored test would count as a failure.
+    # The first is a part of its own, and the second has a line below. An ignored test would count as a failure.
     skipped+=(sim::cluster:: time_of_a_plan)
     count --repeat cargo rust "${CARGO_TEST[@]}" --no-fail-fast -- "${skipped[@]/#/--skip=}"
-    count simulation scripts/simulate.py
     missing plan-time "it only measures. docs/balancing.md has its command"
     if [ "$(id -u)" -ne 0 ]; then
         missing full-disk "it mounts a small file system, for which it needs root"
@@ -149,6 +153,10 @@ run() {
             check advisories cargo deny --locked --workspace check advisories
             ;;
         rust) test_rust ;;
+        simulation)
+            choose_random_cases
+            count simulation scripts/simulate.py
+            ;;
         # The tests of the measurement, with a short measurement that checks the report and not the figures.
         bench) PYTHONPATH=scripts count bench python3 -m bench.tests ;;
         hot-paths) test_hot_paths ;;

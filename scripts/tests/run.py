@@ -25,8 +25,8 @@ BUILD, OPTIMISED, RELEASE = "build", "optimised", "release"
 # A first build on a small machine, with RocksDB, takes most of an hour.
 TIMEOUT_S = 3600
 CARGO_TIMEOUT_S = 3 * 3600
-# Of a part in the background. It gets a tenth of a core that another part wants.
-NICENESS = 10
+# Of a part in the background. It gets little more than the time that the other parts leave.
+NICENESS = 19
 # Results that may be missing even if CI is set.
 MAY_BE_MISSING = {
     "advisories": "the advisory database is a download of its own, which some networks refuse",
@@ -87,12 +87,11 @@ def next_plan(waiting: list[Plan], running: list[Plan], cores: int, jobs: int | 
     if jobs:
         return ready[0] if ready and len(running) < jobs else None
 
-    if any(plan.is_alone for plan in running):
-        return None
-    if sum(plan.cores for plan in running) >= cores:
+    foreground = [plan for plan in running if not plan.is_background]
+    if any(plan.is_alone for plan in foreground) or sum(plan.cores for plan in foreground) >= cores:
         # A background part needs no free core, but waits for its turn.
         ready = [plan for plan in ready if plan.is_background and plan == waiting[0]]
-    return next((plan for plan in ready if not (plan.is_alone and running)), None)
+    return next((plan for plan in ready if not (plan.is_alone and foreground)), None)
 
 
 def lower_priority(session: int) -> None:

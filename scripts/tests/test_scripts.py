@@ -80,12 +80,13 @@ class Scheduling(unittest.TestCase):
         self.assertEqual(self.next_name("lints java", "compose"), "lints")
         self.assertIsNone(self.next_name("java lints", "compose"))
         self.assertIsNone(self.next_name("lints java", "build compose"))
-        self.assertIsNone(self.next_name("little-memory build", "bucket"))
+        self.assertIsNone(self.next_name("little-memory simulation", "compose"))
 
-    def test_a_load_generator_has_the_machine_to_itself(self) -> None:
-        self.assertIsNone(self.next_name("build", "little-memory"))
-        self.assertEqual(self.next_name("little-memory go", "build"), "go")
-        self.assertEqual(self.next_name("little-memory go", ""), "little-memory")
+    def test_only_the_background_runs_beside_a_load_generator(self) -> None:
+        self.assertIsNone(self.next_name("go", "little-memory"))
+        self.assertEqual(self.next_name("build", "little-memory"), "build")
+        self.assertEqual(self.next_name("little-memory go", "node"), "go")
+        self.assertEqual(self.next_name("little-memory go", "build"), "little-memory")
 
     def test_nothing_starts_while_the_cores_are_busy(self) -> None:
         self.assertIsNone(self.next_name("go", "oracle java"))
