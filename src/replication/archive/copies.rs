@@ -5,7 +5,7 @@ use std::ops::Range;
 use tracing::error;
 
 use super::builder::BLOCK_BYTES;
-use super::marker_search::MarkerSearch;
+use super::marker_search::{MarkerSearch, Unstable};
 use super::peers::{Offered, Peers, Reply};
 use super::{ArchiveError, Archiver};
 use crate::bucket::inventory::unless_lost;
@@ -176,8 +176,10 @@ impl<'a> Copies<'a> {
             return Ok(NOTHING);
         }
 
-        let committed_end = self.partition.committed_end();
-        let outcomes = self.outcomes(log.last_stable_offset(committed_end)?..committed_end, end_offset).await?;
+        let high_watermark = self.partition.committed_end();
+        let last_stable_offset = log.last_stable_offset(high_watermark)?;
+        let unstable = Unstable { local_start: log.start_offset(), last_stable_offset, high_watermark };
+        let outcomes = self.outcomes(unstable, end_offset).await?;
         let mut found = self.select_on_disk(from_offset..end_offset, outcomes.stable_end).await?;
         if let Found::Records(chunk) = &mut found {
             chunk.aborted = outcomes.added_to(log.aborted_in_read(from_offset, chunk.end_offset)?, chunk.end_offset);
@@ -212,7 +214,8 @@ impl<'a> Copies<'a> {
             Reply::Lacks | Reply::Silent => return Ok(NOTHING),
         };
 
-        let outcomes = self.outcomes(offered.last_stable_offset..offered.high_watermark, offsets.end).await?;
+        let Offered { log_start_offset: local_start, last_stable_offset, high_watermark, .. } = offered;
+        let outcomes = self.outcomes(Unstable { local_start, last_stable_offset, high_watermark }, offsets.end).await?;
         Ok(match select(&offered.batches, offsets, Trust::of_peer(&offered, outcomes.stable_end), &self.epochs) {
             Found::Records(chunk) => match self.peers.aborted(peer, offered, chunk.end_offset).await {
                 Some(own) => Found::Records(Chunk { aborted: outcomes.added_to(own, chunk.end_offset), ..chunk }),
@@ -222,61 +225,79 @@ impl<'a> Copies<'a> {
         })
     }
 
-    /// `unstable`: from a replica's last stable offset to its high watermark.
-    async fn outcomes(&mut self, unstable: Range<i64>, wanted_end: i64) -> Result<Outcomes, ArchiveError> {
-        if unstable.start < unstable.end.min(wanted_end)
-            && let Some(mut aborted) = self.aborted_across(unstable.end).await?
-        {
+    async fn outcomes(&mut self, unstable: Unstable, wanted_end: i64) -> Result<Outcomes, ArchiveError> {
+        let Unstable { last_stable_offset, high_watermark, .. } = unstable;
+        if last_stable_offset < high_watermark.min(wanted_end)
+            && let Some(mut aborted) = self.aborted_across(high_watermark).await?
             // A leader that began within a transaction, and did not learn of it, has not listed it as aborted.
-            aborted.extend(self.aborted_by_markers(unstable.clone()).await?);
+            && let Some(unlisted) = self.aborted_by_markers(unstable).await?
+        {
+            aborted.extend(unlisted);
             aborted.sort_by_key(|one| (one.last_offset, one.first_offset));
             aborted.dedup_by_key(|one| one.last_offset);
-            return Ok(Outcomes { stable_end: unstable.end, aborted });
+            return Ok(Outcomes { stable_end: high_watermark, aborted });
         }
-        Ok(Outcomes { stable_end: unstable.start, aborted: Vec::new() })
+        Ok(Outcomes { stable_end: last_stable_offset, aborted: Vec::new() })
     }
 
-    /// Reads on to the markers of the transactions that are open at the end of these offsets.
-    async fn aborted_by_markers(&mut self, unstable: Range<i64>) -> Result<Vec<AbortedTransaction>, ArchiveError> {
+    /// Reads on to the markers of the transactions that are open at a replica's high watermark. It leaves out those
+    /// whose markers have no copy. `None` if only a replica that does not answer may have one.
+    async fn aborted_by_markers(
+        &mut self,
+        unstable: Unstable,
+    ) -> Result<Option<Vec<AbortedTransaction>>, ArchiveError> {
         let known = self.search.take().filter(|search| search.unstable == unstable);
         let mut search = known.unwrap_or_else(|| MarkerSearch::new(unstable));
         while search.wants_more() {
             match self.committed_batches(search.next_offset).await? {
-                Found::Records(chunk) => search.add(&chunk.batches, chunk.end_offset),
-                Found::NothingBelow(offset) => search.skip_to(offset),
+                Some(Found::Records(chunk)) => search.add(&chunk.batches, chunk.end_offset),
+                Some(Found::NothingBelow(offset)) => search.skip_to(offset),
+                None => break,
             }
         }
-        Ok(self.search.insert(search).aborted.clone())
+
+        let search = self.search.insert(search);
+        Ok((!search.wants_more()).then(|| search.aborted.clone()))
     }
 
     /// Batches from this offset on that a high watermark has passed, also those of open transactions.
-    async fn committed_batches(&mut self, offset: i64) -> Result<Found, ArchiveError> {
-        let mut sources = self.sources_of(offset);
-        sources.extend(self.segment_with(offset).await?.map(Source::Object));
-
-        let (local_start, committed_end) = (self.partition.log().start_offset(), self.partition.committed_end());
-        let mut next = i64::MAX;
-        for source in sources {
-            let found = match source {
-                Source::Disk if offset < local_start => Found::NothingBelow(local_start),
-                Source::Disk if offset >= committed_end => NOTHING,
-                Source::Disk => self.select_on_disk(offset..committed_end, committed_end).await?,
-                Source::Peer(peer) => match self.peers.read(peer, offset).await {
-                    Reply::Has(offered) if offset < offered.high_watermark => {
-                        let trust = Trust::of_peer(&offered, offered.high_watermark);
-                        select(&offered.batches, offset..offered.high_watermark, trust, &self.epochs)
-                    }
-                    Reply::StartsAt(start) => Found::NothingBelow(start),
-                    _ => NOTHING,
-                },
-                Source::Object(segment) => self.read_object(&segment, offset..segment.end_offset).await?,
-            };
-            match found {
-                Found::Records(_) => return Ok(found),
-                Found::NothingBelow(later) => next = next.min(later.max(offset + 1)),
+    /// `None` if only a replica that does not answer may have them.
+    async fn committed_batches(&mut self, offset: i64) -> Result<Option<Found>, ArchiveError> {
+        let (mut next, mut all_have_answered) = (i64::MAX, true);
+        for source in self.sources_of(offset) {
+            match self.committed_batches_of(source, offset).await? {
+                Some(Found::NothingBelow(later)) => next = next.min(later),
+                None => all_have_answered = false,
+                records => return Ok(records),
             }
         }
-        Ok(Found::NothingBelow(next))
+
+        // The bucket comes last, because a topic can leave it while it is away.
+        if let Some(segment) = self.segment_with(offset).await? {
+            match self.read_object(&segment, offset..segment.end_offset).await? {
+                Found::NothingBelow(later) => next = next.min(later),
+                records => return Ok(Some(records)),
+            }
+        }
+        Ok(all_have_answered.then(|| Found::NothingBelow(next.max(offset + 1))))
+    }
+
+    async fn committed_batches_of(&mut self, source: Source, offset: i64) -> Result<Option<Found>, ArchiveError> {
+        let (local_start, committed_end) = (self.partition.log().start_offset(), self.partition.committed_end());
+        Ok(match source {
+            Source::Disk if offset < local_start => Some(Found::NothingBelow(local_start)),
+            Source::Disk if offset >= committed_end => Some(NOTHING),
+            Source::Disk => Some(self.select_on_disk(offset..committed_end, committed_end).await?),
+            Source::Peer(peer) => self.peers.read_if_reached(peer, offset).await.map(|reply| match reply {
+                Reply::Has(offered) if offset < offered.high_watermark => {
+                    let trust = Trust::of_peer(&offered, offered.high_watermark);
+                    select(&offered.batches, offset..offered.high_watermark, trust, &self.epochs)
+                }
+                Reply::StartsAt(start) => Found::NothingBelow(start),
+                _ => NOTHING,
+            }),
+            Source::Object(segment) => Some(self.read_object(&segment, offset..segment.end_offset).await?),
+        })
     }
 
     /// The segment of the partition's chain that has this offset, if it can be found.

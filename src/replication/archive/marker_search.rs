@@ -1,16 +1,23 @@
 //! Finds out from the batches alone which transactions that are open at an offset were aborted.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use crate::log::transactions::AbortedTransaction;
 use crate::protocol::end_marker::EndMarker;
 use crate::protocol::record_batch::{BatchView, Batches};
 
-/// Takes committed batches in the order of their offsets, from a replica's last stable offset on.
+/// The part of a replica's log in which transactions are open.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Unstable {
+    pub local_start: i64,
+    pub last_stable_offset: i64,
+    pub high_watermark: i64,
+}
+
+/// Takes committed batches in the order of their offsets, from a replica's first unstable record on.
 pub(super) struct MarkerSearch {
-    /// From the replica's last stable offset to its high watermark. Only transactions that begin here count.
-    pub unstable: Range<i64>,
+    /// Only transactions that begin below its high watermark count.
+    pub unstable: Unstable,
     pub next_offset: i64,
     /// Those whose markers the replica lacks.
     pub aborted: Vec<AbortedTransaction>,
@@ -24,12 +31,13 @@ struct Open {
 }
 
 impl MarkerSearch {
-    pub fn new(unstable: Range<i64>) -> Self {
-        Self { next_offset: unstable.start, unstable, aborted: Vec::new(), open: BTreeMap::new() }
+    pub fn new(unstable: Unstable) -> Self {
+        let next_offset = unstable.last_stable_offset.max(unstable.local_start);
+        Self { unstable, next_offset, aborted: Vec::new(), open: BTreeMap::new() }
     }
 
     pub fn wants_more(&self) -> bool {
-        self.next_offset < self.unstable.end || !self.open.is_empty()
+        self.next_offset < self.unstable.high_watermark || !self.open.is_empty()
     }
 
     pub fn add(&mut self, batches: &[u8], end_offset: i64) {
@@ -53,7 +61,7 @@ impl MarkerSearch {
     fn add_records(&mut self, batch: &BatchView<'_>) {
         let header = &batch.header;
         let Some(open) = self.open.get(&header.producer_id) else {
-            if header.base_offset < self.unstable.end {
+            if header.base_offset < self.unstable.high_watermark {
                 let open = Open { producer_epoch: header.producer_epoch, first_offset: header.base_offset };
                 self.open.insert(header.producer_id, open);
             }
@@ -70,11 +78,11 @@ impl MarkerSearch {
     fn add_marker(&mut self, batch: &BatchView<'_>) {
         let (producer_id, last_offset) = (batch.header.producer_id, batch.header.base_offset);
         if let Some(Open { first_offset, .. }) = self.open.remove(&producer_id)
-            && last_offset >= self.unstable.end
+            && last_offset >= self.unstable.high_watermark
             && EndMarker::parse(batch).is_some_and(|marker| !marker.committed)
         {
             // A lower one than the real one only makes searches for aborted transactions longer.
-            let last_stable_offset = self.unstable.start;
+            let last_stable_offset = self.unstable.last_stable_offset;
             self.aborted.push(AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset });
         }
     }
@@ -102,7 +110,7 @@ mod tests {
         let marker = |producer_id, committed| {
             EndMarker { producer_id, producer_epoch: 1, coordinator_epoch: 0, committed }.encode(0).unwrap()
         };
-        let mut search = MarkerSearch::new(0..high_watermark);
+        let mut search = MarkerSearch::new(Unstable { local_start: 0, last_stable_offset: 0, high_watermark });
         while search.wants_more() {
             let offset = search.next_offset;
             let mut batch = match steps[offset as usize] {

@@ -78,8 +78,13 @@ impl<'a> Peers<'a> {
     }
 
     pub async fn read(&mut self, peer: BrokerId, offset: i64) -> Reply {
+        self.read_if_reached(peer, offset).await.unwrap_or(Reply::Silent)
+    }
+
+    /// `None` if no answer comes at all.
+    pub async fn read_if_reached(&mut self, peer: BrokerId, offset: i64) -> Option<Reply> {
         let wanted = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(PATCH_BYTES as i32);
-        self.connections.fetch(peer, wanted).await.map_or(Reply::Silent, Reply::from)
+        self.connections.fetch(peer, wanted).await.map(Reply::from)
     }
 
     /// Whether a log that ends at this offset, in this leader epoch, is a beginning of the peer's.
