@@ -119,6 +119,7 @@ def test_a_group_whose_commit_a_repair_has_removed_holds_up_the_way_back(tmp_pat
             content.write(site.bootstrap, "empty", ["first", "second"])
             assert committed(site, "empty", commit=1) == 1
         damage(site.node, b"readers\0\5empty")
+        assert "ottla store repair" in site.node.adopt("--back", code=2)
         repair(site)
         assert obstacle in site.node.adopt("--back", code=2)
 

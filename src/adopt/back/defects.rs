@@ -35,7 +35,14 @@ pub(super) fn find(stores: &[Arc<dyn RecordStore>], image: &MetadataImage) -> Re
         ));
     }
 
-    let lost = some_of(records::lost_offsets(stores, image)?.into_iter().map(|id| name(&id, Some(image))));
+    // An obstacle and not an error, so that `--force` passes it.
+    let lost = records::lost_offsets(stores, image).unwrap_or_else(|error| {
+        obstacles.push(format!(
+            "the groups' offsets cannot be read: {error}. Put an intact file there, or run `ottla store repair`"
+        ));
+        Vec::new()
+    });
+    let lost = some_of(lost.into_iter().map(|id| name(&id, Some(image))));
     if !lost.is_empty() {
         obstacles.push(format!(
             "groups may have lost their offsets in {lost}, and could skip records under Kafka. Run Ottla until each group has committed again, and then delete the groups {LOSS_MARK_PREFIX}*"

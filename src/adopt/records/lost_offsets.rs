@@ -33,8 +33,7 @@ pub fn lost_offsets(
     for (id, state) in topic.partitions_by_id() {
         let Some(replica) = replicas.get(&id) else { continue };
         let is_repaired = state.replicas.len() == 1 && has_unmarked_repair(replica)?;
-        // Commits that cannot be read are lost for Kafka, too.
-        if is_repaired || has_loss_mark(&runtime, replica).unwrap_or(true) {
+        if is_repaired || has_loss_mark(&runtime, replica)? {
             found.push(id);
         }
     }
