@@ -376,7 +376,7 @@ impl ShareLeaders {
                 delivery.next_offset()
             };
             let end_offset = led.partition.checked_end(from_offset..led.end_offset(limits));
-            let max_bytes = max_bytes.min(led.bytes_for(wish.max_records));
+            let max_bytes = max_bytes.min(memory_bytes).min(led.bytes_for(wish.max_records));
             let range = ReadRange { from_offset, end_offset, max_bytes, at_least_one: true, most_bytes: memory_bytes };
             let Archived { records, aborted } = match led.partition.read_anywhere(&range, limits.read_committed).await {
                 Cold::Ready(Err(_)) if led.partition.start_offset() > from_offset => continue,
