@@ -5,12 +5,13 @@ import time
 
 from confluent_kafka import AcknowledgeType, ShareConsumer
 from folders import Clients
-from kit import COLD, FIRST_MS, LATEST, LIMIT_S, SEAM, Site, number_of, page, same, says, value_of
+from kit import COLD, FIRST_MS, LATEST, LIMIT_S, RECORD_BYTES, SEAM, Site, number_of, page, same, says, value_of
 from nodes import eventually
 from runner import Schedule
 from test_reading import search
 
 REJECT = 3
+LARGE_BYTES = 100_000
 HEARTBEATS = {"group.share.min.heartbeat.interval.ms": 200, "group.share.heartbeat.interval.ms": 200}
 # No record comes twice because the machine is slow.
 LONG_LOCKS = {"group.share.record.lock.duration.ms": 600_000, "group.share.max.record.lock.duration.ms": 600_000}
@@ -21,14 +22,14 @@ def member(site, config, settings=None):
     return ShareConsumer({"bootstrap.servers": site.node.bootstrap, "group.id": "workers", "log_level": 0} | (settings or {}))
 
 
-def take(consumer, count):
+def take(consumer, count, size=RECORD_BYTES, pause_s=0):
     found = []
 
     def has_all():
-        found.extend(number_of(message.value()) for message in consumer.poll(timeout=0.2))
+        found.extend(number_of(message.value(), size) for message in consumer.poll(timeout=0.2))
         return len(found) >= count
 
-    eventually(f"the share group has {count} records", has_all, pause_s=0)
+    eventually(f"the share group has {count} records", has_all, pause_s=pause_s)
     return sorted(found)
 
 
@@ -72,6 +73,61 @@ def test_a_dead_letter_waits_for_its_record(folder):
                 eventually("the read fails", lambda: "cannot read records from the bucket" in site.node.log)
             eventually("the letter is written", lambda: letters.offset(LATEST) == 1)
         letters.check([7])
+
+
+@Schedule(seconds=12)
+def test_a_dead_letter_waits_until_its_damaged_record_is_mended(folder):
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic, letters = site.create("jobs", {"segment.ms": 1}), site.create("dlq.jobs", {"errors.deadletterqueue.group.enable": "true"})
+        topic.write([7])
+        topic.until_archived(1)
+        # The record must not be in memory.
+        same(site.node.stop(), 0)
+        site.restart(site.node)
+
+        config = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs,errors.deadletterqueue.copy.record.enable=true"
+        with member(site, config, {"share.acknowledgement.mode": "explicit"}) as consumer:
+            consumer.subscribe([topic.name])
+            [message] = eventually("the record comes", lambda: list(consumer.poll(timeout=0.2)))[0]
+            spoil(site.node, value_of(7))
+            consumer.acknowledge(message, AcknowledgeType.REJECT)
+            consumer.commit_sync(timeout=LIMIT_S)
+            eventually("the letter is written", lambda: letters.offset(LATEST) == 1)
+        assert [message.value() for message in letters.messages()] == [value_of(7)]
+        says(site.node.log, "records are damaged")
+
+
+def spoil(node, value):
+    """Changes one byte, while the node runs."""
+    [path] = [path for path in (node.folder / "data" / "records").glob("*.rec") if value in path.read_bytes()]
+    with open(path, "r+b") as file:
+        file.seek(file.read().index(value))
+        file.write(b"!")
+
+
+def takes_more_than_its_memory(folder, config):
+    """A member asks for 50 MB at once, and a fetch gets at most a quarter of the memory for reads."""
+    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
+        topic = site.create("jobs", config)
+        writer = topic.producer({"batch.size": 1_000_000})
+        for number in range(1000):
+            writer.produce(topic.name, value_of(number, LARGE_BYTES))
+        same(writer.flush(LIMIT_S), 0)
+        if config == COLD:
+            topic.until_evicted(1000)
+
+        with member(site, "share.auto.offset.reset=earliest") as consumer:
+            consumer.subscribe([topic.name])
+            # Meanwhile the broker reads ahead.
+            same(take(consumer, 1000, LARGE_BYTES, pause_s=0.3), list(range(1000)))
+
+
+def test_a_share_group_gets_large_records_from_the_bucket(folder):
+    takes_more_than_its_memory(folder, COLD)
+
+
+def test_a_share_group_gets_large_records_from_the_disk(folder):
+    takes_more_than_its_memory(folder, {})
 
 
 def test_a_dead_letter_has_no_copy_of_a_transaction_marker(folder):

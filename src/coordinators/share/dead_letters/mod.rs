@@ -176,8 +176,8 @@ impl DeadLetters {
         Ok(wait.done())
     }
 
-    /// Reads records that are copied. `None` if the disk cannot read them. Those in the bucket are awaited until
-    /// they come or are deleted.
+    /// Reads records that are copied. `None` if the disk cannot read them, and there is no other copy. Those in the
+    /// bucket or on other replicas are awaited until they come or are deleted.
     async fn read(&self, source: &Partition, from_offset: i64) -> Result<Option<(Records, Reservation)>, ReplicaError> {
         let end_offset = source.high_watermark();
         let mut range = ReadRange {
@@ -188,6 +188,13 @@ impl DeadLetters {
             most_bytes: 2 * READ_BYTES,
         };
         loop {
+            range.end_offset = source.checked_end(range.from_offset..end_offset);
+            if range.end_offset <= range.from_offset && range.from_offset < end_offset {
+                wait_for_copy(source).await?;
+                range.from_offset = range.from_offset.max(source.start_offset());
+                continue;
+            }
+
             let memory = self.memory.reserve(range.most_bytes + OPENED_BYTES).await;
             match source.read_anywhere(&range, false).await {
                 Cold::Ready(Ok(read)) => return Ok(Some((read.records, memory))),
@@ -198,10 +205,9 @@ impl DeadLetters {
                 Cold::Ready(Err(_)) if source.start_offset() > range.from_offset => {
                     range.from_offset = source.start_offset()
                 }
-                Cold::Ready(Err(LogError::Bucket(_))) => {
+                Cold::Ready(Err(error)) if matches!(error, LogError::Bucket(_)) || source.read_failed(&error) => {
                     drop(memory);
-                    sleep(LONGEST_PAUSE).await;
-                    source.check_leader(-1)?;
+                    wait_for_copy(source).await?;
                 }
                 Cold::Ready(Err(error)) => match error.long_run_bytes().filter(|needed| *needed > range.most_bytes) {
                     Some(needed) => range.most_bytes = needed,
@@ -213,6 +219,12 @@ impl DeadLetters {
             }
         }
     }
+}
+
+/// Fails if this broker no longer leads. The next leader then writes the letters.
+async fn wait_for_copy(source: &Partition) -> Result<(), ReplicaError> {
+    sleep(LONGEST_PAUSE).await;
+    source.check_leader(-1).map(drop)
 }
 
 fn fault_of(error: &ReplicaError) -> Fault {
