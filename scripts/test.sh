@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs Ottla's tests. First installs missing tools on Debian and Ubuntu, and only that needs root.
 #
-#   scripts/test.sh                 format, lints, the Rust tests, kafka-python and the Java client
+#   scripts/test.sh                 format, lints, the Rust tests, the simulation, kafka-python and Java
 #   scripts/test.sh --all           everything: all clients, clusters, the comparison with Kafka, containers
 #   scripts/test.sh --ci            the same without Flink, Spring, the benchmark and the packages
 #   scripts/test.sh rust go python  these parts; `scripts/test.sh --list` names them

@@ -75,6 +75,9 @@ def plans(table: pathlib.Path, names: list[str], has_program: bool) -> list[Plan
         known[name] = Plan(name, float(cores), build, locks, is_alone="alone" in marks)
     chosen = []
     for name in names:
+        # The suites wait for it, so nothing else may get the lock of the target folder first.
+        if "cargo" in known[name].locks and any(known[other].build == OPTIMISED for other in names):
+            chosen.append(OPTIMISED)
         chosen += [part for part in (known[name].build, name) if part]
     return [known[name] for name in dict.fromkeys(chosen)]
 
@@ -114,7 +117,7 @@ class Part:
 
     def __init__(self, plan: Plan, script: pathlib.Path, folder: str, program: str) -> None:
         self.plan, self.name, self.results_file = plan, plan.name, pathlib.Path(folder, plan.name)
-        self.timeout_s = CARGO_TIMEOUT_S if "cargo" in plan.locks else TIMEOUT_S
+        self.timeout_s = CARGO_TIMEOUT_S if "cargo" in plan.locks or plan.is_background else TIMEOUT_S
         self.begun, self.is_too_long = time.monotonic(), False
         self.took_s = self.processor_s = 0.0
         self.lines = [(self.begun, f"\n== {self.name}\n")]

@@ -65,6 +65,7 @@ class Scheduling(unittest.TestCase):
         self.assertEqual(names("format lints rust java", False), "format lints build rust java")
         self.assertEqual(names("java lints", False), "build java lints")
         self.assertEqual(names("java cluster package", False), "optimised java cluster release package")
+        self.assertEqual(names("format build lints cluster", False), "format optimised build lints cluster")
         self.assertEqual(names("java cluster", True), "java cluster")
         self.assertEqual(names("java lints", True), "java lints")
         self.assertEqual(names("java rust", True), "java build rust")
