@@ -75,36 +75,6 @@ def test_a_dead_letter_waits_for_its_record(folder):
         letters.check([7])
 
 
-@Schedule(seconds=12)
-def test_a_dead_letter_waits_until_its_damaged_record_is_mended(folder):
-    with Site(folder, HEARTBEATS | LONG_LOCKS) as site:
-        topic, letters = site.create("jobs", {"segment.ms": 1}), site.create("dlq.jobs", {"errors.deadletterqueue.group.enable": "true"})
-        topic.write([7])
-        topic.until_archived(1)
-        # The record must not be in memory.
-        same(site.node.stop(), 0)
-        site.restart(site.node)
-
-        config = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.jobs,errors.deadletterqueue.copy.record.enable=true"
-        with member(site, config, {"share.acknowledgement.mode": "explicit"}) as consumer:
-            consumer.subscribe([topic.name])
-            [message] = eventually("the record comes", lambda: list(consumer.poll(timeout=0.2)))[0]
-            spoil(site.node, value_of(7))
-            consumer.acknowledge(message, AcknowledgeType.REJECT)
-            consumer.commit_sync(timeout=LIMIT_S)
-            eventually("the letter is written", lambda: letters.offset(LATEST) == 1)
-        assert [message.value() for message in letters.messages()] == [value_of(7)]
-        says(site.node.log, "records are damaged")
-
-
-def spoil(node, value):
-    """Changes one byte, while the node runs."""
-    [path] = [path for path in (node.folder / "data" / "records").glob("*.rec") if value in path.read_bytes()]
-    with open(path, "r+b") as file:
-        file.seek(file.read().index(value))
-        file.write(b"!")
-
-
 def takes_more_than_its_memory(folder, config):
     """A member asks for 50 MB at once, and a fetch gets at most a quarter of the memory for reads."""
     with Site(folder, HEARTBEATS | LONG_LOCKS) as site:

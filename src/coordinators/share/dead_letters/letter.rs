@@ -1,7 +1,11 @@
 //! The records of a dead letter topic, in Kafka's format (KIP-1191). Reads no clock and does no IO.
 
+use bytes::BytesMut;
+
 use crate::protocol::batch_builder::{BatchBuilder, HeaderPair};
-use crate::protocol::records::Record;
+use crate::protocol::batch_error::BatchError;
+use crate::protocol::record_batch::BatchView;
+use crate::protocol::records::{Record, RecordReader};
 use crate::share::delivery::{Cause, Letters};
 use crate::types::limits::RECORD_BATCH_HEADER_BYTES;
 
@@ -70,6 +74,21 @@ pub fn add(
     true
 }
 
+/// A batch for each letter of this one.
+pub fn split(batch: &[u8]) -> Result<Vec<BytesMut>, BatchError> {
+    let batch = BatchView::parse(batch)?;
+    let mut letters = RecordReader::new(&batch, batch.bytes.len())?;
+    let mut singles = Vec::new();
+    while let Some(letter) = letters.next() {
+        let letter = letter?;
+        let headers: Vec<HeaderPair<'_>> = letter.headers.iter().collect();
+        let mut single = BatchBuilder::default();
+        single.add(batch.header.max_timestamp_ms, letter.key, letter.value, &headers);
+        singles.push(single.build()?);
+    }
+    Ok(singles)
+}
+
 fn size_bound(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[HeaderPair<'_>]) -> usize {
     let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
     let headers = headers.iter().map(|(key, value)| HEADER_OVERHEAD_BYTES + key.len() + length(*value));
@@ -79,8 +98,6 @@ fn size_bound(key: Option<&[u8]>, value: Option<&[u8]>, headers: &[HeaderPair<'_
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::protocol::record_batch::BatchView;
-    use crate::protocol::records::RecordReader;
 
     const ORIGIN: Origin<'_> = Origin { topic: "orders", partition: 3, group_id: "g" };
     const LETTERS: Letters =

@@ -76,7 +76,7 @@ impl DeadLetters {
     /// take them.
     ///
     /// # Errors
-    /// This broker has lost the partition while it waited for the bucket. The next leader writes the letters.
+    /// This broker has lost the partition while it waited for a record. The next leader writes the letters.
     pub async fn write(
         &self,
         id: &SharePartitionId,
@@ -90,6 +90,7 @@ impl DeadLetters {
             office: self,
             origin,
             id,
+            copies,
             max_batch_bytes,
             batch: BatchBuilder::default(),
             descriptions: (copies && self.validates_schemas(id)).then(BatchBuilder::default),
@@ -179,17 +180,19 @@ impl DeadLetters {
     /// Reads records that are copied. `None` if the disk cannot read them, and there is no other copy. Those in the
     /// bucket or on other replicas are awaited until they come or are deleted.
     async fn read(&self, source: &Partition, from_offset: i64) -> Result<Option<(Records, Reservation)>, ReplicaError> {
-        let end_offset = source.high_watermark();
         let mut range = ReadRange {
             from_offset,
-            end_offset,
+            end_offset: from_offset,
             max_bytes: READ_BYTES,
             at_least_one: true,
             most_bytes: 2 * READ_BYTES,
         };
         loop {
-            range.end_offset = source.checked_end(range.from_offset..end_offset);
-            if range.end_offset <= range.from_offset && range.from_offset < end_offset {
+            // In this order, an old high watermark that rises meanwhile does not pass for the end.
+            let may_have_more = source.has_old_high_watermark();
+            let high_watermark = source.high_watermark();
+            range.end_offset = source.checked_end(range.from_offset..high_watermark);
+            if range.end_offset <= range.from_offset && (may_have_more || range.from_offset < high_watermark) {
                 wait_for_copy(source).await?;
                 range.from_offset = range.from_offset.max(source.start_offset());
                 continue;
@@ -205,7 +208,7 @@ impl DeadLetters {
                 Cold::Ready(Err(_)) if source.start_offset() > range.from_offset => {
                     range.from_offset = source.start_offset()
                 }
-                Cold::Ready(Err(error)) if matches!(error, LogError::Bucket(_)) || source.read_failed(&error) => {
+                Cold::Ready(Err(error)) if may_come_back(source, &error) => {
                     drop(memory);
                     wait_for_copy(source).await?;
                 }
@@ -219,6 +222,14 @@ impl DeadLetters {
             }
         }
     }
+}
+
+/// Whether the bucket or another replica may still deliver what a read has failed on.
+fn may_come_back(source: &Partition, error: &LogError) -> bool {
+    let is_awaited = error
+        .failed_run()
+        .is_some_and(|run| source.has_other_copy(run.base_offset) && !source.is_lost(run.last_offset));
+    matches!(error, LogError::Bucket(_)) || source.read_failed(error) || is_awaited
 }
 
 /// Fails if this broker no longer leads. The next leader then writes the letters.
@@ -239,6 +250,8 @@ struct Post<'a> {
     office: &'a DeadLetters,
     origin: Origin<'a>,
     id: &'a SharePartitionId,
+    /// Whether letters have the keys and values of their records.
+    copies: bool,
     max_batch_bytes: usize,
     batch: BatchBuilder,
     /// The same letters without keys and values, for a topic whose schemas may refuse those.
@@ -329,12 +342,32 @@ impl Post<'_> {
         self.office.send(self.id, &batch).await
     }
 
+    /// The topic may refuse a batch for one of its letters, such as one without a key. This sends each on its own, and
+    /// takes those that arrive from `unsent`.
+    async fn send_singly(&self, batch: &BytesMut, unsent: &mut u64) -> Result<(), Fault> {
+        let mut sent = Ok(());
+        for single in letter::split(batch).map_err(|error| Fault::Refused(error.to_string()))? {
+            match self.office.send(self.id, &single).await {
+                Ok(()) => {
+                    *unsent -= 1;
+                    self.office.metrics.letters_written(&self.id.group_id, 1);
+                }
+                refused @ Err(Fault::Refused(_)) => sent = refused,
+                closed => return closed,
+            }
+        }
+        sent
+    }
+
     async fn send(&mut self) {
-        let Some((first_offset, last_offset, count)) = self.held.take() else { return };
+        let Some((first_offset, last_offset, mut count)) = self.held.take() else { return };
         let descriptions = self.descriptions.as_mut().map(std::mem::take);
         let sent = match (&self.closed, std::mem::take(&mut self.batch).build()) {
             (Some(reason), _) => Err(Fault::Refused(reason.clone())),
-            (None, Ok(batch)) => self.send_or_describe(&batch, descriptions).await,
+            (None, Ok(batch)) => match self.send_or_describe(&batch, descriptions).await {
+                Err(Fault::Refused(_)) if self.copies && count > 1 => self.send_singly(&batch, &mut count).await,
+                sent => sent,
+            },
             (None, Err(error)) => Err(Fault::Refused(error.to_string())),
         };
         let reason = match sent {
