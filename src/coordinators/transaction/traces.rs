@@ -121,6 +121,10 @@ impl Search {
                     continue;
                 }
                 if !header.attributes.is_control() {
+                    // The marker is lost. The next one ends a later transaction.
+                    if has_records && header.producer_epoch > self.producer_epoch {
+                        return None;
+                    }
                     has_records |= header.producer_epoch == self.producer_epoch;
                 } else if has_records || self.seen.is_some() {
                     return EndMarker::parse(&batch).filter(|_| has_records).map(|marker| marker.committed);
