@@ -684,6 +684,7 @@ fn a_hole_is_filled_when_replicas_return_after_an_unclean_election() {
         let budget = Budget::new(1 << 20);
         let memory = SearchMemory { runs: &budget, opened: &budget };
         assert!(replica(world, 1).offset_for_timestamp(0, 2, &memory).await.is_err(), "a search skips the hole");
+        assert!(replica(world, 1).offset_for_timestamp(i64::MAX, 2, &memory).await.is_err(), "no match is in the hole");
 
         // An empty replica comes first. It must not copy the hole.
         world.quorum.down(2).await;
