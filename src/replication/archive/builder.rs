@@ -11,6 +11,7 @@ use crate::bucket::Bucket;
 use crate::bucket::segment::{Aborted, Block, Earlier, Footer, Link, Segment};
 use crate::cluster::metadata::archive::Chain;
 use crate::log::append::BatchInfo;
+use crate::log::archived::producers_of;
 use crate::log::epochs::Epochs;
 use crate::log::producers::ProducerEntry;
 use crate::log::read::ReadRange;
@@ -258,9 +259,4 @@ impl<'a> Builder<'a> {
 pub(super) fn random_name() -> u64 {
     let (high, low) = Uuid::new_v4().as_u64_pair();
     high ^ low
-}
-
-pub(super) fn producers_of(footer: &Footer) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
-    let decoded = footer.producers.iter().map(|(id, stored)| Some((*id, ProducerEntry::decode(stored)?))).collect();
-    Option::ok_or(decoded, LogError::DamagedState { id: footer.id, what: "a producer in the bucket" })
 }

@@ -11,7 +11,7 @@ use tokio::sync::Semaphore;
 use tokio::time::sleep;
 use tracing::{info, warn};
 
-use super::builder::{BLOCK_BYTES, producers_of};
+use super::builder::BLOCK_BYTES;
 use super::copies::Copies;
 use super::peers::Peers;
 use super::rebuild::is_vouched_for;
@@ -22,6 +22,7 @@ use crate::bucket::{Bucket, BucketError};
 use crate::cluster::metadata::archive::{Archive, Chain};
 use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
+use crate::log::archived::producers_of;
 use crate::log::epochs::Epochs;
 use crate::log::partition_log::History;
 use crate::log::producers::ProducerEntry;

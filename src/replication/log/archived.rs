@@ -6,11 +6,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::LogError;
+use super::producers::ProducerEntry;
 use super::read::{MOST_PINNED, ReadRange, Records, SearchMemory, cut_piece, open};
 use super::transactions::AbortedTransaction;
 use crate::bucket::Bucket;
 use crate::bucket::cache::{Cold, Loaded, Source};
-use crate::bucket::segment::{Aborted, Segment};
+use crate::bucket::segment::{Aborted, Footer, Segment};
 use crate::protocol::record_batch::Batches;
 use crate::protocol::records::{self, TimestampOffset};
 use crate::store::StoreError;
@@ -166,6 +167,12 @@ impl Archived {
         self.aborted.extend(block.aborted.iter().copied().map(AbortedTransaction::from));
         Ok(())
     }
+}
+
+/// The producers as they were at the end of its segment.
+pub fn producers_of(footer: &Footer) -> Result<Vec<(i64, ProducerEntry)>, LogError> {
+    let decoded = footer.producers.iter().map(|(id, stored)| Some((*id, ProducerEntry::decode(stored)?))).collect();
+    Option::ok_or(decoded, LogError::DamagedState { id: footer.id, what: "a producer in the bucket" })
 }
 
 impl From<Aborted> for AbortedTransaction {

@@ -295,6 +295,11 @@ impl Patch {
         self.added_bytes
     }
 
+    /// Whether it replaces damaged runs, or adds records.
+    pub fn is_mending(&self) -> bool {
+        self.damage.is_some() || self.added_bytes > 0
+    }
+
     pub(super) fn batches(&self) -> impl Iterator<Item = &Batch> {
         self.batches.values()
     }

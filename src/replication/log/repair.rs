@@ -42,7 +42,7 @@ pub async fn unplaced_batches(
 }
 
 async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
-    let (mut commits, mut damaged) = (Commits::of(log)?, Vec::new());
+    let (mut commits, mut damaged) = (Commits::of(log, log.end_offset())?, Vec::new());
     let mut at = log.start_offset();
     while at < log.end_offset() {
         let patch = log.begin_patch(at..log.end_offset(), PATCH_RUNS).await?;
@@ -74,19 +74,20 @@ async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
     Ok(replaced)
 }
 
-/// A mended log may have kept records whose damaged commit marker the other replicas have compacted away. Gives these a
-/// stand-in at a free offset from `mended_from` on. Returns false if the log has changed meanwhile.
-pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64) -> Result<bool, LogError> {
-    // In this order, because appends may go on. The rows know the outcome of each transaction below the stable offset.
+/// A mended log may have committed records whose marker no other copy has. Gives these a stand-in at a free offset from
+/// `mended_from` on. `evicted`: the producers whose committed transaction begins below the local start, and ends above it.
+/// Returns false if the log has changed meanwhile.
+pub async fn restore_commit_markers(log: &PartitionLog, mended_from: i64, evicted: &[i64]) -> Result<bool, LogError> {
+    // In this order, because appends may go on.
     let end_offset = log.end_offset();
-    let stable_offset = log.last_stable_offset(end_offset)?;
-    let mut commits = Commits::of(log)?;
+    let mut commits = Commits::of(log, end_offset)?;
+    commits.unended.extend(evicted.iter().map(|producer_id| (*producer_id, log.start_offset())));
 
     let mut at = log.start_offset();
     while at < end_offset {
         let patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
         // A repair or a later mending deals with runs that are still damaged.
-        let free = if patch.damage.is_none() { patch.free_offsets(mended_from..stable_offset) } else { Vec::new() };
+        let free = if patch.damage.is_none() { patch.free_offsets(mended_from..end_offset) } else { Vec::new() };
         commits.follow(&patch, &free);
         at = patch.offsets.end;
     }
@@ -115,14 +116,21 @@ struct Commits {
 }
 
 impl Commits {
-    fn of(log: &PartitionLog) -> Result<Self, LogError> {
+    /// A transaction that ends at `end_offset` or later may count as open.
+    fn of(log: &PartitionLog, end_offset: i64) -> Result<Self, LogError> {
+        // In this order, a transaction that is aborted meanwhile is in at least one of the three.
+        let producers = log.producers()?.into_iter();
+        let mut open: Vec<_> =
+            producers.filter_map(|(id, entry)| Some((id, entry.current_txn_first_offset?))).collect();
+        open.extend(log.ending_transactions(end_offset));
+        open.sort_unstable();
+
         let mut uncommitted: HashMap<i64, Vec<Range<i64>>> = HashMap::new();
         for aborted in log.aborted_transactions(&log.place())? {
             uncommitted.entry(aborted.producer_id).or_default().push(aborted.first_offset..aborted.last_offset + 1);
         }
-        for (producer_id, entry) in log.producers()? {
-            let open = entry.current_txn_first_offset.map(|first_offset| first_offset..i64::MAX);
-            uncommitted.entry(producer_id).or_default().extend(open);
+        for (producer_id, first_offset) in open {
+            uncommitted.entry(producer_id).or_default().push(first_offset..i64::MAX);
         }
         Ok(Self { uncommitted, unended: HashMap::new(), wanted: Vec::new(), lost: Vec::new() })
     }

@@ -244,13 +244,14 @@ impl<'a> Attempt<'a> {
         self.finish(end_offset).await
     }
 
-    /// Returns false if the log has changed meanwhile.
+    /// Returns false if the log has changed meanwhile, or if the bucket is needed and away.
     async fn restore_markers(&self) -> Result<bool, LogError> {
         let Some(Range { start: from, .. }) = self.partition.damage().lacks_markers else { return Ok(true) };
         #[cfg(any(test, feature = "testing"))]
         let from = if crate::sim::old_bugs::OldBug::PurgedCommitMarker.is_back() { i64::MAX } else { from };
 
-        if !restore_commit_markers(self.partition.log(), from).await? {
+        let Some(evicted) = self.evicted_commits().await? else { return Ok(false) };
+        if !restore_commit_markers(self.partition.log(), from, &evicted).await? {
             return Ok(false);
         }
         self.store_rows(vec![rows::row(rows::LACKS_MARKERS, None)]).await?;
@@ -303,7 +304,7 @@ impl<'a> Attempt<'a> {
                 self.singly_below = end;
                 return Ok(Some(offsets.start));
             }
-        } else if !self.apply(patch).await? {
+        } else if !self.apply(patch, outcome).await? {
             return Ok(None);
         }
         if partition.note_mended(offsets.start..end, outcome) {
@@ -338,20 +339,29 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Call it before a patch of a compacted log is applied.
+    /// Whether a committed transaction may have no marker once this patch is applied.
+    fn may_lack_markers(&self, patch: &Patch, outcome: Outcome) -> bool {
+        let is_repaired = self.partition.damage().has_holes;
+        let stays_incomplete = outcome == Outcome::Done && patch.first_missing(patch.offsets.start).is_some();
+
+        // Other replicas may have compacted the marker away, and a real batch may take the offset of a repair's stand-in.
+        let may_remove_marker = patch.is_mending() && (self.is_compacted || is_repaired);
+        // A repair writes no stand-in for a transaction whose records are only in the bucket.
+        may_remove_marker || (is_repaired && stays_incomplete && self.partition.log().has_evicted())
+    }
+
+    /// Call it before the patch is applied.
     async fn note_missing_markers(&self, patch: &Patch) -> Result<(), LogError> {
-        if patch.damage.is_some() || patch.added_bytes() > 0 {
-            let before = self.partition.damage().lacks_markers.unwrap_or(patch.offsets.clone());
-            let offsets = before.start.min(patch.offsets.start)..before.end.max(patch.offsets.end);
-            self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(offsets.start))]).await?;
-            self.partition.set_lacks_markers(Some(offsets));
-        }
+        let before = self.partition.damage().lacks_markers.unwrap_or(patch.offsets.clone());
+        let offsets = before.start.min(patch.offsets.start)..before.end.max(patch.offsets.end);
+        self.store_rows(vec![rows::row(rows::LACKS_MARKERS, Some(offsets.start))]).await?;
+        self.partition.set_lacks_markers(Some(offsets));
         Ok(())
     }
 
     /// First notes from which replicas the tombstones must follow, and that markers may be missing.
-    async fn apply(&self, patch: Patch) -> Result<bool, LogError> {
-        if self.is_compacted {
+    async fn apply(&self, patch: Patch, outcome: Outcome) -> Result<bool, LogError> {
+        if self.may_lack_markers(&patch, outcome) {
             self.note_missing_markers(&patch).await?;
         }
         if self.has_unclean_values {

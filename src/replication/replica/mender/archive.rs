@@ -9,6 +9,7 @@ use crate::bucket::inventory::unless_lost;
 use crate::cluster::metadata::archive::Chain;
 use crate::config::outdated_replica::OutdatedReplicaPolicy;
 use crate::log::LogError;
+use crate::log::archived::producers_of;
 use crate::log::patch::{PATCH_RUNS, Patch};
 use crate::replica::{Partition, ReplicaManager, rows};
 
@@ -32,6 +33,28 @@ impl Attempt<'_> {
             self.partition.follow_archive_from(patch.offsets.end);
         }
         Ok(answer)
+    }
+
+    /// The producers of committed transactions that begin in evicted records, and end after the archive.
+    /// `None` while the bucket cannot tell.
+    pub(super) async fn evicted_commits(&self) -> Result<Option<Vec<i64>>, LogError> {
+        let (log, replicas) = (self.partition.log(), &self.replicator.replicas);
+        let chain = self.partition.archive().and_then(|archive| archive.chain);
+        let Some(chain) = chain.filter(|_| log.has_evicted()) else { return Ok(Some(Vec::new())) };
+        let Some(bucket) = replicas.bucket() else { return Ok(None) };
+        let footer = match unless_lost(bucket.footer(log.id(), &chain.newest.segment).await) {
+            Ok(Some(footer)) => footer,
+            // Under a wrong URL, every object is missing.
+            Ok(None) => return Ok(replicas.archiving().may_evict().then(Vec::new)),
+            Err(_) => return Ok(None),
+        };
+
+        let is_aborted = |producer_id: i64| {
+            footer.aborted.iter().any(|one| one.producer_id == producer_id && one.last_offset >= chain.end_offset())
+        };
+        let mut producers = producers_of(&footer)?;
+        producers.retain(|(_, entry)| entry.current_txn_first_offset.is_some_and(|first| first < log.start_offset()));
+        Ok(Some(producers.into_iter().map(|(id, _)| id).filter(|id| !is_aborted(*id)).collect()))
     }
 
     /// A new chain may lack the tombstones of the old one's values. The replica that has uploaded it lacks these values.

@@ -161,7 +161,9 @@ impl Attempt<'_> {
                 patch.add_tombstones(log, &records, &aborted_in(&data))?;
             }
 
-            self.note_missing_markers(&patch).await?;
+            if patch.is_mending() {
+                self.note_missing_markers(&patch).await?;
+            }
             if !patch.apply(log).await? {
                 return Ok(false);
             }

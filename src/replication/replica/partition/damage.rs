@@ -50,7 +50,7 @@ pub struct Damage {
     pub follows_archive: bool,
     /// The replicas that have given it records whose tombstones it may have removed already.
     pub follows_replicas: Vec<BrokerId>,
-    /// The mended offsets of a compacted log, until their commit markers are restored. Readers wait before them.
+    /// The mended offsets of a compacted or repaired log, until their commit markers are restored. Readers wait before them.
     pub lacks_markers: Option<Range<i64>>,
     /// Below this offset, a compacted log may have values whose tombstones are lost.
     pub lacks_tombstones_below: Option<i64>,
