@@ -242,9 +242,9 @@ impl Partition {
         }
 
         let has_got_records = self.log.start_offset() < local_start || (had_gap && self.gap().is_none());
+        let follows_hole = self.checked_end(found_offset - 1..found_offset) < found_offset;
         // Timestamps need not rise, so any earlier hole may have a match.
-        let follows_hole = self.checked_end(local_start.min(found_offset - 1)..found_offset) < found_offset;
-        if has_got_records || follows_hole {
+        if has_got_records || follows_hole || self.may_lack_records(local_start..found_offset) {
             let what = format!("the records before offset {found_offset} are being brought back");
             return Err(StoreError::Io { file: format!("partition {}", self.id()), what }.into());
         }

@@ -295,6 +295,16 @@ impl Partition {
         first_doubtful.map_or(wanted.end, |offset| offset.min(wanted.end))
     }
 
+    /// Whether a repair may have removed records among these offsets that can still come back.
+    pub(super) fn may_lack_records(&self, offsets: Range<i64>) -> bool {
+        let overlaps = |hole: &Range<i64>| hole.start < offsets.end && offsets.start < hole.end;
+        self.gap().is_some()
+            && self.look_at_damage(|damage| {
+                let is_unchecked = damage.unchecked_from.is_some_and(|from| from < offsets.end);
+                (damage.has_holes && is_unchecked) || damage.holes.iter().any(overlaps)
+            })
+    }
+
     /// Returns false if a mender works on this partition already.
     pub(in crate::replica) fn begin_mending(&self) -> bool {
         self.change_damage(|damage| !std::mem::replace(&mut damage.has_mender, true))
@@ -425,7 +435,7 @@ impl Partition {
         })
     }
 
-    /// This replica may not take the records of an outdated one. Returns whether that is news.
+    /// This replica cannot take what it needs from an outdated one, or from the bucket. Returns whether that is news.
     pub(crate) fn note_declined(&self) -> bool {
         self.change_damage(|damage| !std::mem::replace(&mut damage.has_declined, true))
     }
