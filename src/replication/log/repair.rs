@@ -74,6 +74,19 @@ async fn repair(log: &PartitionLog) -> Result<usize, LogError> {
     Ok(replaced)
 }
 
+/// Whether a marker may have been lost from this offset on.
+pub async fn has_free_offsets(log: &PartitionLog, from_offset: i64) -> Result<bool, LogError> {
+    let (mut at, end_offset) = (from_offset.max(log.start_offset()), log.end_offset());
+    while at < end_offset {
+        let patch = log.begin_patch(at..end_offset, PATCH_RUNS).await?;
+        if patch.damage.is_none() && !patch.free_offsets(at..end_offset).is_empty() {
+            return Ok(true);
+        }
+        at = patch.offsets.end;
+    }
+    Ok(false)
+}
+
 /// A mended log may have committed records whose marker no other copy has. Gives these a stand-in at a free offset from
 /// `mended_from` on. `evicted`: the producers whose committed transaction begins below the local start, and ends above it.
 /// Returns false if the log has changed meanwhile.

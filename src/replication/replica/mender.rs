@@ -30,7 +30,7 @@ use crate::cluster::PartitionState;
 use crate::log::LogError;
 use crate::log::compaction::purged_end_row;
 use crate::log::patch::{PATCH_BYTES, PATCH_RUNS, Patch};
-use crate::log::repair::restore_commit_markers;
+use crate::log::repair::{has_free_offsets, restore_commit_markers};
 use crate::store::{Replacement, StateRow};
 use crate::types::task::JoinSet;
 use crate::types::topic_name::TRANSACTION_STATE_TOPIC;
@@ -250,9 +250,13 @@ impl<'a> Attempt<'a> {
         #[cfg(any(test, feature = "testing"))]
         let from = if crate::sim::old_bugs::OldBug::PurgedCommitMarker.is_back() { i64::MAX } else { from };
 
-        let Some(evicted) = self.evicted_commits().await? else { return Ok(false) };
-        if !restore_commit_markers(self.partition.log(), from, &evicted).await? {
-            return Ok(false);
+        let log = self.partition.log();
+        // Otherwise nothing is lost, and neither the bucket nor the rest of the log must be read.
+        if has_free_offsets(log, from).await? {
+            let Some(evicted) = self.evicted_commits().await? else { return Ok(false) };
+            if !restore_commit_markers(log, from, &evicted).await? {
+                return Ok(false);
+            }
         }
         self.store_rows(vec![rows::row(rows::LACKS_MARKERS, None)]).await?;
         self.partition.set_lacks_markers(None);
@@ -346,8 +350,9 @@ impl<'a> Attempt<'a> {
 
         // Other replicas may have compacted the marker away, and a real batch may take the offset of a repair's stand-in.
         let may_remove_marker = patch.is_mending() && (self.is_compacted || is_repaired);
-        // A repair writes no stand-in for a transaction whose records are only in the bucket.
-        may_remove_marker || (is_repaired && stays_incomplete && self.partition.log().has_evicted())
+        // A repair writes no stand-in for evicted records. And only a compacted log remembers the above after a restart.
+        let may_lack_stand_in = self.partition.log().has_evicted() || !self.is_compacted;
+        may_remove_marker || (is_repaired && stays_incomplete && may_lack_stand_in)
     }
 
     /// Call it before the patch is applied.

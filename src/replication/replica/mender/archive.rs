@@ -1,13 +1,14 @@
 //! The bucket as one more source of a patch.
 
 use std::ops::Range;
-use tracing::error;
+use tracing::{error, warn};
 
 use super::{Answer, Attempt, STEP_BYTES};
 use crate::bucket::Bucket;
 use crate::bucket::inventory::unless_lost;
 use crate::cluster::metadata::archive::Chain;
 use crate::config::outdated_replica::OutdatedReplicaPolicy;
+use crate::config::topic::RemoteStorage;
 use crate::log::LogError;
 use crate::log::archived::producers_of;
 use crate::log::patch::{PATCH_RUNS, Patch};
@@ -41,12 +42,22 @@ impl Attempt<'_> {
         let (log, replicas) = (self.partition.log(), &self.replicator.replicas);
         let chain = self.partition.archive().and_then(|archive| archive.chain);
         let Some(chain) = chain.filter(|_| log.has_evicted()) else { return Ok(Some(Vec::new())) };
-        let Some(bucket) = replicas.bucket() else { return Ok(None) };
-        let footer = match unless_lost(bucket.footer(log.id(), &chain.newest.segment).await) {
-            Ok(Some(footer)) => footer,
+        let read = match replicas.bucket() {
+            Some(bucket) => unless_lost(bucket.footer(log.id(), &chain.newest.segment).await).ok(),
+            None => None,
+        };
+        let footer = match read {
+            Some(Some(footer)) => footer,
             // Under a wrong URL, every object is missing.
-            Ok(None) => return Ok(replicas.archiving().may_evict().then(Vec::new)),
-            Err(_) => return Ok(None),
+            Some(None) if replicas.archiving().may_evict() => return Ok(Some(Vec::new())),
+            // To leave the bucket is the way out, and that waits for this replica.
+            _ if self.partition.config().remote == RemoteStorage::Delete => return Ok(Some(Vec::new())),
+            _ => {
+                if self.partition.note_declined() {
+                    warn!(topic = %self.partition.topic(), partition = log.id().partition, "a repair may have removed the marker of a transaction, and the bucket that would show it does not answer; consumers wait there. Bring it back, or let the topic leave it");
+                }
+                return Ok(None);
+            }
         };
 
         let is_aborted = |producer_id: i64| {
