@@ -226,9 +226,11 @@ impl DeadLetters {
 
 /// Whether the bucket or another replica may still deliver what a read has failed on.
 fn may_come_back(source: &Partition, error: &LogError) -> bool {
-    let is_awaited = error
-        .failed_run()
-        .is_some_and(|run| source.has_other_copy(run.base_offset) && !source.is_lost(run.last_offset));
+    let damaged = match error {
+        LogError::DamagedRecords { offset, .. } => Some((*offset, *offset)),
+        _ => error.failed_run().map(|run| (run.base_offset, run.last_offset)),
+    };
+    let is_awaited = damaged.is_some_and(|(first, last)| source.has_other_copy(first) && !source.is_lost(last));
     matches!(error, LogError::Bucket(_)) || source.read_failed(error) || is_awaited
 }
 
