@@ -3,7 +3,7 @@
 #
 #   scripts/test.sh                 format, lints, the Rust tests, the simulation, kafka-python and Java
 #   scripts/test.sh --all           everything: all clients, clusters, the comparison with Kafka, containers
-#   scripts/test.sh --ci            the same without Flink, Spring, the benchmark and the packages
+#   scripts/test.sh --ci            the same without the parts that scripts/tests/parts.txt marks as long
 #   scripts/test.sh rust go python  these parts; `scripts/test.sh --list` names them
 #
 # The last lines list each part with its time, the tests that were repeated after a time limit, and what could not run.

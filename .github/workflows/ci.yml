@@ -51,6 +51,7 @@ jobs:
         run: >-
           .github/as-root
           .ci/run cluster compose little-memory python testcontainers oracle tools java security package go node flink spring bench
+          fresh-machine rust-client
       - name: Build the image
         run: |
           scripts/image.sh -t "ottla:$GITHUB_REF_NAME"
