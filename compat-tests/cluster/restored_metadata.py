@@ -12,7 +12,7 @@ from disk_policy import page
 from disks import store
 from joining import machines, ready
 from losses import RECORDS, create, log_dirs, lose_power, read, write
-from nodes import Cluster, Node, eventually, free_ports, tool
+from nodes import Cluster, Node, eventually, free_ports, pause, resume, tool
 from old_copies import reassign
 from replication import in_sync
 
@@ -232,20 +232,42 @@ def test_a_discarded_copy_that_a_person_has_elected_again_is_not_replaced_unaske
             check_all_are_back(controller, "before", "after")
 
 
+def restore_after_four_elections(cluster: Cluster) -> None:
+    """Leaves all nodes stopped. The third has led last, and the second has not heard of that."""
+    controller, other, chosen = cluster.nodes.values()
+    stop_with_second_node_ahead(cluster)
+    back_up(controller)
+    for losses, (node, name) in enumerate([(chosen, "live"), (other, "discarded")], start=1):
+        elect(cluster, node, located_losses=losses)
+        write(controller, "records", name)
+        assert node.stop() == 0
+    elect(cluster, chosen, located_losses=3)
+    restore(cluster, controller)
+
+
 def test_the_last_of_four_elections_counts_after_a_restore() -> None:
     with Cluster(voters=1, outside=2) as cluster:
         controller, other, chosen = cluster.nodes.values()
-        stop_with_second_node_ahead(cluster)
-        back_up(controller)
-        for losses, (node, name) in enumerate([(chosen, "live"), (other, "discarded")], start=1):
-            elect(cluster, node, located_losses=losses)
-            write(controller, "records", name)
-            assert node.stop() == 0
-        elect(cluster, chosen, located_losses=3)
-
-        restore(cluster, controller)
+        restore_after_four_elections(cluster)
         for node in (controller, other, chosen):
             cluster.restart(node)
+        tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
+        check_all_are_back(controller, "before", "live")
+
+
+def test_a_replica_is_not_elected_on_what_it_told_before_the_last_loss_was_reported() -> None:
+    with Cluster(voters=1, outside=2) as cluster:
+        controller, other, chosen = cluster.nodes.values()
+        restore_after_four_elections(cluster)
+        for node in (controller, other):
+            cluster.restart(node)
+        # Each pause lets a broker tell what it has. If one is too short, the test only shows less.
+        time.sleep(1)
+        pause(other)
+        cluster.restart(chosen)
+        time.sleep(1)
+        resume(other)
+
         tool("leader-election", "--election-type", "unclean", "--all-topic-partitions", node=controller)
         check_all_are_back(controller, "before", "live")
 

@@ -96,23 +96,20 @@ fn last(partition: &super::Partition) -> Result<Option<(LeaderEpoch, i64)>, LogE
     Ok(Some((epoch, end_offset)))
 }
 
-/// The high watermark, unless a later leader has gone on without this log. That one may have committed other records at
-/// any offset, even those of an older epoch.
-fn surely_committed(partition: &super::Partition, image: &MetadataImage) -> Result<i64, LogError> {
-    let last_epoch = last(partition)?.map_or(-1, |(epoch, _)| epoch);
-    let later_epochs = last_epoch.saturating_add(1)..=LeaderEpoch::MAX;
-    let has_gone_on = image.lowest_resumption(&partition.id(), later_epochs).is_some();
-    Ok(if has_gone_on && partition.has_missed_rewind() { 0 } else { partition.high_watermark() })
-}
-
 fn tail(partition: &super::Partition, image: &MetadataImage) -> Result<Tail, LogError> {
     let log = partition.log();
-    let committed = surely_committed(partition, image)?;
+    let last_epoch = last(partition)?.map_or(-1, |(epoch, _)| epoch);
+    let has_gone_on = image.has_resumed_after(&partition.id(), last_epoch);
+    // A later leader that has gone on without this log may have committed other records at any offset, even those of an
+    // older epoch.
+    let committed = if has_gone_on && partition.has_missed_rewind() { 0 } else { partition.high_watermark() };
+
     let mut tail = Tail {
         begins_committed: committed > log.start_offset(),
         start_offset: log.start_offset(),
         epochs: Vec::new(),
         matched_epoch: partition.read_matched_epoch(),
+        assumes_no_later_loss: !has_gone_on,
     };
 
     let mut offset = (committed - 1).max(log.start_offset());

@@ -152,7 +152,12 @@ impl LogEnds {
     ) -> Option<ReplicaEnd> {
         let told = self.0.get(&broker)?;
         let is_current = image.broker(broker).is_some_and(|now| now.epoch == told.broker_epoch);
-        told.ends.get(id).filter(|end| is_current && end.leader_epoch == state.leader_epoch).copied()
+        let end = told.ends.get(id).filter(|end| is_current && end.leader_epoch == state.leader_epoch)?;
+
+        // After a restore, another broker may have reported a loss since. This one tells again when it has heard of it.
+        let is_outdated = told.tails.get(id).is_some_and(|tail| tail.assumes_no_later_loss)
+            && image.has_resumed_after(id, end.last.map_or(-1, |(epoch, _)| epoch));
+        (!is_outdated).then_some(*end)
     }
 
     /// Whether a broker that could lead one of these topics' partitions has not told yet what it has.

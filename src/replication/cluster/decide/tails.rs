@@ -22,6 +22,8 @@ pub struct Tail {
     pub epochs: Vec<(LeaderEpoch, i64)>,
     /// The leader of this epoch had all records of the log. It shows which lost tails the replica has followed.
     pub matched_epoch: LeaderEpoch,
+    /// Whether its broker knew of no leader that has gone on after a later loss. Otherwise it takes less for committed.
+    pub assumes_no_later_loss: bool,
 }
 
 impl Tail {

@@ -63,6 +63,11 @@ impl MetadataImage {
         within.filter_map(|tail| tail.resumed_at).min()
     }
 
+    /// Whether a leader has gone on after a loss in a later epoch than this one.
+    pub fn has_resumed_after(&self, id: &TopicIdPartition, epoch: LeaderEpoch) -> bool {
+        self.lowest_resumption(id, epoch.saturating_add(1)..=LeaderEpoch::MAX).is_some()
+    }
+
     /// The last loss after which a leader has gone on.
     pub fn last_resumed_loss(&self, id: &TopicIdPartition) -> Option<LeaderEpoch> {
         self.lost_tails_of(id).iter().rfind(|tail| tail.resumed_at.is_some()).map(|tail| tail.leader_epoch)

@@ -8,11 +8,13 @@ use super::super::elections::{Election, balance, elect, elect_compared, elect_co
 use super::super::isr_tests::{FIRST, partition, world};
 use super::super::losses::{self, Losses};
 use super::super::reassignments::{self, Permissions, Reassignment};
+use super::super::rewinds::note_lost_tails;
 use super::*;
 use crate::cluster::metadata::apply::apply;
 use crate::cluster::metadata::change::{ELR_VERSION, MIN_IN_SYNC};
 use crate::cluster::metadata::delta::Delta;
 use crate::cluster::metadata::format::FEATURE;
+use crate::cluster::metadata::lost_tails::LostTail;
 use crate::cluster::metadata::record::{BrokerStatus, ConfigResource, NO_LEADER, RarePartitionState, Record, Replicas};
 use crate::cluster::tests::AnyConfig;
 
@@ -393,4 +395,18 @@ fn people_get_the_replica_that_has_most() {
     assert_eq!(chosen(&ends), 2, "both have the same");
     ends.note(2, -7, &[]);
     assert_eq!(chosen(&ends), 3, "an earlier process of 2 has told");
+}
+
+#[test]
+fn a_tail_that_was_told_before_a_later_loss_was_reported_must_be_told_again() {
+    let image = last_leader_is_back(&[1, 2, 3], 7);
+    let mut ends = with_tails(&image, [&[(2, 80)], &[(2, 80)], &[(2, 80)]]);
+    ends.0.get_mut(&1).unwrap().tails.get_mut(&FIRST).unwrap().assumes_no_later_loss = true;
+    let counts =
+        |image: &MetadataImage, broker| ends.of(image, &FIRST, image.partition(&FIRST).unwrap(), broker).is_some();
+    assert!(counts(&image, 1));
+
+    let loss = LostTail { leader_epoch: 4, resumed_at: Some(60), is_at_log_start: false };
+    let image = after(&image, &note_lost_tails(&image, vec![(FIRST, loss)]).records);
+    assert_eq!((counts(&image, 1), counts(&image, 2)), (false, true));
 }
